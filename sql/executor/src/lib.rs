@@ -13,8 +13,10 @@
 pub mod backend;
 pub mod execution;
 mod hash_table;
+mod incomparable;
 mod operator;
 pub mod plan_cache;
+mod quicksort;
 mod run;
 mod sorter;
 pub mod trigger;

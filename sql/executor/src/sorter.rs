@@ -3,7 +3,10 @@
 //! Records collect in one buffer. When the pool refuses more memory, the buffer is sorted and written as a run. Runs are merged
 //! as they are read. With a bound, records that cannot be among the first are dropped early.
 
-use std::{cmp::Reverse, collections::BinaryHeap};
+use std::{
+    cmp::{Ordering, Reverse},
+    collections::BinaryHeap,
+};
 
 use catalog::error::{SqlError, SqlResult};
 use table::spill::{RecordCursor, RecordStore, Reservation, SpillSpace};
@@ -12,6 +15,9 @@ use table::spill::{RecordCursor, RecordStore, Reservation, SpillSpace};
 const MERGE_ORDER: usize = 32;
 /// A bounded sort collects at least so many records beyond its bound before it drops some.
 const BOUND_SLACK: usize = 64;
+
+/// Most records for [`Sorter::order_ties_as_postgres`], whose sort is slower.
+const QUICKSORT_RECORDS: usize = 256;
 
 /// A record in the buffer.
 #[derive(Clone, Copy)]
@@ -75,6 +81,16 @@ impl Sorter {
         Ok(())
     }
 
+    /// Ends the input. A few records without a bound are then sorted as PostgreSQL sorts them, which is not stable.
+    ///
+    /// SQL leaves the order of equal keys open, but the tests of applications rely on it.
+    pub fn order_ties_as_postgres(&mut self) {
+        if self.bound.is_none() && self.runs.is_empty() && self.entries.len() <= QUICKSORT_RECORDS {
+            crate::quicksort::sort(&mut self.entries, &|left, right| compare_keys(&self.buffer, left, right));
+            self.position = Some(0);
+        }
+    }
+
     /// Some records are on disk.
     pub fn has_spilled(&self) -> bool {
         !self.runs.is_empty() || self.merge.is_some()
@@ -97,10 +113,8 @@ impl Sorter {
     }
 
     fn sort(&mut self) {
-        let key = |entry: &Entry| unpack(&self.buffer[entry.start..entry.end]).unwrap_or_default().0;
-        self.entries.sort_unstable_by(|left, right| {
-            left.prefix.cmp(&right.prefix).then_with(|| key(left).cmp(key(right)).then(left.start.cmp(&right.start)))
-        });
+        self.entries
+            .sort_unstable_by(|left, right| compare_keys(&self.buffer, left, right).then(left.start.cmp(&right.start)));
     }
 
     fn keep_first(&mut self, count: usize) {
@@ -138,6 +152,12 @@ impl Sorter {
         }
         Ok(())
     }
+}
+
+#[inline]
+fn compare_keys(buffer: &[u8], left: &Entry, right: &Entry) -> Ordering {
+    let key = |entry: &Entry| unpack(&buffer[entry.start..entry.end]).unwrap_or_default().0;
+    left.prefix.cmp(&right.prefix).then_with(|| key(left).cmp(key(right)))
 }
 
 /// Appends the head of a record: the key behind its length. The payload follows.

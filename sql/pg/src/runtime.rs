@@ -22,22 +22,16 @@ use crate::{
         own::Around,
     },
     oids::PG_CATALOG,
-    parse::{settings, settings::Assignment},
+    parse::{parsed::not_yet, settings, settings::Assignment},
     query::statement::Rows,
 };
 
 const SEARCH_PATH: &str = "search_path";
 /// Settings that a function cannot have its own value of.
-const FIXED_SETTINGS: [&str; 8] = [
-    "timezone",
-    "datestyle",
-    "intervalstyle",
-    "extra_float_digits",
-    "bytea_output",
-    "default_text_search_config",
-    "role",
-    "session_authorization",
-];
+const FIXED_SETTINGS: [&str; 2] = ["role", "session_authorization"];
+/// Settings of [`Facts`], spelled as in `pg_proc.proconfig`. Only a session can give a function its own value of them.
+const VALUE_SETTINGS: [&str; 6] =
+    ["TimeZone", "DateStyle", "IntervalStyle", "extra_float_digits", "bytea_output", "default_text_search_config"];
 /// The schemas that every database has.
 const FIXED_SCHEMAS: [(&str, u32); 3] = [("pg_catalog", PG_CATALOG), ("pg_toast", 99), ("public", 2200)];
 
@@ -49,7 +43,7 @@ pub struct Runtime<'a> {
     host: &'a dyn Host,
     zone: OnceCell<Rc<dyn TimeZone>>,
     /// `None` during analysis, where no function of a user runs.
-    functions: Option<&'static dyn Functions>,
+    pub(crate) functions: Option<&'static dyn Functions>,
     /// The compiled functions, whose type only [`Functions`] knows.
     pub(crate) routines: OnceCell<Rc<dyn Any>>,
     /// The search path of each function with settings that runs or is checked. It counts where no session keeps the settings.
@@ -71,8 +65,22 @@ pub(crate) trait Functions {
         types: (&[u32], u32),
         arguments: &[Value],
     ) -> Result<Vec<Value>>;
+    /// Starts a set-returning function that computes each value on demand. `None`, and no call, for a function that cannot.
+    fn stream(
+        &self,
+        runtime: &Runtime<'_>,
+        function: u32,
+        types: (&[u32], u32),
+        arguments: &[Value],
+    ) -> Result<Option<Box<dyn ValueStream>>>;
     /// The column types and the rows of a query that a built-in function runs.
     fn query(&self, runtime: &Runtime<'_>, text: &str) -> Result<(Vec<u32>, Rows)>;
+}
+
+/// The remaining values of a set-returning call (PostgreSQL's value-per-call mode).
+pub(crate) trait ValueStream: Send {
+    /// Computes the next value; `None` at the end.
+    fn next(&mut self, runtime: &Runtime<'_>) -> Result<Option<Value>>;
 }
 
 fn no_functions() -> Error {
@@ -221,6 +229,26 @@ impl<'a> Runtime<'a> {
         String::from_utf8(text).map_err(|_| Error::internal("an output is not UTF-8"))
     }
 
+    /// [`Runtime::facts`] with the settings of values as they are now.
+    pub(crate) fn current_facts(&self) -> Facts {
+        let mut facts = self.facts.clone();
+        if let Some(now) = self.host.value_settings() {
+            (facts.zone, facts.date_format, facts.interval_style) = (now.zone, now.date_format, now.interval_style);
+            (facts.extra_float_digits, facts.bytea_escape) = (now.extra_float_digits, now.bytea_escape);
+            (facts.text_search, facts.extensions) = (now.text_search, now.extensions);
+        }
+        facts
+    }
+
+    /// 0A000 for a function's setting (`name=value`) that needs a session, where there is none.
+    pub(crate) fn check_function_settings(&self, config: &[String]) -> Result<()> {
+        let mut settings = config.iter().filter_map(|setting| setting.split_once('='));
+        match settings.find(|(name, _)| VALUE_SETTINGS.contains(name) && self.host.statements().is_none()) {
+            Some((name, _)) => Err(not_yet(&format!("a function with SET {name} in this place"))),
+            None => Ok(()),
+        }
+    }
+
     fn namespace_of(&self, name: &str) -> Option<u32> {
         if name == "pg_temp" {
             return self.namespace_of(self.facts.schemas.iter().find(|schema| schema.starts_with("pg_temp_"))?);
@@ -232,22 +260,23 @@ impl<'a> Runtime<'a> {
 
 impl rupg_func::Session for Runtime<'_> {
     fn date_format(&self) -> DateFormat {
-        self.host.date_settings().map_or(self.facts.date_format, |now| now.date_format)
+        self.host.value_settings().map_or(self.facts.date_format, |now| now.date_format)
     }
     fn interval_style(&self) -> IntervalStyle {
-        self.host.date_settings().map_or(self.facts.interval_style, |now| now.interval_style)
+        self.host.value_settings().map_or(self.facts.interval_style, |now| now.interval_style)
     }
     fn zone(&self) -> Result<Rc<dyn TimeZone>> {
-        if let Some(now) = self.host.date_settings() {
+        if let Some(now) = self.host.value_settings() {
             return Ok(Rc::new(now.zone.rules()));
         }
         Ok(Rc::clone(self.zone.get_or_init(|| Rc::new(self.facts.zone.rules()))))
     }
     fn extra_float_digits(&self) -> i32 {
-        self.facts.extra_float_digits
+        self.host.value_settings().map_or(self.facts.extra_float_digits, |now| now.extra_float_digits)
     }
     fn bytea_output(&self) -> ByteaOutput {
-        if self.facts.bytea_escape { ByteaOutput::Escape } else { ByteaOutput::Hex }
+        let escapes = self.host.value_settings().map_or(self.facts.bytea_escape, |now| now.bytea_escape);
+        if escapes { ByteaOutput::Escape } else { ByteaOutput::Hex }
     }
     fn array_nulls(&self) -> bool {
         true
@@ -287,10 +316,11 @@ impl rupg_func::Session for Runtime<'_> {
         VERSION.to_owned()
     }
     fn setting(&self, name: &str) -> Option<String> {
+        let now = self.host.value_settings();
         match name.to_ascii_lowercase().as_str() {
-            "timezone" => Some(self.facts.zone.name().to_owned()),
-            "default_text_search_config" => Some(self.facts.text_search.to_owned()),
-            name => self.facts.extensions.get(name).cloned(),
+            "timezone" => Some(now.as_ref().map_or(&self.facts.zone, |now| &now.zone).name().to_owned()),
+            "default_text_search_config" => Some(now.map_or(self.facts.text_search, |now| now.text_search).to_owned()),
+            name => now.as_ref().map_or(&self.facts.extensions, |now| &now.extensions).get(name).cloned(),
         }
     }
     fn setting_list(&self, name: &str, text: &str) -> Option<Vec<String>> {
@@ -365,6 +395,9 @@ impl rupg_analyze::Env for Runtime<'_> {
     }
     /// Reports mistakes in the body's text. A name that is unknown here may be known when the function runs.
     fn check_function(&self, function: &rupg_catalog::Function) -> Result<()> {
+        let quoted = crate::parse::later_keywords::quotes(&function.src).apply(&function.src);
+        let quoted = quoted.map(|src| rupg_catalog::Function { src, ..function.clone() });
+        let function = quoted.as_ref().unwrap_or(function);
         let error = self.facts.check_bodies.then(|| rupg_plpgsql::validate(self, function).err()).flatten();
         let is_mistake = |error: &Error| matches!(error.state().as_str(), "42601" | "42804" | "22005");
         error.filter(is_mistake).map_or(Ok(()), Err)
@@ -372,7 +405,7 @@ impl rupg_analyze::Env for Runtime<'_> {
     fn check_function_bodies(&self) -> bool {
         self.facts.check_bodies
     }
-    /// SET in CREATE FUNCTION. 0A000 for the settings in [`Facts`], which do not change during a statement.
+    /// SET in CREATE FUNCTION. 0A000 for the user.
     fn function_setting(&self, set: &rupg_sql::nodes::VariableSetStmt) -> Result<(String, Option<String>)> {
         let Assignment { name, value } = Assignment::of(set)?;
         let name = name.unwrap_or_default();
@@ -380,7 +413,8 @@ impl rupg_analyze::Env for Runtime<'_> {
             let message = format!("SET {name} of a function is not supported yet");
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
-        Ok((name, value))
+        let spelling = VALUE_SETTINGS.into_iter().find(|known| known.eq_ignore_ascii_case(&name));
+        Ok((spelling.map_or(name, str::to_owned), value))
     }
     fn push_function_settings(&self, config: &[String]) -> Result<()> {
         let said = config.iter().find_map(|setting| setting.strip_prefix(SEARCH_PATH)?.strip_prefix('='));
@@ -397,7 +431,7 @@ impl rupg_analyze::Env for Runtime<'_> {
         rupg_func::deparse_constant(text, self)
     }
     fn compare(&self, oid: u32, a: &Value, b: &Value) -> Result<std::cmp::Ordering> {
-        rupg_func::compare(oid, a, oid, b)
+        crate::compat::partition_keys::compare(oid, a, b, self)
     }
     fn deparse(&self, text: &str, relation: u32) -> Result<String> {
         rupg_func::deparse_relation_expression(text, relation, self)

@@ -22,8 +22,7 @@ pub(crate) fn finalize(state: PlannerState, Branch { node: mut root, columns: ou
 
 /// Holds the place of a subquery that no expression of the plan runs.
 fn unused_subplan() -> Subplan {
-    let (output, outer_columns) = Default::default();
-    Subplan { kind: SubplanKind::Exists, root: no_rows(Vec::new()), output, outer_columns, reruns: false }
+    Subplan::new(SubplanKind::Exists, no_rows(Vec::new()), Vec::new())
 }
 
 struct Numbering {
@@ -62,15 +61,31 @@ pub(crate) fn resolve_columns(state: &PlannerState, root: &mut Node, output: &[C
     resolve(state, root, &output.iter().copied().collect());
 }
 
+/// The root of a subplan or a WITH query may give other rows for each outer row, even for one with equal values.
+pub(crate) fn varies_by_outer_row(root: &Node) -> bool {
+    !root.is_repeatable && !root.outer_columns.is_empty()
+}
+
+fn has_varying_subplan(state: &PlannerState, expr: &Expr) -> bool {
+    let varies = |link: &SubLink| matches!(link, SubLink::Planned { plan, .. } if varies_by_outer_row(&plan.root));
+    !state.sublinks.is_empty()
+        && expr.find(0, &mut |part, _| as_subplan(part).filter(|id| varies(&state.sublinks[id.index()]))).is_some()
+}
+
 fn resolve(state: &PlannerState, node: &mut Node, needed: &Columns) {
     let mut usage = Usage::new(&state.estimator);
-    usage.exprs(node.exprs());
+    for expr in node.exprs() {
+        usage.exprs([expr]).is_volatile |= has_varying_subplan(state, expr);
+    }
     let is_read = |column: &ColumnId| needed.contains(column) || usage.read.contains(column);
     match &mut *node.kind {
         NodeKind::Scan(scan) => scan.columns.retain(|(column, _)| is_read(column)),
         NodeKind::SystemScan(scan) => scan.columns.retain(|(column, _)| is_read(column)),
         NodeKind::Append(append) => narrow(append, needed),
-        NodeKind::CteScan(scan) => usage.read.extend(&state.ctes[scan.cte].outer_columns),
+        NodeKind::CteScan(scan) => {
+            usage.read.extend(&state.ctes[scan.cte].outer_columns);
+            usage.is_volatile = varies_by_outer_row(&state.ctes[scan.cte].root);
+        }
         NodeKind::LockRows(_) | NodeKind::ModifyTable(_) => usage.is_volatile = true,
         _ => {}
     }

@@ -28,7 +28,7 @@ impl Execution<'_> {
     pub fn open_cte(&mut self, cte: usize, demand: Demand) {
         let plan = &self.plan.ctes[cte];
         self.with_cte(cte, |execution, state| {
-            if state.outer.update(&plan.outer_columns, execution) {
+            if state.outer.update(&plan.root, &plan.outer_columns, execution) {
                 state.rows.clear();
                 state.input.rescan(demand.loose());
             }

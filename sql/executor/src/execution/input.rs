@@ -7,7 +7,7 @@
 use std::ops::Deref;
 
 use catalog::error::SqlResult;
-use planner::plan::{ColumnId, Node};
+use planner::plan::Node;
 
 use super::Execution;
 
@@ -144,23 +144,5 @@ impl Input {
             }
         });
         Ok(has_row)
-    }
-}
-
-/// The values that outer registers had when a result was computed.
-#[derive(Default)]
-pub(crate) struct OuterValues {
-    last: Option<Vec<u8>>,
-    current: Vec<u8>,
-}
-
-impl OuterValues {
-    /// Remembers the registers. `true` at the first call, and when they differ from the last call's.
-    pub fn update(&mut self, columns: &[ColumnId], execution: &Execution) -> bool {
-        self.current.clear();
-        execution.serialize(columns, &mut self.current);
-        let differs = self.last.as_ref() != Some(&self.current);
-        std::mem::swap(self.last.get_or_insert_default(), &mut self.current);
-        differs
     }
 }

@@ -2,6 +2,7 @@
 
 mod cte;
 mod input;
+mod outer_row;
 mod subplan;
 mod write;
 
@@ -19,7 +20,8 @@ use table::{
 };
 
 pub use input::Demand;
-pub(crate) use input::{AnyOperator, Input, NodeRef, Operator, OuterValues};
+pub(crate) use input::{AnyOperator, Input, NodeRef, Operator};
+pub(crate) use outer_row::OuterValues;
 pub(crate) use write::WriteSession;
 pub use write::{CarriedKeys, WriteState};
 
@@ -47,6 +49,7 @@ pub struct ExecutionState {
     subplans: Vec<Option<Box<subplan::SubplanState>>>,
     ctes: Vec<Option<Box<cte::CteState>>>,
     create: fn(&Node) -> Box<dyn AnyOperator>,
+    outer_rows: outer_row::OuterRows,
     steps: u32,
     pub(crate) memo: eval::Memo,
     /// The error of a subplan, on its way through an expression.
@@ -72,6 +75,7 @@ impl ExecutionState {
             subplans: plan.subplans.iter().map(|_| None).collect(),
             ctes: plan.ctes.iter().map(|_| None).collect(),
             create,
+            outer_rows: Default::default(),
             steps: 0,
             memo: eval::Memo::default(),
             subplan_error: None,

@@ -33,7 +33,7 @@ impl Execution<'_> {
 
 impl SubplanState {
     fn evaluate(&mut self, plan: &Subplan, execution: &mut Execution) -> SqlResult<Value> {
-        if self.outer.update(&plan.outer_columns, execution) || plan.reruns {
+        if self.outer.update(&plan.root, &plan.outer_columns, execution) || plan.reruns {
             (self.value, self.rows, self.keys) = (None, None, None);
             self.input.rescan(match plan.kind {
                 SubplanKind::Exists => Demand::AtMost(1),
@@ -44,6 +44,11 @@ impl SubplanState {
         if let Some(value) = &self.value {
             return Ok(value.clone());
         }
+        let row = execution.number_outer_row();
+        execution.for_outer_row(row, &plan.row_columns, |execution| self.compute(plan, execution))
+    }
+
+    fn compute(&mut self, plan: &Subplan, execution: &mut Execution) -> SqlResult<Value> {
         let columns = &execution.plan.columns;
         let types = || plan.output.iter().map(|column| columns[column.index()].type_oid);
         let value = match &plan.kind {

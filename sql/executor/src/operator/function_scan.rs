@@ -64,6 +64,11 @@ impl RunningCalls {
                 execution.set_null(columns);
             }
         }
-        Ok(self.calls.iter().any(Option::is_some))
+        Ok(self.is_running())
+    }
+
+    /// Some call has not ended.
+    pub fn is_running(&self) -> bool {
+        self.calls.iter().any(Option::is_some)
     }
 }

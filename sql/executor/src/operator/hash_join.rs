@@ -66,7 +66,7 @@ impl Operator for HashJoinState {
         let is_plain =
             |key: &JoinKey| eval::as_column(key.inner.expr()).is_some_and(|column| node.inner.output.contains(&column));
         let source = if node.keys.iter().all(is_plain) { &node.inner } else { node.header };
-        if self.built_for.update(&source.outer_columns, execution) || !source.is_repeatable {
+        if self.built_for.update(source, &source.outer_columns, execution) {
             self.build(&node, execution)?;
             execution.record(node.header, |measured| measured.has_spilled |= self.partitions.is_some());
         } else if keeps_inner(&node) {

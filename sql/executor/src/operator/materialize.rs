@@ -19,7 +19,7 @@ impl Operator for MaterializeState {
     type Node = Materialize;
 
     fn rescan(&mut self, node: NodeRef<Materialize>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
-        if self.outer.update(&node.input.outer_columns, execution) {
+        if self.outer.update(&node.input, &node.input.outer_columns, execution) {
             self.rows = None;
             self.input.rescan(demand.loose());
         }

@@ -19,6 +19,8 @@ pub(super) struct NestedLoopState {
     outer: Input,
     inner: Input,
     inner_demand: Demand,
+    /// See [`Execution::number_outer_row`].
+    outer_row: u64,
     /// Whether the current outer row has had a match; `None` between outer rows.
     has_match: Option<bool>,
     /// The values of the outer rows that were read ahead.
@@ -51,10 +53,11 @@ impl Operator for NestedLoopState {
                 if !self.next_outer(&node, execution)? {
                     return Ok(false);
                 }
+                self.outer_row = execution.number_outer_row();
                 self.inner.rescan(self.inner_demand);
                 self.has_match = Some(false);
             }
-            if !self.inner.next(&node.inner, execution)? {
+            if !self.next_inner(&node, execution)? {
                 if self.has_match.take() == Some(false) && matches!(node.join_type, JoinType::Left | JoinType::Anti) {
                     execution.set_null(&node.inner.output);
                     return Ok(true);
@@ -76,6 +79,11 @@ impl Operator for NestedLoopState {
 }
 
 impl NestedLoopState {
+    fn next_inner(&mut self, node: &NestedLoop, execution: &mut Execution) -> SqlResult<bool> {
+        let columns: &[_] = if node.inner.is_repeatable { &[] } else { &node.outer.output };
+        execution.for_outer_row(self.outer_row, columns, |execution| self.inner.next(&node.inner, execution))
+    }
+
     fn next_outer(&mut self, node: &NestedLoop, execution: &mut Execution) -> SqlResult<bool> {
         if !node.is_batched {
             return self.outer.next(&node.outer, execution);

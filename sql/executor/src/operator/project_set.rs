@@ -24,7 +24,7 @@ impl Operator for ProjectSetState {
     }
 
     fn next(&mut self, node: NodeRef<ProjectSet>, execution: &mut Execution) -> SqlResult<bool> {
-        while !self.calls.next(node.calls.iter().map(|(column, _)| std::slice::from_ref(column)), execution)? {
+        while !(self.calls.is_running() && self.step(&node, execution)?) {
             if !self.input.next(&node.input, execution)? {
                 return Ok(false);
             }
@@ -35,5 +35,17 @@ impl Operator for ProjectSetState {
 
     fn prefetch(&mut self, node: NodeRef<ProjectSet>, execution: &mut Execution, demand: Demand) {
         self.input.prefetch(&node.input, execution, demand.loose());
+    }
+}
+
+impl ProjectSetState {
+    /// Computes the next row for the current input row. `false` if all calls have ended.
+    fn step(&mut self, node: &ProjectSet, execution: &mut Execution) -> SqlResult<bool> {
+        let has_row = self.calls.next(node.calls.iter().map(|(column, _)| std::slice::from_ref(column)), execution)?;
+        for (column, scalar) in &node.columns {
+            let value = execution.eval(scalar)?;
+            execution.set(*column, value);
+        }
+        Ok(has_row)
     }
 }

@@ -8,6 +8,7 @@ use planner::plan::{Sort, SortKey};
 
 use crate::{
     execution::{Demand, Execution, Input, NodeRef, Operator},
+    incomparable::IncomparableKeys,
     sorter::Sorter,
 };
 
@@ -60,6 +61,7 @@ impl SortState {
             true => self.fill(&mut sorter, node, execution)?,
             false => self.fill_by_comparisons(&mut sorter, node, execution)?,
         }
+        sorter.order_ties_as_postgres();
         execution.record(node.header, |measured| measured.has_spilled |= sorter.has_spilled());
         self.sorter = Some(sorter);
         Ok(())
@@ -68,6 +70,7 @@ impl SortState {
     fn fill(&mut self, sorter: &mut Sorter, node: NodeRef<Sort>, execution: &mut Execution) -> SqlResult<()> {
         let enough = self.bound.unwrap_or(u64::MAX).clamp(1, INCREMENTAL_ROWS);
         let (mut key, mut last_group) = (Vec::new(), Vec::new());
+        let mut incomparable = IncomparableKeys::default();
         for count in 1.. {
             match self.lookahead.take() {
                 Some(row) => execution.deserialize(&node.input.output, &row)?,
@@ -79,6 +82,7 @@ impl SortState {
                 execution.serialize(&node.input.output, self.lookahead.insert(Vec::new()));
                 break;
             }
+            incomparable.check(0, node.keys.iter().map(|key| (&key.order, execution.get(key.column))), execution)?;
             if count == enough {
                 execution.encode_key(&node.keys[..node.presorted], &mut last_group)?;
             }

@@ -83,15 +83,23 @@ impl Default for Facts {
     }
 }
 
-/// The settings of dates and times, which a function may change while its statement runs.
+/// The settings that values are read and written with. A function may change them while its statement runs.
 #[derive(Clone, Debug)]
-pub struct DateSettings {
+pub struct ValueSettings {
     /// `TimeZone`.
     pub zone: Zone,
     /// `DateStyle`.
     pub date_format: DateFormat,
     /// `IntervalStyle`.
     pub interval_style: IntervalStyle,
+    /// `extra_float_digits`.
+    pub extra_float_digits: i32,
+    /// `bytea_output = escape`.
+    pub bytea_escape: bool,
+    /// `default_text_search_config`.
+    pub text_search: &'static str,
+    /// See [`Facts::extensions`].
+    pub extensions: Arc<BTreeMap<String, String>>,
 }
 
 /// The user of a statement.

@@ -12,11 +12,13 @@ pub(crate) mod function_alias;
 pub(crate) mod group_keys;
 pub(crate) mod merged_columns;
 pub(crate) mod nested_domains;
+pub(crate) mod partition_keys;
 pub(crate) mod renames;
 pub(crate) mod row_domains;
 pub(crate) mod row_expansion;
 pub(crate) mod row_lists;
 pub(crate) mod rule_rows;
+pub(crate) mod set_values;
 pub(crate) mod source;
 pub(crate) mod stored_locations;
 #[cfg(test)]

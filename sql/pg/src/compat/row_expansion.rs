@@ -39,17 +39,22 @@ pub(crate) fn expand_values(
     tokens: &Tokens<'_>,
     edits: &mut Edits,
 ) {
-    let Some((keyword, places)) = locate(rows, tokens) else { return };
+    let Some((keyword, places)) = locate(rows, |item| is_star(item), tokens) else { return };
     let items = rows.iter().flatten().flatten();
     let stars = items.clone().zip(places.into_iter().flatten()).filter(|(item, _)| is_star(item));
     let stars = Vec::from_iter(stars.map(|(star, place)| (place, scope.expansion(star))));
     let can_select = is_inserted && rows.len() == 1 && !items.clone().any(|item| matches!(item, Node::SetToDefault(_)));
     if can_select && !stars.iter().all(|(_, columns)| are_nameable(columns)) {
-        for (at, text) in [(keyword, "SELECT"), (keyword + 1, " "), (tokens.until(keyword + 2, &[]), " ")] {
-            edits.replace(tokens.span(at..at + 1), text.to_owned());
-        }
+        write_as_select(keyword, tokens, edits);
     } else {
         stars.into_iter().for_each(|(place, columns)| expand(place, &columns, tokens, edits));
+    }
+}
+
+/// Turns the VALUES with one row at the token `keyword` into a SELECT.
+pub(super) fn write_as_select(keyword: usize, tokens: &Tokens<'_>, edits: &mut Edits) {
+    for (at, text) in [(keyword, "SELECT"), (keyword + 1, " "), (tokens.until(keyword + 2, &[]), " ")] {
+        edits.replace(tokens.span(at..at + 1), text.to_owned());
     }
 }
 
@@ -66,10 +71,14 @@ fn expand(star: Range<usize>, columns: &Columns, tokens: &Tokens<'_>, edits: &mu
     edits.replace(tokens.span(star), text);
 }
 
-/// The keyword and the items of a VALUES that has a star. The parse tree has a location for neither.
-fn locate(rows: &mut [List], tokens: &Tokens<'_>) -> Option<(usize, RowTokens)> {
+/// The keyword and the items of a VALUES that has a wanted item. The parse tree has a location for neither.
+pub(super) fn locate(
+    rows: &mut [List],
+    is_wanted: impl Fn(&mut Node) -> bool,
+    tokens: &Tokens<'_>,
+) -> Option<(usize, RowTokens)> {
     let mut inside = None;
-    each_node(rows.iter_mut().flatten().flatten().find(|item| is_star(item))?, &mut |node| {
+    each_node(rows.iter_mut().flatten().flatten().find_map(|item| is_wanted(item).then_some(item))?, &mut |node| {
         let location = match node {
             Node::ColumnRef(it) => it.location,
             Node::ParamRef(it) => it.location,

@@ -163,6 +163,16 @@ fn column_privileges() {
 }
 
 #[test]
+fn set_values() {
+    assert_eq!(answer(&[TABLE], "INSERT INTO t VALUES (generate_series(1, 2))"), "0A000");
+}
+
+#[test]
+fn explain_rows() {
+    assert_eq!(interpret(&[], "DECLARE line text; BEGIN EXPLAIN SELECT 1 INTO line; END"), "42601");
+}
+
+#[test]
 fn view_writes() {
     let definitions = [TABLE, "CREATE VIEW v AS SELECT 1", "CREATE RULE r AS ON DELETE TO t DO DELETE FROM v"];
     assert_eq!(answer(&definitions, "SELECT 1"), "55000");
@@ -322,4 +332,16 @@ fn stored_locations() {
 #[test]
 fn view_columns() {
     assert_eq!(answer(&[TABLE, "CREATE VIEW v (c) AS SELECT a FROM t"], "INSERT INTO v (c) VALUES (1)"), "42703");
+}
+
+#[test]
+fn partition_keys() {
+    let of = rupg_types::oid::JSONB;
+    let [short, long] = ["1", "1.0"].map(rupg_types::Value::text);
+    assert!(rupg_func::compare(of, &short, of, &long).unwrap().is_ne());
+}
+
+#[test]
+fn later_keywords() {
+    assert!(rupg_sql::parse("CREATE TABLE t (system_user text)").is_err());
 }

@@ -13,7 +13,7 @@ use rupg_pgcatalog::builtin::{self, ProcRow};
 use rupg_types::{Record, Value};
 
 use super::{RowEnvironment, Scalar, container, fast_path, fast_path::FastPath};
-use crate::{Runtime, compat::fifteen, functions::own, parse::parsed::not_yet, tree};
+use crate::{Runtime, compat::fifteen, functions::own, parse::parsed::not_yet, runtime::ValueStream, tree};
 
 /// A result of this size is reported to the session, which may refuse the memory.
 pub(crate) const LARGE_VALUE_BYTES: usize = 1 << 20;
@@ -201,6 +201,17 @@ impl Function {
         Ok(rows.map_err(|error| self.reword(error))?.into_iter().map(value).collect())
     }
 
+    /// Starts a set-returning function of a user that computes its values on demand. `None`, and no call, for any other.
+    pub fn stream(&self, arguments: &[Value], runtime: &Runtime<'_>) -> Result<Option<Box<dyn ValueStream>>> {
+        match (&self.body, runtime.functions) {
+            (Body::Routine(function), Some(functions)) if !self.skips(arguments) => {
+                runtime.activate();
+                functions.stream(runtime, *function, (&self.types, self.result), arguments).map_err(fifteen::worded)
+            }
+            _ => Ok(None),
+        }
+    }
+
     /// The function is strict, and an argument is NULL.
     pub fn skips(&self, arguments: &[Value]) -> bool {
         // A missing function says so for NULL too, which is how the list of missing functions is made.
@@ -239,7 +250,12 @@ fn sql_body(function: u32, types: &[u32], runtime: &Runtime<'_>) -> Result<Body>
             Body::Query(Box::new(Query { targets: vec![tree::target(expr)], ..Query::default() }))
         }
         Some(rupg_analyze::Body::Value(expr)) => Body::Expression(Scalar::new(expr)),
-        Some(rupg_analyze::Body::Query(query)) => Body::Query(query),
+        Some(rupg_analyze::Body::Query(mut query)) => {
+            if function == own::TS_DEBUG {
+                own::put_in(&mut query);
+            }
+            Body::Query(query)
+        }
         Some(rupg_analyze::Body::Statements(_)) | None => Body::Missing,
     })
 }

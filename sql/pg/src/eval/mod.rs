@@ -15,6 +15,7 @@ pub(crate) mod decimal;
 mod environment;
 pub(crate) mod fast_path;
 pub(crate) mod function;
+mod incomparable;
 mod jsonb;
 mod key_encoding;
 mod node;
@@ -38,11 +39,15 @@ use compiler::Compiler;
 pub(crate) use constructor::append_subarray;
 pub use constructor::{array_of, record_of};
 pub use environment::{ColumnId, Environment, Memo, RowEnvironment, SubplanId};
-pub use key_encoding::{has_stored_sort_key, stored_sort_key};
+pub use incomparable::{incomparable_field, no_comparison};
+pub use key_encoding::{
+    enum_labels, has_binary_order, has_prefix_order, has_stored_sort_key, key_prefix, stored_sort_key,
+};
 use node::{Node, Scope};
 pub use serialization::{deserialize, serialize, value_bytes};
 pub use set_call::{SetCall, SetRows};
 pub use sort_order::SortOrder;
+pub(crate) use sort_order::default_order;
 
 /// The expression that reads a register.
 pub fn column(id: ColumnId, type_oid: u32, typmod: i32) -> Expr {

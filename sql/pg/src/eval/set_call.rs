@@ -1,6 +1,7 @@
 //! Set-returning functions, and functions in FROM (manual, 7.2.1.4 and 38.5.9).
 //!
-//! `generate_series` computes its values as they are read. Any other function gives all values at its start.
+//! `generate_series` computes its values as they are read, and so does a function in SQL in a select list. Any other call
+//! gives all values at its start.
 
 use std::vec;
 
@@ -10,7 +11,10 @@ use rupg_func::{Call, SetKernel};
 use rupg_types::Value;
 
 use super::{Environment, LazyProgram, Scalar, function::Function};
-use crate::functions::{own, sizes};
+use crate::{
+    functions::{own, sizes},
+    runtime::ValueStream,
+};
 
 /// Values of a series of timestamps or numerics that one call of its kernel computes.
 const SERIES_BATCH: usize = 64;
@@ -21,6 +25,8 @@ pub struct SetCall {
     program: LazyProgram<Program>,
     /// The number of columns, if the fields of each value become columns.
     width: Option<usize>,
+    /// It stands in FROM, where PostgreSQL runs a function to its end.
+    is_in_from: bool,
 }
 
 enum Program {
@@ -31,13 +37,13 @@ enum Program {
 impl SetCall {
     /// A call whose rows have one column, which may be a record.
     pub fn in_select_list(expr: Expr) -> Self {
-        SetCall { program: LazyProgram::new(expr), width: None }
+        SetCall { program: LazyProgram::new(expr), width: None, is_in_from: false }
     }
 
     /// A call whose rows have these columns. An expression that returns no set gives one row.
     pub fn in_from(expr: Expr, columns: &[Column]) -> Self {
         let is_scalar = matches!(columns, [only] if only.ty == expr.ty);
-        SetCall { program: LazyProgram::new(expr), width: (!is_scalar).then_some(columns.len()) }
+        SetCall { program: LazyProgram::new(expr), width: (!is_scalar).then_some(columns.len()), is_in_from: true }
     }
 
     /// The call.
@@ -57,8 +63,15 @@ impl SetCall {
         let source = match program {
             Program::Single(value) => Source::Values(vec![value.eval(environment)?].into_iter()),
             Program::Set(function, arguments) => {
-                let arguments = arguments.iter().map(|argument| argument.eval(environment)).collect::<Result<_>>()?;
-                Source::new(function, arguments, environment)?
+                let arguments =
+                    arguments.iter().map(|argument| argument.eval(environment)).collect::<Result<Vec<_>>>()?;
+                if !self.is_in_from
+                    && let Some(stream) = function.stream(&arguments, environment.runtime())?
+                {
+                    Source::Stream(stream)
+                } else {
+                    Source::new(function, arguments, environment)?
+                }
             }
         };
         Ok(SetRows { source, width: self.width })
@@ -88,6 +101,7 @@ impl SetRows {
 }
 
 enum Source {
+    Stream(Box<dyn ValueStream>),
     Values(vec::IntoIter<Value>),
     Elements(vec::IntoIter<Option<Value>>),
     Integers {
@@ -128,6 +142,7 @@ impl Source {
 
     fn next(&mut self, environment: &dyn Environment) -> Result<Option<Value>> {
         Ok(match self {
+            Source::Stream(stream) => stream.next(environment.runtime())?,
             Source::Values(values) => values.next(),
             Source::Elements(elements) => elements.next().map(|element| element.unwrap_or(Value::Null)),
             Source::Integers { next, last, step, is_int4 } => {

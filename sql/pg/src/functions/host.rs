@@ -7,7 +7,7 @@ use rupg_types::Value;
 
 use crate::{
     Names,
-    catalog::{authority::Authority, facts::DateSettings},
+    catalog::{authority::Authority, facts::ValueSettings},
     functions::call_scope::CallScope,
     parse::cursor::Motion,
     query::statement::{Column, Rows, Statement},
@@ -20,6 +20,9 @@ pub struct NestedStatement {
     /// The place where the session keeps the statement's plans.
     pub plans: OnceCell<Box<dyn Any>>,
 }
+
+/// A query that has started and waits for its next fetch. Only the session knows its type.
+pub struct SuspendedQuery(pub Box<dyn Any + Send>);
 
 /// The session's interface for the statements of functions (PostgreSQL's SPI).
 pub trait StatementHost {
@@ -37,6 +40,12 @@ pub trait StatementHost {
         scope: &CallScope,
         limit: Option<u64>,
     ) -> Result<(Rows, u64)>;
+    /// Starts a locked query that writes nothing, and takes its snapshot.
+    fn start(&self, statement: &NestedStatement, parameters: &[Value], scope: &CallScope) -> Result<SuspendedQuery>;
+    /// Computes the next row of such a query; `None` at its end.
+    fn resume(&self, query: &mut SuspendedQuery) -> Result<Option<Vec<Value>>>;
+    /// Runs an EXPLAIN without parameters, and returns the text of its rows.
+    fn explain(&self, text: &str) -> Result<Vec<String>>;
     /// Runs a statement that is neither a query nor a change of rows. Returns the count of its command tag.
     fn utility(&self, text: &str) -> Result<u64>;
     /// A block that catches errors begins. Returns its mark.
@@ -79,7 +88,7 @@ pub trait Host {
     /// The session's user and search path as they are now. `None`: there is no session.
     fn authority(&self) -> Option<Arc<dyn Authority>>;
     /// The session's settings as they are now. `None`: those of the run's [`crate::Facts`] hold.
-    fn date_settings(&self) -> Option<DateSettings> {
+    fn value_settings(&self) -> Option<ValueSettings> {
         None
     }
     /// `current_user` as it is now. `None`: that of the run's [`crate::Facts`].

@@ -45,8 +45,9 @@ fn compared(list: &A_Expr) -> Option<Node> {
         together.clear();
     }
     let excludes = matches!(list.name.last(), Some(Some(Node::String(name))) if &**name == "<>");
+    let without_items = A_Expr { rexpr: None, ..list.clone() };
     let with = |kind, rexpr| {
-        let compared = A_Expr { kind, rexpr, ..list.clone() };
+        let compared = A_Expr { kind, rexpr, ..without_items.clone() };
         Some(Node::A_Expr(Box::new(compared)))
     };
     let mut args: List = Vec::with_capacity(apart.len() + 1);

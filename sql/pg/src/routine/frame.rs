@@ -130,7 +130,7 @@ impl<'a> Frame<'a> {
         let prepared = self.lock(|| {
             let runtime = self.runtime();
             let user = runtime.authority().map_or_else(|| runtime.facts.user.clone(), User::of);
-            let facts = Facts { user, schemas: runtime.schemas(), ..runtime.facts.clone() };
+            let facts = Facts { user, schemas: runtime.schemas(), ..runtime.current_facts() };
             let statement = Statement::new(parsed, Arc::clone(runtime.shared_names()?), &[], false, &facts)?;
             statement.check_privileges()?;
             PreparedStatement::new(statement, runtime)

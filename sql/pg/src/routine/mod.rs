@@ -23,11 +23,11 @@ pub use stack::{CALL_STACK_BYTES, user_function_calls};
 use self::{frame::Frame, plpgsql::Interpreter, stack::StackGuard};
 use crate::{
     CallScope, Facts, Host, Names, Rows,
-    compat::{call_types, column_definitions},
+    compat::{call_types, column_definitions, fifteen},
     extensions,
     oids::{INLINE_CODE, SQL, object_of},
     parse::parsed::{not_yet, parse},
-    runtime::{Functions, Runtime},
+    runtime::{Functions, Runtime, ValueStream},
 };
 
 impl<'a> Runtime<'a> {
@@ -62,13 +62,33 @@ impl Functions for UserFunctions {
         let list = column_definitions::of_call(function, arguments);
         let count = arguments.len() - usize::from(list.is_some());
         let (types, arguments) = (types.get(..count).unwrap_or(types), &arguments[..count]);
-        let known = runtime.shared_names()?.catalog().function(function);
-        let known = known.ok_or_else(|| Error::internal(format!("cache lookup failed for function {function}")))?;
+        let known = definition(runtime, function)?;
         let resolved = call_types::arguments(known, types, arguments, runtime)?;
         let (types, arguments) = resolved.as_ref().map_or((types, arguments), |(types, values)| (types, values));
-        let mut values = call_function(runtime, known, (types, gives), arguments)?;
+        let mut values = in_frame(runtime, known, |frame| match known.lang {
+            SQL => sql::call(frame, known, (types, gives), arguments),
+            _ if is_code(known) => Interpreter::new(frame).code(known, runtime.shared_names()?),
+            _ => Interpreter::new(frame).function(known, (types, gives), arguments),
+        })?;
         call_types::coerce_results(&mut values, known, (types, gives), list, runtime)?;
         Ok(values)
+    }
+
+    fn stream(
+        &self,
+        runtime: &Runtime<'_>,
+        function: u32,
+        (types, gives): (&[u32], u32),
+        arguments: &[Value],
+    ) -> Result<Option<Box<dyn ValueStream>>> {
+        let known = runtime.host().statements().and_then(|_| runtime.names()?.catalog().function(function));
+        let Some(known) = known.filter(|known| known.lang == SQL && !extensions::is_native(function)) else {
+            return Ok(None);
+        };
+        let resolved = call_types::arguments(known, types, arguments, runtime)?;
+        let (types, arguments) = resolved.as_ref().map_or((types, arguments), |(types, values)| (types, values));
+        let rows = in_frame(runtime, known, |frame| sql::start(frame, known, (types, gives), arguments, true))?;
+        Ok(Some(Box::new(SqlSetCall { function, types: types.to_vec(), gives, rows })))
     }
 
     fn query(&self, runtime: &Runtime<'_>, text: &str) -> Result<(Vec<u32>, Rows)> {
@@ -83,25 +103,43 @@ impl Functions for UserFunctions {
     }
 }
 
-/// EXECUTE is checked at each call, because domains and stored expressions call functions that no statement lists.
-fn call_function(
-    runtime: &Runtime<'_>,
-    function: &Function,
-    types: (&[u32], u32),
-    arguments: &[Value],
-) -> Result<Vec<Value>> {
+/// A call of a set-returning function in SQL, between two of its values. Its user and its settings hold only while it computes one.
+struct SqlSetCall {
+    function: u32,
+    /// The types of the arguments.
+    types: Vec<u32>,
+    gives: u32,
+    rows: sql::ResultRows,
+}
+
+impl ValueStream for SqlSetCall {
+    fn next(&mut self, runtime: &Runtime<'_>) -> Result<Option<Value>> {
+        let function = definition(runtime, self.function)?;
+        let mut value = with_settings(runtime, function, || self.rows.next(runtime)).map_err(fifteen::worded)?;
+        call_types::coerce_results(value.as_mut_slice(), function, (&self.types, self.gives), None, runtime)?;
+        Ok(value)
+    }
+}
+
+fn definition<'r>(runtime: &'r Runtime<'_>, function: u32) -> Result<&'r Function> {
+    let known = runtime.shared_names()?.catalog().function(function);
+    known.ok_or_else(|| Error::internal(format!("cache lookup failed for function {function}")))
+}
+
+/// The function stands for the code of DO.
+fn is_code(function: &Function) -> bool {
+    object_of(function.oid) == Some(INLINE_CODE)
+}
+
+/// Runs a function's body. EXECUTE is checked at each call, because domains and stored expressions call functions that no statement lists.
+fn in_frame<T>(runtime: &Runtime<'_>, function: &Function, body: impl FnOnce(&Frame<'_>) -> Result<T>) -> Result<T> {
     let host = runtime.host();
     runtime.authority().map_or(Ok(()), |user| user.check_execute(function.oid))?;
-    let is_code = object_of(function.oid) == Some(INLINE_CODE);
+    let is_code = is_code(function);
     let may_commit = is_code || (function.kind == b'p' && function.lang != SQL);
     let scope = runtime.call_scope().of_function(may_commit || function.volatile == b'v', may_commit);
     let result = with_settings(runtime, function, || {
-        let frame = Frame::new(runtime, &scope, is_code.then_some(function.src.as_str()))?;
-        match function.lang {
-            SQL => sql::call(&frame, function, types, arguments),
-            _ if is_code => Interpreter::new(&frame).code(function, runtime.shared_names()?),
-            _ => Interpreter::new(&frame).function(function, types, arguments),
-        }
+        body(&Frame::new(runtime, &scope, is_code.then_some(function.src.as_str()))?)
     });
     // Without a session the analyser knows no tables.
     result.map_err(|error| match error.state() == SqlState::UNDEFINED_TABLE && host.statements().is_none() {
@@ -124,6 +162,7 @@ pub(crate) fn call_trigger(
 /// Runs a body with its function's settings, and as the function's owner under SECURITY DEFINER. 54001 if calls nest too deeply.
 fn with_settings<T>(runtime: &Runtime<'_>, function: &Function, body: impl FnOnce() -> Result<T>) -> Result<T> {
     let result = if function.secdef || !function.config.is_empty() {
+        runtime.check_function_settings(&function.config)?;
         runtime.host().enter_function(&function.config, function.secdef.then_some(function.oid))?;
         let result = runtime.push_function_settings(&function.config).and_then(|()| StackGuard::run(body));
         runtime.pop_function_settings();

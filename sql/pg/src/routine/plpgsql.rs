@@ -28,7 +28,8 @@ use crate::{
     Names, Rows, Statement,
     analyze::{
         compat::{
-            dynamic_prepared, plpgsql, plpgsql_query, row_assignment, utility_parameters, utility_parameters::Argument,
+            dynamic_prepared, explain_rows, plpgsql, plpgsql_query, row_assignment, utility_parameters,
+            utility_parameters::Argument,
         },
         privileges::Authorship,
     },
@@ -150,9 +151,12 @@ impl<'a, 'b> Interpreter<'a, 'b> {
     }
 
     /// The statement of a plan with its tables locked, and how many of its rows are needed.
-    fn lock(&self, plan: &Plan) -> Result<(Rc<PreparedStatement>, Option<u64>)> {
+    fn lock(&self, plan: &Plan, parameters: &[Value]) -> Result<(Rc<PreparedStatement>, Option<u64>)> {
         let is_new = self.planning.take();
         self.check_failure()?;
+        if let Some(text) = explain_rows::statement(plan.query()) {
+            return self.explain(text, plan.query(), parameters).map(|rows| (rows, None));
+        }
         let is_parameter = matches!(plan.columns(), [column] if column.name == plpgsql::DYNAMIC_PARAMETER);
         let key = (std::ptr::from_ref(plan).addr(), if is_parameter { 0 } else { self.dynamic_text.take() });
         let (planned_in, is_dynamic, mut row_limit) = (self.frame.view(), key.1 != 0, None);
@@ -181,6 +185,15 @@ impl<'a, 'b> Interpreter<'a, 'b> {
             Ok(prepared)
         })?;
         Ok((prepared, row_limit))
+    }
+
+    /// Runs the EXPLAIN that `marker` stands for. Returns a locked query that gives its rows.
+    fn explain(&self, text: &str, marker: &Query, parameters: &[Value]) -> Result<Rc<PreparedStatement>> {
+        self.frame.runtime().call_scope().check_writes("EXPLAIN")?;
+        let text = explain_rows::with_arguments(text, (marker, parameters), self.using.take(), self.frame.runtime())?;
+        let rows = self.frame.session()?.explain(&text).map_err(|error| error.with_position(None))?;
+        self.frame.refresh()?;
+        self.frame.lock(|| self.prepare(explain_rows::result(marker, &rows)))
     }
 
     /// Runs in an interpreter of its own, which leaves the state of this one as it is.
@@ -230,7 +243,9 @@ impl<'a, 'b> Interpreter<'a, 'b> {
             |parsed| self.run_dynamic(parsed),
             |query| Ok(self.frame.run(&*self.frame.lock(|| self.prepare(query.clone()))?, &[], None)?.0),
         )?;
-        if is_query(text) {
+        if let Some(marker) = explain_rows::marker(text, false) {
+            *text = marker;
+        } else if is_query(text) {
             if let Some(corrected) = plpgsql::dynamic_statement(text, types, self.frame.cover(text)?) {
                 *text = corrected;
             }
@@ -278,7 +293,7 @@ impl Spi for Interpreter<'_, '_> {
             self.probe.replace(Some((Box::new(plan.query().clone()), parameters.to_vec())));
             return Ok((Vec::new(), count));
         }
-        let (prepared, row_limit) = self.lock(plan)?;
+        let (prepared, row_limit) = self.lock(plan, parameters)?;
         let (mut rows, count) = self.frame.run(&prepared, parameters, row_limit)?;
         if let [column] = plan.columns() {
             let mut null = Value::Null;
@@ -305,7 +320,7 @@ impl Spi for Interpreter<'_, '_> {
         _: &str,
         options: i32,
     ) -> Result<String> {
-        let (prepared, _) = self.lock(plan)?;
+        let (prepared, _) = self.lock(plan, parameters)?;
         let name = name.map_or_else(|| self.new_portal_name(), str::to_owned);
         let scroll =
             (options & (CURSOR_OPT_SCROLL | CURSOR_OPT_NO_SCROLL) != 0).then_some(options & CURSOR_OPT_SCROLL != 0);

@@ -14,43 +14,98 @@ use super::{
     cache::{PreparedStatement, SqlFunction},
     frame::Frame,
 };
-use crate::analyze::{sql_body, sql_body::SqlBody};
+use crate::{
+    analyze::{sql_body, sql_body::SqlBody},
+    functions::host::SuspendedQuery,
+    runtime::Runtime,
+};
+
+/// The rows of a function's last statement, as the values of the function.
+#[derive(Default)]
+pub(super) struct ResultRows {
+    rows: std::vec::IntoIter<Vec<Value>>,
+    /// The query that gives the rows, if it runs on demand, and its line for the context of an error.
+    query: Option<(SuspendedQuery, String)>,
+    /// The types of the columns, if they become the fields of a value.
+    fields: Option<Vec<u32>>,
+}
+
+impl ResultRows {
+    /// The next value; `None` at the end.
+    pub(super) fn next(&mut self, runtime: &Runtime<'_>) -> Result<Option<Value>> {
+        let row = match self.query.as_mut().zip(runtime.host().statements()) {
+            Some(((query, line), session)) => {
+                session.resume(query).map_err(|error| in_statement(error, line.clone()))?
+            }
+            None => self.rows.next(),
+        };
+        Ok(row.map(|row| match &self.fields {
+            Some(types) => Value::Record(Box::new(Record::new(types.clone(), row))),
+            None => row.into_iter().next().unwrap_or(Value::Null),
+        }))
+    }
+}
+
+fn in_statement(error: Error, line: String) -> Error {
+    error.with_position(None).with_context(line)
+}
 
 /// The function's value, or the values of its set.
 pub(super) fn call(
     frame: &Frame<'_>,
     function: &Function,
-    (types, gives): (&[u32], u32),
+    types: (&[u32], u32),
     arguments: &[Value],
 ) -> Result<Vec<Value>> {
+    let mut rows = start(frame, function, types, arguments, false)?;
+    match function.retset {
+        true => std::iter::from_fn(|| rows.next(frame.runtime()).transpose()).collect(),
+        false => Ok(vec![rows.next(frame.runtime())?.unwrap_or(Value::Null)]),
+    }
+}
+
+/// Runs the function's statements. With `is_lazy`, a last statement that writes nothing is only started (manual, 38.5.9).
+pub(super) fn start(
+    frame: &Frame<'_>,
+    function: &Function,
+    (types, gives): (&[u32], u32),
+    arguments: &[Value],
+    is_lazy: bool,
+) -> Result<ResultRows> {
     let first_version = cached(frame, function.oid, types)?;
-    let (script, mut last) = (&first_version.body.script, None);
+    let (script, mut result) = (&first_version.body.script, ResultRows::default());
     for (at, (_, text)) in script.statements.iter().enumerate() {
-        let context = |error: Error| {
-            error.with_position(None).with_context(format!("SQL function \"{}\" statement {}", script.name(), at + 1))
-        };
+        let line = || format!("SQL function \"{}\" statement {}", script.name(), at + 1);
+        let context = |error: Error| in_statement(error, line());
         if !script.planned(at) {
             let text = sql_body::with_arguments(frame.runtime(), function.oid, text, (types, arguments));
             text.and_then(|text| frame.run_utility(&text)).map_err(context)?;
             continue;
         }
         let prepared = frame.lock(|| prepare(frame, &first_version, at)).map_err(context)?;
-        let needs_one_row = at + 1 == script.statements.len() && !function.retset && gives != VOID;
-        let (rows, _) = frame.run(&prepared, arguments, needs_one_row.then_some(1)).map_err(context)?;
-        last = Some((prepared, rows));
+        if at + 1 < script.statements.len() || gives == VOID {
+            frame.run(&prepared, arguments, None).map_err(context)?;
+            continue;
+        }
+        let query = prepared.nested.statement.query();
+        let writes = query.write.is_some() || query.ctes.iter().any(|cte| cte.write.is_some());
+        if is_lazy && !writes && prepared.expressions.is_none() {
+            let query = frame.session()?.start(&prepared.nested, arguments, frame.runtime().call_scope());
+            result.query = Some((query.map_err(context)?, line()));
+            frame.refresh()?;
+        } else {
+            result.rows =
+                frame.run(&prepared, arguments, (!function.retset).then_some(1)).map_err(context)?.0.into_iter();
+        }
+        result.fields = builds_row(&prepared.types, gives).then(|| prepared.types.clone());
     }
-    let Some((prepared, rows)) = last.filter(|_| gives != VOID) else {
-        return Ok(if function.retset { Vec::new() } else { vec![Value::Null] });
-    };
+    Ok(result)
+}
+
+/// The columns are the fields of the function's value. A single column that is such a row already is the value.
+fn builds_row(columns: &[u32], gives: u32) -> bool {
     let is_row = |oid: u32| oid == RECORD || builtin::type_by_oid(oid).is_some_and(|row| row.kind == b'c');
-    // A column that is a row already is the value.
-    let builds =
-        is_row(gives) && !matches!(prepared.types[..], [one] if one == gives || (gives == RECORD && is_row(one)));
-    let mut values = rows.into_iter().map(|row| match builds {
-        true => Value::Record(Box::new(Record::new(prepared.types.clone(), row))),
-        false => row.into_iter().next().unwrap_or(Value::Null),
-    });
-    Ok(if function.retset { values.collect() } else { vec![values.next().unwrap_or(Value::Null)] })
+    is_row(gives) && !matches!(*columns, [one] if one == gives || (gives == RECORD && is_row(one)))
 }
 
 fn cached(frame: &Frame<'_>, oid: u32, types: &[u32]) -> Result<Rc<SqlFunction>> {

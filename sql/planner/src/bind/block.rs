@@ -22,7 +22,9 @@ const MAX_ORIGIN_DEPTH: usize = 8;
 
 impl Binder<'_, '_> {
     pub(super) fn block(&mut self, query: &Query) -> SqlResult<Block> {
-        check_comparable(&query.group, "GROUP BY")?;
+        if !has_grouping_sets(query) {
+            check_comparable(&query.group, "GROUP BY")?;
+        }
         check_comparable(&query.distinct, "DISTINCT")?;
         let tree = match &query.set_op {
             Some(operation) => self.set_query(query, operation)?,
@@ -44,20 +46,31 @@ impl Binder<'_, '_> {
             block.grouping = Some(grouping);
         }
         block.windows = self.windows(query, &mut targets, &mut block.window_keys)?;
-        // Volatile targets run from left to right, whether they are keys or not.
-        for (at, target) in targets.iter_mut().enumerate() {
-            if let Some(item) = query.sort.iter().chain(&query.distinct).find(|item| item.target == at) {
-                self.key(item, target, &mut block.projection);
-            }
-            let column = self.register(target.clone(), &mut block.projection);
-            block.output.extend((!query.targets[at].junk).then_some(column));
-        }
+        self.project(query, &mut targets, &mut block);
         block.distinct = self.keys(&query.distinct, &mut targets, &mut block.projection);
         block.is_distinct_on = query.distinct_on;
         block.sort = self.keys(&query.sort, &mut targets, &mut block.projection);
         block.row_marks = mem::take(&mut self.level.row_marks);
         block.origin = self.origin(query, &block.output);
         Ok(block)
+    }
+
+    /// Gives each target a register. Volatile targets run from left to right, whether they are keys or not.
+    fn project(&mut self, query: &Query, targets: &mut [Expr], block: &mut Block) {
+        let own_key = |at: usize| query.sort.iter().chain(&query.distinct).find(|item| item.target == at);
+        // As in PostgreSQL, a volatile target that equals a key of ORDER BY has that key's value.
+        let equal_key = |target: &Expr| {
+            query.sort.iter().find(|item| targets[item.target] == *target && self.state.estimator.is_volatile(target))
+        };
+        let keys =
+            Vec::from_iter(targets.iter().enumerate().map(|(at, target)| own_key(at).or_else(|| equal_key(target))));
+        for (at, key) in keys.into_iter().enumerate() {
+            if let Some(item) = key {
+                self.key(item, &mut targets[item.target], &mut block.projection);
+            }
+            let column = self.register(targets[key.map_or(at, |item| item.target)].clone(), &mut block.projection);
+            block.output.extend((!query.targets[at].junk).then_some(column));
+        }
     }
 
     /// `None` where the columnar engine has certainly no use for the query.
@@ -114,6 +127,9 @@ impl Binder<'_, '_> {
             false => Some(vec![query.group.iter().map(|item| item.target).collect()]),
         };
         let mut sets: Vec<_> = sets.ok_or_else(SqlError::too_complex)?.iter().map(positions).collect();
+        for set in &sets {
+            check_comparable(set.iter().map(|at| &query.group[*at]), "GROUP BY")?;
+        }
         // Totals follow their details.
         sets.sort_by_key(|set| Reverse(set.len()));
         let groupings = self.level.groupings.iter().map(|(column, targets)| (*column, positions(targets))).collect();
@@ -197,8 +213,11 @@ fn window_order(query: &Query) -> Vec<usize> {
 }
 
 /// 0A000, as in PostgreSQL, for keys that can neither all be sorted nor all be hashed.
-pub(super) fn check_comparable(keys: &[SortGroup], clause: &str) -> SqlResult<()> {
-    if keys.iter().all(|key| key.sort != 0) || keys.iter().all(|key| key.hashable) {
+pub(super) fn check_comparable<'k>(
+    keys: impl IntoIterator<Item = &'k SortGroup> + Clone,
+    clause: &str,
+) -> SqlResult<()> {
+    if keys.clone().into_iter().all(|key| key.sort != 0) || keys.into_iter().all(|key| key.hashable) {
         return Ok(());
     }
     Err(not_implementable(clause, "Some of the datatypes only support hashing, while others only support sorting."))

@@ -9,8 +9,8 @@ use super::{Binder, relation::Source};
 use crate::{
     cost, finalize,
     join::{DerivedRelation, DerivedSource, JoinTree},
-    logical::{Block, planned_relation},
-    plan::{Branch, ColumnId, CtePlan, CteScan, Estimate, Node, NodeKind, TransitionScan, WorkTableScan},
+    logical::planned_relation,
+    plan::{Branch, CtePlan, CteScan, Estimate, Node, NodeKind, TransitionScan, WorkTableScan},
 };
 
 /// The expected rows of a work table or a transition table. Most hold few, so lookups should win over full scans.
@@ -21,8 +21,6 @@ pub(super) struct CteScope {
     name: String,
     /// It becomes a subquery of each reader, unless it turns out volatile.
     may_inline: bool,
-    /// Its only reader stands in the FROM of the query that defines it.
-    has_direct_reader: bool,
     /// How many of the entries of [`Binder::ctes`] it sees itself.
     visible: usize,
     /// Its position in [`crate::plan::Plan::ctes`], once it is planned.
@@ -36,11 +34,9 @@ impl Binder<'_, '_> {
         for (at, cte) in query.ctes.iter().enumerate() {
             let later = &query.ctes[if query.recursive { 0 } else { at + 1 }..];
             let is_shared = readers_in(query, later, &cte.name) > 1;
-            let mut references = query.relations.iter().flat_map(|relation| &relation.cte);
-            let has_direct_reader = !is_shared && references.any(|reference| reference.name == cte.name);
             let may_inline = !cte.recursive && !cte.materialized.unwrap_or(is_shared);
             let visible = first + if query.recursive { query.ctes.len() } else { at };
-            self.ctes.push(CteScope { name: cte.name.clone(), may_inline, has_direct_reader, visible, plan: None });
+            self.ctes.push(CteScope { name: cte.name.clone(), may_inline, visible, plan: None });
         }
         for (at, cte) in query.ctes.iter().enumerate().filter(|(_, cte)| cte.write.is_some()) {
             let rows = self.in_definition(first + at, |binder| binder.statement(&cte.query, None))?;
@@ -79,14 +75,8 @@ impl Binder<'_, '_> {
             Some(cte) => cte,
             None => {
                 let block = self.in_definition(at, |binder| binder.query(copy()?))?;
-                let mut usage = self.usage();
-                let (is_volatile, outer_columns) = (usage.block(&block).is_volatile, usage.outer_columns());
-                if self.ctes[at].may_inline && !is_volatile {
+                if self.ctes[at].may_inline && !self.usage().block(&block).is_volatile {
                     return Ok(Source::Block(block));
-                }
-                // Stored rows would serve the next outer row too, if that has equal values.
-                if is_volatile && !outer_columns.is_empty() && self.ctes[at].has_direct_reader {
-                    return self.volatile_relation(block, outer_columns);
                 }
                 let rows = self.plan_whole(block, None)?;
                 self.add_cte(at, rows, false)
@@ -99,18 +89,13 @@ impl Binder<'_, '_> {
         }
         let estimate = cost::per_row(plan.root.estimate, cost::ROW, plan.root.estimate.rows);
         let scan = NodeKind::CteScan(CteScan { alias: relation.name.clone(), cte, columns: columns.clone() });
-        Ok(Source::Leaf(
-            planned_relation(Node::new(scan, estimate), columns.clone(), plan.outer_columns.clone()),
-            columns,
-        ))
-    }
-
-    /// A query that runs whole, once for each run of its reader.
-    fn volatile_relation(&mut self, block: Block, outer_columns: Vec<ColumnId>) -> SqlResult<Source> {
-        let Branch { node, columns } = self.plan_whole(block, None)?;
-        let (source, unique_keys) = (DerivedSource::Node(node), Vec::new());
-        let relation =
-            DerivedRelation { source, columns: columns.clone(), outer_columns, is_volatile: true, unique_keys };
+        let relation = DerivedRelation {
+            source: DerivedSource::Node(Node::new(scan, estimate)),
+            columns: columns.clone(),
+            outer_columns: plan.outer_columns.clone(),
+            is_volatile: finalize::varies_by_outer_row(&plan.root),
+            unique_keys: Vec::new(),
+        };
         Ok(Source::Leaf(JoinTree::Derived(relation), columns))
     }
 

@@ -10,7 +10,7 @@ use pg::{
 use super::{Binder, from::Position};
 use crate::{
     cost::SubplanSummary,
-    expression::{Assignments, Columns, returns_set, substitute},
+    expression::{Assignments, Columns, as_subplan, returns_set, substitute},
     join::JoinTree,
     logical::{Block, SubLink, SubQuery, inner_join, into_items, items_of, outer_join, tree_columns},
     plan::{ColumnId, JoinType, SubplanId},
@@ -33,7 +33,14 @@ impl Binder<'_, '_> {
             let subquery = self.sublink_query(link)?;
             let left: Columns = items.iter().flat_map(tree_columns).collect();
             if self.can_join(&subquery, &left) {
-                let (right, on) = self.join_input(subquery, &left);
+                let (right, mut on) = self.join_input(subquery, &left);
+                if join_type == JoinType::Semi {
+                    // What reads only the left side is tested once for its row, and not for each pair.
+                    let own = tree_columns(&right);
+                    conditions.extend(on.extract_if(.., |part| {
+                        link.test.is_none() && self.state.estimator.columns(part).is_disjoint(&own)
+                    }));
+                }
                 items = vec![outer_join(join_type, inner_join(items, Vec::new()), right, on)];
                 continue;
             }
@@ -68,12 +75,23 @@ impl Binder<'_, '_> {
     fn join_input(&mut self, SubQuery { mut block, test, .. }: SubQuery, left: &Columns) -> (JoinTree, Vec<Expr>) {
         let Some(mut test) = test else {
             let conditions = self.take_lateral_conditions(&mut block.tree, left);
+            conditions.iter().for_each(|condition| self.adopt_sublinks(condition));
             return (block.tree, conditions);
         };
         let output = block.output.clone();
         let (tree, values) = self.subquery(block, Position { is_nullable: false, reach: self.next_column() }, false);
         substitute(&mut test, &output.into_iter().zip(values).collect::<Assignments>());
         (tree, vec![test])
+    }
+
+    /// A condition has moved up to this query, so its subqueries are correlated with this query's rows.
+    fn adopt_sublinks(&mut self, condition: &Expr) {
+        condition.find(0, &mut |part, _| {
+            if let SubLink::Unplanned(subquery) = &mut self.state.sublinks[as_subplan(part)?.index()] {
+                subquery.level_start = subquery.level_start.min(self.level.start);
+            }
+            None::<()>
+        });
     }
 
     /// The expression that runs a subquery as a subplan.
@@ -103,8 +121,9 @@ impl Binder<'_, '_> {
         }
         let test = link.test.as_ref().map(|test| self.test(test, &block.output)).transpose()?;
         // A query without FROM computes the expression once for each row of the queries around it.
-        let level_start = if self.level.relations.is_empty() { ColumnId(0) } else { self.level.start };
-        Ok(SubQuery { kind: link.kind, block, test, level_start, updated_row: Vec::new() })
+        let has_level_rows = !self.level.relations.is_empty();
+        let level_start = if has_level_rows { self.level.start } else { ColumnId(0) };
+        Ok(SubQuery { kind: link.kind, block, test, level_start, has_level_rows, updated_row: Vec::new() })
     }
 
     /// The block has a row exactly if its FROM and WHERE have one (PostgreSQL's `simplify_EXISTS_query`).

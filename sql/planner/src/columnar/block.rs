@@ -13,6 +13,9 @@ use crate::{
     state::PlannerState,
 };
 
+/// Most relations or branches of one query level. The engine plans them as a tree of that depth, in more than linear time.
+const MAX_RELATIONS: usize = 101;
+
 /// The block of a query and its arguments. `scans` are those of its row plan. `None` for a query that must not leave the executor.
 pub(super) fn prepare(state: &PlannerState, mut query: Query, scans: &[&Scan]) -> Option<(ColumnarBlock, Vec<Scalar>)> {
     state.request.runtime.activate();
@@ -20,6 +23,7 @@ pub(super) fn prepare(state: &PlannerState, mut query: Query, scans: &[&Scan]) -
     query.ctes.clear();
     let (mut tables, mut is_closed) = (BTreeMap::new(), !tree::reads_outer(&query));
     tree::visit_queries(&query, &mut |query| {
+        is_closed &= query.relations.len() <= MAX_RELATIONS;
         is_closed &= query.row_marks.is_empty() && !query.exprs().into_iter().any(tree::is_volatile);
         is_closed =
             is_closed && query.relations.iter().all(|relation| add_relation(state, relation, scans, &mut tables));

@@ -39,7 +39,10 @@ impl<'a> ExprWriter<'a> {
             leaves += usize::from(node.inputs().is_empty());
             match &*node.kind {
                 NodeKind::Project(own) => exprs.extend(own.columns.iter().map(|(id, value)| (*id, value.expr()))),
-                NodeKind::ProjectSet(own) => exprs.extend(own.calls.iter().map(|(id, call)| (*id, call.expr()))),
+                NodeKind::ProjectSet(own) => {
+                    exprs.extend(own.calls.iter().map(|(id, call)| (*id, call.expr())));
+                    exprs.extend(own.columns.iter().map(|(id, value)| (*id, value.expr())));
+                }
                 NodeKind::Aggregate(own) => exprs.extend(own.calls.iter().map(|(id, call)| (*id, call.expr()))),
                 NodeKind::Window(own) => exprs.extend(own.calls.iter().map(|(id, call)| (*id, call.expr()))),
                 NodeKind::ModifyTable(own) => {

@@ -153,6 +153,8 @@ pub(crate) struct SubQuery {
     pub test: Option<Expr>,
     /// The first register of the query that holds the expression. Lower registers belong to the queries around that.
     pub level_start: ColumnId,
+    /// The query that it stands in has a FROM.
+    pub has_level_rows: bool,
     /// For `SET (a, b) = (SELECT …)`: the registers of the updated row.
     pub updated_row: Vec<ColumnId>,
 }

@@ -59,6 +59,22 @@ pub struct Subplan {
     pub outer_columns: Vec<ColumnId>,
     /// It runs at every evaluation: it is correlated with its own query level and volatile.
     pub reruns: bool,
+    /// For a volatile subquery, the outer registers of its own query level. They count as changed at each of its runs.
+    pub row_columns: Vec<ColumnId>,
+}
+
+impl Subplan {
+    /// A subquery whose result depends only on the values of its outer registers.
+    pub(crate) fn new(kind: SubplanKind, root: Node, output: Vec<ColumnId>) -> Self {
+        Subplan {
+            kind,
+            outer_columns: root.outer_columns.clone(),
+            root,
+            output,
+            reruns: false,
+            row_columns: Vec::new(),
+        }
+    }
 }
 
 /// How the rows of a subquery become one value (manual, 9.23).

@@ -178,6 +178,8 @@ pub struct ProjectSet {
     pub input: Node,
     /// Calls without set-returning arguments.
     pub calls: Vec<(ColumnId, SetCall)>,
+    /// Volatile targets beside the calls. As in PostgreSQL, they also run at the step which finds that all calls have ended.
+    pub columns: Vec<(ColumnId, Scalar)>,
 }
 
 /// OFFSET and LIMIT.

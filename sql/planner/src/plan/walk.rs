@@ -78,7 +78,10 @@ impl Node {
     pub fn exprs(&self) -> Vec<&Expr> {
         let scalars: Vec<&Scalar> = match &*self.kind {
             NodeKind::FunctionScan(scan) => return scan.calls.iter().map(|(call, _)| call.expr()).collect(),
-            NodeKind::ProjectSet(project) => return project.calls.iter().map(|(_, call)| call.expr()).collect(),
+            NodeKind::ProjectSet(project) => {
+                let calls = project.calls.iter().map(|(_, call)| call.expr());
+                return calls.chain(project.columns.iter().map(|(_, value)| value.expr())).collect();
+            }
             NodeKind::Aggregate(aggregate) => return aggregate.calls.iter().map(|(_, call)| call.expr()).collect(),
             NodeKind::Window(window) => {
                 return window.calls.iter().map(|(_, call)| call.expr()).chain(window.frame.exprs()).collect();
@@ -133,7 +136,7 @@ impl Node {
                 scan.calls.iter().flat_map(|(_, columns)| columns).chain(&scan.ordinality).copied().collect()
             }
             NodeKind::Project(project) => targets(&project.columns),
-            NodeKind::ProjectSet(project) => targets(&project.calls),
+            NodeKind::ProjectSet(project) => [targets(&project.calls), targets(&project.columns)].concat(),
             NodeKind::Aggregate(aggregate) => {
                 let groupings = aggregate.grouping_sets.iter().flat_map(|sets| targets(&sets.groupings));
                 groupings.chain(targets(&aggregate.calls)).collect()

@@ -17,7 +17,7 @@ use crate::{
 /// `conditions` are the conjuncts of ON, and `read` has the registers that are read above the join.
 pub(super) fn is_removable(state: &PlannerState, right: &JoinTree, conditions: &[Expr], read: &Columns) -> bool {
     let own = tree_columns(right);
-    if !own.is_disjoint(read) || Usage::new(&state.estimator).trees([right]).exprs(conditions).is_volatile {
+    if !own.is_disjoint(read) || Usage::new(&state.estimator).trees([right]).is_volatile {
         return false;
     }
     let sides = conditions.iter().filter_map(as_equality).flat_map(|(left, right, _)| [(left, right), (right, left)]);

@@ -14,7 +14,7 @@ use crate::{
     expression::{Columns, as_equality, as_subplan, conjuncts, take, try_walk},
     finalize,
     logical::{Block, SubLink, SubQuery, Usage, inner_join, items_of},
-    plan::{ColumnId, JoinKey, Node, Scalar, Subplan, SubplanId, SubplanKind},
+    plan::{JoinKey, Node, Scalar, Subplan, SubplanId, SubplanKind},
     state::PlannerState,
     upper,
 };
@@ -54,8 +54,11 @@ fn plan_sublink(state: &mut PlannerState, id: SubplanId, mut subquery: SubQuery)
     let is_volatile = is_correlated && !root.is_repeatable;
     let mut plan = match hashed {
         Some(plan) => plan,
-        None => new_subplan(subplan_kind(state, &subquery, is_correlated)?, root, subquery.block.output),
+        None => Subplan::new(subplan_kind(state, &subquery, is_correlated)?, root, subquery.block.output),
     };
+    if is_volatile && subquery.has_level_rows {
+        plan.row_columns.extend(plan.outer_columns.iter().filter(|column| **column >= subquery.level_start));
+    }
     // Each assigned column evaluates the subquery of SET, which must run once for the row.
     match plan.kind {
         SubplanKind::Row if is_volatile => plan.outer_columns.extend(subquery.updated_row),
@@ -80,10 +83,6 @@ fn plan_root(state: &mut PlannerState, block: &Block, rows: Option<f64>) -> SqlR
     let mut root = upper::plan_query(state, block, rows)?;
     finalize::resolve_columns(state, &mut root, &block.output);
     Ok(root)
-}
-
-fn new_subplan(kind: SubplanKind, root: Node, output: Vec<ColumnId>) -> Subplan {
-    Subplan { kind, outer_columns: root.outer_columns.clone(), root, output, reruns: false }
 }
 
 fn subplan_kind(state: &PlannerState, subquery: &SubQuery, is_correlated: bool) -> SqlResult<SubplanKind> {
@@ -132,5 +131,5 @@ fn hashed_exists(state: &mut PlannerState, subquery: &SubQuery, correlated: &Nod
     let block = Block::new(inner_join(items.to_vec(), local.into_iter().cloned().collect()), output);
     let root = plan_root(state, &block, None)?;
     let is_cheaper = root.estimate.total <= RUNS_PER_HASH_TABLE * correlated.estimate.total;
-    Ok(is_cheaper.then(|| new_subplan(SubplanKind::Hashed(keys), root, block.output)))
+    Ok(is_cheaper.then(|| Subplan::new(SubplanKind::Hashed(keys), root, block.output)))
 }

@@ -9,7 +9,7 @@ use pg::{
 use super::{
     goal::{group_order, window_order},
     projection::project,
-    stream::{Stream, group_count, row_cost},
+    stream::{Stream, group_count, needs_sort, row_cost},
 };
 use crate::{
     cost,
@@ -26,8 +26,9 @@ const SORTED_GROUP_ROWS: f64 = 1000.0;
 pub(super) fn aggregate(state: &mut PlannerState, input: Stream, block: &Block, grouping: &Grouping) -> Stream {
     let Grouping { keys, sets, .. } = grouping;
     let mut input = project(state, input, grouping.inputs.clone());
-    let is_small = input.node.estimate.rows <= SORTED_GROUP_ROWS && sets.is_none();
-    if is_small && !input.is_grouped_by(keys) && grouping.calls.iter().any(|(_, call)| sorts_rows(call)) {
+    let is_small = input.node.estimate.rows <= SORTED_GROUP_ROWS;
+    let sorts = needs_sort(state, keys) || (is_small && grouping.calls.iter().any(|(_, call)| sorts_rows(call)));
+    if sorts && sets.is_none() && !input.is_grouped_by(keys) {
         input = input.sort(&group_order(block, grouping), None);
     }
     let (is_sorted, below) = (sets.is_none() && input.is_grouped_by(keys), input.node.estimate);

@@ -14,6 +14,7 @@ mod locking;
 mod min_max;
 mod projection;
 mod push_down;
+mod run_condition;
 mod set_operation;
 mod stream;
 mod subquery;
@@ -35,7 +36,7 @@ use crate::{
     expression::Columns,
     logical::{Block, Usage, reduce_outer_joins, table_columns},
     modify,
-    plan::{Node, RecheckStep, Scalar},
+    plan::{Node, NodeKind, RecheckStep, Scalar},
     state::PlannerState,
 };
 
@@ -49,6 +50,7 @@ fn plan_block(state: &mut PlannerState, block: &Block, conditions: Vec<Expr>, de
     state.check_interrupts()?;
     let mut restricted = Cow::Borrowed(block);
     let above = push_down::push_into_block(state, &mut restricted, conditions.clone())?;
+    run_condition::limit_block(&mut restricted, &above);
     let stream = plan_clauses(state, &restricted, &demand.below_filter(state, &above))?.filter(state, above);
     let Some(origin) = block.origin.as_ref().filter(|_| conditions.is_empty() || !block.is_barrier) else {
         return Ok(stream);
@@ -59,10 +61,21 @@ fn plan_block(state: &mut PlannerState, block: &Block, conditions: Vec<Expr>, de
         wanted_rows: demand.rows,
         loses_order: !demand.can_hash
             && common_prefix(&stream.order, &demand.order) > common_prefix(&order, &demand.order),
-        only_projects: block.is_plain() && conditions.is_empty(),
+        only_projects: conditions.is_empty() && (block.is_plain() || has_small_windows(block, &stream.node)),
     };
     let leaf = columnar::choose(state, &stream.node, offer, || origin.result_query(&block.output, &conditions));
     Ok(leaf.map_or(stream, |node| Stream { node, order }))
+}
+
+/// The block's windows read so few rows of its joins that the columnar engine would gain nothing, and lose the partitions' order.
+fn has_small_windows(block: &Block, plan: &Node) -> bool {
+    const FEW_ROWS: f64 = 1000.0;
+    let mut nodes = std::iter::successors(Some(plan), |node| node.inputs().first().copied());
+    !block.windows.is_empty()
+        && block.grouping.is_none()
+        && nodes
+            .find(|node| matches!(*node.kind, NodeKind::Window(_)))
+            .is_some_and(|node| node.estimate.rows < FEW_ROWS)
 }
 
 fn plan_clauses(state: &mut PlannerState, block: &Block, demand: &Demand) -> SqlResult<Stream> {
@@ -79,8 +92,12 @@ fn plan_clauses(state: &mut PlannerState, block: &Block, demand: &Demand) -> Sql
     if !block.row_marks.is_empty() {
         recheck.extend(early.iter().map(|(column, expr)| RecheckStep::Assign(*column, Scalar::new(expr.clone()))));
     }
+    // PostgreSQL computes volatile keys of DISTINCT for all rows, also under a LIMIT. A sort does that.
+    let reads_all = block.limit.count.is_some()
+        && !block.distinct.is_empty()
+        && early.iter().any(|(_, expr)| state.estimator.is_volatile(expr));
     stream = projection::project(state, stream, early);
-    if block.is_distinct_on {
+    if block.is_distinct_on || reads_all {
         stream = stream.sort(&distinct_order(block), None);
     }
     if !block.distinct.is_empty() {

@@ -49,8 +49,13 @@ pub(super) fn project(
         let rows = calls.iter().map(|(_, call)| call_rows(state, call)).fold(1.0, f64::max);
         let per_row = row_cost(state, calls.iter().map(|(_, call)| call)) + rows * cost::ROW;
         let estimate = cost::per_row(node.estimate, per_row, node.estimate.rows * rows);
+        // The node computes the whole select list if no expression stands above its calls.
+        let results: Columns = calls.iter().map(|(column, _)| *column).collect();
+        let is_top = assignments.iter().all(|(_, expr)| state.estimator.columns(expr).is_disjoint(&results));
+        let volatile = assignments.extract_if(.., |(_, expr)| is_top && state.estimator.is_volatile(expr));
+        let columns = volatile.map(|(column, expr)| (column, Scalar::new(expr))).collect();
         let calls = calls.into_iter().map(|(column, call)| (column, SetCall::in_select_list(call))).collect();
-        node = Node::new(NodeKind::ProjectSet(ProjectSet { input: node, calls }), estimate);
+        node = Node::new(NodeKind::ProjectSet(ProjectSet { input: node, calls, columns }), estimate);
     }
     if !assignments.is_empty() {
         node = super::batching::join_subqueries(state, node, &mut assignments);

@@ -66,7 +66,10 @@ impl Stream {
         Stream { node: Node::new(NodeKind::Sort(sort), estimate), order: keys.to_vec() }
     }
 
-    pub fn distinct(self, state: &PlannerState, keys: &[SortKey]) -> Self {
+    pub fn distinct(mut self, state: &PlannerState, keys: &[SortKey]) -> Self {
+        if needs_sort(state, keys) && !self.is_grouped_by(keys) {
+            self = self.sort(keys, None);
+        }
         let (is_sorted, input) = (self.is_grouped_by(keys), self.node.estimate);
         let per_row = keys.len() as f64 * cost::OPERATOR + if is_sorted { 0.0 } else { cost::HASH_BUILD };
         let estimate = cost::per_row(input, per_row, group_count(state, keys, input.rows));
@@ -89,4 +92,9 @@ impl Stream {
         let node = Node::new(NodeKind::Limit(Limit { input: self.node, offset, count, ties }), estimate);
         Stream { node, order: self.order }
     }
+}
+
+/// Anonymous rows are sorted and not hashed, as in PostgreSQL. The sort reports fields that cannot be compared.
+pub(super) fn needs_sort(state: &PlannerState, keys: &[SortKey]) -> bool {
+    keys.iter().any(|key| state.columns[key.column.index()].type_oid == pg::oid::RECORD)
 }

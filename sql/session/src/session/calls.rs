@@ -13,7 +13,7 @@ use catalog::{
     table_locks::Mode,
     types::{Datum, FormatSettings, PgType, values},
 };
-use pg::{CallScope, Value, authority::Authority, facts::DateSettings, host::StatementHost};
+use pg::{CallScope, Value, authority::Authority, facts::ValueSettings, host::StatementHost};
 
 use super::{Session, host::SessionHost};
 
@@ -62,10 +62,20 @@ impl pg::Host for SessionHost<'_> {
             .then(|| self.session.borrow().shared_facts().transaction_start)
     }
 
-    fn date_settings(&self) -> Option<DateSettings> {
+    fn value_settings(&self) -> Option<ValueSettings> {
         let session = self.calls.has_requested.get().then(|| self.session.borrow())?;
-        let FormatSettings { ref time_zone, date_format, interval_style, .. } = session.settings.format;
-        Some(DateSettings { zone: time_zone.clone(), date_format, interval_style })
+        let format = &session.settings.format;
+        let FormatSettings { date_format, interval_style, extra_float_digits, bytea_escape, text_search, .. } = *format;
+        let (zone, extensions) = (format.time_zone.clone(), Arc::clone(&format.extensions));
+        Some(ValueSettings {
+            zone,
+            date_format,
+            interval_style,
+            extra_float_digits,
+            bytea_escape,
+            text_search,
+            extensions,
+        })
     }
 
     fn enter_function(&self, settings: &[String], definer: Option<u32>) -> pg::Result<()> {

@@ -8,7 +8,7 @@ use catalog::{
     types::{Datum, PgType},
 };
 use futures::future::BoxFuture;
-use pg::ddl::{AlterAction, AlterTable, ColumnDefinition, CreateTable, CreateTableAs, Ddl};
+use pg::ddl::{AlterAction, AlterTable, ColumnDefinition, CreateTable, CreateTableAs, Ddl, RelationName};
 use sqlparser::ast::Statement;
 
 use super::{
@@ -42,14 +42,8 @@ impl Session {
     ) -> BoxFuture<'a, SqlResult<Running>> {
         Box::pin(async move {
             self.open(false)?;
-            let made = match parse_one(&create.query)? {
-                Command::Sql(statement) if matches!(*statement, Statement::Execute { .. }) => {
-                    let (prepared, params) = self.executed(&statement)?;
-                    let create = CreateTableAs { query: prepared.sql.to_string(), ..create.clone() };
-                    self.make_and_fill(&create, (&prepared.plan.param_types, &params), false).await?
-                }
-                _ => self.make_and_fill(create, (types, params), false).await?,
-            };
+            let (create, types, params) = self.resolve_execute(create, (types, params))?;
+            let made = self.make_and_fill(&create, (&types, &params), false).await?;
             if single {
                 self.commit().await?;
             }
@@ -67,6 +61,38 @@ impl Session {
         (types, params): (&[PgType], &[Datum]),
         is_view: bool,
     ) -> SqlResult<Made> {
+        let Some(name) = self.create_result_table(create, types).await? else { return Ok(Made::Nothing) };
+        let made = match create.with_data {
+            true => {
+                Made::Filled(self.fill(create.insert_statement(&name.to_string())?, (types, params)).await?.inserted()?)
+            }
+            false => Made::Empty,
+        };
+        self.finish_result_table(create, name, is_view).await.map(|()| made)
+    }
+
+    /// The statement with the prepared query in the place of an EXECUTE, and the types and values of its parameters.
+    pub(super) fn resolve_execute(
+        &mut self,
+        create: &CreateTableAs,
+        (types, params): (&[PgType], &[Datum]),
+    ) -> SqlResult<(CreateTableAs, Vec<PgType>, Vec<Datum>)> {
+        match parse_one(&create.query)? {
+            Command::Sql(statement) if matches!(*statement, Statement::Execute { .. }) => {
+                let (prepared, params) = self.executed(&statement)?;
+                let create = CreateTableAs { query: prepared.sql.to_string(), ..create.clone() };
+                Ok((create, prepared.plan.param_types.clone(), params))
+            }
+            _ => Ok((create.clone(), types.to_vec(), params.to_vec())),
+        }
+    }
+
+    /// Creates the empty table, and returns the name to fill it under. `None` if IF NOT EXISTS has found one.
+    pub(super) async fn create_result_table(
+        &mut self,
+        create: &CreateTableAs,
+        types: &[PgType],
+    ) -> SqlResult<Option<RelationName>> {
         let mut table = CreateTable { columns: self.result_columns(create, types)?, ..create.table.clone() };
         let ((mut name, exists), wanted) = (self.new_relation(&table)?, &create.table.name.name);
         // The new table must not hide a relation from its own query, so it may get its name last.
@@ -78,15 +104,17 @@ impl Session {
         let notices = self.notices.len();
         self.schema_change(SchemaStatement::Ddl(&Ddl::CreateTable(table), &create.query), false).await?;
         // The only notice of such a CREATE TABLE is that of IF NOT EXISTS.
-        if self.notices.len() > notices {
-            return Ok(Made::Nothing);
-        }
-        let made = match create.with_data {
-            true => {
-                Made::Filled(self.fill(create.insert_statement(&name.to_string())?, (types, params)).await?.inserted()?)
-            }
-            false => Made::Empty,
-        };
+        Ok((self.notices.len() == notices).then_some(name))
+    }
+
+    /// Gives the filled table its final name, and makes it a materialized view if `is_view`.
+    pub(super) async fn finish_result_table(
+        &mut self,
+        create: &CreateTableAs,
+        name: RelationName,
+        is_view: bool,
+    ) -> SqlResult<()> {
+        let wanted = &create.table.name.name;
         if is_view {
             let change = Change::Close {
                 name: &name,
@@ -95,12 +123,12 @@ impl Session {
             };
             self.schema_change(SchemaStatement::Materialized(&change), false).await?;
         }
-        if may_hide {
+        if name.name != *wanted {
             let actions = vec![AlterAction::Rename(wanted.clone())];
             let rename = AlterTable { class: Class::Table, name, if_exists: false, only: false, actions };
             self.schema_change(SchemaStatement::Ddl(&Ddl::AlterTable(rename), &create.query), false).await?;
         }
-        Ok(made)
+        Ok(())
     }
 
     /// The columns of the new table. `types` are those of the query's parameters.

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use catalog::{
     error::{SqlError, SqlResult},
-    types::{Datum, values},
+    types::{Datum, PgType, values},
 };
 use executor::{
     Executor,
@@ -13,7 +13,7 @@ use executor::{
 };
 use futures::future::BoxFuture;
 use kv::RoundTrips;
-use pg::Value;
+use pg::{Value, ddl::Utility};
 use planner::{
     explain::{self, ExplainNode, ExplainQuery, Options, PlanExplainer, Property},
     plan::{ColumnarOperator, Instrumentation},
@@ -24,7 +24,7 @@ use sqlparser::ast::Statement;
 use super::{
     Session, Step,
     host::HostScope,
-    portal::{Portal, Progress, Running, Tag},
+    portal::{CursorOptions, Portal, Progress, Running, Tag},
     query::QueryOptions,
     step::RowShape,
 };
@@ -32,8 +32,11 @@ use crate::{
     keyplan::{self, KeyPlan, explain::region_lines, run::Rows},
     plan::PlanKind,
     scalar::Env,
-    statement::{Command, ExplainStatement, InnerStatement},
+    statement::{Command, ExplainStatement, InnerStatement, check_no_parameters, parse_one},
 };
+
+/// The types and the values of a statement's parameters.
+type Parameters<'a> = (&'a [PgType], &'a [Datum]);
 
 /// The plan of one query, and what its run has taken.
 struct QueryReport {
@@ -51,21 +54,7 @@ impl Session {
         single: bool,
     ) -> BoxFuture<'a, SqlResult<Running>> {
         Box::pin(async move {
-            self.open(false)?;
-            let (began, InnerStatement { sql, at, command }) = (self.gateway.config().clock.now(), &explain.inner);
-            let prepared = self.prepare_command(sql.clone(), command.clone(), outer.plan.param_types.clone());
-            let prepared = prepared.map_err(|error| error.shifted(*at))?;
-            let (prepared, params) = match &prepared.command {
-                Command::Sql(statement) if matches!(**statement, Statement::Execute { .. }) => {
-                    self.executed(statement)?
-                }
-                _ => (Arc::new(prepared), outer.params.clone()),
-            };
-            let queries = self.explain_portal(Portal::new(prepared, params), explain.options, began).await;
-            self.transaction.round_trips = None;
-            let returned = self.return_sequence_values();
-            let rows = explain::render(&queries?, explain.options);
-            returned?;
+            let rows = self.explain_rows(explain, (&outer.plan.param_types, &outer.params)).await?;
             if single {
                 self.commit().await?;
             }
@@ -75,6 +64,82 @@ impl Session {
             let shape = Arc::new(RowShape { types: vec![column_type], settings: self.settings.format.clone() });
             Ok(super::run::few(shape, Rows { count: datums.len(), datums }, Tag::Fixed("EXPLAIN".to_owned())))
         })
+    }
+
+    /// Runs the EXPLAIN of a function. The statements of functions have no key plans.
+    pub(super) async fn explain_nested(&mut self, text: &str) -> SqlResult<Vec<String>> {
+        check_no_parameters(text)?;
+        let Command::Explain(explain) = parse_one(text)? else { return Err(SqlError::internal("no EXPLAIN")) };
+        let mut explain = Arc::unwrap_or_clone(explain);
+        explain.inner.command = for_executor(&explain.inner.command);
+        self.explain_rows(&explain, (&[], &[])).await
+    }
+
+    async fn explain_rows(&mut self, explain: &ExplainStatement, parameters: Parameters<'_>) -> SqlResult<Vec<String>> {
+        self.open(false)?;
+        let outer_trips = self.transaction.round_trips.clone();
+        let queries = match &explain.inner.command {
+            Command::Utility(parsed) => Box::pin(self.explain_create_as(parsed, explain, parameters)).await,
+            _ => self.explain_inner(&explain.inner, parameters, explain.options).await,
+        };
+        self.transaction.round_trips = outer_trips;
+        let returned = self.return_sequence_values();
+        let rows = explain::render(&queries?, explain.options);
+        returned.map(|()| rows)
+    }
+
+    /// Explains a query, a write, EXECUTE or DECLARE.
+    async fn explain_inner(
+        &mut self,
+        inner: &InnerStatement,
+        (types, params): Parameters<'_>,
+        options: Options,
+    ) -> SqlResult<Vec<ExplainQuery>> {
+        let began = self.gateway.config().clock.now();
+        let prepared = self.prepare_command(inner.sql.clone(), inner.command.clone(), types.to_vec());
+        let prepared = prepared.map_err(|error| error.shifted(inner.at))?;
+        let portal = match &inner.command {
+            Command::Sql(statement) if matches!(**statement, Statement::Execute { .. }) => {
+                self.executed(statement).map(|(prepared, params)| Portal::new(prepared, params))?
+            }
+            Command::Declare(declare) => {
+                let query =
+                    self.prepare_command(declare.cursor.query.clone(), for_executor(&declare.query), types.to_vec())?;
+                let cursor = CursorOptions { scroll: declare.cursor.scroll, is_binary: false, is_pinned: false };
+                Portal { cursor: Some(cursor), ..Portal::new(Arc::new(query), params.to_vec()) }
+            }
+            _ => Portal::new(Arc::new(prepared), params.to_vec()),
+        };
+        Box::pin(self.explain_portal(portal, options, began)).await
+    }
+
+    /// Explains the query of a new table or materialized view. ANALYZE creates that, and explains the INSERT that fills it.
+    async fn explain_create_as(
+        &mut self,
+        parsed: &pg::Parsed,
+        explain: &ExplainStatement,
+        parameters: Parameters<'_>,
+    ) -> SqlResult<Vec<ExplainQuery>> {
+        let (create, is_view) = match Utility::of(parsed, &self.backend.database.name)? {
+            Some(Utility::CreateTableAs(create)) => (create, false),
+            Some(Utility::CreateMaterializedView(create)) => (create, true),
+            _ => return Err(SqlError::unsupported("EXPLAIN of REFRESH MATERIALIZED VIEW")),
+        };
+        let (create, types, params) = self.resolve_execute(&create, parameters)?;
+        let at = explain.inner.at + create.query_at as u32;
+        let mut inner = InnerStatement { sql: create.query.clone(), at, command: Command::Rows };
+        let (_, exists) = self.new_relation(&create.table)?;
+        if !explain.options.analyze && !exists {
+            return self.explain_inner(&inner, (&types, &params), explain.options).await;
+        }
+        let name = self.create_result_table(&create, &types).await.map_err(|error| error.shifted(explain.inner.at))?;
+        let Some(name) = name else { return Ok(Vec::new()) };
+        if create.with_data {
+            inner.sql = create.insert_statement(&name.to_string())?;
+        }
+        let options = Options { analyze: create.with_data, ..explain.options };
+        let queries = self.explain_inner(&inner, (&types, &params), options).await?;
+        self.finish_result_table(&create, name, is_view).await.map(|()| queries)
     }
 
     async fn explain_portal(
@@ -183,6 +248,14 @@ impl Session {
         plan.actual = Some(Instrumentation { loops: 1, rows, startup: time, total: time, ..Default::default() });
         plan.add_round_trips(&trips);
         Ok(QueryReport { plan, time, trips })
+    }
+}
+
+/// The same statement, for which no key plan is tried.
+fn for_executor(command: &Command) -> Command {
+    match command {
+        Command::Sql(statement) if !matches!(**statement, Statement::Execute { .. }) => Command::Rows,
+        other => other.clone(),
     }
 }
 

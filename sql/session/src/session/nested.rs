@@ -11,11 +11,15 @@ use executor::{execution::Demand, plan_cache::CachedQuery};
 use pg::{
     CallScope, Motion, Names, Rows, Value,
     call_scope::SnapshotChoice,
-    host::{NestedStatement, StatementHost, invalid_termination},
+    host::{NestedStatement, StatementHost, SuspendedQuery, invalid_termination},
 };
 use table::reader::Reader;
 
-use super::{Session, host::SessionHost, query::QueryOptions};
+use super::{
+    Session,
+    host::SessionHost,
+    query::{QueryOptions, RunningQuery},
+};
 use crate::thread;
 
 /// The name of the savepoint at this position that a block with EXCEPTION has set. No statement can say it.
@@ -109,6 +113,46 @@ impl StatementHost for SessionHost<'_> {
             self.carry_keys(&mut running.executor.state.writes).map(|()| count)
         })?;
         Ok((rows, count))
+    }
+
+    fn start(
+        &self,
+        statement: &NestedStatement,
+        parameters: &[Value],
+        scope: &CallScope,
+    ) -> pg::Result<SuspendedQuery> {
+        let query = self.cached_query(statement)?;
+        // Reads may run ahead of the caller, but locks must not.
+        let demand = if query.statement().locks_rows() { Demand::About(1) } else { Demand::All };
+        self.request(|session| {
+            let options = QueryOptions { demand, ..self.nested_options(session, scope)? };
+            let running = session.start_query(query, parameters.to_vec(), options)?;
+            if !query.locks.is_empty() {
+                running.fix_snapshot(session)?;
+            }
+            Ok(SuspendedQuery(Box::new(running)))
+        })
+    }
+
+    fn resume(&self, query: &mut SuspendedQuery) -> pg::Result<Option<Vec<Value>>> {
+        let running: &mut RunningQuery =
+            query.0.downcast_mut().ok_or_else(|| pg::Error::internal("a foreign query was resumed"))?;
+        self.request(|session| {
+            let mut row = None;
+            let is_exhausted = session.fetch_rows(running, |executor, _| {
+                row = Some(executor.row().cloned().collect());
+                Ok(false)
+            })?;
+            if is_exhausted {
+                session.finish_query(running)?;
+            }
+            Ok(row)
+        })
+    }
+
+    fn explain(&self, text: &str) -> pg::Result<Vec<String>> {
+        self.request(|_| self.verify_carried_keys())?;
+        self.request(|session| self.guard.block_on(Box::pin(session.explain_nested(text)))?)
     }
 
     fn utility(&self, text: &str) -> pg::Result<u64> {

@@ -15,7 +15,7 @@ use super::{
     copy::CopyOut,
     own::OwnStatement,
     query_portal::QueryRows,
-    step::{RowBatch, RowShape},
+    step::{RowBatch, RowShape, Step},
     tables::Named,
 };
 use crate::{
@@ -88,6 +88,10 @@ pub(super) struct Portal {
     pub hold: Hold,
     /// Its rows are asked for in parts, so none is computed ahead.
     pub is_paged: bool,
+    /// Its query has begun to compute rows. From then on, the simple protocol describes the result even before an error.
+    pub is_streaming: bool,
+    /// From its second Execute on: the rows that the current one has sent.
+    pub resumed_rows: Option<u64>,
     /// When the statement started, if statements are counted.
     pub started: Option<kv::Instant>,
     /// How many of the transaction's savepoints are older than the portal. ROLLBACK TO one of those closes it.
@@ -129,6 +133,8 @@ impl Portal {
 
             hold: Hold::No,
             is_paged: false,
+            is_streaming: false,
+            resumed_rows: None,
             started: None,
             savepoints: 0,
         }
@@ -145,15 +151,28 @@ impl Portal {
         if let Source::Query(rows) = &mut running.source { Some(rows) } else { None }
     }
 
-    /// 55000 after an error of its query.
-    pub(super) fn check_runnable(&self, name: &str) -> SqlResult<()> {
-        match self.progress {
-            Progress::Failed => Err(SqlError::new(
-                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-                format!("portal \"{name}\" cannot be run"),
-            )),
-            _ => Ok(()),
+    /// As in PostgreSQL, the tag of a result in parts counts only the rows of the last Execute.
+    pub(super) fn count_resumed(&mut self, step: &mut Step) {
+        match (step, &mut self.resumed_rows) {
+            (Step::Rows(batch), Some(rows)) => *rows += batch.len() as u64,
+            (Step::Done(tag), Some(rows)) if tag.ends_with(|last: char| last.is_ascii_digit()) => {
+                *tag = format!("{}{rows}", tag.trim_end_matches(|last: char| last.is_ascii_digit()));
+            }
+            _ => {}
         }
+    }
+
+    /// 55000 after an error of its query, and after the end of a statement that returns no rows.
+    pub(super) fn check_runnable(&self, name: &str) -> SqlResult<()> {
+        let has_ended = match &self.progress {
+            Progress::Done(tag) => self.plan.fields.is_none() && !tag.is_empty(),
+            other => matches!(other, Progress::Failed),
+        };
+        if has_ended {
+            let message = format!("portal \"{name}\" cannot be run");
+            return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+        }
+        Ok(())
     }
 
     /// The result's columns with the formats the client asked for.
@@ -254,7 +273,7 @@ impl Running {
     /// What CommandComplete says.
     pub(super) fn tag(&self) -> Option<String> {
         match &self.tag {
-            Tag::Select => Some(format!("SELECT {}", self.sent)),
+            Tag::Select => Some(["SELECT ", itoa::Buffer::new().format(self.sent)].concat()),
             Tag::Fetch => Some(format!("FETCH {}", self.sent)),
             Tag::Fixed(tag) => Some(tag.clone()),
             Tag::Empty => None,

@@ -76,7 +76,7 @@ impl Session {
     pub(super) fn start_portal(
         &mut self,
         statement: &QueryStatement,
-        portal: &Portal,
+        portal: &mut Portal,
         bound: BoundPlan,
         (single, again): (bool, bool),
     ) -> SqlResult<Running> {
@@ -101,7 +101,7 @@ impl Session {
                 if is_paged {
                     running.fix_snapshot(self)?;
                 }
-                streamed = Some(running);
+                (streamed, portal.is_streaming) = (Some(running), true);
                 break;
             }
             running.executor.state.writes.commit_follows = single && !again && statement.queries.len() == 1;

@@ -14,11 +14,9 @@ use catalog::{
     table_locks::Mode,
     types::Datum,
 };
-use futures::FutureExt;
-use kv::{ScanOptions, Txn};
+use futures::{FutureExt, future::BoxFuture};
 use table::{
     counters::Counter,
-    reader::Reader,
     write::{Isolation, RowLocking, locking},
 };
 
@@ -54,18 +52,6 @@ where
     F: Future<Output = SqlResult<T>>,
 {
     session.guard().run(work)
-}
-
-/// Whether `txn` sees a row or an index entry under a storage id.
-async fn has_keys(txn: Txn, storage_id: u32) -> SqlResult<bool> {
-    let range = catalog::store::rows_of(storage_id);
-    let mut scan = txn.scan(ScanOptions { range, limit: 1, keys_only: true, ..Default::default() });
-    while let Some(page) = scan.next_page().await? {
-        if !page.rows.is_empty() {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }
 
 impl Session {
@@ -126,7 +112,7 @@ impl Session {
             || portal.prepared.utility.as_ref().is_some_and(|statement| statement.has_steps());
         let mut retries = if single && has_steps { STEP_RETRIES } else { 0 };
         loop {
-            let started = Box::pin(self.start_command(portal, single)).await;
+            let started = self.start_command(portal, single).await;
             match started.map_err(|error| self.snapshot().redacted(error)).inspect_err(|_| self.fail(single)) {
                 Err(error) if error.is_retryable() && retries > 0 => retries -= 1,
                 started => return started,
@@ -135,47 +121,53 @@ impl Session {
     }
 
     /// Runs a statement that neither reads nor writes rows by itself.
-    pub(super) async fn start_command(&mut self, portal: &mut Portal, single: bool) -> SqlResult<Running> {
-        if !matches!(portal.plan.kind, PlanKind::Empty | PlanKind::Command(_) | PlanKind::Prepare(_)) {
-            thread::enter().await?;
-        }
-        let sql = &portal.prepared.sql;
-        match portal.plan.kind.clone() {
-            PlanKind::Empty => Ok(Running::with_tag(Tag::Empty)),
-            PlanKind::Utility => match &portal.prepared.utility {
-                Some(statement) => statement.run(self, single).await,
-                None => Err(SqlError::internal("a utility statement without its parse tree")),
-            },
-            PlanKind::Command(statement) if matches!(*statement, sqlparser::ast::Statement::Execute { .. }) => {
-                Box::pin(self.execute_prepared(&statement, (portal.formats.clone(), portal.is_paged), single)).await
+    pub(super) fn start_command<'a>(
+        &'a mut self,
+        portal: &'a mut Portal,
+        single: bool,
+    ) -> BoxFuture<'a, SqlResult<Running>> {
+        Box::pin(async move {
+            if !matches!(portal.plan.kind, PlanKind::Empty | PlanKind::Command(_) | PlanKind::Prepare(_)) {
+                thread::enter().await?;
             }
-            PlanKind::Command(statement) => match portal.plan.as_of.clone() {
-                None => Box::pin(self.command(&statement, single)).await,
-                Some(moment) => Box::pin(self.command_as_of(&statement, single, &moment)).await,
-            },
-            PlanKind::Define(tag) => Box::pin(self.schema_change(SchemaStatement::Define(sql, tag), single)).await,
-            PlanKind::CreateAs(create) => {
-                self.create_as(&create, (&*portal.plan.param_types, &*portal.params), single).await
-            }
+            let sql = &portal.prepared.sql;
+            match portal.plan.kind.clone() {
+                PlanKind::Empty => Ok(Running::with_tag(Tag::Empty)),
+                PlanKind::Utility => match &portal.prepared.utility {
+                    Some(statement) => statement.run(self, single).await,
+                    None => Err(SqlError::internal("a utility statement without its parse tree")),
+                },
+                PlanKind::Command(statement) if matches!(*statement, sqlparser::ast::Statement::Execute { .. }) => {
+                    Box::pin(self.execute_prepared(&statement, (portal.formats.clone(), portal.is_paged), single)).await
+                }
+                PlanKind::Command(statement) => match portal.plan.as_of.clone() {
+                    None => Box::pin(self.command(&statement, single)).await,
+                    Some(moment) => Box::pin(self.command_as_of(&statement, single, &moment)).await,
+                },
+                PlanKind::Define(tag) => Box::pin(self.schema_change(SchemaStatement::Define(sql, tag), single)).await,
+                PlanKind::CreateAs(create) => {
+                    self.create_as(&create, (&*portal.plan.param_types, &*portal.params), single).await
+                }
 
-            PlanKind::Copy(copy) => self.copy(&copy, single).await,
-            PlanKind::Declare(declare) => {
-                let types = portal.plan.param_types.clone();
-                self.declare((&declare, &portal.prepared.sql), types, portal.params.clone(), single)
+                PlanKind::Copy(copy) => self.copy(&copy, single).await,
+                PlanKind::Declare(declare) => {
+                    let types = portal.plan.param_types.clone();
+                    self.declare((&declare, &portal.prepared.sql), types, portal.params.clone(), single)
+                }
+                PlanKind::Explain(explain) => self.explain_statement(&explain, portal, single).await,
+                PlanKind::Prepare(prepare) => {
+                    let done = self.prepare_named(&prepare, &portal.prepared.sql)?;
+                    Box::pin(self.lock_prepared(&prepare.name)).await.map(|()| done)
+                }
+                PlanKind::Fetch(fetch) => {
+                    let started = self.fetch_from(&fetch);
+                    self.return_sequence_values().and(started)
+                }
+                PlanKind::Key(_) | PlanKind::Query(_) => {
+                    Err(SqlError::internal("a statement about rows among the commands"))
+                }
             }
-            PlanKind::Explain(explain) => self.explain_statement(&explain, portal, single).await,
-            PlanKind::Prepare(prepare) => {
-                let done = self.prepare_named(&prepare, &portal.prepared.sql)?;
-                Box::pin(self.lock_prepared(&prepare.name)).await.map(|()| done)
-            }
-            PlanKind::Fetch(fetch) => {
-                let started = self.fetch_from(&fetch);
-                self.return_sequence_values().and(started)
-            }
-            PlanKind::Key(_) | PlanKind::Query(_) => {
-                Err(SqlError::internal("a statement about rows among the commands"))
-            }
-        }
+        })
     }
 
     /// Runs a function's statement that is no query. Returns the number of rows that it has written.
@@ -185,14 +177,12 @@ impl Session {
         if let count @ 1.. = prepared.plan.param_types.len() {
             return Err(SqlError::new(SqlState::UNDEFINED_PARAMETER, format!("there is no parameter ${count}")));
         }
-        if matches!(
-            prepared.plan.kind,
-            PlanKind::Key(_) | PlanKind::Query(_) | PlanKind::Copy(_) | PlanKind::Explain(_) | PlanKind::Fetch(_)
-        ) {
+        if matches!(prepared.plan.kind, PlanKind::Key(_) | PlanKind::Query(_) | PlanKind::Copy(_) | PlanKind::Fetch(_))
+        {
             let words: Vec<&str> = text.split_whitespace().take(2).collect();
             return Err(SqlError::unsupported(format!("{} in a function", words.join(" ").to_uppercase())));
         }
-        let running = Box::pin(self.start_command(&mut Portal::new(Arc::new(prepared), Vec::new()), false)).await?;
+        let running = self.start_command(&mut Portal::new(Arc::new(prepared), Vec::new()), false).await?;
         Ok(running.tag().and_then(|tag| tag.rsplit(' ').next()?.parse().ok()).unwrap_or(0))
     }
 
@@ -264,7 +254,8 @@ impl Session {
     fn start_without_key_plan(&mut self, portal: &mut Portal, refusal: SqlError, single: bool) -> SqlResult<Running> {
         self.replace_key_plan(portal, &self.snapshot(), Some(refusal))?;
         portal.plan.check_privileges()?;
-        let PlanKind::Query(statement) = &portal.plan.kind else {
+        let plan = Arc::clone(&portal.plan);
+        let PlanKind::Query(statement) = &plan.kind else {
             return Err(SqlError::internal("a key plan was kept"));
         };
         let bound = self.bind_plan(statement, portal)?;
@@ -289,11 +280,15 @@ impl Session {
             _ => None,
         };
         let links = if plan.linked == Linked::No { None } else { Some(self.links(&portal.prepared.sql)?) };
-        self.run_plan(plan, &portal.params, single, (locking, links)).boxed().await
+        self.run_plan(plan, &portal.params, single, (locking, links)).await
     }
 
     /// Locks the statement's tables, and waits where another session's lock is in the way. Which partitions it locks depends on its plan.
     pub(super) async fn come_in(&mut self, portal: &mut Portal, single: bool) -> SqlResult<BoundPlan> {
+        // The writers that a safe snapshot waits for must not wait for this statement's tables.
+        if !portal.plan.tables.is_empty() && self.transaction.open().is_some_and(|open| open.needs_safe_snapshot()) {
+            self.take_safe_snapshot().boxed().await?;
+        }
         let (mut early_snapshot, mut bound) = (None, BoundPlan::default());
         loop {
             let (catalog, mut entered) = self.enter(portal)?;
@@ -366,7 +361,7 @@ impl Session {
     fn enter(&mut self, portal: &mut Portal) -> SqlResult<(Arc<CatalogSnapshot>, Entered)> {
         let catalog = self.snapshot();
         self.revalidate(portal, &catalog)?;
-        self.avoid_newer_index(portal, &catalog)?;
+        self.fit_key_plan_to_snapshot(portal, &catalog)?;
         portal.plan.check_privileges()?;
         if let PlanKind::Key(plan) = &portal.plan.kind {
             plan.target().table.check_populated()?;
@@ -429,6 +424,9 @@ impl Session {
         let mut rows = keyrun::Rows::default();
         for key in &keys {
             let client = self.gateway.client();
+            if self.isolation()? == Isolation::Serializable {
+                client.track_latest_read(key);
+            }
             let value = guarded(self, std::pin::pin!(async { Ok(client.get_latest(key).await?) })).await?;
             if let Some(value) = value {
                 keyrun::project(read, [(key, &value)], &env, &mut rows)?;
@@ -446,75 +444,49 @@ impl Session {
         Arc::new(RowShape { types, settings: self.settings.format.clone() })
     }
 
-    pub(super) async fn run_plan(
-        &mut self,
-        statement: &StatementPlan,
-        params: &[Datum],
+    pub(super) fn run_plan<'a>(
+        &'a mut self,
+        statement: &'a StatementPlan,
+        params: &'a [Datum],
         single: bool,
         (locking, links): (Option<RowLocking>, Option<table::constraint::ConstraintState>),
-    ) -> SqlResult<Running> {
-        let (reader, filling) = self.reader().await?;
-        self.usable(&statement.tables, &reader).await?;
-        let now_us = self.open(false)?.now_us;
-        let settings = self.settings_at(now_us);
-        let (gateway, backend) = (Arc::clone(&self.gateway), Arc::clone(&self.backend));
-        let work = Work {
-            reader,
-            params,
-            now_us,
-            settings: &settings,
-            eager: !single,
-            locking,
-            links,
-            row_ids: gateway.row_ids(),
-            sequences: &backend.sequences,
-            plant: gateway.plant(),
-        };
-        let shape = self.shape(statement);
-        let running = match &statement.kind {
-            PlanKind::Key(key_plan) if key_plan.writes() => {
-                let rows = guarded(self, std::pin::pin!(keyrun::write(key_plan, &work))).await?;
-                let tag = Tag::Fixed(key_tag(key_plan, rows.count));
-                few(shape, rows, tag)
-            }
-            PlanKind::Key(key_plan) => match guarded(self, std::pin::pin!(keyrun::read(key_plan, &work))).await? {
-                keyrun::Read::Rows(rows) => few(shape, rows, Tag::Select),
-                keyrun::Read::Range(range) => stream(shape, Source::Range(range)),
-                keyrun::Read::Index(index) => stream(shape, Source::Index(index)),
-            },
-            _ => return Err(SqlError::internal("a command was run as a statement on rows")),
-        };
-        drop(work);
-        self.commit_filling(filling).await?;
-        Ok(running)
-    }
-
-    /// 55000 for a table that has another form than at the time of AS OF SYSTEM TIME; 40001 for a snapshot that cannot read a table.
-    ///
-    /// A new storage is filled before its transaction commits. So an older snapshot may read it only if it sees none of those rows.
-    pub(super) async fn usable(&mut self, tables: &[(u32, Mode)], reader: &Reader) -> SqlResult<()> {
-        if tables.is_empty() {
-            return Ok(());
-        }
-        let catalog = self.snapshot();
-        if self.is_past() {
-            return self.unchanged_since(tables, &catalog);
-        }
-        // A snapshot that is still to be taken is later than everything that is known here.
-        let Some(read_ts) = reader.main().read_ts_taken() else { return Ok(()) };
-        let isolation = self.open(false)?.isolation;
-        for &(id, _) in tables {
-            let is_replaced = catalog.is_replaced_since(id, read_ts);
-            if (is_replaced || (isolation.keeps_snapshot() && catalog.is_created_since(id, read_ts)))
-                && let Some(table) = catalog.by_id(id)
-                && (catalog.is_rewritten_since(id, read_ts)
-                    || (is_replaced && isolation != Isolation::RepeatableRead)
-                    || Box::pin(has_keys(reader.main().client().begin_at(read_ts), table.storage_id)).await?)
-            {
-                return Err(SqlError::serialization("A table was changed since the transaction began."));
-            }
-        }
-        Ok(())
+    ) -> BoxFuture<'a, SqlResult<Running>> {
+        Box::pin(async move {
+            let (mut reader, filling) = self.reader().await?;
+            self.usable(&statement.tables, &mut reader).await?;
+            let now_us = self.open(false)?.now_us;
+            let settings = self.settings_at(now_us);
+            let (gateway, backend) = (Arc::clone(&self.gateway), Arc::clone(&self.backend));
+            let work = Work {
+                reader,
+                params,
+                now_us,
+                settings: &settings,
+                eager: !single,
+                locking,
+                links,
+                row_ids: gateway.row_ids(),
+                sequences: &backend.sequences,
+                plant: gateway.plant(),
+            };
+            let shape = self.shape(statement);
+            let running = match &statement.kind {
+                PlanKind::Key(key_plan) if key_plan.writes() => {
+                    let rows = guarded(self, std::pin::pin!(keyrun::write(key_plan, &work))).await?;
+                    let tag = Tag::Fixed(key_tag(key_plan, rows.count));
+                    few(shape, rows, tag)
+                }
+                PlanKind::Key(key_plan) => match guarded(self, std::pin::pin!(keyrun::read(key_plan, &work))).await? {
+                    keyrun::Read::Rows(rows) => few(shape, rows, Tag::Select),
+                    keyrun::Read::Range(range) => stream(shape, Source::Range(range)),
+                    keyrun::Read::Index(index) => stream(shape, Source::Index(index)),
+                },
+                _ => return Err(SqlError::internal("a command was run as a statement on rows")),
+            };
+            drop(work);
+            self.commit_filling(filling).await?;
+            Ok(running)
+        })
     }
 
     /// The next step of a portal; `None` when it has nothing more in this Execute. `left` is how many rows it may still give.
@@ -522,6 +494,7 @@ impl Session {
         loop {
             let running = match &mut portal.progress {
                 Progress::Running(running) => running,
+                Progress::Done(tag) if tag.is_empty() => return Ok(Some(Step::Empty)),
                 Progress::Done(tag) => return Ok(Some(Step::Done(tag.clone()))),
                 Progress::New | Progress::Failed => {
                     return Err(SqlError::internal("a portal was read that does not run"));
@@ -552,7 +525,7 @@ impl Session {
             if running.is_drained || matches!(running.source, Source::Nothing) {
                 return self.finish(portal).await.map(Some);
             }
-            match Box::pin(self.fetch(portal, *left)).await {
+            match self.fetch(portal, *left).await {
                 Ok(Some(step)) => return Ok(Some(step)),
                 Ok(None) => {}
                 Err(error) => {
@@ -565,44 +538,46 @@ impl Session {
     }
 
     /// Gets more rows of a running portal's source into `ready`. A query computes `most` rows at most.
-    async fn fetch(&mut self, portal: &mut Portal, most: Option<u64>) -> SqlResult<Option<Step>> {
-        let Progress::Running(running) = &mut portal.progress else { return Ok(None) };
-        match &mut running.source {
-            Source::Nothing => {}
-            Source::Query(_) | Source::Cursor { .. } => {
-                thread::enter().await?;
-                let fetched = self
-                    .fetch_batch(running, most, &portal.formats)
-                    .and_then(|()| self.advance_cursor(running, &portal.formats));
-                let pauses = fetched.is_err() || running.is_drained || most.is_some();
-                fetched.and(if pauses { self.return_sequence_values() } else { self.guard().check(0) })?;
-            }
-            Source::CopyIn => return Err(SqlError::internal("COPY's rows have not ended")),
-            Source::Range(range) => {
-                let rows = guarded(self, range.next()).await?;
-                self.checked()?;
-                let shape = Arc::clone(&running.shape);
-                running.take(rows.map(|page| match page {
-                    keyrun::RangePage::Stored(rows) => RowBatch::from_stored(shape, rows),
-                    keyrun::RangePage::Computed(rows) => RowBatch::from_datums(shape, rows.count, rows.datums),
-                }));
-            }
-            Source::Index(index) => {
-                let rows = guarded(self, index.next()).await?;
-                self.checked()?;
-                let shape = Arc::clone(&running.shape);
-                running.take(rows.map(|rows| RowBatch::from_datums(shape, rows.count, rows.datums)));
-            }
-            Source::CopyOut(copy) => {
-                let step = self.next_copied(copy).await?;
-                if step.is_none() {
-                    running.tag = Tag::Fixed(format!("COPY {}", copy.count()));
-                    running.source = Source::Nothing;
+    fn fetch<'a>(&'a mut self, portal: &'a mut Portal, most: Option<u64>) -> BoxFuture<'a, SqlResult<Option<Step>>> {
+        Box::pin(async move {
+            let Progress::Running(running) = &mut portal.progress else { return Ok(None) };
+            match &mut running.source {
+                Source::Nothing => {}
+                Source::Query(_) | Source::Cursor { .. } => {
+                    thread::enter().await?;
+                    let fetched = self
+                        .fetch_batch(running, most, &portal.formats)
+                        .and_then(|()| self.advance_cursor(running, &portal.formats));
+                    let pauses = fetched.is_err() || running.is_drained || most.is_some();
+                    fetched.and(if pauses { self.return_sequence_values() } else { self.guard().check(0) })?;
                 }
-                return Ok(step);
+                Source::CopyIn => return Err(SqlError::internal("COPY's rows have not ended")),
+                Source::Range(range) => {
+                    let rows = guarded(self, range.next()).await?;
+                    self.checked()?;
+                    let shape = Arc::clone(&running.shape);
+                    running.take(rows.map(|page| match page {
+                        keyrun::RangePage::Stored(rows) => RowBatch::from_stored(shape, rows),
+                        keyrun::RangePage::Computed(rows) => RowBatch::from_datums(shape, rows.count, rows.datums),
+                    }));
+                }
+                Source::Index(index) => {
+                    let rows = guarded(self, index.next()).await?;
+                    self.checked()?;
+                    let shape = Arc::clone(&running.shape);
+                    running.take(rows.map(|rows| RowBatch::from_datums(shape, rows.count, rows.datums)));
+                }
+                Source::CopyOut(copy) => {
+                    let step = self.next_copied(copy).await?;
+                    if step.is_none() {
+                        running.tag = Tag::Fixed(format!("COPY {}", copy.count()));
+                        running.source = Source::Nothing;
+                    }
+                    return Ok(step);
+                }
             }
-        }
-        Ok(None)
+            Ok(None)
+        })
     }
 
     /// The statement has given everything.

@@ -2,7 +2,7 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use catalog::error::SqlResult;
+use catalog::error::{SqlError, SqlResult};
 
 use super::{
     Active, Session, Step,
@@ -30,6 +30,8 @@ pub(super) struct Queue {
     described: bool,
     /// Statements begun.
     begun: usize,
+    /// The error that follows the row description just sent.
+    failure: Option<SqlError>,
 }
 
 /// One statement of a Query message.
@@ -46,7 +48,7 @@ impl Queue {
     pub(super) fn of(statements: impl IntoIterator<Item = Parsed>) -> Self {
         let rest: VecDeque<Parsed> = statements.into_iter().collect();
         let single = rest.len() == 1;
-        Queue { rest, single, running: None, described: false, begun: 0 }
+        Queue { rest, single, running: None, described: false, begun: 0, failure: None }
     }
 
     pub(super) fn running_portal(&mut self) -> Option<&mut Portal> {
@@ -65,8 +67,14 @@ impl Session {
         self.begin_statement(sql)?;
         self.portals.remove("");
         if let Some(portal) = self.known(sql) {
-            let queue =
-                Queue { rest: VecDeque::new(), single: true, running: Some(portal), described: false, begun: 0 };
+            let queue = Queue {
+                rest: VecDeque::new(),
+                single: true,
+                running: Some(portal),
+                described: false,
+                begun: 0,
+                failure: None,
+            };
             self.active = Active::Simple(Box::new(queue));
             return Ok(());
         }
@@ -124,6 +132,7 @@ impl Session {
     }
 
     pub(super) async fn next_of_queue(&mut self, mut queue: Box<Queue>) -> SqlResult<Option<Step>> {
+        queue.failure.take().map_or(Ok(()), Err)?;
         loop {
             if let Some(copy) = &mut self.copy_in
                 && let Some(step) = copy.announce()
@@ -138,7 +147,17 @@ impl Session {
                 }
             };
             if matches!(portal.progress, Progress::New) {
-                let running = self.start(&mut portal, queue.single).await?;
+                let running = match self.start(&mut portal, queue.single).await {
+                    Err(error)
+                        if portal.is_streaming
+                            && let Some(fields) = portal.fields() =>
+                    {
+                        queue.failure = Some(error);
+                        self.active = Active::Simple(queue);
+                        return Ok(Some(Step::Fields(fields)));
+                    }
+                    started => started?,
+                };
                 portal.progress = Progress::Running(Box::new(running));
                 queue.described = false;
                 queue.running = Some(portal);

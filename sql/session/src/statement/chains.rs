@@ -16,6 +16,8 @@ const MAX_TERMS: usize = 100;
 const MAX_CONDITIONS: usize = 1000;
 /// Most UNIONs, INTERSECTs and EXCEPTs of a statement: each has all before it on its left.
 const MAX_SET_OPERATIONS: usize = 100;
+/// The same if most are UNIONs, which the planner puts side by side, and if PostgreSQL's grammar alone reads the statement.
+const MAX_UNIONS: usize = 1000;
 /// Most open groups. The parser's own limit is lower.
 const MAX_GROUPS: usize = 1000;
 
@@ -108,7 +110,12 @@ impl Groups {
 
 /// 54001 for a statement with too long a chain. The count errs on the high side.
 pub(super) fn check(tokens: &[TokenWithSpan]) -> SqlResult<()> {
-    check_scaled(tokens, 1)
+    check_scaled(tokens, 1, MAX_SET_OPERATIONS)
+}
+
+/// [`check`] for a statement that sqlparser does not read.
+pub(super) fn check_for_grammar(tokens: &[TokenWithSpan]) -> SqlResult<()> {
+    check_scaled(tokens, 1, MAX_UNIONS)
 }
 
 /// 54001 for a text with a chain of more than `factor` times the usual limit.
@@ -118,11 +125,11 @@ pub fn check_text(sql: &str, factor: usize) -> SqlResult<()> {
     }
     // The grammar reports lexical errors.
     let tokens = Tokenizer::new(&PostgreSqlDialect {}, sql).tokenize_with_location();
-    tokens.map_or(Ok(()), |tokens| check_scaled(&tokens, factor))
+    tokens.map_or(Ok(()), |tokens| check_scaled(&tokens, factor, MAX_UNIONS))
 }
 
-fn check_scaled(tokens: &[TokenWithSpan], factor: usize) -> SqlResult<()> {
-    let (mut groups, mut sets, mut follows_period) = (Groups::default(), 0, false);
+fn check_scaled(tokens: &[TokenWithSpan], factor: usize, max_sets: usize) -> SqlResult<()> {
+    let (mut groups, mut unions, mut other_sets, mut follows_period) = (Groups::default(), 0, 0, false);
     for token in tokens.iter().map(|token| &token.token).filter(|token| !matches!(token, Token::Whitespace(_))) {
         match token {
             Token::Comma => groups.present.end_item(),
@@ -140,7 +147,8 @@ fn check_scaled(tokens: &[TokenWithSpan], factor: usize) -> SqlResult<()> {
             Token::Word(word) if word.quote_style.is_none() && !follows_period => match word.keyword {
                 Keyword::CASE => groups.open(true),
                 Keyword::END if groups.present.is_case => groups.close(),
-                Keyword::UNION | Keyword::INTERSECT | Keyword::EXCEPT => sets += 1,
+                Keyword::UNION => unions += 1,
+                Keyword::INTERSECT | Keyword::EXCEPT => other_sets += 1,
                 keyword => groups.present.word(keyword),
             },
             token if is_operator(token) => groups.present.add(Kind::Term),
@@ -154,7 +162,8 @@ fn check_scaled(tokens: &[TokenWithSpan], factor: usize) -> SqlResult<()> {
     (0..groups.outer.len()).for_each(|_| groups.close());
     groups.present.end_item();
     let is_long = groups.present.longest.iter().zip(LIMITS).any(|(length, limit)| *length > limit * factor);
-    if is_long || sets > MAX_SET_OPERATIONS * factor { Err(SqlError::too_complex()) } else { Ok(()) }
+    let has_many_sets = other_sets > MAX_SET_OPERATIONS * factor || unions + other_sets > max_sets;
+    if is_long || has_many_sets { Err(SqlError::too_complex()) } else { Ok(()) }
 }
 
 /// Neither a word, nor a value, nor punctuation.

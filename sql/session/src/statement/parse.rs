@@ -70,7 +70,10 @@ fn statement(parsed: &str, sql: &str) -> SqlResult<Command> {
     let dialect = PostgreSqlDialect {};
     let Ok(mut tokens) = Tokenizer::new(&dialect, parsed).tokenize_with_location() else { return by_grammar(sql) };
     tokens = regrouped::plainly_called(regrouped::spelled_out(tokens));
-    chains::check(&tokens)?;
+    if let Err(error) = chains::check(&tokens) {
+        chains::check_for_grammar(&tokens)?;
+        return if as_of::take(tokens)?.1.is_some() { Err(error) } else { by_grammar(sql) };
+    }
     let mut moment = None;
     if as_of::may_look_back(parsed) {
         (tokens, moment) = as_of::take(tokens)?;
@@ -86,6 +89,10 @@ fn statement(parsed: &str, sql: &str) -> SqlResult<Command> {
         Err(ParserError::RecursionLimitExceeded) => return Err(SqlError::too_complex()),
         Err(_) => match past.as_ref().map(|(_, text)| by_grammar(text)) {
             Some(Ok(Command::Sql(begin))) => vec![Arc::unwrap_or_clone(begin)].into_iter(),
+            Some(Ok(Command::Utility(parsed))) => match TransactionModes::of(&parsed) {
+                Some(modes) => vec![transaction_control(&modes)].into_iter(),
+                None => return by_grammar(sql),
+            },
             _ => return by_grammar(sql),
         },
     };
@@ -134,15 +141,15 @@ fn by_grammar(sql: &str) -> SqlResult<Command> {
         None => Command::Empty,
         Some(_) if !all.is_empty() => return Err(several_commands()),
         Some(one) if matches!(one.kind(), pg::Kind::Rows | pg::Kind::Code) => Command::Rows,
-        Some(one) => match TransactionModes::of(&one) {
+        Some(one) => match TransactionModes::of(&one).filter(|modes| modes.deferrable.is_none()) {
             Some(modes) => Command::Sql(Arc::new(transaction_control(&modes))),
             None => Command::Utility(Arc::new(one)),
         },
     })
 }
 
-/// BEGIN or SET TRANSACTION as the session runs it. sqlparser declines these statements when they have DEFERRABLE.
-fn transaction_control(statement: &TransactionModes) -> ast::Statement {
+/// BEGIN or SET TRANSACTION as the session runs it, without DEFERRABLE.
+pub(crate) fn transaction_control(statement: &TransactionModes) -> ast::Statement {
     use ast::{TransactionAccessMode as Access, TransactionIsolationLevel as Level, TransactionMode as Mode};
     let level = statement.isolation.as_deref().map(|level| match level {
         "serializable" => Level::Serializable,

@@ -13,6 +13,7 @@ use planner::plan::{Aggregate, ColumnId};
 
 use crate::{
     execution::{Execution, NodeRef},
+    incomparable::IncomparableKeys,
     operator::distinct::starts_group,
     sorter::Sorter,
 };
@@ -94,10 +95,12 @@ pub(super) struct Groups {
     sorters: Vec<Option<Sorter>>,
     heap_bytes: usize,
     key: Vec<u8>,
+    incomparable: IncomparableKeys,
 }
 
 impl Groups {
     pub fn clear(&mut self) {
+        self.incomparable = IncomparableKeys::default();
         self.first_rows.clear();
         self.slots.clear();
         self.sorters.clear();
@@ -147,6 +150,8 @@ impl Groups {
             self.key.clear();
             self.key.extend_from_slice(&(group as u32).to_be_bytes());
             function.sort_keys.iter().try_for_each(|(at, order)| order.encode(&values[*at], runtime, &mut self.key))?;
+            let keys = function.sort_keys.iter().map(|(at, order)| (order, &values[*at]));
+            self.incomparable.check(group * node.calls.len() + at, keys, execution)?;
             self.sorters.resize_with(node.calls.len(), || None);
             let sorter = self.sorters[at].get_or_insert_with(|| Sorter::new(&execution.state.spill, None));
             sorter.push(&self.key, |bytes| function.serialize(input, registers, bytes))?;

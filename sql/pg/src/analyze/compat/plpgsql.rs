@@ -12,13 +12,16 @@ use rupg_catalog::Function;
 use rupg_sql::nodes::Node;
 
 use crate::{
-    analyze::compat::{early_folding, empty_loops, row_assignment, utility_parameters},
+    analyze::compat::{early_folding, empty_loops, explain_rows, row_assignment, utility_parameters},
     compat::{
         row_lists,
         source::scope::{Columns, RowVariable, Scope},
         text_casts,
     },
-    parse::tokens::{Edits, Tokens},
+    parse::{
+        later_keywords,
+        tokens::{Edits, Tokens},
+    },
 };
 
 /// The column name of an expression that computes the statement of EXECUTE. The row types of USING follow, 0 for other types.
@@ -42,12 +45,14 @@ struct Fragment {
     tokens: Range<usize>,
     /// Its source, with blanks in the place of PL/pgSQL's INTO clause.
     text: String,
+    /// The bytes of that clause in the body; empty without one.
+    into: Range<usize>,
     tree: Node,
 }
 
 /// The corrected body; `None` if it needs no correction. `trigger_row` is the type of NEW and OLD.
 pub(crate) fn body(function: &Function, trigger_row: Option<u32>, env: &dyn Env) -> Option<String> {
-    let mut edits = Edits::default();
+    let mut edits = later_keywords::quotes(&function.src);
     text_casts::mark(&function.src, env, &mut edits);
     let mut hasher = DefaultHasher::new();
     (&function.src, function.oid).hash(&mut hasher);
@@ -67,7 +72,7 @@ pub(crate) fn body(function: &Function, trigger_row: Option<u32>, env: &dyn Env)
     }
     fragments.retain_mut(|fragment| !records.is_empty() || crate::compat::source::has_candidates(&mut fragment.tree));
     let has_candidates = !fragments.is_empty();
-    for Fragment { tokens: range, text, tree } in fragments {
+    for Fragment { tokens: range, text, tree, .. } in fragments {
         edits.include(tokens.span(range).start, crate::compat::source::edits(&text, tree, scope.clone()));
     }
     early_folding::protect_patterns(&tokens, &mut edits);
@@ -77,6 +82,7 @@ pub(crate) fn body(function: &Function, trigger_row: Option<u32>, env: &dyn Env)
     mark_dynamic_statements(&tokens, &scope, &mut edits);
     let edited = edits.apply(&function.src);
     let edited = utility_parameters::with_probes(edited.as_ref().unwrap_or(&function.src)).or(edited);
+    let edited = with_explain_markers(edited.as_ref().unwrap_or(&function.src)).or(edited);
     if !has_candidates && edited.is_none() {
         PLAIN_BODIES.with_borrow_mut(|known| {
             if known.len() >= MAX_PLAIN_BODIES {
@@ -86,6 +92,23 @@ pub(crate) fn body(function: &Function, trigger_row: Option<u32>, env: &dyn Env)
         });
     }
     edited
+}
+
+/// A body with a marker in the place of each EXPLAIN; `None` without such a statement.
+fn with_explain_markers(body: &str) -> Option<String> {
+    let (tokens, mut edits) = (Tokens::new(body), Edits::default());
+    let starts = (1..tokens.all.len()).filter(|at| tokens.is(*at, &["explain"]) && precedes_query(&tokens, at - 1));
+    for explain in starts.filter_map(|at| fragment(&tokens, at, true)) {
+        if let Some(marker) = explain_rows::marker(&explain.text, true) {
+            edits.replace(tokens.span(explain.tokens), format!("{marker} {}", &body[explain.into]));
+        }
+    }
+    edits.apply(body)
+}
+
+/// A statement, or the query of RETURN QUERY, FOR or OPEN, may begin behind token `at`.
+fn precedes_query(tokens: &Tokens<'_>, at: usize) -> bool {
+    tokens.is(at, &BEFORE_STATEMENT) || tokens.is(at, &["query", "in", "for"])
 }
 
 /// For the column that computes the statement of an EXECUTE: whether that becomes a cursor, and the known types of its parameters.
@@ -119,14 +142,14 @@ fn fragments(tokens: &Tokens<'_>) -> Vec<Fragment> {
 fn fragment(tokens: &Tokens<'_>, start: usize, is_statement: bool) -> Option<Fragment> {
     let end = tokens.until(start, &["loop"]);
     let span = tokens.span(start..end);
-    let mut text = tokens.text[span.clone()].to_owned();
+    let (mut text, mut clause) = (tokens.text[span.clone()].to_owned(), 0..0);
     let is_into = |at: &usize| tokens.is(*at, &["into"]) && !tokens.is(at - 1, &["insert", "merge"]);
     if let Some(into) = (start + 1..end).find(is_into) {
         let mut behind = into + 2 + usize::from(tokens.is(into + 1, &["strict"]));
         while tokens.is(behind, &[",", "."]) {
             behind += 2;
         }
-        let clause = tokens.span(into..behind.min(end));
+        clause = tokens.span(into..behind.min(end));
         text.replace_range(clause.start - span.start..clause.end - span.start, &" ".repeat(clause.len()));
     }
     let tree = if is_statement {
@@ -135,7 +158,7 @@ fn fragment(tokens: &Tokens<'_>, start: usize, is_statement: bool) -> Option<Fra
     } else {
         rupg_sql::parse_plpgsql_expr(&text).ok()?
     };
-    Some(Fragment { tokens: start..end, text, tree })
+    Some(Fragment { tokens: start..end, text, into: clause, tree })
 }
 
 /// Adds the variables of all DECLARE sections.
@@ -188,8 +211,7 @@ pub(crate) fn name_expression(tokens: &Tokens<'_>, expression: Range<usize>, nam
 
 /// Names the expressions of each EXECUTE, so that its statement can be corrected before rupg parses it.
 fn mark_dynamic_statements(tokens: &Tokens<'_>, scope: &Scope<'_>, edits: &mut Edits) {
-    let begins = |at: usize| tokens.is(at, &BEFORE_STATEMENT) || tokens.is(at, &["query", "in", "for"]);
-    for at in (1..tokens.all.len()).filter(|at| tokens.is(*at, &["execute"]) && begins(at - 1)) {
+    for at in (1..tokens.all.len()).filter(|at| tokens.is(*at, &["execute"]) && precedes_query(tokens, at - 1)) {
         let mut name = if tokens.is(at - 1, &["in", "for"]) { DYNAMIC_CURSOR } else { DYNAMIC_STATEMENT }.to_owned();
         let mut before = tokens.until(at, &["using", "loop"]);
         while tokens.is(before, &["using", ","]) {

@@ -11,10 +11,11 @@ use rupg_catalog::Function;
 use rupg_sql::nodes::{CommonTableExpr, List, Node, RangeVar, ResTarget, SelectStmt, WithClause};
 
 use self::scope::{RowVariable, Scope, is_star, strings};
-use super::{conflict_defaults, function_alias, row_expansion, row_lists, text_casts};
+use super::{conflict_defaults, function_alias, row_expansion, row_lists, set_values, text_casts};
 use crate::{
     Parsed, Result,
     parse::{
+        later_keywords,
         lists::children,
         parsed::parse,
         tokens::{Edits, Tokens},
@@ -29,6 +30,9 @@ impl Parsed {
         parameters: &[u32],
         env: impl FnOnce() -> E,
     ) -> Result<Option<(Parsed, Edits)>> {
+        if let Some(quotes) = &self.quotes {
+            return Ok(Some((Parsed { quotes: None, ..self.clone() }, Edits::clone(quotes))));
+        }
         let mut node = self.node.clone();
         if self.is_corrected || !has_candidates(&mut node) {
             return Ok(None);
@@ -52,7 +56,7 @@ fn queries(statement: &mut Node) -> Vec<&mut Node> {
     }
 }
 
-/// The statement has a function in FROM, a `*` in VALUES, or DEFAULT in DO UPDATE. Without them only variables need a correction.
+/// The statement has a function in FROM, a `*` or a call in VALUES, or DEFAULT in DO UPDATE. Without them only variables need a correction.
 pub(crate) fn has_candidates(statement: &mut Node) -> bool {
     let mut found = false;
     for query in queries(statement) {
@@ -60,7 +64,9 @@ pub(crate) fn has_candidates(statement: &mut Node) -> bool {
             found |= match node {
                 Node::List(row) => row.iter().flatten().any(is_star),
                 Node::MergeWhenClause(clause) => clause.values.iter().flatten().any(is_star),
-                Node::InsertStmt(insert) => !conflict_defaults::assignments(insert).is_empty(),
+                Node::InsertStmt(insert) => {
+                    !conflict_defaults::assignments(insert).is_empty() || set_values::has_call(insert)
+                }
                 other => matches!(other, Node::RangeFunction(_)),
             };
         });
@@ -94,7 +100,7 @@ pub(crate) fn edits(text: &str, mut statement: Node, mut scope: Scope<'_>) -> Ed
 
 /// The corrections of all statements of a text. A syntax error is left to the code that runs the text.
 pub(crate) fn script_edits(text: &str, scope: &Scope<'_>) -> Edits {
-    let mut all = Edits::default();
+    let mut all = later_keywords::quotes(text);
     text_casts::mark(text, scope.env, &mut all);
     row_lists::spell_out(&Tokens::new(text), &mut all);
     for statement in rupg_sql::parse(text).into_iter().flat_map(|(list, _)| list) {
@@ -135,6 +141,7 @@ impl Walk<'_> {
             Node::RowExpr(row) => return row.args.iter_mut().flatten().for_each(|field| self.list_item(field)),
             Node::InsertStmt(insert) => {
                 conflict_defaults::correct(insert, self.scope.env, &self.tokens, &mut self.edits);
+                set_values::correct(insert, &self.tokens, &mut self.edits);
                 self.with(insert.withClause.take());
                 if let Some(Node::SelectStmt(mut source)) = insert.selectStmt.take() {
                     self.select(&mut source, true);

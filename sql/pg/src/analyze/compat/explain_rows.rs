@@ -1,0 +1,95 @@
+//! EXPLAIN gives rows to INTO, FOR, OPEN and RETURN QUERY. rupg's interpreter takes rows only from queries.
+//!
+//! So the interpreter gets a marker: a query with the same column, which carries the statement's text and never runs. As in
+//! [`super::utility_parameters`], a probe tells which names are variables.
+//!
+//! ```text
+//!   EXPLAIN SELECT n     →     WITH "…" AS (SELECT 'EXPLAIN SELECT n'), "…" AS (SELECT n) SELECT NULL::text AS "QUERY PLAN"
+//! ```
+
+use rupg_analyze::{Expr, ExprKind, Func, Query, Target};
+use rupg_common::{Error, Result};
+use rupg_sql::{Lexer, nodes::Node, token};
+use rupg_types::{Array, Value, oid};
+
+use super::utility_parameters::{Argument, numbered, resolve, substitute};
+use crate::{
+    Explain,
+    functions::own,
+    parse::parsed::{Kind, parse},
+    runtime::Runtime,
+};
+
+/// The names of a marker's WITH queries.
+const STATEMENT: &str = "text of EXPLAIN";
+const PROBE: &str = "query of EXPLAIN";
+
+/// The marker for a statement; `None` if that is no EXPLAIN. The text of an EXECUTE has no variables.
+pub(crate) fn marker(text: &str, has_variables: bool) -> Option<String> {
+    Lexer::new(text).next_token().ok().filter(|first| first.kind == token::EXPLAIN)?;
+    let Node::ExplainStmt(explain) = tree(text).ok()? else { return None };
+    let format = explain.options.iter().flatten().rev().find_map(|option| match option {
+        Node::DefElem(option) if option.defname.as_deref() == Some("format") => option.arg.as_ref(),
+        _ => None,
+    });
+    let type_name = match format {
+        Some(Node::String(name)) if matches!(&**name, "json" | "xml") => &**name,
+        _ => "text",
+    };
+    let inner = Explain::parse(text).ok()?.statement.text;
+    let has_probe = has_variables && parse(&inner).ok()?.pop()?.kind() == Kind::Rows;
+    // A comment before a blanked INTO clause would hide the parenthesis.
+    let end = if inner.contains("--") { "\n" } else { "" };
+    let probe = if has_probe { format!(", \"{PROBE}\" AS ({inner}{end})") } else { String::new() };
+    let literal = text.replace('\\', "\\\\").replace('\'', "''").replace('\n', "\\n");
+    Some(format!(
+        "WITH \"{STATEMENT}\" AS (SELECT E'{literal}'){probe} SELECT NULL::pg_catalog.{type_name} AS \"QUERY PLAN\""
+    ))
+}
+
+/// The EXPLAIN that a query is the marker of.
+pub(crate) fn statement(query: &Query) -> Option<&str> {
+    query.ctes.first().filter(|cte| cte.name == STATEMENT)?.query.targets.first()?.expr.as_const()?.as_str()
+}
+
+/// An EXPLAIN with constants in the place of the variables that its marker reads, or of the values of USING.
+pub(crate) fn with_arguments(
+    text: &str,
+    (query, parameters): (&Query, &[Value]),
+    using: Vec<Argument>,
+    runtime: &Runtime<'_>,
+) -> Result<String> {
+    let arguments = match marker(text, true).filter(|_| query.ctes.iter().any(|cte| cte.name == PROBE)) {
+        Some(source) => resolve(tree(&source)?, query, parameters),
+        None => numbered(using),
+    };
+    let query = innermost(tree(text)?).ok_or_else(|| Error::internal("EXPLAIN of no statement"))?;
+    substitute(text, query, &arguments, runtime)
+}
+
+/// A query with the column of a marker, and with these rows.
+pub(crate) fn result(marker: &Query, rows: &[String]) -> Query {
+    let target = |column: &Target| {
+        let rows = Array::one(rows.iter().map(|row| Some(Value::Text(row.clone()))).collect());
+        let rows = Expr::new(ExprKind::Const(Value::Array(Box::new(rows))), oid::TEXT_ARRAY);
+        let call = Func { retset: true, ..own::plain_call(own::UNNEST, vec![rows]) };
+        // Values of `json` and `xml` are their text.
+        Target { expr: Expr::new(ExprKind::Func(call), column.expr.ty), ..column.clone() }
+    };
+    Query { targets: marker.targets.iter().map(target).collect(), ..Query::default() }
+}
+
+fn tree(text: &str) -> Result<Node> {
+    Ok(parse(text)?.pop().ok_or_else(|| Error::internal("an empty statement"))?.node)
+}
+
+/// The query or write in a statement, or the arguments of its EXECUTE.
+fn innermost(statement: Node) -> Option<Node> {
+    match statement {
+        Node::ExplainStmt(outer) => innermost(outer.query?),
+        Node::CreateTableAsStmt(outer) => innermost(outer.query?),
+        Node::DeclareCursorStmt(outer) => outer.query,
+        Node::ExecuteStmt(execute) => Some(Node::List(execute.params)),
+        other => Some(other),
+    }
+}

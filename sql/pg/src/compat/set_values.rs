@@ -1,0 +1,51 @@
+//! The only row of an INSERT's VALUES may call set-returning functions, as a select list may. rupg answers 0A000.
+//!
+//! ```text
+//!   INSERT INTO t VALUES (generate_series(1, 3), 'a')     →     INSERT INTO t SELECT generate_series(1, 3), 'a'
+//! ```
+//!
+//! A select list has no DEFAULT, so a row with that keyword keeps rupg's answer.
+
+use rupg_pgcatalog::builtin;
+use rupg_sql::nodes::{InsertStmt, List, Node};
+
+use super::{row_expansion, source::scope::strings};
+use crate::parse::{
+    lists::children,
+    tokens::{Edits, Tokens},
+};
+
+/// The statement's row calls some function. Only the catalog knows whether that returns a set.
+pub(crate) fn has_call(insert: &mut InsertStmt) -> bool {
+    only_row(insert).is_some_and(|row| row.iter_mut().flatten().any(|item| calls(item, |_| true)))
+}
+
+/// Makes a SELECT of a row that may call a set-returning function.
+pub(crate) fn correct(insert: &mut InsertStmt, tokens: &Tokens<'_>, edits: &mut Edits) {
+    let may_return_set =
+        |item: &mut Node| calls(item, |name| builtin::procs_named(name).any(|function| function.retset));
+    if let Some(row) = only_row(insert)
+        && let Some((keyword, _)) = row_expansion::locate(std::slice::from_mut(row), may_return_set, tokens)
+    {
+        row_expansion::write_as_select(keyword, tokens, edits);
+    }
+}
+
+fn only_row(insert: &mut InsertStmt) -> Option<&mut List> {
+    let Some(Node::SelectStmt(source)) = &mut insert.selectStmt else { return None };
+    let [Some(Node::List(row))] = &mut source.valuesLists[..] else { return None };
+    (!row.iter().any(|item| matches!(item, Some(Node::SetToDefault(_))))).then_some(row)
+}
+
+/// Outside of its subqueries, an expression calls a function with a wanted name.
+fn calls(expression: &mut Node, is_wanted: fn(&str) -> bool) -> bool {
+    let mut open = vec![expression];
+    while let Some(node) = open.pop() {
+        match &*node {
+            Node::FuncCall(call) if strings(&call.funcname).last().is_some_and(is_wanted) => return true,
+            Node::SelectStmt(_) => {}
+            _ => children(node, &mut open),
+        }
+    }
+    false
+}
