@@ -72,7 +72,17 @@ impl PackedRows {
         std::iter::from_fn(move || self.read(&mut offset))
     }
 
-    /// The same as slices that share the buffer.
+    /// A copy of the rows whose keys pass a test.
+    pub fn filter(&self, mut test: impl FnMut(&[u8]) -> bool) -> Self {
+        let (mut buffer, mut len) = (Vec::new(), 0);
+        for (key, value) in self.iter().filter(|(key, _)| test(key)) {
+            push(&mut buffer, key, value);
+            len += 1;
+        }
+        PackedRows::new(buffer, len)
+    }
+
+    /// Each key with its value, as slices that share the buffer.
     pub fn into_pairs(self) -> impl Iterator<Item = (Bytes, Bytes)> {
         let mut offset = 0;
         std::iter::from_fn(move || {

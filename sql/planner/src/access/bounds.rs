@@ -1,16 +1,19 @@
 //! Matches conditions to the keys of one index (manual, 11.3): equalities on its first keys, then bounds on the next.
+//! Conditions on the keys behind these are tested in the index.
 
 use pg::{
-    Value, oid,
-    operators::{Strategy, row_comparison},
-    tree::Expr,
+    Value,
+    eval::SortOrder,
+    oid,
+    operators::{Strategy, is_same, row_comparison},
+    tree::{BoolOp, Expr, ExprKind},
 };
 
 use super::index::{Index, IndexKey};
 use crate::{
     cost::list_length,
     plan::{IndexBounds, KeyBound, KeyValues, Scalar},
-    predicate::{PatternKind, Predicate, Test, datetime_bounds},
+    predicate::{PatternKind, Predicate, Test, datetime_bounds, operands},
 };
 
 /// A condition that an index may enforce.
@@ -20,14 +23,35 @@ pub(super) struct IndexClause<'a> {
     pub predicate: Option<Predicate<'a>>,
     /// The first fields of a comparison of rows, as far as they test the relation from one side.
     fields: Vec<Predicate<'a>>,
+    /// See [`keyset_arms`].
+    arms: Vec<Predicate<'a>>,
 }
 
 impl<'a> IndexClause<'a> {
     pub fn new(expr: &'a Expr, reads_row: &dyn Fn(&Expr) -> bool) -> Self {
         let fields = row_comparison(expr).map_or(&[][..], |(_, fields)| fields);
         let fields = fields.iter().map_while(|field| Predicate::of(field, reads_row)).collect();
-        IndexClause { expr, predicate: Predicate::of(expr, reads_row), fields }
+        let arms = keyset_arms(expr, reads_row).unwrap_or_default();
+        IndexClause { expr, predicate: Predicate::of(expr, reads_row), fields, arms }
     }
+}
+
+/// The tests of `a` in `a > x OR (a = x AND …) OR …`, by which keyset pagination spells a comparison of rows. The inequality is first.
+fn keyset_arms<'a>(expr: &'a Expr, reads_row: &dyn Fn(&Expr) -> bool) -> Option<Vec<Predicate<'a>>> {
+    let ExprKind::Bool(BoolOp::Or, _) = expr.kind else { return None };
+    let arms = operands(BoolOp::Or, expr).into_iter().map(|arm| operands(BoolOp::And, arm));
+    let (single, ties): (Vec<_>, Vec<_>) = arms.partition(|parts| parts.len() == 1);
+    let [single] = &single[..] else { return None };
+    let first = Predicate::of(single[0], reads_row)?;
+    let Test::Compare(Strategy::Less | Strategy::Greater, bound) = first.test else { return None };
+    // Each `x` may be a parameter or a subquery of its own. Different constants are better served by a span each.
+    let is_tie = |own: &Predicate| {
+        is_same(own.subject, first.subject)
+            && matches!(own.test, Test::Compare(Strategy::Equal, value) if value.as_const() == bound.as_const())
+    };
+    let ties =
+        ties.into_iter().map(|parts| parts.into_iter().filter_map(|part| Predicate::of(part, reads_row)).find(is_tie));
+    [Some(first.clone())].into_iter().chain(ties).collect()
 }
 
 /// The bounds that conditions put on an index.
@@ -35,6 +59,7 @@ impl<'a> IndexClause<'a> {
 pub(super) struct IndexMatch<'a> {
     equal: Vec<KeyValues>,
     range: Vec<KeyBound>,
+    is_by_label: bool,
     /// The conditions that the bounds come from.
     pub used: Vec<&'a Expr>,
     /// Those of them that all rows within the bounds meet.
@@ -62,11 +87,57 @@ impl<'a> IndexMatch<'a> {
             keys = &keys[1..];
         }
         if !keys.is_empty() {
-            clauses.iter().for_each(|clause| this.add_bound(keys, clause));
+            this.add_bounds(keys, clauses);
         }
         let has_null = this.equal.iter().any(|values| matches!(values, KeyValues::Null));
         this.is_whole_key = index.is_unique && keys.is_empty() && !has_null;
         this
+    }
+
+    /// The bounds of the keys that these bounds leave open, each with the key's position.
+    pub fn of_later_keys(&self, index: &Index, clauses: &[IndexClause<'a>]) -> Vec<(usize, Self)> {
+        let end = if index.is_unique { index.own_keys } else { index.keys.len() };
+        let (mut all, mut used) = (Vec::new(), self.used.clone());
+        for at in self.equal.len() + 1..end {
+            let open = Vec::from_iter(clauses.iter().filter(|clause| !contains(&used, clause.expr)).cloned());
+            let mut later = IndexMatch::default();
+            if !later.add_equality(&index.keys[at], &open) {
+                later.add_bounds(&index.keys[at..=at], &open);
+            }
+            used.extend(&later.used);
+            all.extend((!later.is_unbounded()).then_some((at, later)));
+        }
+        all
+    }
+
+    /// For a result of [`IndexMatch::of_later_keys`].
+    pub fn into_later_bounds(self, index: &Index, at: usize) -> IndexBounds {
+        let bounds = self.into_bounds(index);
+        IndexBounds { columns: bounds.columns[at..=at].into(), ..bounds }
+    }
+
+    /// Gives each label a span, if the key behind the equalities is an enum.
+    fn split_labels(&mut self, next: &IndexKey) {
+        if let Some(labels) = next.key_type.labels.filter(|_| !self.is_by_label) {
+            self.is_by_label = true;
+            self.spans *= labels.len().max(1) as f64;
+        }
+    }
+
+    /// The number of first keys in which the spans can follow the order of an enum.
+    pub fn listed_keys(&self, index: &Index) -> usize {
+        let lists = self.equal.iter().filter(|values| !values.is_single()).count();
+        let listed = if lists <= 1 { self.equal.len() + 1 } else { 1 };
+        listed.min(if index.is_unique { index.own_keys } else { index.keys.len() })
+    }
+
+    /// Has the spans give an order that [`Index::presorted`] has promised.
+    pub fn follow_order(&mut self, index: &Index, order: &[(Expr, SortOrder)]) {
+        if let Some(next) = index.keys[..self.listed_keys(index)].get(self.equal.len())
+            && order.iter().any(|(expr, _)| next.has(expr, next.key_type.class))
+        {
+            self.split_labels(next);
+        }
     }
 
     fn add_equality(&mut self, key: &IndexKey, clauses: &[IndexClause<'a>]) -> bool {
@@ -94,6 +165,13 @@ impl<'a> IndexMatch<'a> {
         true
     }
 
+    fn add_bounds(&mut self, keys: &[IndexKey], clauses: &[IndexClause<'a>]) {
+        clauses.iter().for_each(|clause| self.add_bound(keys, clause));
+        if self.range.iter().any(|bound| matches!(bound, KeyBound::Compare(..))) {
+            self.split_labels(&keys[0]);
+        }
+    }
+
     fn add_bound(&mut self, keys: &[IndexKey], clause: &IndexClause<'a>) {
         let (key_type, before) = (keys[0].key_type, self.range.len());
         let mut is_exact = false;
@@ -102,7 +180,7 @@ impl<'a> IndexMatch<'a> {
                 is_exact = true;
                 self.range.push(KeyBound::NotNull);
             }
-            _ if !key_type.has_ranges() => {}
+            _ if !key_type.has_ranges() && key_type.labels.is_none() => {}
             Some(Test::Compare(strategy, value)) if strategy.is_lower_bound() != strategy.is_upper_bound() => {
                 is_exact = key_type.is_exact();
                 self.range.push(KeyBound::Compare(*strategy, vec![scalar(value)]));
@@ -119,7 +197,7 @@ impl<'a> IndexMatch<'a> {
                 let kind = PatternKind::of_operator(name).filter(has_prefix);
                 self.range.extend(kind.map(|kind| KeyBound::Prefix(kind, scalar(pattern))));
             }
-            _ => self.range.extend(row_bound(keys, clause)),
+            _ => self.range.extend(row_bound(keys, clause).or_else(|| keyset_bound(&keys[0], clause))),
         }
         if self.range.len() > before {
             self.note(clause.expr, is_exact);
@@ -151,6 +229,7 @@ impl<'a> IndexMatch<'a> {
             columns: index.keys.iter().map(|key| key.key_type).collect(),
             equal: self.equal,
             range: self.range,
+            is_by_label: self.is_by_label,
             is_whole_key: self.is_whole_key,
             conditions: self.used.into_iter().cloned().collect(),
         }
@@ -160,11 +239,11 @@ impl<'a> IndexMatch<'a> {
 /// The bound of `(a, b) > (x, y)`, as far as the fields are keys of one direction.
 fn row_bound(keys: &[IndexKey], clause: &IndexClause) -> Option<KeyBound> {
     let Test::Compare(strategy, _) = clause.fields.first()?.test else { return None };
-    let values = Vec::from_iter(clause.fields.iter().zip(keys).map_while(|(field, key)| {
+    let values = Vec::from_iter(clause.fields.iter().zip(keys).enumerate().map_while(|(at, (field, key))| {
         let Test::Compare(own, value) = field.test else { return None };
         let has_direction = key.key_type.encoding.descending == keys[0].key_type.encoding.descending;
-        (own == strategy && has_direction && key.key_type.has_ranges() && key.is_tested_by(field))
-            .then(|| scalar(value))
+        let has_order = key.key_type.has_ranges() || (at == 0 && key.key_type.labels.is_some());
+        (own == strategy && has_direction && has_order && key.is_tested_by(field)).then(|| scalar(value))
     }));
     let strategy = match strategy {
         _ if values.len() == row_comparison(clause.expr)?.1.len() => strategy,
@@ -172,4 +251,14 @@ fn row_bound(keys: &[IndexKey], clause: &IndexClause) -> Option<KeyBound> {
         _ => Strategy::LessOrEqual,
     };
     (!values.is_empty()).then_some(KeyBound::Compare(strategy, values))
+}
+
+/// The bound of [`keyset_arms`].
+fn keyset_bound(key: &IndexKey, clause: &IndexClause) -> Option<KeyBound> {
+    let Test::Compare(strategy, _) = clause.arms.first()?.test else { return None };
+    let values = clause.arms.iter().map(|arm| match arm.test {
+        Test::Compare(_, value) if key.is_tested_by(arm) && key.key_type.has_ranges() => Some(scalar(value)),
+        _ => None,
+    });
+    Some(KeyBound::CompareAny(strategy, values.collect::<Option<_>>()?))
 }

@@ -22,7 +22,10 @@ use super::{
 };
 use crate::{
     cost::{self, BYTE, GET, ROUND_TRIP, SCAN_ROW, SEEK, TableEstimate},
-    plan::{Access, ColumnId, Estimate, IndexScan, Node, NodeKind, Project, Scalar, Scan, ScanColumn, Sort, SortKey},
+    plan::{
+        Access, ColumnId, Estimate, IndexBounds, IndexScan, KeySet, Node, NodeKind, Project, Scalar, Scan, ScanColumn,
+        Sort, SortKey,
+    },
     predicate::{Predicate, has_parameter, operands},
 };
 
@@ -239,10 +242,32 @@ impl<'a> ScanPlanner<'a> {
         }
         // A unique key wins whatever the statistics say of other conditions.
         let rank = |own: &Candidate| {
-            (!is_single_row(own), self.request.goal.cost(own.estimate, own.order.keys, self.catalog.estimator()))
+            let cost = self.request.goal.cost(own.estimate, own.order.keys, self.catalog.estimator());
+            (!is_single_row(own), if self.refines(own, &primary) { cost - FULL_SCAN_PENALTY } else { cost })
         };
         let others = indexes[1..].iter().filter_map(|index| self.secondary_scan(index)).chain(self.key_set_scan());
-        others.fold(primary, |best, other| if rank(&other) < rank(&best) { other } else { best })
+        let best = others.reduce(|best, other| if rank(&other) < rank(&best) { other } else { best });
+        best.filter(|best| rank(best) < rank(&primary)).unwrap_or(primary)
+    }
+
+    /// `other` has the bounds of a prefix of the primary key, and also further bounds or the order of a page. A prefix such as a
+    /// tenant is like a table: one of them may be far larger than the average, and a generic plan must serve it too.
+    fn refines(&self, other: &Candidate, primary: &Candidate) -> bool {
+        let Access::Index(IndexScan { bounds: prefix, .. }) = &primary.access else { return false };
+        if prefix.equal.is_empty() || prefix.is_whole_key || self.table.estimate.rows <= LEAST_ROWS as f64 {
+            return false;
+        }
+        let stops_early = self.request.goal.rows.is_some() && other.order.keys > primary.order.keys;
+        let is_narrower = |bounds: &IndexBounds| {
+            prefix.conditions.iter().all(|condition| bounds.conditions.contains(condition))
+                && (stops_early || bounds.conditions.len() > prefix.conditions.len())
+        };
+        match &other.access {
+            Access::Index(scan) => is_narrower(&scan.bounds),
+            Access::KeySet(set) => {
+                set.leaves().iter().all(|leaf| matches!(leaf, KeySet::Index(own) if is_narrower(own)))
+            }
+        }
     }
 
     fn secondary_scan(&self, index: &Index) -> Option<Candidate<'a>> {
@@ -254,22 +279,33 @@ impl<'a> ScanPlanner<'a> {
         (is_narrow || is_compact || candidate.order.keys > 0).then_some(candidate)
     }
 
-    fn index_scan(&self, index: &Index, found: IndexMatch) -> Candidate<'a> {
+    fn index_scan(&self, index: &Index, mut found: IndexMatch) -> Candidate<'a> {
         let is_enforced = |condition: &Condition| {
             let follows = |predicate: &Expr| implies(&[predicate], condition.expr(), &|expr| self.reads_row(expr));
             contains(&found.enforced, condition.expr())
                 || (!condition.is_volatile && index.predicate.iter().any(follows))
         };
-        let filter = Vec::from_iter(self.conditions.iter().copied().filter(|condition| !is_enforced(condition)));
-        let is_index_only = index.codec.is_some() && self.columns(&filter).all(|(_, column)| index.covers(column));
+        let filter = Vec::from_iter(
+            self.conditions.iter().copied().filter(|condition| index.needs_recheck() || !is_enforced(condition)),
+        );
+        let is_index_only = index.codec.is_some()
+            && !index.needs_recheck()
+            && self.columns(&filter).all(|(_, column)| index.covers(column));
         let (order, predicates) = (&self.request.goal.order, self.predicates());
-        let [forward, backward] = [false, true].map(|is_backward| index.presorted(order, &predicates, is_backward));
+        let [forward, backward] =
+            [false, true].map(|is_backward| index.presorted(order, &predicates, found.listed_keys(index), is_backward));
         let is_backward = backward.keys > forward.keys;
+        found.follow_order(index, &order[..forward.keys.max(backward.keys)]);
 
         let (entries, mut run) = self.entries(index, &found);
+        let is_sequential = index.codec.is_none() && found.used.is_empty();
+        let later = if is_sequential { Vec::new() } else { found.of_later_keys(index, &self.clauses) };
+        let tested = Vec::from_iter(later.iter().flat_map(|(_, bounds)| bounds.used.iter().copied()));
+        let passed =
+            if tested.is_empty() { entries } else { entries * self.rows_for(&tested) / self.table.estimate.rows };
         let mut startup = ROUND_TRIP;
         if index.codec.is_some() && !is_index_only {
-            (startup, run) = (2.0 * ROUND_TRIP, run + entries.max(self.rows) * self.fetch_cost());
+            (startup, run) = (2.0 * ROUND_TRIP, run + passed.max(self.rows) * self.fetch_cost());
         }
         run += entries * filter.iter().map(|condition| condition.cost).sum::<f64>();
         if found.is_unbounded() && index.predicate.is_none() {
@@ -277,7 +313,8 @@ impl<'a> ScanPlanner<'a> {
         }
         let before_first = run * CLUSTERING * (1.0 - self.rows / entries.max(self.rows));
         let estimate = Estimate { rows: self.rows, width: 0.0, startup: startup + before_first, total: startup + run };
-        let scan = IndexScan { bounds: found.into_bounds(index), is_backward, is_index_only };
+        let later_bounds = later.into_iter().map(|(at, bounds)| (at, bounds.into_later_bounds(index, at))).collect();
+        let scan = IndexScan { bounds: found.into_bounds(index), later_bounds, is_backward, is_index_only };
         Candidate { access: Access::Index(scan), filter, estimate, order: if is_backward { backward } else { forward } }
     }
 

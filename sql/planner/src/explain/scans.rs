@@ -50,7 +50,8 @@ impl TreeBuilder<'_> {
             .with("Placement", Property::Lines(regions))
     }
 
-    fn index_scan(&self, scan: &Scan, IndexScan { bounds, is_backward, is_index_only }: &IndexScan) -> ExplainNode {
+    fn index_scan(&self, scan: &Scan, index: &IndexScan) -> ExplainNode {
+        let IndexScan { bounds, is_backward, is_index_only, .. } = index;
         if let Some(sample) = &scan.sample {
             let seed = sample.seed.as_ref().map(|seed| format!(" REPEATABLE ({})", self.writer.expr(seed.expr())));
             let (method, share) = (function_name(sample.handler), self.writer.expr(sample.percentage.expr()));
@@ -64,7 +65,8 @@ impl TreeBuilder<'_> {
         let mut shown =
             ExplainNode::new(kind).titled(title, "Scan Direction", if *is_backward { "Backward" } else { "Forward" });
         shown.identity.push(("Index Name", name.into()));
-        shown.with("Index Cond", self.writer.conjunction(&bounds.conditions, Some(&scan.alias)))
+        let conditions = index.all_bounds().flat_map(|bounds| &bounds.conditions);
+        shown.with("Index Cond", self.writer.conjunction(conditions, Some(&scan.alias)))
     }
 
     /// The regions that a scan will ask, where its bounds are known without running anything.

@@ -6,7 +6,7 @@ use catalog::error::SqlResult;
 
 use super::search::{Candidate, JoinSet, Search, Step};
 use crate::{
-    access::Goal,
+    access::{Goal, Path},
     cost::{self, BYTE, HASH_BUILD, HASH_PROBE, ROW},
     plan::{Estimate, JoinType, Node, NodeKind},
 };
@@ -44,6 +44,14 @@ pub(super) struct Lookup {
     outer_values: f64,
 }
 
+/// A plan for the only outer row. Its order is that of the whole join.
+struct SortedLookup {
+    plan: Rc<Node>,
+    pushed: Rc<[usize]>,
+    /// The number of the goal's keys that it is sorted by.
+    presorted: usize,
+}
+
 /// The estimate of a hash join, without its conditions and its result.
 pub(super) fn hash_join(probe: Estimate, build: Estimate) -> Estimate {
     let built = build.total + build.rows * HASH_BUILD;
@@ -70,6 +78,7 @@ impl Step {
 impl Search<'_> {
     /// All plans that join one more item to a set.
     pub(super) fn join(&mut self, outer: &JoinSet, step: Rc<Step>) -> SqlResult<JoinSet> {
+        let sorted = if outer.is_single { self.sorted_lookup(&step)? } else { None };
         let (lookup, base) = (self.lookup(&step)?, &self.bases[step.item]);
         let clauses = || step.on.iter().chain(&step.after).map(|at| &self.graph.clauses[*at]);
         let rows = cost::clamp_rows(outer.rows * self.fanout(&step, lookup.is_unique));
@@ -89,6 +98,11 @@ impl Search<'_> {
             if let Some(inner) = &lookup.plan {
                 let (method, run) = self.lookup_join(outer, &step, &lookup, inner);
                 add(method, inner, known.startup + inner.estimate.startup, known.total + run, left.presorted);
+            }
+            if let Some(SortedLookup { plan, pushed, presorted }) = &sorted {
+                let method = Method::Loop { pushed: Rc::clone(pushed), is_batched: false, is_memoized: false };
+                let (startup, total) = (known.total + plan.estimate.startup, known.total + plan.estimate.total);
+                add(method, plan, startup, total, left.presorted.max(*presorted));
             }
             if outer.is_single {
                 for (inner, presorted) in &base.plans {
@@ -131,6 +145,26 @@ impl Search<'_> {
             if is_memoized { (lookup.outer_values, outer.rows * HASH_BUILD) } else { (outer.rows, 0.0) };
         let method = Method::Loop { pushed: Rc::clone(&lookup.pushed), is_batched: shared > 0.0, is_memoized };
         (method, shared * (1.0 + runs / BATCH_ROWS) + runs * each + cache)
+    }
+
+    /// `None` unless the goal is a page of sorted rows, and the step's item is a table that can give their order.
+    fn sorted_lookup(&mut self, step: &Step) -> SqlResult<Option<SortedLookup>> {
+        let relation = &self.list.items[step.item].relation;
+        if self.goal.rows.is_none() || step.wanted_rows().is_some() || !relation.is_table() {
+            return Ok(None);
+        }
+        let (goal, reach) = self.graph.goal_for(step.item, self.goal, self.host.estimator());
+        let is_usable = |at: &usize| relation.can_use(&self.graph.clauses[*at].condition);
+        let pushed: Rc<[usize]> = step.on.iter().copied().filter(is_usable).collect();
+        if goal.order.is_empty() || pushed.is_empty() {
+            return Ok(None);
+        }
+        let Path { node, presorted: keys } = self.plan_item(step.item, &pushed, &goal)?;
+        Ok((keys > 0).then(|| SortedLookup {
+            plan: Rc::new(node),
+            pushed,
+            presorted: reach[keys.min(goal.order.len())],
+        }))
     }
 
     fn lookup(&mut self, step: &Step) -> SqlResult<Rc<Lookup>> {

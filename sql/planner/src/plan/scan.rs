@@ -8,6 +8,7 @@ mod key_type;
 mod pruning;
 
 pub use bounds::*;
+use bytes::Bytes;
 use catalog::{Sequence, Table, error::SqlResult};
 pub use key_set::*;
 pub use key_type::*;
@@ -15,7 +16,9 @@ use pg::{
     eval::{ColumnId, Environment, Scalar},
     tree::Expr,
 };
+use proto::KeyRange;
 pub use pruning::*;
+use table::read::key_filter::KeyFilter;
 
 /// Reads the rows that one table stores itself.
 #[derive(Clone, Debug)]
@@ -65,10 +68,13 @@ pub enum Access {
 pub struct IndexScan {
     /// The index and its spans.
     pub bounds: IndexBounds,
+    /// Of columns that the spans leave open: the position of each in the index, and its bounds as if it were the first column.
+    /// [`Scan::filter`] tests their conditions again.
+    pub later_bounds: Vec<(usize, IndexBounds)>,
     /// From the greatest key to the least.
     pub is_backward: bool,
     /// The entries of the secondary index give all of [`Scan::columns`], so no row is fetched. Each column is then a key of the
-    /// index or of the primary key whose type [`KeyType::is_recoverable`], or is the row's key, `ctid` or `tableoid`.
+    /// index or of the primary key whose type [`KeyType::is_recoverable`], or is the row's key or `tableoid`.
     pub is_index_only: bool,
 }
 
@@ -83,11 +89,32 @@ pub struct TableSample {
     pub seed: Option<Scalar>,
 }
 
+impl IndexScan {
+    /// The bounds of the spans, then [`IndexScan::later_bounds`].
+    pub fn all_bounds(&self) -> impl Iterator<Item = &IndexBounds> {
+        [&self.bounds].into_iter().chain(self.later_bounds.iter().map(|(_, bounds)| bounds))
+    }
+
+    /// [`IndexScan::later_bounds`] for the current parameters and outer registers. Fails where an expression does.
+    pub fn key_filters(&self, environment: &mut dyn Environment) -> SqlResult<Vec<KeyFilter>> {
+        let prefix = &self.bounds.prefix;
+        // Only the end of the whole index lacks the prefix.
+        let tail = |key: Bytes| if key.starts_with(prefix) { key.slice(prefix.len()..) } else { Bytes::new() };
+        let filters = self.later_bounds.iter().map(|(at, bounds)| {
+            let ranges = bounds.spans(environment)?.into_ranges().into_iter();
+            let mut ranges = Vec::from_iter(ranges.map(|range| KeyRange::new(tail(range.start), tail(range.end))));
+            ranges.sort_by(|left, right| left.start.cmp(&right.start));
+            Ok(KeyFilter { before: self.bounds.columns[..*at].iter().map(|column| column.encoding).collect(), ranges })
+        });
+        filters.collect()
+    }
+}
+
 impl Scan {
     /// All expressions that an execution computes.
     pub fn scalars(&self) -> Vec<&Scalar> {
         let mut all = match &self.access {
-            Access::Index(scan) => scan.bounds.scalars(),
+            Access::Index(scan) => scan.all_bounds().flat_map(IndexBounds::scalars).collect(),
             Access::KeySet(set) => set.scalars(),
         };
         all.extend(self.sample.iter().flat_map(|sample| [&sample.percentage].into_iter().chain(&sample.seed)));
@@ -102,6 +129,7 @@ impl Scan {
             return Ok(false);
         };
         Ok(search.key_type == pg::oid::TSVECTOR
+            && !search.index.calls_users()
             && *last.expr() == search.condition
             && pg::terms::is_exact_union(&search.operand.eval(environment)?))
     }

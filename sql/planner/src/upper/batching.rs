@@ -5,23 +5,24 @@
 //! ```
 
 use pg::{
-    eval,
+    Value, eval, oid,
     tree::{Expr, ExprKind},
 };
 
+use super::stream::Stream;
 use crate::{
     cost,
-    expression::{Assignments, Columns, as_subplan},
-    logical::SubLink,
-    plan::{JoinType, NestedLoop, Node, NodeKind, Subplan, SubplanId, SubplanKind},
+    expression::{Assignments, Columns, as_subplan, boolean, is_not_null},
+    logical::{LimitClause, SubLink},
+    plan::{ColumnId, JoinType, NestedLoop, Node, NodeKind, Project, Scalar, Subplan, SubplanId, SubplanKind},
     state::PlannerState,
 };
 
 /// Each join stores the results of those before it, so further subqueries stay subplans.
 const MAX_JOINS: usize = 32;
 
-/// Joins `input` with the scalar subqueries that `assignments` run for each of its rows, and has them read the joined registers.
-pub(super) fn join_subqueries(state: &PlannerState, mut input: Node, assignments: &mut Assignments) -> Node {
+/// Joins `input` with the scalar and EXISTS subqueries that `assignments` run for each of its rows, and has them read the joined registers.
+pub(super) fn join_subqueries(state: &mut PlannerState, mut input: Node, assignments: &mut Assignments) -> Node {
     let mut candidates = Vec::new();
     assignments.iter().for_each(|(_, expr)| unconditional_subplans(expr, &mut candidates));
     let mut own = Columns::new();
@@ -33,30 +34,42 @@ pub(super) fn join_subqueries(state: &PlannerState, mut input: Node, assignments
         if !is_lookup(plan, &own) {
             continue;
         }
+        let (root, is_exists) = (plan.root.clone(), matches!(plan.kind, SubplanKind::Exists));
+        let (inner, result) = if is_exists { first_row(state, root) } else { (root, plan.output[0]) };
         for (_, expr) in assignments.iter_mut() {
             expr.each_mut(0, &mut |part, _| {
                 if as_subplan(part) == Some(id) {
-                    *part = eval::column(plan.output[0], part.ty, part.typmod);
+                    let value = eval::column(result, part.ty, part.typmod);
+                    *part = if is_exists { is_not_null(value) } else { value };
                 }
                 false
             });
         }
-        let shared = cost::shared_round_trips(&plan.root);
+        let shared = cost::shared_round_trips(&inner);
         let mut estimate =
-            cost::per_row(input.estimate, (plan.root.estimate.total - shared).max(cost::GET), input.estimate.rows);
+            cost::per_row(input.estimate, (inner.estimate.total - shared).max(cost::GET), input.estimate.rows);
         (estimate.startup, estimate.total) = (estimate.startup + shared, estimate.total + shared);
-        let (join_type, inner) = (JoinType::Left, plan.root.clone());
-        let join = NestedLoop { join_type, outer: input, inner, conditions: Vec::new(), is_batched: true };
+        let join =
+            NestedLoop { join_type: JoinType::Left, outer: input, inner, conditions: Vec::new(), is_batched: true };
         input = Node::new(NodeKind::NestedLoop(join), estimate);
     }
     input
+}
+
+/// The first row of a subquery, with a register that is true.
+fn first_row(state: &mut PlannerState, root: Node) -> (Node, ColumnId) {
+    let count = Some(Expr::new(ExprKind::Const(Value::Int8(1)), oid::INT8));
+    let input = Stream::unordered(root).limit(&LimitClause { count, ..LimitClause::default() }, &[]).node;
+    let (marker, estimate) = (state.new_column(oid::BOOL), input.estimate);
+    let columns = vec![(marker, Scalar::new(boolean(true)))];
+    (Node::new(NodeKind::Project(Project { input, columns }), estimate), marker)
 }
 
 /// Finds the subplans that run whenever the expression is computed.
 fn unconditional_subplans(expr: &Expr, found: &mut Vec<SubplanId>) {
     let certain_operands = match expr.kind {
         ExprKind::Func(_) | ExprKind::Relabel(..) | ExprKind::CoerceViaIo(..) | ExprKind::Row(..) => usize::MAX,
-        ExprKind::Coalesce(_) => 1,
+        ExprKind::Coalesce(_) | ExprKind::Case(_) | ExprKind::Bool(..) => 1,
         _ => 0,
     };
     found.extend(as_subplan(expr));
@@ -76,11 +89,11 @@ fn can_read_ahead(state: &PlannerState, node: &Node, assigned: &mut Columns) -> 
 
 /// The subquery reads a table for each row with the registers `outer`, and cannot fail with a second row.
 fn is_lookup(plan: &Subplan, outer: &Columns) -> bool {
-    matches!(plan.kind, SubplanKind::Scalar)
+    let is_single = matches!(plan.kind, SubplanKind::Scalar) && has_one_row_at_most(&plan.root);
+    (is_single || matches!(plan.kind, SubplanKind::Exists))
         && plan.root.is_repeatable
         && cost::shared_round_trips(&plan.root) > 0.0
         && plan.outer_columns.iter().any(|column| outer.contains(column))
-        && has_one_row_at_most(&plan.root)
 }
 
 fn has_one_row_at_most(node: &Node) -> bool {

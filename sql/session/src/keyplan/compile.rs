@@ -110,6 +110,9 @@ fn read(query: &Query, catalog: &CatalogSnapshot, params: StatementInputs) -> Re
     if !short || (limit.is_some() && selection.filter.is_some() && selection.index.is_none()) {
         return Err(Refusal::Unknown);
     }
+    if has_rival_index(&table, &selection) {
+        return Err(Refusal::Unknown);
+    }
     let mut wanted = vec![false; table.columns.len()];
     projection.mark_columns(&mut wanted);
     selection.filter.iter().for_each(|filter| mark(filter, &mut wanted));
@@ -117,6 +120,19 @@ fn read(query: &Query, catalog: &CatalogSnapshot, params: StatementInputs) -> Re
     let reverse = order == Order::Descending;
     let plan = ReadPlan { target: Target::new(table), selection, projection, wanted, reverse, limit, lock };
     Ok(Compiled { plan: KeyPlan::Read(plan), params })
+}
+
+/// A range leaves a condition to its filter that an index may serve. Only the planner can tell which way reads less.
+fn has_rival_index(table: &Table, selection: &Selection) -> bool {
+    let (Access::Range { prefix, low, high }, Some(filter)) = (&selection.access, &selection.filter) else {
+        return false;
+    };
+    let mut is_tested = vec![false; table.columns.len()];
+    mark(filter, &mut is_tested);
+    let bounded = prefix.len() + usize::from(low.is_some() || high.is_some());
+    ordered_by(table, selection).iter().take(bounded).for_each(|column| is_tested[column.at] = false);
+    let mut indexed = table.public_indexes().flat_map(|index| index.positions()).chain(table.key.iter().copied());
+    indexed.any(|at| is_tested[at]) || (!table.special_indexes.is_empty() && is_tested.contains(&true))
 }
 
 /// The locking clause over the one table there is.

@@ -16,6 +16,7 @@ use kv::{SpanOptions, SpanPage, Txn};
 use proto::KeyRange;
 use smallvec::SmallVec;
 
+use super::key_filter::KeyFilter;
 use crate::codec::IndexCodec;
 
 /// The first batch of a reader that wants all rows.
@@ -56,6 +57,9 @@ pub struct IndexCursor {
     /// The pages hold entries whose rows are to be fetched.
     fetches_rows: bool,
     batch_rows: usize,
+    filters: Vec<KeyFilter>,
+    /// With filters, pages grow apart from the batches of rows, because a page may bring no row.
+    filtered_page_rows: usize,
     /// The read of the first page's rest.
     ahead: Option<BoxFuture<'static, Result<Vec<SpanPage>, kv::Error>>>,
 }
@@ -69,6 +73,24 @@ impl IndexCursor {
     /// The same over ranges.
     pub fn of_ranges(ranges: Vec<KeyRange>, rows: usize) -> Self {
         IndexCursor { ranges: ranges.into(), ..IndexCursor::of_keys(Vec::new(), rows) }
+    }
+
+    /// Leaves out the entries of its ranges that fail one of the filters.
+    pub fn with_filters(self, filters: Vec<KeyFilter>) -> Self {
+        if filters.iter().any(|filter| filter.ranges.is_empty()) {
+            return IndexCursor::default();
+        }
+        IndexCursor { filters, filtered_page_rows: self.batch_rows, ..self }
+    }
+
+    fn page_rows(&self) -> usize {
+        self.batch_rows.max(self.filtered_page_rows)
+    }
+
+    fn apply_filters(&self, pages: &mut [SpanPage], reverse: bool) {
+        for filter in &self.filters {
+            pages.iter_mut().for_each(|page| filter.apply(page, reverse));
+        }
     }
 
     /// Takes the next row.
@@ -186,7 +208,10 @@ impl IndexRead<'_> {
             }
         }
         let first = &mut cursors[0];
-        (first.batch_rows, first.given) = (MAX_BATCH_ROWS.min(first.batch_rows * BATCH_GROWTH), 0);
+        if first.filters.is_empty() || batch.owners.first() == Some(&0) {
+            first.batch_rows = MAX_BATCH_ROWS.min(first.batch_rows * BATCH_GROWTH);
+        }
+        (first.filtered_page_rows, first.given) = (MAX_BATCH_ROWS.min(first.filtered_page_rows * BATCH_GROWTH), 0);
         first.rows.clear();
         let (mut count, mut bytes) = (0, 0);
         for ((owner, key), value) in batch.get(self.txn).await? {
@@ -196,7 +221,9 @@ impl IndexRead<'_> {
                     cursors[owner].rows.push((key, value));
                 }
                 // The transaction may have removed a newer version of the row than its snapshot has the entry of.
-                (None, Some(index)) if self.txn.write_count() == 0 => return Err(index.dangling()),
+                (None, Some(index)) if self.txn.write_count() == 0 && !index.calls_users() => {
+                    return Err(index.dangling());
+                }
                 (None, _) => {}
             }
         }
@@ -206,13 +233,14 @@ impl IndexRead<'_> {
 
     /// Reads pages for the cursors that have none.
     async fn read_pages(self, cursors: &mut [IndexCursor]) -> SqlResult<()> {
-        let options = SpanOptions { limit: cursors[0].batch_rows, reverse: self.reverse };
+        let options = SpanOptions { limit: cursors[0].page_rows(), reverse: self.reverse };
         let first = &mut cursors[0];
         if let Some(rest) = first.pages.pop_front().and_then(|page| page.rest) {
-            let pages = match first.ahead.take() {
+            let mut pages = match first.ahead.take() {
                 Some(ahead) => ahead.await?,
                 None => self.txn.scan_spans(&[rest], options).await?,
             };
+            first.apply_filters(&mut pages, self.reverse);
             // A serializable transaction would answer for rows that it may never ask for.
             if let [SpanPage { rows, rest: Some(rest) }] = &pages[..]
                 && options.limit == MAX_BATCH_ROWS
@@ -227,14 +255,16 @@ impl IndexRead<'_> {
         let (mut spans, mut counts) = (SmallVec::<[KeyRange; 1]>::new(), SmallVec::<[usize; 2]>::new());
         for cursor in cursors.iter_mut() {
             let room = if cursor.pages.is_empty() { MAX_KEYS - spans.len() } else { 0 };
-            let count = cursor.ranges.len().min(cursor.batch_rows).min(room);
+            let count = cursor.ranges.len().min(cursor.page_rows()).min(room);
             spans.extend(cursor.ranges.drain(..count));
             counts.push(count);
         }
         let mut pages = self.txn.scan_spans(&spans, options).await?;
         for (cursor, count) in cursors.iter_mut().zip(counts).rev().filter(|(_, count)| *count > 0) {
             cursor.fetches_rows = self.rows_of.is_some();
-            cursor.accept(pages.drain(pages.len() - count..));
+            let start = pages.len() - count;
+            cursor.apply_filters(&mut pages[start..], self.reverse);
+            cursor.accept(pages.drain(start..));
         }
         Ok(())
     }

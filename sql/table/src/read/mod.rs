@@ -3,5 +3,6 @@
 pub mod arrow_values;
 pub mod bounds;
 pub mod cursor;
+pub mod key_filter;
 pub mod rows;
 pub mod scan_spec;

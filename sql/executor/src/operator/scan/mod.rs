@@ -2,6 +2,7 @@
 //!
 //! The runs that a lookup join announces wait in a queue. The first of them that reads also reads for those behind it.
 
+mod corrections;
 mod key_set;
 mod output;
 mod sample;
@@ -20,7 +21,7 @@ use table::{
     read::cursor::{FIRST_BATCH_ROWS, IndexCursor, IndexRead, Step},
 };
 
-use self::{key_set::RowKeys, output::Output, sample::Sampler};
+use self::{corrections::CorrectionMerge, key_set::RowKeys, output::Output, sample::Sampler};
 use crate::execution::{Demand, Execution, NodeRef, Operator};
 
 /// Announced runs that are kept. It is above a lookup join's batch, and bounds the queue of a scan whose runs are all left out.
@@ -49,6 +50,7 @@ pub(super) struct ScanState {
     skips_last_condition: bool,
     sampler: Option<Sampler>,
     output: Option<Output>,
+    corrections: Option<Box<CorrectionMerge>>,
     row_bytes: usize,
 }
 
@@ -57,7 +59,13 @@ impl Operator for ScanState {
 
     fn rescan(&mut self, node: NodeRef<Scan>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
         let rows = first_batch_rows(&node, demand);
-        self.output.get_or_insert_with(|| Output::new(&node, execution)).restart();
+        if self.output.is_none() {
+            self.corrections = CorrectionMerge::new(&node, execution)?;
+        }
+        self.output.get_or_insert_with(|| Output::new(&node, self.corrections.is_some())).restart();
+        if let Some(merge) = &mut self.corrections {
+            merge.rescan(&node, execution)?;
+        }
         if let Some(sample) = &node.sample {
             self.sampler = Some(Sampler::new(sample, self.sampler, execution)?);
         }
@@ -87,7 +95,13 @@ impl Operator for ScanState {
 
     fn next(&mut self, node: NodeRef<Scan>, execution: &mut Execution) -> SqlResult<bool> {
         loop {
+            if self.corrections.is_some() && self.next_merged(&node, execution)? {
+                return Ok(true);
+            }
             match self.cursor.step() {
+                Step::Row(key, value) if let Some(merge) = &mut self.corrections => {
+                    merge.push(&node, key, value, execution)?
+                }
                 Step::Row(key, _) if self.sampler.is_some_and(|sampler| !sampler.takes(key)) => {}
                 Step::Row(key, value) => {
                     if let Some(output) = &mut self.output
@@ -100,6 +114,7 @@ impl Operator for ScanState {
                 Step::Pending => self.fill(node, execution)?,
                 Step::End => match self.row_keys.as_mut().map_or(Ok(None), |keys| keys.next_cursor())? {
                     Some(cursor) => self.cursor = cursor,
+                    None if self.corrections.as_mut().is_some_and(|merge| merge.finish()) => {}
                     None => return Ok(false),
                 },
             }
@@ -128,6 +143,20 @@ impl Operator for ScanState {
 }
 
 impl ScanState {
+    /// Assigns the next row that the corrections have ready, and that passes the filter.
+    #[cold]
+    fn next_merged(&mut self, node: &Scan, execution: &mut Execution) -> SqlResult<bool> {
+        let (Some(merge), Some(output)) = (&mut self.corrections, &mut self.output) else { return Ok(false) };
+        while let Some(row) = merge.pop() {
+            if self.sampler.is_none_or(|sampler| sampler.takes(&row.key))
+                && output.offer(node, &row.key, &row.value, false, execution)?
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// The cursor of the run that begins, if the run was announced. The runs before it were left out.
     fn announced(&mut self, node: NodeRef<Scan>, execution: &Execution) -> Option<SqlResult<IndexCursor>> {
         self.announcements.front()?;
@@ -177,7 +206,11 @@ fn open(scan: &IndexScan, rows: usize, execution: &mut Execution) -> SqlResult<I
         Spans::Keys(keys) => keys.reverse(),
         Spans::Ranges(ranges) => ranges.reverse(),
     }
-    Ok(cursor_of(spans, rows))
+    if scan.later_bounds.is_empty() {
+        return Ok(cursor_of(spans, rows));
+    }
+    let filters = scan.key_filters(execution).map_err(|error| execution.whole_error(error))?;
+    Ok(cursor_of(spans, rows).with_filters(filters))
 }
 
 fn cursor_of(spans: Spans, rows: usize) -> IndexCursor {

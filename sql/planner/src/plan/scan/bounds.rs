@@ -45,6 +45,8 @@ pub struct IndexBounds {
     pub equal: Vec<KeyValues>,
     /// The bounds of the next column.
     pub range: Vec<KeyBound>,
+    /// The next column is an enum, and each of its labels gets a span.
+    pub is_by_label: bool,
     /// `equal` gives whole keys.
     pub is_whole_key: bool,
     /// The conditions that the bounds come from. No execution computes them.
@@ -69,13 +71,15 @@ pub enum KeyBound {
     Compare(Strategy, Vec<Scalar>),
     /// The same for a value of [`pg::operators::datetime_bound`].
     Datetime(Strategy, Scalar),
+    /// The column compares so with one of the values, or equals it.
+    CompareAny(Strategy, Vec<Scalar>),
     /// The column begins with the fixed prefix of a pattern.
     Prefix(PatternKind, Scalar),
     /// Any value.
     NotNull,
 }
 
-/// Parts of one index: ascending, disjoint, and perhaps none.
+/// Parts of one index: disjoint, and perhaps none. They ascend, but the labels of an enum come in the enum's order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Spans {
     /// Whole keys.
@@ -100,7 +104,7 @@ impl KeyValues {
         matches!(self, KeyValues::Null) || matches!(self, KeyValues::List(values) if values.len() == 1)
     }
 
-    /// The ascending keys of the values, each behind `prefix`.
+    /// The keys of the values in the index's order, each behind `prefix`.
     fn keys(&self, prefix: &[u8], column: &KeyType, environment: &mut dyn Environment) -> SqlResult<Keys> {
         let mut keys = Keys::new();
         let mut add = |value: Value| -> SqlResult<()> {
@@ -125,6 +129,10 @@ impl KeyValues {
         }
         keys.sort_unstable();
         keys.dedup();
+        if column.labels.is_some() && keys.len() > 1 {
+            let all = label_keys(column)?.into_iter().map(|(_, label)| concatenate(prefix, &label));
+            return Ok(all.filter(|key| keys.binary_search(key).is_ok()).collect());
+        }
         Ok(keys)
     }
 }
@@ -142,6 +150,21 @@ impl KeyBound {
                 Err(error) if error.state().as_str() == "22008" => Ok(true),
                 value => compare(*strategy, smallvec![value?], columns, cuts),
             },
+            KeyBound::CompareAny(strategy, values) => {
+                let mut all = Cuts::new();
+                for value in values {
+                    let known = all.len();
+                    if compare(*strategy, smallvec![value.eval(environment)?], columns, &mut all)? && all.len() == known
+                    {
+                        return Ok(true);
+                    }
+                }
+                let wider =
+                    |one: Cut, other: Cut| if (one.suffix < other.suffix) == one.is_start { one } else { other };
+                let Some(widest) = all.into_iter().reduce(wider) else { return Ok(false) };
+                cuts.push(Cut { is_inclusive: true, ..widest });
+                Ok(true)
+            }
             KeyBound::Prefix(kind, pattern) => {
                 const TERMINATOR_BYTES: usize = 2;
                 let Value::Text(pattern) = pattern.eval(environment)? else { return Ok(false) };
@@ -154,6 +177,44 @@ impl KeyBound {
             KeyBound::NotNull => Ok(true),
         }
     }
+}
+
+/// The position and the key of each label of an enum, in the direction of its column.
+fn label_keys(column: &KeyType) -> SqlResult<Vec<(usize, BytesMut)>> {
+    let mut keys = Vec::new();
+    for (position, (label, _)) in column.labels.unwrap_or_default().iter().enumerate() {
+        let mut key = BytesMut::new();
+        column.encode(Value::Oid(*label), &mut key)?;
+        keys.push((position, key));
+    }
+    if column.encoding.descending {
+        keys.reverse();
+    }
+    Ok(keys)
+}
+
+/// The cuts around each label of the first column that can meet the bounds. Without bounds NULL is among them.
+fn label_cuts(bounds: &[KeyBound], columns: &[KeyType], environment: &mut dyn Environment) -> SqlResult<Vec<Cuts>> {
+    let (column, labels) = (&columns[0], label_keys(&columns[0])?);
+    let mut labels = Vec::from_iter(labels.iter().map(|(position, key)| (*position, Cuts::from_iter(around(key)))));
+    for bound in bounds {
+        let KeyBound::Compare(strategy, values) = bound else { continue };
+        let values: SmallVec<[Value; 2]> =
+            values.iter().map(|value| value.eval(environment)).collect::<pg::Result<_>>()?;
+        let Some(border) = column.label_position(&values[0]) else { return Ok(Vec::new()) };
+        labels.retain(|(position, _)| *position == border || strategy.accepts(position.cmp(&border)));
+        // Within the bound's own label the keys decide.
+        if let Some((_, cuts)) = labels.iter_mut().find(|(position, _)| *position == border) {
+            compare(*strategy, values, columns, cuts)?;
+        }
+    }
+    let mut all = Vec::from_iter(labels.into_iter().map(|(_, cuts)| cuts));
+    if bounds.is_empty() && column.encoding.nullable {
+        let mut null = BytesMut::new();
+        key::encode(&Datum::Null, column.encoding, &mut null);
+        all.insert(if column.encoding.nulls_first { 0 } else { all.len() }, Cuts::from_iter(around(&null)));
+    }
+    Ok(all)
 }
 
 fn around(suffix: &[u8]) -> [Cut; 2] {
@@ -204,7 +265,7 @@ fn range_of(prefix: BytesMut, cuts: &[Cut]) -> Option<KeyRange> {
 impl IndexBounds {
     /// The span is the whole index.
     pub fn is_unbounded(&self) -> bool {
-        self.equal.is_empty() && self.range.is_empty()
+        self.equal.is_empty() && self.range.is_empty() && !self.is_by_label
     }
 
     /// The span is one whole key.
@@ -220,7 +281,7 @@ impl IndexBounds {
             KeyValues::Null => &[],
         });
         let range = self.range.iter().flat_map(|bound| match bound {
-            KeyBound::Compare(_, values) => &values[..],
+            KeyBound::Compare(_, values) | KeyBound::CompareAny(_, values) => &values[..],
             KeyBound::Datetime(_, value) | KeyBound::Prefix(_, value) => std::slice::from_ref(value),
             KeyBound::NotNull => &[],
         });
@@ -247,6 +308,11 @@ impl IndexBounds {
             return Ok(Spans::Keys(keys.into_iter().map(BytesMut::freeze).collect()));
         }
         let (columns, mut cuts) = (&self.columns[self.equal.len()..], Cuts::new());
+        if is_complete && self.is_by_label {
+            let labels = label_cuts(&self.range, columns, environment)?;
+            let ranges = keys.iter().flat_map(|key| labels.iter().filter_map(|cuts| range_of(key.clone(), cuts)));
+            return Ok(Spans::Ranges(ranges.collect()));
+        }
         if is_complete && !self.range.is_empty() {
             if columns[0].encoding.nullable {
                 cuts.extend(around(&columns[0].encoding.values_behind(&[])));
@@ -262,6 +328,15 @@ impl IndexBounds {
 }
 
 impl Spans {
+    /// The same in the order of their bytes.
+    pub(super) fn sorted(mut self) -> Spans {
+        match &mut self {
+            Spans::Keys(keys) => keys.sort(),
+            Spans::Ranges(ranges) => ranges.sort_by(|left, right| left.start.cmp(&right.start)),
+        }
+        self
+    }
+
     /// The same as ranges.
     pub fn into_ranges(self) -> Vec<KeyRange> {
         match self {

@@ -1,0 +1,54 @@
+//! Conditions on the columns of an index behind those that its spans bound (manual, 11.3). PURE.
+//!
+//! They are tested on the bytes of each key, so a rejected entry is not decoded and its row is not fetched. When a page ends with
+//! a rejected entry, the scan goes on at the next key that may pass (a skip scan).
+//!
+//! ```text
+//!   INDEX (priority, due)   due <= 5      (0, 4) (0, 7) (0, 8) │ (0, 9) … (0, 99999) │ (1, 2) …
+//!                                         first page           │ never read          │ second page
+//! ```
+
+use bytes::Bytes;
+use kv::SpanPage;
+use proto::{KeyRange, keyspace::PREFIX_LEN};
+
+use super::bounds::prefix_end;
+use crate::codec::key::{self, KeyColumn};
+
+/// The values that one column of a key may have.
+#[derive(Clone, Debug)]
+pub struct KeyFilter {
+    /// The columns before it.
+    pub before: Vec<KeyColumn>,
+    /// Ascending and disjoint ranges of a key's bytes from that column on.
+    pub ranges: Vec<KeyRange>,
+}
+
+impl KeyFilter {
+    /// Removes the entries of a page that fail, and the keys at the start of its rest that cannot pass.
+    pub(super) fn apply(&self, page: &mut SpanPage, reverse: bool) {
+        if let Some(rest) = &page.rest
+            && let Some((head, below)) = page.rows.iter().last().and_then(|(key, _)| self.rejection(key))
+        {
+            let join = |tail: &[u8]| Bytes::from([head, tail].concat());
+            let (lower, higher) = self.ranges.split_at(below);
+            page.rest = rest.intersect(&match (reverse, lower.last(), higher.first()) {
+                (false, _, Some(next)) => KeyRange::new(join(&next.start), Bytes::new()),
+                (false, _, None) => KeyRange::new(prefix_end(head), Bytes::new()),
+                (true, Some(next), _) => KeyRange::new(Bytes::new(), join(&next.end)),
+                (true, None, _) => KeyRange::new(Bytes::new(), join(&[])),
+            });
+        }
+        page.rows = page.rows.filter(|key| self.rejection(key).is_none());
+    }
+
+    /// For a key that fails: its bytes before the column, and the number of ranges below it. A corrupt key passes, so that its
+    /// reader reports it.
+    fn rejection<'k>(&self, key: &'k [u8]) -> Option<(&'k [u8], usize)> {
+        let mut tail = key.get(PREFIX_LEN..)?;
+        self.before.iter().try_for_each(|column| key::skip(&mut tail, *column)).ok()?;
+        let below = self.ranges.partition_point(|range| *range.start <= *tail);
+        let passes = self.ranges[..below].last().is_some_and(|range| range.contains(tail));
+        (!passes).then(|| (&key[..key.len() - tail.len()], below))
+    }
+}
