@@ -29,7 +29,7 @@ use catalog::{
     name::quoted,
     types::{ColumnType, Datum, PgType, values},
 };
-use pg::tree::Expr;
+use pg::tree::{BoolOp, Expr, ExprKind};
 use proto::{
     KeyRange,
     keyspace::{PREFIX_LEN, SQL_KEYSPACE, index_prefix, index_range},
@@ -61,7 +61,7 @@ pub struct KeyForm {
 impl KeyForm {
     /// The primary key's, or the row id's.
     pub fn primary(table: &TableDescriptor) -> Self {
-        let column = |at: &usize| (*at, KeyColumn::primary(table.columns[*at].column_type.key_type()));
+        let column = |at: &usize| (*at, KeyColumn::of(&table.columns[*at]));
         KeyForm { storage_id: table.storage_id, index: PRIMARY_INDEX, columns: table.key.iter().map(column).collect() }
     }
 
@@ -69,9 +69,8 @@ impl KeyForm {
     pub fn secondary(table: &TableDescriptor, index: &IndexDescriptor) -> Self {
         let column = |column: &IndexColumn| {
             let IndexColumn { at, descending, nulls_first } = *column;
-            let pg_type = table.columns[at].column_type.key_type();
             // A column's NOT NULL may change, and its keys must not.
-            (at, KeyColumn { pg_type, nullable: true, descending, nulls_first })
+            (at, KeyColumn { nullable: true, descending, nulls_first, ..KeyColumn::of(&table.columns[at]) })
         };
         KeyForm { storage_id: table.storage_id, index: index.id, columns: index.columns.iter().map(column).collect() }
     }
@@ -184,6 +183,12 @@ impl Computed {
         self.keys.iter().chain(&self.predicate)
     }
 
+    /// The value of the key at a place, or its sort key where the entries hold that.
+    fn stored(&self, place: usize, datum: Datum) -> SqlResult<Datum> {
+        let Some(of) = self.sort_types[place].filter(|_| !datum.is_null()) else { return Ok(datum) };
+        Ok(Datum::Bytea(pg::eval::stored_sort_key(of, &values::value(&datum, self.keys[place].gives())?)?.into()))
+    }
+
     /// The columns of each entry of a row.
     fn of(&self, row: &[Datum], evaluator: &dyn Evaluator) -> SqlResult<Vec<Vec<Datum>>> {
         if let Some(predicate) = &self.predicate
@@ -192,14 +197,7 @@ impl Computed {
             return Ok(Vec::new());
         }
         if !self.inverted {
-            let columns = self.keys.iter().zip(&self.sort_types).map(|(key, sort_type)| {
-                match (key.eval(row, evaluator)?, sort_type) {
-                    (datum, Some(of)) if !datum.is_null() => {
-                        Ok(Datum::Bytea(pg::eval::stored_sort_key(*of, &values::value(&datum, key.gives())?)?.into()))
-                    }
-                    (datum, _) => Ok(datum),
-                }
-            });
+            let columns = self.keys.iter().enumerate().map(|(at, key)| self.stored(at, key.eval(row, evaluator)?));
             return Ok(vec![columns.collect::<SqlResult<_>>()?]);
         }
         let mut all = Vec::new();
@@ -209,6 +207,17 @@ impl Computed {
             all.extend(terms.iter().map(|term| IndexCodec::term(at, term)));
         }
         Ok(all)
+    }
+}
+
+/// The predicate says no more than that some of these columns are not NULL.
+fn only_excludes_nulls(predicate: &Expr, columns: &[usize]) -> bool {
+    match &predicate.kind {
+        ExprKind::Bool(BoolOp::And, parts) => parts.iter().all(|part| only_excludes_nulls(part, columns)),
+        ExprKind::NullTest(operand, false) if !pg::operators::is_row_type(operand.ty) => {
+            pg::eval::as_column(operand).is_some_and(|column| columns.contains(&column.index()))
+        }
+        _ => false,
     }
 }
 
@@ -242,8 +251,8 @@ impl IndexCodec {
         };
         let column = |(at, pg_type): (usize, PgType)| {
             let key = index.keys.get(at).filter(|_| index.entries == Entries::Values);
-            let KeyOrder { descending, nulls_first, .. } = key.map(|key| key.order).unwrap_or_default();
-            (at, KeyColumn { pg_type, nullable: true, descending, nulls_first })
+            let KeyOrder { descending, nulls_first, has_key_prefix, .. } = key.map(|key| key.order).unwrap_or_default();
+            (at, KeyColumn { pg_type, nullable: true, descending, nulls_first, is_legacy: !has_key_prefix })
         };
         let columns = types.into_iter().enumerate().map(column).collect();
         let descriptor = IndexDescriptor {
@@ -284,7 +293,8 @@ impl IndexCodec {
         self.compiled()?.definition.as_ref()
     }
 
-    /// An expression calls a function that a user has written.
+    /// An expression calls a function that a user has written. If its result changes, entries outlive their rows until a REINDEX.
+    /// So readers fetch and test each row.
     pub fn calls_users(&self) -> bool {
         self.compiled().is_some_and(|computed| computed.expressions().any(Expression::calls_users))
     }
@@ -297,6 +307,28 @@ impl IndexCodec {
     /// The position of the column that a special index's key is. `None` for an expression.
     pub fn key_column(&self, key: usize) -> Option<usize> {
         self.compiled()?.keys.get(key)?.as_column()
+    }
+
+    /// The first keys, as far as they are among `columns`. Empty if the index may lack a row that has no NULL in `columns`.
+    pub fn leading_columns(&self, columns: &[usize]) -> Vec<usize> {
+        let has_all_rows = self.definition().is_some_and(|own| {
+            !own.inverted && !self.calls_users() && own.predicate.iter().all(|test| only_excludes_nulls(test, columns))
+        });
+        let position = |place| match self.computed {
+            None => Some(self.form.position(place)),
+            Some(_) => self.key_column(place).filter(|_| has_all_rows),
+        };
+        (0..self.form.columns.len()).map_while(position).take_while(|at| columns.contains(at)).collect()
+    }
+
+    /// The beginning of the entries with these values in the [`IndexCodec::leading_columns`]. Long texts may share it.
+    /// 54000 when it is too long.
+    pub fn prefix_of(&self, values: Vec<Datum>) -> SqlResult<Bytes> {
+        let Some(computed) = self.compiled() else { return self.form.key_of(&values) };
+        let columns = values.into_iter().zip(&self.form.columns);
+        let stored =
+            columns.map(|(value, (place, column))| Ok(self.shortened(computed.stored(*place, value)?, *column)));
+        self.form.key_of(&stored.collect::<SqlResult<Vec<_>>>()?)
     }
 
     /// Whether two versions of a row differ in a column that its entries are made of.
@@ -314,18 +346,15 @@ impl IndexCodec {
         vec![Datum::Int2(key as i16), Datum::Bytea(Bytes::copy_from_slice(term))]
     }
 
-    /// How many characters of a text its keys hold. `None`: all.
-    pub fn kept_characters(&self) -> Option<usize> {
-        (self.computed.is_some() && !self.descriptor.unique).then_some(KEPT_CHARACTERS)
+    /// How many characters of a text one of its columns holds. `None`: all. A cut behind a blank would change the order of `character`.
+    pub fn kept_characters(&self, column: KeyColumn) -> Option<usize> {
+        (self.computed.is_some() && !self.descriptor.unique && !column.trims_blanks()).then_some(KEPT_CHARACTERS)
     }
 
     /// A value as a special index keeps it. The order of values stays.
-    pub fn shortened(&self, value: Datum) -> Datum {
-        match &value {
-            Datum::Text(text)
-                if !self.descriptor.unique
-                    && let Some((end, _)) = text.as_str().char_indices().nth(KEPT_CHARACTERS) =>
-            {
+    fn shortened(&self, value: Datum, column: KeyColumn) -> Datum {
+        match (&value, self.kept_characters(column)) {
+            (Datum::Text(text), Some(kept)) if let Some((end, _)) = text.as_str().char_indices().nth(kept) => {
                 Datum::text(&text.as_str()[..end])
             }
             _ => value,
@@ -342,7 +371,8 @@ impl IndexCodec {
         self.check()?;
         let Some(computed) = self.compiled() else { return Ok(vec![self.entry_of(row, row_key)?]) };
         let entry = |values: Vec<Datum>| {
-            self.entry_of(&Vec::from_iter(values.into_iter().map(|value| self.shortened(value))), row_key)
+            let columns = values.into_iter().zip(&self.form.columns);
+            self.entry_of(&Vec::from_iter(columns.map(|(value, (_, column))| self.shortened(value, *column))), row_key)
         };
         computed.of(row, evaluator)?.into_iter().map(entry).collect()
     }
@@ -362,10 +392,13 @@ impl IndexCodec {
         }
         let unique = self.descriptor.is_strict() && !(null && self.descriptor.nulls_distinct);
         let suffix = row_key.get(PREFIX_LEN..).unwrap_or_default();
-        let mut value = BytesMut::with_capacity(1 + suffix.len());
-        value.put_u8(VERSION);
-        if unique { &mut value } else { &mut key }.put_slice(suffix);
-        Ok(Entry { key: bounded(key)?, value: value.freeze(), unique })
+        let value = if unique {
+            Bytes::from([&[VERSION], suffix].concat())
+        } else {
+            key.put_slice(suffix);
+            Bytes::from_static(&[VERSION])
+        };
+        Ok(Entry { key: bounded(key)?, value, unique })
     }
 
     /// The guard of the values that `key` ends with, as [`KeyForm::key_of`] writes them. 54000 when it is too long.

@@ -29,15 +29,26 @@ const ROWS_AT_ONCE: usize = 1024;
 /// The same for the first request: one child is enough to refuse a statement.
 const FIRST_ROWS: usize = 64;
 
-/// The position of the index whose first columns are most of `columns`, `None` for the primary key; and how many those are.
-fn best_index(child: &TableDescriptor, columns: &[usize]) -> (Option<usize>, usize) {
-    let leading = |key: &mut dyn Iterator<Item = usize>| key.take_while(|at| columns.contains(at)).count();
-    let primary = leading(&mut child.key.iter().copied());
-    let public = child.indexes.iter().enumerate().filter(|(_, index)| index.public);
-    match public.map(|(at, index)| (leading(&mut index.columns.iter().map(|column| column.at)), at)).max() {
-        Some((width, at)) if width > primary => (Some(at), width),
-        _ => (None, primary),
+/// The position in [`Target::indexes`] of the index whose first columns are most of the key's, `None` for the primary key; and
+/// those columns. `readable` says which indexes may be read.
+fn best_index(
+    target: &Target,
+    readable: &TableDescriptor,
+    key: &ForeignKeyDescriptor,
+    parent: Option<&Table>,
+) -> (Option<usize>, Vec<usize>) {
+    // Of a parent's key such as (tenant, id), the last column is expected to narrow most.
+    let last = parent.and_then(|parent| key.referenced.iter().position(|at| Some(at) == parent.key.last()));
+    let rank = |leading: &[usize]| (leading.len(), last.is_some_and(|place| leading.contains(&key.columns[place])));
+    let mut best = (None, Vec::from_iter(readable.key.iter().copied().take_while(|at| key.columns.contains(at))));
+    for (place, index) in target.indexes.iter().enumerate() {
+        let leading = index.leading_columns(&key.columns);
+        if rank(&leading) > rank(&best.1) && readable.stored_indexes().any(|known| known == (index.descriptor.id, true))
+        {
+            best = (Some(place), leading);
+        }
     }
+    best
 }
 
 /// Reads the children of some keys. A child is a [`Change`] without an old row.
@@ -51,7 +62,7 @@ pub(super) struct ChildScan<'a> {
     names: BTreeSet<Bytes>,
     /// Position in [`Target::indexes`].
     index: Option<usize>,
-    /// All that the spans hold are children.
+    /// All that the spans hold are children, but for long texts that begin alike.
     is_exact: bool,
     is_unpublished: bool,
     spans: VecDeque<KeyRange>,
@@ -172,13 +183,17 @@ impl Integrity<'_> {
         wanted: &[Vec<Datum>],
     ) -> SqlResult<ChildScan<'k>> {
         let (target, view) = (Target::of(child), self.reader.at_fresh_snapshot().txn(child.storage_id).as_statement());
-        let (index, width) = best_index(&self.state.catalog.readable_at(child, view.read_ts_taken()), &key.columns);
-        let form = index.map_or_else(|| KeyForm::primary(child), |at| target.indexes[at].form().clone());
-        let leading = form.columns()[..width].iter();
-        let places = Vec::from_iter(leading.filter_map(|(at, _)| key.columns.iter().position(|column| column == at)));
+        let readable = self.state.catalog.readable_at(child, view.read_ts_taken());
+        let (index, leading) = best_index(&target, &readable, key, self.state.catalog.by_id(key.parent));
+        let places = Vec::from_iter(leading.iter().filter_map(|at| key.columns.iter().position(|column| column == at)));
+        let primary = KeyForm::primary(child);
+        let prefix_of = |values: Vec<Datum>| match index {
+            Some(place) => target.indexes[place].prefix_of(values),
+            None => primary.key_of(&values),
+        };
         let (mut starts, mut spans) = (BTreeSet::new(), VecDeque::new());
         for values in wanted {
-            match form.key_of(&at(values, &places)) {
+            match prefix_of(at(values, &places)) {
                 Ok(start) if starts.insert(start.clone()) => {
                     spans.push_back(KeyRange::new(start.clone(), prefix_end(&start)))
                 }
