@@ -239,6 +239,8 @@ impl Session {
             // A result in parts outlives the message: its transaction ends with Sync.
             let running = self.start(&mut taken, last && max_rows == 0).await?;
             taken.progress = Progress::Running(Box::new(running));
+        } else {
+            taken.resumed_rows = Some(0);
         }
         let runnable = self.transaction.check().and_then(|()| taken.check_runnable(portal));
         self.portals.insert(portal.to_owned(), taken);
@@ -255,7 +257,8 @@ impl Session {
             return Ok(Some(step));
         }
         let Some(mut portal) = self.portals.remove(&name) else { return Ok(None) };
-        let step = self.advance(&mut portal, &mut left).await?;
+        let mut step = self.advance(&mut portal, &mut left).await?;
+        step.iter_mut().for_each(|step| portal.count_resumed(step));
         self.portals.insert(name.clone(), portal);
         if !matches!(step, Some(Step::Done(_) | Step::Suspended | Step::Empty) | None) {
             self.active = Active::Portal(name, left);

@@ -6,7 +6,10 @@ use catalog::{
 };
 use pg::ddl::{AlterAction, Ddl};
 
-use super::{Session, portal::Hold};
+use super::{
+    Session,
+    portal::{Hold, Portal, Progress},
+};
 use crate::ddl::Pending;
 use table::constraint::unique::has_duplicate;
 
@@ -35,7 +38,12 @@ impl Session {
                 checks.insert(table.id);
             }
         }
-        let cursors = self.portals.values().filter(|portal| portal.cursor.is_some() && portal.hold != Hold::Done);
+        let is_open = |name: &str, portal: &Portal| match portal.cursor {
+            Some(_) => portal.hold != Hold::Done,
+            // PostgreSQL has closed the unnamed portal by now, and has run a write to its end.
+            None => !name.is_empty() && matches!(portal.progress, Progress::Running(_)) && !portal.plan.changes_rows(),
+        };
+        let cursors = self.portals.iter().filter_map(|(name, portal)| is_open(name, portal).then_some(portal));
         let active = self.transaction.active_queries.iter().flat_map(|query| &query.tables);
         let read = Vec::from_iter(cursors.flat_map(|cursor| &cursor.plan.tables).chain(active).map(|(id, _)| *id));
         for table in read.iter().chain(&firings).chain(&checks).filter_map(|id| before.by_id(*id)) {

@@ -132,7 +132,15 @@ async fn portals_give_rows_in_parts_and_pipelines_are_one_transaction() {
     session.execute("p", 2, false).await.unwrap();
     assert_eq!(drain(&mut session, &[]).await.unwrap(), ["1", "2", "suspended"]);
     session.execute("p", 2, false).await.unwrap();
-    assert_eq!(drain(&mut session, &[]).await.unwrap(), ["3", "SELECT 3"]);
+    assert_eq!(drain(&mut session, &[]).await.unwrap(), ["3", "SELECT 1"]);
+    session.execute("p", 2, false).await.unwrap();
+    assert_eq!(drain(&mut session, &[]).await.unwrap(), ["SELECT 0"]);
+    session.sync().await.unwrap();
+    // A suspended portal keeps its table in use.
+    session.bind("q", "", &[], Vec::new(), &[]).await.unwrap();
+    session.execute("q", 1, false).await.unwrap();
+    assert_eq!(drain(&mut session, &[]).await.unwrap(), ["1", "suspended"]);
+    assert_eq!(simple(&mut session, "truncate t").await.unwrap_err().sqlstate, SqlState::OBJECT_IN_USE);
     session.sync().await.unwrap();
     // Two Executes before a Sync: the second one's error takes the first one's row away.
     session.parse("i", "insert into t values ($1)", &[]).await.unwrap();
