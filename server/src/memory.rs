@@ -20,6 +20,7 @@ use std::{
         Arc, Weak,
         atomic::{AtomicUsize, Ordering},
     },
+    time::Duration,
 };
 
 use node::Node;
@@ -31,6 +32,9 @@ use serde::Deserialize;
 const LEAST_BYTES: usize = 512 << 20;
 /// Growing transactions are refused from so many eighths of the limit on. The rest is for what grows between two checks.
 const REFUSE_AT_EIGHTHS: usize = 7;
+
+/// Between two checks by [`watch`].
+const WATCH_PAUSE: Duration = Duration::from_millis(250);
 
 /// The memory of one process, in bytes, and the number of nodes that share it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -117,6 +121,14 @@ impl Budget {
         PROCESS.refuse_at.store(self.bytes / 8 * REFUSE_AT_EIGHTHS, Ordering::Relaxed);
         PROCESS.nodes.lock().push(Arc::downgrade(node));
         table::memory::measure_with(&PROCESS);
+    }
+}
+
+/// Keeps the process below its limit while no transaction of its own asks: a node also grows by the work of other gateways.
+pub async fn watch() {
+    loop {
+        kv::Clock::sleep(&platform::clock::SystemClock, WATCH_PAUSE).await;
+        table::memory::Meter::lacks(&PROCESS, 0);
     }
 }
 

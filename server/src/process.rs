@@ -138,6 +138,7 @@ impl Server {
         };
         let node = Node::open(node_config(&settings), drivers)?;
         settings.memory.enforce(&node);
+        kv::Spawn::spawn(&tasks, Box::pin(crate::memory::watch()));
         let server = Arc::new(Server {
             node,
             door,

@@ -115,6 +115,12 @@ impl BlockCache {
         changed.iter().chain(&since).for_each(|key| self.mark(key));
     }
 
+    /// Whether a write of a key from `first` to `last` may concern the cache.
+    pub fn follows(&self, first: &[u8], last: &[u8]) -> bool {
+        let end = self.entries.range::<[u8], _>(up_to(last)).next_back().map(|(_, entry)| &entry.block.range.end);
+        !self.watches.is_empty() || end.is_some_and(|end| end.is_empty() || *first < **end)
+    }
+
     /// The engine has written a batch. A removed lock marks nothing: its key has been marked since the lock was written.
     pub fn written(&mut self, ops: &[WriteOp]) {
         if self.entries.is_empty() && self.watches.is_empty() {
@@ -149,9 +155,11 @@ impl BlockCache {
     fn mark(&mut self, key: &[u8]) {
         let (most, bytes) = (self.limits.most_changed(), key.len() + KEY_OVERHEAD_BYTES);
         let has_room = self.bytes + bytes <= self.limits.memory_bytes;
-        let Some(entry) = self.holding(key).filter(|entry| !entry.changed.contains(key)) else { return };
-        if entry.changed.len() < most && has_room {
-            entry.changed.insert(Bytes::copy_from_slice(key));
+        let Some(entry) = self.holding(key) else { return };
+        if !entry.changed.insert(Bytes::copy_from_slice(key)) {
+            return;
+        }
+        if entry.changed.len() <= most && has_room {
             entry.bytes += bytes;
             self.bytes += bytes;
         } else {

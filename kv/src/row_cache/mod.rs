@@ -200,6 +200,12 @@ impl RowCache {
         self.evict();
     }
 
+    /// Whether a write of a key from `first` to `last` may concern the cache.
+    pub fn follows(&self, first: &[u8], last: &[u8]) -> bool {
+        let before = self.segments.range::<[u8], _>(up_to(last)).next_back();
+        !self.watches.is_empty() || before.is_some_and(|(_, segment)| segment.is_before_end(first))
+    }
+
     /// The engine has written a batch.
     pub fn written(&mut self, ops: &[WriteOp]) {
         if self.segments.is_empty() && self.watches.is_empty() {

@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use proto::{KeyRange, Timestamp};
+use proto::{Cf, KeyRange, Timestamp};
 use raftstore::{
     RegionSnapshot, Target,
     engine::{Observer, WriteOp},
 };
+use smallvec::SmallVec;
 
 use super::Call;
 use crate::{
@@ -20,6 +21,9 @@ use crate::{
 /// Segments that one request fills at most.
 const FILLS_AT_MOST: usize = 2;
 
+/// A large batch is mostly sorted. So many of its operations are skipped together where a cache has none of their keys.
+const RUN_OPS: usize = 64;
+
 /// What a store keeps in memory and may lose. Column blocks and row cache follow the engine.
 #[derive(Default)]
 pub(super) struct Caches {
@@ -30,14 +34,40 @@ pub(super) struct Caches {
 
 impl Observer for Caches {
     fn written(&self, ops: &[WriteOp]) {
-        self.blocks.lock().written(ops);
-        self.rows.write().written(ops);
+        let runs = ops.chunks(RUN_OPS).map(|run| (run, (ops.len() > RUN_OPS).then(|| extent(run)).flatten()));
+        let runs = SmallVec::<[_; 1]>::from_iter(runs);
+        let mut blocks = self.blocks.lock();
+        for (run, extent) in &runs {
+            if extent.is_none_or(|(first, last)| blocks.follows(first, last)) {
+                blocks.written(run);
+            }
+        }
+        drop(blocks);
+        let mut rows = self.rows.write();
+        for (run, extent) in &runs {
+            if extent.is_none_or(|(first, last)| rows.follows(first, last)) {
+                rows.written(run);
+            }
+        }
     }
 
     fn ingested(&self, range: &KeyRange) {
         self.blocks.lock().forget(range);
         self.rows.write().forget(range);
     }
+}
+
+/// The lowest and the highest user key of some operations; `None` unless each is about one key.
+fn extent(ops: &[WriteOp]) -> Option<(&[u8], &[u8])> {
+    let mut keys = ops.iter().map(|op| match op {
+        WriteOp::Put(Cf::Data, key, _) | WriteOp::Delete(Cf::Data, key) => Some(crate::codec::split_versioned(key)?.0),
+        WriteOp::Put(_, key, _) | WriteOp::Delete(_, key) => Some(&key[..]),
+        WriteOp::DeleteRange(..) => None,
+    });
+    let start = keys.next()??;
+    keys.try_fold((start, start), |(first, last), key| {
+        key.map(|key| if key >= last { (first, key) } else { (first.min(key), last) })
+    })
 }
 
 /// For each key of a read its value or the absence of a row. `None` where the row cache does not know.

@@ -74,7 +74,7 @@ pub(crate) fn choose(
         && rows.rows * width <= MAX_OUTPUT_BYTES
         && !scans.iter().any(|scan| joins_by_range(scan));
     let own_cost = if offer.loses_order { cost::sort(estimate, offer.wanted_rows).total } else { total };
-    if !is_forced && (!suits || own_cost > row_cost + init_cost) {
+    if !is_forced && (!suits || own_cost > (row_cost + init_cost) * risk(state, &scans)) {
         return None;
     }
     let accepted = query()
@@ -84,6 +84,14 @@ pub(crate) fn choose(
     let (plan, arguments) = accepted?;
     let leaf = ColumnarScan { plan, arguments, columns: offer.columns.to_vec(), row_plan: row_plan.clone() };
     Some(Node::new(NodeKind::Columnar(leaf), estimate))
+}
+
+/// The factor on the cost of a row plan. Without a sample the sizes of its joins are guesses, on which the engine's cost does not depend.
+fn risk(state: &PlannerState, scans: &[&Scan]) -> f64 {
+    let is_guessed = |scan: &&Scan| {
+        (state.request.statistics)(&scan.table).is_some_and(|known| known.drawn == 0 && known.summary.rows > 0)
+    };
+    if scans.len() > 1 && scans.iter().any(is_guessed) { 2.0 } else { 1.0 }
 }
 
 /// The scans of a plan, of its subplans and of the WITH queries that it reads. With them comes the cost of the subplans that run
