@@ -15,7 +15,7 @@ pub enum Error {
         /// The key both wrote.
         key: Bytes,
     },
-    /// What this transaction has read was changed by another one before it could commit (only if it is serializable). Run it again.
+    /// Another transaction has changed what this serializable one reads, and no serial order is known for them. Run it again.
     #[error("key {} was read, and changed by another transaction", hex(key))]
     ReadConflict {
         /// What was read.

@@ -32,7 +32,8 @@
 //! - **Serializable transactions** remember what they have read ([`client`], `reads.rs`). At COMMIT they take a timestamp from PD, the
 //!   leaders see that all of it is at that timestamp as it was ([`txn`], `validate.rs`), as a read at it would, and what they write
 //!   commits at exactly that timestamp. So each is as if it had happened at one instant between its beginning and its end.
-//!   With reads and writes in one region the 1PC does all of it. Without writes there is nothing to look at.
+//!   With reads and writes in one region the 1PC does all of it. Without writes there is nothing to look at. If reads have changed, the
+//!   transaction may still take an earlier place in the order (`reorder.rs`).
 //! - **A single read by key** needs no timestamp: the leader has it read the newest version, and keeps it in the order of transactions
 //!   (`newest.rs`).
 //! - **A range that nobody reads or writes yet**, an index in the making, is filled without transactions: rows that are sorted before
@@ -80,8 +81,8 @@ pub mod txn;
 pub use blocks::BlockLimits;
 pub use client::{
     COMMIT_MEMORY, Client, ClientConfig, CommitBound, CommitOptions, DetachedRows, Floor, LockPlace, LockRelease,
-    LockedRow, OnLocked, OwnChange, Page, RegionRoute, RoundTrips, RowFate, RowLock, Savepoint, Scan, ScanOptions,
-    SpanOptions, SpanPage, Tickets, Twin, Txn,
+    LockedRow, OnLocked, OwnChange, Page, RegionRoute, ReinsertedKey, RoundTrips, RowFate, RowLock, Savepoint, Scan,
+    ScanOptions, SpanOptions, SpanPage, SubstituteSnapshot, Tickets, Twin, Txn,
 };
 pub use driver::{Clock, GatewayDoor, Pd, PdError, Reply, Rpc, RpcError, ScanChunk, ScanSink, Spawn, StoreScan};
 pub use error::Error;

@@ -38,6 +38,10 @@ pub enum Planted {
     SkipValidation,
     /// Client: that look is taken when the commit is decided: what is reported as failed is committed.
     ValidateAfterDecision,
+    /// Client: a serializable transaction is reordered before committed transactions that have missed its writes.
+    ForgetCommittedReads,
+    /// Client: a serializable read may miss the writes of a transaction that was reordered before its snapshot.
+    IgnoreNotices,
     /// Client: a lock that decides nothing, since its leader has served a later read, is taken for one of an async commit.
     TakeUndecided,
     /// Client: what a transaction has spilled stays what it is when it goes back to a place before.

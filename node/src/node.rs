@@ -313,6 +313,7 @@ impl Node {
         });
         let config = self.config.client.clone();
         let client = kv::Client::with_config(door.clone(), Arc::new(pd.clone()), clock.clone(), spawn, config);
+        door.service.serve_client(&client, sender.boot_id > 1);
         let spaces = kv::Spaces::new(client.clone());
         let eventual = Eventual::open(engine.clone(), store.clone(), spaces.clone(), clock.clone());
         let eventual = eventual.map_err(BootError::Engine)?;

@@ -20,7 +20,8 @@ pub enum Dialect {
 pub async fn waiting_pids(monitor: &Client, dialect: Dialect) -> Result<BTreeSet<i32>> {
     let rows = |sql: &'static str| monitor.query_typed(sql, &[]);
     if dialect == Dialect::Postgres {
-        let blocked = "SELECT pid FROM pg_stat_get_activity(NULL) WHERE cardinality(pg_blocking_pids(pid)) > 0";
+        let blocked = "SELECT pid FROM pg_stat_get_activity(NULL) WHERE \
+                       cardinality(pg_blocking_pids(pid) || pg_safe_snapshot_blocking_pids(pid)) > 0";
         return Ok(rows(blocked).await?.iter().map(|row| row.get(0)).collect());
     }
     let locks = rows("SELECT transaction, pid, granted, waits_for FROM flaredb.locks WHERE pid IS NOT NULL").await?;

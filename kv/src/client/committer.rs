@@ -142,7 +142,7 @@ pub enum Event {
     Start,
     /// The run lies in several regions (or is too big for a request); nothing was sent.
     Split(SendId, Vec<Run>),
-    /// Not all of what the transaction has read is in the region of what it writes; nothing was sent.
+    /// The 1PC cannot validate the reads: some lie in another region, or its leader has declined. This sending wrote nothing.
     ReadsElsewhere(SendId),
     /// What was read stands at this timestamp.
     Validated(Result<Timestamp, Error>),

@@ -57,7 +57,12 @@ impl Client {
         of_gateways(self.ask_stores(stores, kv_request::Body::Gateway(GatewayRequest { body: Some(body) })).await)
     }
 
-    async fn ask_stores(&self, stores: Vec<StoreId>, body: kv_request::Body) -> Vec<(StoreId, kv_response::Body)> {
+    /// Asks these stores at once: the answers of those that answer.
+    pub(super) async fn ask_stores(
+        &self,
+        stores: Vec<StoreId>,
+        body: kv_request::Body,
+    ) -> Vec<(StoreId, kv_response::Body)> {
         let ask = |store| {
             let header = RequestHeader { deadline_ms: PATIENCE.as_millis() as u64, ..RequestHeader::default() };
             let request = KvRequest { header: Some(header), body: Some(body.clone()) };

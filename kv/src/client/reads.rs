@@ -14,7 +14,7 @@ const MAX_SPANS: usize = 1000;
 const MAX_BYTES: usize = 256 << 10;
 
 /// Spans of keys, apart from each other.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct ReadSpans {
     /// Start to end; an empty end is no end.
     spans: BTreeMap<Bytes, Bytes>,
@@ -24,8 +24,29 @@ pub(crate) struct ReadSpans {
 impl ReadSpans {
     /// One key was looked up.
     pub(crate) fn add_key(&mut self, key: &[u8]) {
-        // No key is a prefix of another one.
-        self.add(&KeyRange::new(Bytes::copy_from_slice(key), successor(key)));
+        self.add(&span_of(key));
+    }
+
+    /// Adds all spans of another set.
+    pub(crate) fn add_all(&mut self, other: &ReadSpans) {
+        other.spans.iter().for_each(|(start, end)| self.add(&KeyRange::new(start.clone(), end.clone())));
+    }
+
+    /// The start and the end of each span, in order.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        self.spans.iter().map(|(start, end)| (&start[..], &end[..]))
+    }
+
+    /// A compact copy, which keeps no page of rows alive.
+    pub(crate) fn to_list(&self) -> SpanList {
+        let (mut borders, mut offsets) = (Vec::with_capacity(self.bytes), Vec::with_capacity(self.spans.len()));
+        for (start, end) in self.iter() {
+            let at = borders.len();
+            borders.extend_from_slice(start);
+            borders.extend_from_slice(end);
+            offsets.push([at, at + start.len(), borders.len()]);
+        }
+        SpanList { borders, offsets }
     }
 
     /// A range was scanned.
@@ -121,6 +142,51 @@ impl ReadSpans {
     }
 }
 
+/// Sorted spans that lie apart and do not change any more.
+pub(crate) struct SpanList {
+    borders: Vec<u8>,
+    /// In `borders`: where a span's start begins, where its end begins, and where that ends.
+    offsets: Vec<[usize; 3]>,
+}
+
+impl SpanList {
+    fn span(&self, &[start, end, next]: &[usize; 3]) -> (&[u8], &[u8]) {
+        (&self.borders[start..end], &self.borders[end..next])
+    }
+
+    /// The start and the end of each span, in order.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        self.offsets.iter().map(|offsets| self.span(offsets))
+    }
+
+    /// Whether it has no span.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.offsets.is_empty()
+    }
+
+    /// Its memory as an entry of a map, in bytes.
+    pub(crate) fn weight(&self) -> usize {
+        3 * size_of::<Self>() + self.borders.len() + size_of_val(&self.offsets[..])
+    }
+
+    /// Whether a key from `start` up to `end` lies in a span. An empty `end` is no end.
+    pub(crate) fn overlaps(&self, start: &[u8], end: &[u8]) -> bool {
+        let before_end = self.offsets.partition_point(|offsets| end.is_empty() || self.span(offsets).0 < end);
+        let last = self.offsets[..before_end].last().map(|offsets| self.span(offsets));
+        last.is_some_and(|(_, its_end)| its_end.is_empty() || start < its_end)
+    }
+
+    /// The same for several spans.
+    pub(crate) fn overlaps_any<'s>(&self, mut spans: impl Iterator<Item = (&'s [u8], &'s [u8])>) -> bool {
+        spans.any(|(start, end)| self.overlaps(start, end))
+    }
+}
+
+/// The span of one key. No key is a prefix of another one.
+pub(crate) fn span_of(key: &[u8]) -> KeyRange {
+    KeyRange::new(Bytes::copy_from_slice(key), successor(key))
+}
+
 /// The first key that does not begin with `key`; empty when there is none.
 fn successor(key: &[u8]) -> Bytes {
     let Some(last) = key.iter().rposition(|&byte| byte != 0xff) else { return Bytes::new() };
@@ -199,8 +265,9 @@ mod tests {
                 reads.add(&KeyRange::new(vec![start], vec![start + len]));
                 covered[start as usize..(start + len) as usize].fill(true);
             }
-            let spans = reads.take();
+            let (list, spans) = (reads.to_list(), reads.take());
             for (byte, covered) in (0..=255u8).zip(covered) {
+                prop_assert_eq!(list.overlaps(&[byte], &successor(&[byte])), covered);
                 prop_assert_eq!(spans.iter().filter(|span| span.contains(&[byte])).count(), usize::from(covered));
             }
             prop_assert!(spans.windows(2).all(|pair| pair[0].end < pair[1].start));

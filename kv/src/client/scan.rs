@@ -67,7 +67,6 @@ pub struct Scan {
     rest: Option<KeyRange>,
     left: Option<u64>,
     changed_after: Timestamp,
-    conflict: Option<Bytes>,
     fetching: Option<oneshot::Receiver<Result<Fetched, Error>>>,
 }
 
@@ -103,7 +102,6 @@ impl Scan {
             rest,
             left,
             changed_after: Timestamp::ZERO,
-            conflict: None,
             fetching: None,
         }
     }
@@ -113,16 +111,8 @@ impl Scan {
         Scan { changed_after: ts, ..self }
     }
 
-    /// The scan fails with [`Error::Conflict`] for this key.
-    pub(crate) fn conflicting_at(self, conflict: Option<Bytes>) -> Self {
-        Scan { conflict, ..self }
-    }
-
     /// The next page; `None` at the end.
     pub async fn next_page(&mut self) -> Result<Option<Page>, Error> {
-        if let Some(key) = self.conflict.clone() {
-            return Err(Error::Conflict { key });
-        }
         if self.options.pushdown.is_some() && !self.own.is_empty() {
             return Err(Error::Corrupt("a scan over the transaction's own writes can't be pushed down".into()));
         }
@@ -141,7 +131,7 @@ impl Scan {
             }
         };
         if let Some(reader) = &self.reader {
-            reader.has_read(&fetched.covered);
+            reader.has_read(&fetched.covered, self.snapshot.taken().unwrap_or_default())?;
         }
         let page = self.page(fetched.covered, fetched.response, fetched.chunk);
         if let Some(left) = &mut self.left {

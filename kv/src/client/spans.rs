@@ -123,15 +123,12 @@ impl Txn {
         page: &mut SpanPage,
     ) -> Result<(), Error> {
         let Some(covered) = page.covered(span, options.reverse) else { return Ok(()) };
-        if let Some(key) = self.key_with_two_versions(state, &covered) {
-            return Err(Error::Conflict { key });
-        }
         match state.spilled.as_ref().and_then(Spilled::leaving) {
             Some(_) => merge(page, span, options, state.own_in(&covered, self.generation()).into_iter()),
             None => merge(page, span, options, state.buffer.range(&covered, self.generation())),
         }
         if let Some(reads) = &mut state.reads {
-            reads.add(&page.covered(span, options.reverse).unwrap_or(covered));
+            reads.add(&page.covered(span, options.reverse).unwrap_or(covered), self.read_ts_taken())?;
         }
         Ok(())
     }
@@ -252,7 +249,7 @@ impl Client {
             }
             match response.error.map(Refusal::from) {
                 None => {}
-                Some(Refusal::Locked(lock)) => Box::pin(self.clear_lock(&lock, &mut wait, deadline)).await?,
+                Some(Refusal::Locked(lock)) => self.clear_lock(&lock, &mut wait, deadline).await?,
                 Some(refusal) => return Err(unexpected(refusal)),
             }
         }

@@ -201,7 +201,7 @@ impl Txn {
             return Err(Error::Aborted);
         }
         match (full, flushes) {
-            (true, _) => Box::pin(self.spill()).await,
+            (true, _) => self.spill().await,
             (false, true) => Box::pin(self.flush()).await,
             (false, false) => Ok(()),
         }
@@ -222,13 +222,13 @@ impl Txn {
         if held()? <= limit {
             return Ok(());
         }
-        Box::pin(self.spill()).await?;
+        self.spill().await?;
         if held()? > limit - limit / 8 && !self.is_serializable() {
             Box::pin(self.pack_shared_locks()).await?;
         }
         if held()? > limit - limit / 8 {
             Box::pin(self.escalate_shared_locks()).await?;
-            Box::pin(self.spill()).await?;
+            self.spill().await?;
         }
         match held()? > limit {
             true => Err(Error::TooLarge(format!("a transaction shares the locks of at most {limit} rows with others"))),
@@ -237,10 +237,12 @@ impl Txn {
     }
 
     /// Leaves all writes with the stores.
-    pub(crate) async fn spill(&self) -> Result<(), Error> {
-        let _one = self.inner.spilling.lock().await;
-        while self.advance_parts().await?.is_some() {}
-        Ok(())
+    pub(crate) fn spill(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let _one = self.inner.spilling.lock().await;
+            while self.advance_parts().await?.is_some() {}
+            Ok(())
+        })
     }
 
     /// Begins to leave the writes so far with the stores.
@@ -358,27 +360,29 @@ impl Txn {
     }
 
     /// All locks stand: the primary decides.
-    pub(crate) async fn commit_spilled(
-        &self,
-        spilled: &Spilled,
+    pub(crate) fn commit_spilled<'a>(
+        &'a self,
+        spilled: &'a Spilled,
         proven: Vec<Proof>,
         mut tracked: Option<Box<TrackedReads>>,
         options: CommitOptions,
-    ) -> Result<Timestamp, Error> {
-        let (hold, floor) = (&spilled.hold, self.inner.client.timestamp().await?);
-        let newest = spilled.newest;
-        if let Some(tracked) = &mut tracked {
-            for (first, last) in hold.extents.lock().values() {
-                tracked.spilled.add(&KeyRange::new(first.clone(), span_of(last).end));
+    ) -> BoxFuture<'a, Result<Timestamp, Error>> {
+        Box::pin(async move {
+            let (hold, floor) = (&spilled.hold, self.inner.client.timestamp().await?);
+            let newest = spilled.newest;
+            if let Some(tracked) = &mut tracked {
+                for (first, last) in hold.extents.lock().values() {
+                    tracked.spilled.add(&KeyRange::new(first.clone(), span_of(last).end));
+                }
             }
-        }
-        let reads = Reads { newest, ..Reads::new(self, tracked, &[], &proven) };
-        let primary = vec![Mutation { key: hold.primary.clone(), ..Mutation::default() }];
-        let job = self.commit_job(primary, proven, reads, floor.max(newest), options);
-        let committed = commit::run(CommitJob { spilled: true, ..job }).await?;
-        hold.settled.store(true, Ordering::SeqCst);
-        hold.clone().resolve_later(committed);
-        Ok(committed)
+            let reads = Reads { newest, ..Reads::new(self, tracked, &[], &proven) };
+            let primary = vec![Mutation { key: hold.primary.clone(), ..Mutation::default() }];
+            let job = self.commit_job(primary, proven, reads, floor.max(newest), options);
+            let committed = commit::run(CommitJob { spilled: true, ..job }).await?;
+            hold.settled.store(true, Ordering::SeqCst);
+            hold.clone().resolve_later(committed);
+            Ok(committed)
+        })
     }
 }
 

@@ -11,6 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
 use proto::{
     KeyRange, StoreId, Timestamp,
@@ -29,11 +30,13 @@ use super::{
     marks::Mark,
     near::Source,
     read::At,
-    reads::ReadSpans,
+    reinsert::Reinsertions,
     row_locks::LockRelease,
     scan::{Scan, ScanOptions},
     snapshot::Snapshot,
     spill::{Spilled, Spills},
+    substitute::SubstituteSnapshot,
+    tracked_reads::TrackedReads,
 };
 
 /// Shared keys up to which a commit tries one round. If that fails, their locks are checked a second time.
@@ -111,8 +114,8 @@ pub struct LockPlace(usize);
 /// transaction that is dropped or rolled back.
 ///
 /// A row that it writes must not have changed since it was seen: since `start_ts`, or, if [`Txn::lock_rows`] has locked it,
-/// since then. A serializable one ([`Client::begin_serializable`]) also keeps what it has read, to see at its commit that nothing of
-/// that has changed. So a transaction with one snapshot has snapshot isolation (lost updates are refused, write
+/// since then. A serializable one ([`Client::begin_serializable`]) also keeps what it has read, to find its place in the
+/// serial order. So a transaction with one snapshot has snapshot isolation (lost updates are refused, write
 /// skew is allowed), and one with a fresh one for every statement that locks what it writes is PostgreSQL's READ COMMITTED.
 #[derive(Clone)]
 pub struct Txn {
@@ -124,6 +127,8 @@ pub struct Txn {
     pub(crate) reads_newest: bool,
     /// Counts the reads and row locks of this handle.
     pub(crate) trips: Option<RoundTrips>,
+    /// What stands for the first snapshot in this handle.
+    pub(crate) substitute: Option<Arc<SubstituteSnapshot>>,
 }
 
 pub(crate) struct Inner {
@@ -132,11 +137,11 @@ pub(crate) struct Inner {
     /// `start_ts`, the older timestamp of an imported snapshot, or the later one of [`Txn::with_late_snapshot`].
     first_snapshot: AtomicU64,
     known: Arc<KnownReads>,
-    begun: Instant,
+    pub(crate) begun: Instant,
     read_only: bool,
     from: Source,
     /// Something may have been read at a later snapshot than the first.
-    renewed: AtomicBool,
+    pub(super) renewed: AtomicBool,
     pub(crate) state: Mutex<State>,
     /// One part is spilled at a time.
     pub(crate) spilling: tokio::sync::Mutex<()>,
@@ -157,9 +162,8 @@ pub(crate) struct State {
     /// What the stores have of its writes.
     pub(crate) spilled: Option<Spilled>,
     /// Of a serializable transaction that has not ended.
-    pub(crate) reads: Option<ReadSpans>,
-    /// Keys that it inserts after another transaction has deleted them since its snapshot; `true` if the snapshot has a value there.
-    pub(crate) reinserted: BTreeMap<Bytes, bool>,
+    pub(crate) reads: Option<Box<TrackedReads>>,
+    pub(crate) reinserted: Reinsertions,
     /// The release of its row locks that its end has begun.
     release: Option<LockRelease>,
     pub(crate) ended: bool,
@@ -200,23 +204,27 @@ impl State {
 
     /// Rows were read under locks that are given up.
     fn have_read<'k>(&mut self, released: impl Iterator<Item = &'k Bytes>) {
-        if let Some(reads) = &mut self.reads {
-            released.for_each(|key| reads.add_key(key));
+        if let Some(reads) = &self.reads {
+            reads.add_locked(released);
         }
     }
 }
 
 impl Inner {
+    /// How long its row locks live without a heartbeat.
+    pub(crate) fn lock_ttl(&self) -> Duration {
+        let state = self.state.lock();
+        self.client.inner.config.lock_ttl_for(state.locks.count() + state.spilled.as_ref().map_or(0, Spilled::writes))
+    }
+
     /// Stores that keep row locks for it.
     pub(crate) fn lock_stores(&self) -> BTreeSet<StoreId> {
         self.state.lock().locks.stores()
     }
 
-    /// A range was scanned.
-    pub(crate) fn has_read(&self, range: &KeyRange) {
-        if let Some(reads) = &mut self.state.lock().reads {
-            reads.add(range);
-        }
+    /// A range was scanned at `read_ts`; see [`TrackedReads::add`].
+    pub(crate) fn has_read(&self, range: &KeyRange, read_ts: Timestamp) -> Result<(), Error> {
+        self.state.lock().reads.as_mut().map_or(Ok(()), |reads| reads.add(range, Some(read_ts)))
     }
 }
 
@@ -251,7 +259,14 @@ impl Txn {
             twin,
             _in_use: in_use,
         });
-        Txn { inner, snapshot: Snapshot::at(start_ts), statement: None, reads_newest: true, trips: None }
+        Txn {
+            inner,
+            snapshot: Snapshot::at(start_ts),
+            statement: None,
+            reads_newest: true,
+            trips: None,
+            substitute: None,
+        }
     }
 
     /// The same new transaction with an older snapshot.
@@ -263,25 +278,23 @@ impl Txn {
         Txn { snapshot: Snapshot::at(ts), ..self }
     }
 
-    /// That commits only if what it has read is then as it was.
-    pub(crate) fn serializable(client: Client, start_ts: Timestamp, known: Arc<KnownReads>) -> Self {
-        let txn = Self::new(client, start_ts, known);
-        txn.inner.state.lock().reads = Some(ReadSpans::default());
-        txn
-    }
-
-    /// The timestamp of its first snapshot: [`Txn::start_ts`], unless the snapshot is another transaction's or was taken late.
+    /// The timestamp of its first snapshot: [`Txn::start_ts`], unless the snapshot is another transaction's, was taken late,
+    /// or has a substitute in this handle.
     pub fn first_snapshot(&self) -> Timestamp {
-        Timestamp(self.inner.first_snapshot.load(Ordering::Relaxed))
+        self.substitute.as_ref().map_or(Timestamp(self.inner.first_snapshot.load(Ordering::Relaxed)), |other| other.ts)
     }
 
     /// Takes the first snapshot now, for a transaction that has read nothing so far. Older handles must not read afterwards.
     pub async fn with_late_snapshot(&self) -> Result<Txn, Error> {
         self.inner.renewed.store(true, Ordering::Relaxed);
-        let late = Txn { snapshot: Snapshot::fresh(), ..self.clone() };
-        let ts = late.read_ts().await?;
-        self.inner.first_snapshot.store(ts.0, Ordering::Relaxed);
-        Ok(late)
+        loop {
+            let late = Txn { snapshot: Snapshot::fresh(), ..self.clone() };
+            let ts = late.read_ts().await?;
+            self.inner.first_snapshot.store(ts.0, Ordering::Relaxed);
+            if self.inner.state.lock().reads.as_ref().is_none_or(|reads| reads.set_snapshot(ts)) {
+                return Ok(late);
+            }
+        }
     }
 
     /// Whether it reads at a timestamp of the past, and cannot write.
@@ -321,11 +334,9 @@ impl Txn {
     }
 
     /// The same transaction with another snapshot: what is committed when something is first read through the handle and its
-    /// clones; only then PD is asked. A serializable transaction has one snapshot, and stays at it.
+    /// clones; only then PD is asked. In a serializable transaction it is for constraints: such reads are not validated, so locks must
+    /// keep them true.
     pub fn at_fresh_snapshot(&self) -> Txn {
-        if self.inner.state.lock().reads.is_some() {
-            return self.clone();
-        }
         self.inner.renewed.store(true, Ordering::Relaxed);
         Txn { snapshot: Snapshot::fresh(), ..self.clone() }
     }
@@ -380,10 +391,9 @@ impl Txn {
     pub async fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
         let own = {
             let mut state = self.inner.state.lock();
-            self.check_single_version(&state, key)?;
             let own = state.own(key, self.generation());
             if let (Own::Unknown, Some(reads)) = (&own, &mut state.reads) {
-                reads.add_key(key);
+                reads.add_key(key, self.read_ts_taken())?;
             }
             own
         };
@@ -400,7 +410,6 @@ impl Txn {
     /// The value of a key when nothing else is read from this handle's snapshot: as it is now, if the snapshot has not been taken.
     /// PD is not asked then.
     pub async fn get_alone(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        self.check_single_version(&self.inner.state.lock(), key)?;
         match self.own(key) {
             Some(value) => Ok(value),
             None if self.read_ts_taken().is_none() && !self.has_spilled() => self.asking().read_latest(key).await,
@@ -416,7 +425,6 @@ impl Txn {
     pub async fn get_many(&self, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, Error> {
         let own: Vec<Own> = {
             let state = self.inner.state.lock();
-            keys.iter().try_for_each(|key| self.check_single_version(&state, key))?;
             keys.iter().map(|key| state.own(key, self.generation())).collect()
         };
         let mut ask: Vec<Bytes> =
@@ -424,7 +432,7 @@ impl Txn {
         ask.sort_unstable();
         ask.dedup();
         if let Some(reads) = &mut self.inner.state.lock().reads {
-            ask.iter().for_each(|key| reads.add_key(key));
+            ask.iter().try_for_each(|key| reads.add_key(key, self.read_ts_taken()))?;
         }
         let found = match ask.is_empty() {
             true => Vec::new(),
@@ -445,16 +453,16 @@ impl Txn {
 
     /// A scan of the snapshot and of the writes made here before the scan began.
     pub fn scan(&self, options: ScanOptions) -> Scan {
-        let (own, recorded, mark, conflict) = {
+        let (own, recorded, mark) = {
             let state = self.inner.state.lock();
             let own = state.own_in(&options.range, self.generation());
             let mark = self.view().cloned().unwrap_or_else(|| state.buffer.mark());
-            (own, state.reads.is_some(), mark, self.key_with_two_versions(&state, &options.range))
+            (own, state.reads.is_some(), mark)
         };
         let reader = recorded.then(|| self.inner.clone());
         let spills = Spills::new(self.inner.clone(), mark);
         let snapshot = (self.snapshot.clone(), self.inner.from);
-        Scan::new(self.asking().into_owned(), snapshot, options, own, reader, spills).conflicting_at(conflict)
+        Scan::new(self.asking().into_owned(), snapshot, options, own, reader, spills)
     }
 
     /// The keys in `range` that were written or deleted between the snapshot of `earlier` and this one, without values.
@@ -485,7 +493,15 @@ impl Txn {
     /// Sets a key that must not have a value; [`Error::AlreadyExists`] comes at commit, or at once when this
     /// transaction itself has set it.
     pub fn insert(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<(), Error> {
-        self.write(|buffer| buffer.insert(key.into(), value.into()))
+        let key = key.into();
+        {
+            let state = self.inner.state.lock();
+            // The buffer does not know the part that is on its way.
+            if state.spilled.is_some() && matches!(state.own(&key, NEWEST), Own::Value(_)) {
+                return Err(Error::AlreadyExists { key });
+            }
+        }
+        self.write(|buffer| buffer.insert(key, value.into()))
     }
 
     /// Removes a key; a missing one is fine.
@@ -610,29 +626,26 @@ impl Txn {
     /// transaction without writes: its start). Whatever the result, the transaction has ended.
     pub async fn commit(&self, options: CommitOptions) -> Result<Timestamp, Error> {
         if self.has_spilled() {
-            Box::pin(self.spill()).await?;
+            self.spill().await?;
         }
-        let (mutations, locks, guarded, mut spans, spilled) = {
+        let (mutations, locks, guarded, tracked, spilled) = {
             let mut state = self.inner.state.lock();
             if std::mem::replace(&mut state.ended, true) {
                 return Err(Error::Aborted);
             }
-            let reads = state.reads.take().unwrap_or_default();
+            let reads = state.reads.take();
             let (locks, guarded) = (std::mem::take(&mut state.locks), std::mem::take(&mut state.guarded));
             (state.buffer.take(), locks, guarded, reads, state.spilled.take())
         };
-        if self.inner.client.has(Planted::SkipValidation) {
-            spans.take();
-        }
         if let Some(spilled) = spilled {
             let ending = Ending { txn: self, locks };
             let (_, proven) = ending.sort(mutations, &guarded);
-            return Box::pin(self.commit_spilled(&spilled, proven, spans, options)).await;
+            return self.commit_spilled(&spilled, proven, tracked, options).await;
         }
         if locks.is_empty() && guarded.is_empty() {
             return match mutations.is_empty() {
                 true => Ok(self.inner.start_ts),
-                false => self.commit_writes(mutations, (Vec::new(), false), (spans, Timestamp::ZERO), options).await,
+                false => self.commit_writes(mutations, (Vec::new(), false), (tracked, Timestamp::ZERO), options).await,
             };
         }
         // Dropped before its end, or failed: what is locked is given up all the same.
@@ -640,13 +653,16 @@ impl Txn {
         let (mutations, proven) = ending.sort(mutations, &guarded);
         // The locks of foreign-key checks.
         let shares_keys = proven.iter().all(|proof| ending.locks.seen(&proof.key, RowLockMode::Share).is_none());
-        let reads = (spans, ending.locks.newest());
         let client = &self.inner.client;
         if mutations.is_empty() {
+            if let Some(tracked) = tracked {
+                tracked.add_locked(ending.locks.locked());
+            }
             Box::pin(client.check_rows(self.inner.start_ts, proven, client.deadline())).await?;
             ending.release().await;
             return Ok(self.inner.start_ts);
         }
+        let reads = (tracked, ending.locks.newest());
         let committed = self.commit_writes(mutations, (proven.clone(), shares_keys), reads, options).await;
         if committed.is_ok() {
             // Where something was written the store has given the lock up by itself, or is about to.
@@ -659,60 +675,67 @@ impl Txn {
         committed
     }
 
-    async fn commit_writes(
+    fn commit_writes(
         &self,
         mut mutations: Vec<Mutation>,
         (proven, shares_keys): (Vec<Proof>, bool),
-        (mut reads, newest): (ReadSpans, Timestamp),
+        (tracked, newest): (Option<Box<TrackedReads>>, Timestamp),
         options: CommitOptions,
-    ) -> Result<Timestamp, Error> {
-        let (client, start_ts) = (self.inner.client.clone(), self.inner.start_ts);
-        // As the snapshot has it, and not only as it was when it was locked.
-        let unchanged = |mutation: &&Mutation| mutation.seen_ts <= start_ts.0;
-        mutations.iter().filter(unchanged).for_each(|mutation| reads.forget(&mutation.key));
-        // A guarded write comes behind all who have shared its key before it was locked.
-        let renewed = self.inner.renewed.load(Ordering::Relaxed) || mutations.iter().any(|write| write.guard.is_some());
-        // A timestamp that a leader chooses is at most one above those that PD has issued, so that whoever begins afterwards
-        // reads what was committed. Above a version that is younger than this transaction that takes a new one from PD.
-        let followed = newest > start_ts;
-        let (known, floor) = match options.floor {
-            Floor::StartTs if !renewed && !followed => (self.inner.known.clone(), start_ts),
-            // The commit comes behind every snapshot it has read from, too.
-            Floor::Pd | Floor::StartTs => (client.known_reads(), client.timestamp().await?),
-        };
-        let fresh = (floor > start_ts && floor > newest).then_some(floor);
-        let reads = Reads { spans: reads.take(), snapshot: self.first_snapshot(), fresh, newest };
-        let floor = floor.max(newest);
-        buffer::cover_up_to(&mut mutations, floor);
-        let ttl = self.ttl();
-        let max_commit_ts = options.max_commit_ts;
-        let only_above_floor =
-            shares_keys && !proven.is_empty() && proven.len() <= MAX_EARLY_PROOFS && reads.spans.is_empty();
-        // Every lock was granted after `start_ts` was issued. Of a later floor the stores have to say so.
-        if only_above_floor && floor > start_ts {
-            Box::pin(client.check_rows(start_ts, proven.clone(), client.deadline())).await?;
-        }
-        let spilled = false;
-        let job = CommitJob {
-            client,
-            start_ts,
-            floor,
-            max_commit_ts,
-            ttl,
-            mutations,
-            proven,
-            only_above_floor,
-            reads,
-            known,
-            spilled,
-        };
-        Box::pin(commit::run(job)).await
+    ) -> BoxFuture<'_, Result<Timestamp, Error>> {
+        Box::pin(async move {
+            let (client, start_ts) = (self.inner.client.clone(), self.inner.start_ts);
+            let reads = Reads::new(self, tracked, &mutations, &proven);
+            // A guarded write comes behind all who have shared its key before it was locked.
+            let renewed =
+                self.inner.renewed.load(Ordering::Relaxed) || mutations.iter().any(|write| write.guard.is_some());
+            // A timestamp that a leader chooses is at most one above those that PD has issued, so that whoever begins afterwards
+            // reads what was committed. Above a version that is younger than this transaction that takes a new one from PD.
+            let followed = newest > start_ts;
+            let (known, floor) = match options.floor {
+                Floor::StartTs if !renewed && !followed && !reads.keeps_commit_order() => {
+                    (self.inner.known.clone(), start_ts)
+                }
+                // The commit comes behind every snapshot it has read from, too.
+                Floor::Pd | Floor::StartTs => (client.known_reads(), client.timestamp().await?),
+            };
+            let fresh = (floor > start_ts && floor > newest).then_some(floor);
+            let reads = Reads { fresh, newest, ..reads };
+            let floor = floor.max(newest);
+            buffer::cover_up_to(&mut mutations, floor);
+            let only_above_floor =
+                shares_keys && !proven.is_empty() && proven.len() <= MAX_EARLY_PROOFS && reads.spans.is_empty();
+            // Every lock was granted after `start_ts` was issued. Of a later floor the stores have to say so.
+            if only_above_floor && floor > start_ts {
+                Box::pin(client.check_rows(start_ts, proven.clone(), client.deadline())).await?;
+            }
+            let job = self.commit_job(mutations, proven, reads, floor, options);
+            Box::pin(commit::run(CommitJob { only_above_floor, known, ..job })).await
+        })
     }
 
-    /// Of locks that are written now, from `start_ts`.
-    pub(crate) fn ttl(&self) -> Duration {
-        let client = &self.inner.client;
-        client.inner.config.lock_ttl + client.inner.clock.now().since(self.inner.begun)
+    /// A commit at or above `floor` that takes no short cut.
+    pub(super) fn commit_job(
+        &self,
+        mutations: Vec<Mutation>,
+        proven: Vec<Proof>,
+        reads: Reads,
+        floor: Timestamp,
+        options: CommitOptions,
+    ) -> CommitJob {
+        let client = self.inner.client.clone();
+        CommitJob {
+            ttl: client.inner.config.lock_ttl_for(mutations.len()) + client.inner.clock.now().since(self.inner.begun),
+            client,
+            start_ts: self.inner.start_ts,
+            floor,
+            max_commit_ts: options.max_commit_ts,
+            mutations,
+            proven,
+            only_above_floor: false,
+            reads,
+            known: self.inner.known.clone(),
+            spilled: false,
+        }
     }
 
     /// Forgets the writes and gives the row locks up; what was spilled is taken back in the background.
@@ -720,7 +743,9 @@ impl Txn {
         let locks = {
             let mut state = self.inner.state.lock();
             state.ended = true;
-            state.reads = None;
+            if let Some(reads) = state.reads.take() {
+                reads.end(None);
+            }
             state.spilled = None;
             state.buffer.take();
             std::mem::take(&mut state.locks)
@@ -773,11 +798,7 @@ impl Ending<'_> {
             }
             if guarded.contains(&mutation.key) {
                 let place = self.locks.proof(&mutation.key).place;
-                mutation.guard = Some(
-                    place
-                        .map(|place| RowLockPlace { region_id: place.region.0, term: place.term.0 })
-                        .unwrap_or_default(),
-                );
+                mutation.guard = Some(place.map(RowLockPlace::from).unwrap_or_default());
             }
         }
         let written = |key: &Bytes| mutations.binary_search_by(|mutation| mutation.key.cmp(key)).is_ok();

@@ -1,5 +1,6 @@
 //! Asking the leaders whether what a serializable transaction has read is still as it was.
 
+use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use proto::{
     KeyRange, RegionId, Timestamp,
@@ -45,8 +46,21 @@ impl Client {
         deadline: Deadline,
     ) -> Result<(), Error> {
         let parts = self.by_region(spans, deadline).await?;
-        let one = |part| self.validate_part(part, validation, deadline);
-        stream::iter(parts).map(one).buffer_unordered(MAX_PARALLEL).try_collect::<()>().await
+        let one = |part| self.validate_part(part, validation, false, deadline);
+        stream::iter(parts).map(one).buffer_unordered(MAX_PARALLEL).map_ok(|_| ()).try_collect::<()>().await
+    }
+
+    /// The commit timestamp and the key of the earliest such change. [`Error::ReadConflict`] only when it gives way to a lock.
+    pub(super) async fn first_change(
+        &self,
+        spans: &[KeyRange],
+        validation: Validation,
+        deadline: Deadline,
+    ) -> Result<Option<(Timestamp, Bytes)>, Error> {
+        let parts = self.by_region(spans, deadline).await?;
+        let one = |part| self.validate_part(part, validation, true, deadline);
+        let changes: Vec<_> = stream::iter(parts).map(one).buffer_unordered(MAX_PARALLEL).try_collect().await?;
+        Ok(changes.into_iter().flatten().min())
     }
 
     /// Cuts spans at the borders of regions, as they are known.
@@ -72,21 +86,32 @@ impl Client {
         &self,
         mut spans: Vec<KeyRange>,
         validation: Validation,
+        find_first: bool,
         deadline: Deadline,
-    ) -> Result<(), Error> {
-        let Validation { start_ts, snapshot, at, .. } = validation;
-        let mut backoff = Backoff::ROUTING;
+    ) -> Result<Option<(Timestamp, Bytes)>, Error> {
+        let Validation { start_ts, snapshot, mut at, .. } = validation;
+        let (mut backoff, mut first_change) = (Backoff::ROUTING, None);
         let (mut wait, mut rounds) = (LockWait::on_keys(), 0);
         while let Some(first) = spans.first() {
             let route = self.locate(&first.start, deadline).await?;
             let pieces: Vec<KeyRange> = spans.iter().map_while(|span| route.region.range.intersect(span)).collect();
             let asked = pieces.iter().map(Into::into).collect();
-            let request = ValidateRequest { spans: asked, start_ts: start_ts.0, at_ts: at.0, snapshot_ts: snapshot.0 };
+            let request = ValidateRequest {
+                spans: asked,
+                start_ts: start_ts.0,
+                at_ts: at.0,
+                snapshot_ts: snapshot.0,
+                find_first,
+            };
             let attempt = self.attempt(&route, Body::Validate(request), backoff.patience(), deadline).await;
             let Some(reply) = self.settle(attempt, &mut backoff, deadline).await? else { continue };
             let Some(kv_response::Body::Validate(response)) = reply.response.body else {
                 return Err(wrong_answer("validation"));
             };
+            if let Some(change) = response.first_change {
+                let changed_at = Timestamp(change.conflict_commit_ts);
+                (at, first_change) = (changed_at.prev(), Some((changed_at, change.key)));
+            }
             match response.error.map(Refusal::from) {
                 None if response.resume_key.is_empty() => {
                     let done = pieces.len();
@@ -109,7 +134,7 @@ impl Client {
                 Some(refusal) => return Err(unexpected(refusal)),
             }
         }
-        Ok(())
+        Ok(first_change)
     }
 }
 

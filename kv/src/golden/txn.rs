@@ -254,7 +254,7 @@ fn validate(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Outcome {
         None => KeyRange::new(text.clone(), [text.as_bytes(), &[0xff; 9]].concat()),
     };
     let spans = rest(args).into_iter().map(|text| (&span(text)).into()).collect();
-    let response = txn::validate(reader, &ValidateRequest { spans, start_ts, at_ts, snapshot_ts: 0 })?;
+    let response = txn::validate(reader, &ValidateRequest { spans, start_ts, at_ts, ..Default::default() })?;
     Ok(response.error.as_ref().map_or("as it was".into(), show_error))
 }
 

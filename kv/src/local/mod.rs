@@ -86,6 +86,7 @@ impl Local {
         let service = Service::new(store.clone(), pd.clone(), clock.clone(), spawn.clone(), scan).plant(config.plant);
         let rpc = Arc::new(LocalRpc { service: service.clone() });
         let client = Client::with_config(rpc, pd.clone(), clock.clone(), spawn.clone(), config);
+        service.serve_client(&client, false);
         Local { client, pd, clock, spawn, service, store }
     }
 

@@ -37,6 +37,22 @@ async fn count(txn: &Txn, start: &str, end: &str) -> usize {
     rows
 }
 
+/// A transaction reads these keys now. So none of their writers can be reordered before what has committed.
+async fn witness(local: &Local, keys: &[&str]) {
+    let txn = begin(local).await;
+    txn.get_many(&Vec::from_iter(keys.iter().map(|key| b(key)))).await.unwrap();
+    commit(&txn).await.unwrap();
+}
+
+/// A transaction that has read "a" and writes `keys`; "a" has changed since.
+async fn outdated(local: &Local, keys: &[&str]) -> Txn {
+    let txn = begin(local).await;
+    txn.get(b"a").await.unwrap();
+    keys.iter().for_each(|key| txn.put(b(key), b("late")).unwrap());
+    write(&local.client, &[("a", "new")]).await;
+    txn
+}
+
 fn conflict(key: &str) -> Result<(), Error> {
     Err(Error::ReadConflict { key: b(key) })
 }
@@ -77,6 +93,7 @@ async fn what_was_not_there_was_read_as_well() {
     assert_eq!(count(&elsewhere, "a", "a2").await + count(&elsewhere, "b", "").await, 2);
     elsewhere.put(b("sum3"), b("2")).unwrap();
     write(&local.client, &[("a2", "new")]).await;
+    witness(&local, &["sum", "sum2", "sum3"]).await;
     assert_eq!(commit(&keys).await, conflict("a2"));
     assert_eq!(commit(&range).await, conflict("a2"));
     assert_eq!(commit(&elsewhere).await, Ok(()));
@@ -101,6 +118,7 @@ async fn rows_that_were_locked_and_let_go_were_read() {
         while commit_put(&local, key).await.is_err() {
             tokio::task::yield_now().await;
         }
+        witness(&local, &["d"]).await;
         assert_eq!(commit(&txn).await, conflict(key));
     }
 }
@@ -188,5 +206,59 @@ async fn of_two_at_the_same_time_exactly_one_commits() {
             }
             assert!(matches!(&failed[..], [Error::ReadConflict { .. }]), "round {round}: {failed:?}");
         }
+    }
+}
+
+#[tokio::test]
+async fn a_reordered_write_fails_only_the_transactions_that_cannot_come_before_it() {
+    // In the region of the read, in another one, and in two.
+    for keys in [&["b"][..], &["e"], &["e", "z"]] {
+        let (local, key) = (local(), keys[0]);
+        let (older, older_writer) = (begin(&local).await, begin(&local).await);
+        let txn = outdated(&local, keys).await;
+        let between = begin(&local).await;
+        local.elect_again();
+        assert_eq!(commit(&txn).await, Ok(()));
+        assert_eq!(between.get(b"a").await, Ok(Some(b("new"))));
+        assert_eq!(between.get(key.as_bytes()).await.map(drop), conflict(key));
+        assert_eq!((older.get(key.as_bytes()).await, commit(&older).await), (Ok(None), Ok(())));
+        older_writer.get(key.as_bytes()).await.unwrap();
+        older_writer.put(b("c"), b("1")).unwrap();
+        assert_eq!(commit(&older_writer).await, conflict(key));
+        assert_eq!(begin(&local).await.get(key.as_bytes()).await, Ok(Some(b("late"))));
+    }
+}
+
+#[tokio::test]
+async fn the_first_of_several_changes_decides_the_position() {
+    let local = local();
+    let txn = outdated(&local, &["e"]).await;
+    txn.get_many(&[b("0"), b("z")]).await.unwrap();
+    witness(&local, &["e"]).await;
+    write(&local.client, &[("0", "1"), ("a", "newer"), ("z", "1")]).await;
+    assert_eq!(commit(&txn).await, conflict("a"));
+}
+
+#[tokio::test]
+async fn no_transaction_is_reordered_before_what_it_has_seen_or_past_a_safe_snapshot() {
+    let local = local();
+    let txn = outdated(&local, &["e"]).await;
+    write(&local.client, &[("z", "1")]).await;
+    assert_eq!(txn.at_fresh_snapshot().get(b"z").await, Ok(Some(b("1"))));
+    assert_eq!(commit(&txn).await, conflict("z"));
+
+    let (txn, reader) = (outdated(&local, &["e"]).await, begin(&local).await);
+    assert!(reader.make_snapshot_safe());
+    assert_eq!(commit(&txn).await, conflict("a"));
+}
+
+#[tokio::test]
+async fn a_spilled_transaction_is_reordered_by_its_ranges() {
+    for (read, outcome) in [("f", conflict("a")), ("g", Ok(()))] {
+        let local = local();
+        let txn = outdated(&local, &["e", "f"]).await;
+        txn.spill().await.unwrap();
+        witness(&local, &[read]).await;
+        assert_eq!(commit(&txn).await, outcome);
     }
 }

@@ -373,12 +373,17 @@ async fn malformed_requests_are_refused_and_do_no_harm() {
         Body::Rollback(RollbackRequest { keys: vec![b("outside")], start_ts: 1 }),
         Body::Scan(ScanRequest { range: range(), read_ts: now, ..Default::default() }),
         Body::Scan(ScanRequest { pushdown: b("nobody reads this"), read_ts: now, ..Default::default() }),
-        Body::Validate(ValidateRequest { spans: vec![range().unwrap()], start_ts: 1, at_ts: now, snapshot_ts: 0 }),
+        Body::Validate(ValidateRequest {
+            spans: vec![range().unwrap()],
+            start_ts: 1,
+            at_ts: now,
+            ..Default::default()
+        }),
         Body::Validate(ValidateRequest {
             spans: vec![(&KeyRange::default()).into(); 2],
             start_ts: 1,
             at_ts: now,
-            snapshot_ts: 0,
+            ..Default::default()
         }),
         Body::Validate(ValidateRequest { at_ts: u64::MAX, ..Default::default() }),
         Body::UnsafeDeleteRange(UnsafeDeleteRangeRequest { range: range() }),

@@ -4,7 +4,8 @@ use bytes::Bytes;
 use proto::{
     KeyRange, Timestamp,
     wire::{
-        Mutation, PrewriteRequest, PrewriteResponse, RegionError, ValidateRequest, ValidateResponse, kv_response::Body,
+        Mutation, PrewriteRequest, PrewriteResponse, RegionError, ReorderRequest, ReorderResponse, ValidateRequest,
+        ValidateResponse, kv_response::Body,
     },
 };
 
@@ -51,6 +52,12 @@ impl Call<'_> {
             Ok(response) => answer(response),
             Err(fault) => refuse(fault.into()),
         })
+    }
+
+    /// Hands the notice of a reordered transaction to this node's client.
+    pub(super) fn reorder(&self, request: ReorderRequest) -> Reply {
+        let accepted = self.inner.node.conflicts.get().is_some_and(|conflicts| conflicts.receive(request));
+        reply(Body::Reorder(ReorderResponse { accepted }))
     }
 
     /// A 1PC that commits only if what its transaction has read, all of it in this region, stands as it was. Its latches are

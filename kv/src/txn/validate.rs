@@ -36,12 +36,41 @@ pub enum Validity {
 /// Evaluates a request.
 pub fn validate(reader: &Reader<'_>, request: &ValidateRequest) -> Result<ValidateResponse, Fault> {
     let spans: Vec<KeyRange> = request.spans.iter().cloned().map(KeyRange::from).collect();
+    if request.find_first {
+        return first_change(reader, spans, request);
+    }
     let reads = (Timestamp(request.start_ts), Timestamp(request.snapshot_ts));
     Ok(match reads_hold(reader, &spans, reads, Timestamp(request.at_ts))? {
         Validity::Holds => ValidateResponse::default(),
-        Validity::HoldsUpTo(resume_key) => ValidateResponse { resume_key, error: None },
+        Validity::HoldsUpTo(resume_key) => ValidateResponse { resume_key, ..Default::default() },
         Validity::Refused(error) => ValidateResponse { error: Some(error), ..Default::default() },
     })
+}
+
+/// Finds the change with the lowest commit timestamp: after each change, the search goes on below it.
+fn first_change(
+    reader: &Reader<'_>,
+    spans: Vec<KeyRange>,
+    request: &ValidateRequest,
+) -> Result<ValidateResponse, Fault> {
+    let (start_ts, since) = (Timestamp(request.start_ts), Timestamp(request.snapshot_ts.max(request.start_ts)));
+    let (mut until, mut left, mut response) = (Timestamp(request.at_ts), MAX_VISITED, ValidateResponse::default());
+    for mut span in spans {
+        if let Some(lock) = reader.blocking_lock(&span, until, start_ts)? {
+            return Ok(ValidateResponse { error: Some(key_error(Kind::Locked(lock))), ..response });
+        }
+        loop {
+            match reader.changes(&span, (start_ts, since), until, &mut left)? {
+                Changes::None => break,
+                Changes::NoneUpTo(resume_key) => return Ok(ValidateResponse { resume_key, ..response }),
+                Changes::One(key, newest) => {
+                    (span.start, until) = (key.clone(), newest.commit_ts.prev());
+                    response.first_change = Some(conflict(key, start_ts, newest));
+                }
+            }
+        }
+    }
+    Ok(response)
 }
 
 /// Whether the reads that transaction `start_ts` made of `spans` (sorted, apart) are the same at `at`.
@@ -60,17 +89,19 @@ pub fn reads_hold(
         match reader.changes(span, (start_ts, snapshot_ts.max(start_ts)), at, &mut left)? {
             Changes::None => {}
             Changes::NoneUpTo(key) => return Ok(Validity::HoldsUpTo(key)),
-            Changes::One(key, newest) => return Ok(Validity::Refused(key_error(conflict(key, start_ts, newest)))),
+            Changes::One(key, newest) => {
+                return Ok(Validity::Refused(key_error(Kind::ReadConflict(conflict(key, start_ts, newest)))));
+            }
         }
     }
     Ok(Validity::Holds)
 }
 
-fn conflict(key: Bytes, start_ts: Timestamp, newest: Newest) -> Kind {
-    Kind::ReadConflict(ReadConflict {
+fn conflict(key: Bytes, start_ts: Timestamp, newest: Newest) -> ReadConflict {
+    ReadConflict {
         key,
         start_ts: start_ts.0,
         conflict_start_ts: newest.start_ts.0,
         conflict_commit_ts: newest.commit_ts.0,
-    })
+    }
 }

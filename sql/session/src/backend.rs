@@ -109,6 +109,9 @@ struct Open {
     started_us: u64,
     start_ts: Timestamp,
     isolation: Isolation,
+    read_only: bool,
+    /// The transactions whose end its safe snapshot waits for.
+    blockers: Vec<u64>,
 }
 
 impl Backends {
@@ -303,8 +306,21 @@ impl Backend {
     }
 
     /// It has a transaction now.
-    pub(crate) fn begins(&self, start_ts: Timestamp, isolation: Isolation, started_us: u64) {
-        self.activity.lock().transaction = Some(Open { started_us, start_ts, isolation });
+    pub(crate) fn begins(&self, start_ts: Timestamp, (isolation, read_only): (Isolation, bool), started_us: u64) {
+        self.activity.lock().transaction =
+            Some(Open { started_us, start_ts, isolation, read_only, blockers: Vec::new() });
+    }
+
+    /// Its transaction cannot write any more.
+    pub(crate) fn set_read_only(&self) {
+        self.activity.lock().transaction.iter_mut().for_each(|open| open.read_only = true);
+    }
+
+    /// Its DEFERRABLE transaction waits for the transactions with these start timestamps.
+    pub(crate) fn set_safe_snapshot_blockers(&self, blockers: Vec<u64>) {
+        if let Some(open) = &mut self.activity.lock().transaction {
+            open.blockers = blockers;
+        }
     }
 
     /// It has none any more.
@@ -318,6 +334,8 @@ impl Backend {
         SessionStatus {
             pid: self.pid,
             progress: activity.progress.clone(),
+            read_only: open.is_some_and(|open| open.read_only),
+            safe_snapshot_blockers: open.map_or_else(Vec::new, |open| open.blockers.clone()),
             database: self.database.name.clone(),
             database_id: self.database.id,
             user: self.user.clone(),

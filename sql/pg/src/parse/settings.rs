@@ -82,8 +82,6 @@ pub enum ModeScope {
 }
 
 /// A statement with transaction modes.
-///
-/// DEFERRABLE has no field. It waits for a safe snapshot, and a read-only serializable transaction of FlareDB always has one.
 #[derive(Clone, Debug)]
 pub struct TransactionModes {
     /// The statement.
@@ -92,6 +90,8 @@ pub struct TransactionModes {
     pub isolation: Option<String>,
     /// READ ONLY, or READ WRITE with `false`.
     pub read_only: Option<bool>,
+    /// DEFERRABLE, or NOT DEFERRABLE with `false`.
+    pub deferrable: Option<bool>,
 }
 
 impl TransactionModes {
@@ -107,14 +107,14 @@ impl TransactionModes {
             },
             _ => return None,
         };
-        let mut modes = TransactionModes { scope, isolation: None, read_only: None };
+        let mut modes = TransactionModes { scope, isolation: None, read_only: None, deferrable: None };
         for node in list.iter().flatten() {
             let Node::DefElem(mode) = node else { return None };
             let Some(Node::A_Const(value)) = &mode.arg else { return None };
             match (mode.defname.as_deref()?, value.val.as_ref()?) {
                 ("transaction_isolation", Node::String(level)) => modes.isolation = Some(level.to_string()),
                 ("transaction_read_only", Node::Integer(flag)) => modes.read_only = Some(*flag != 0),
-                ("transaction_deferrable", _) => {}
+                ("transaction_deferrable", Node::Integer(flag)) => modes.deferrable = Some(*flag != 0),
                 _ => return None,
             }
         }

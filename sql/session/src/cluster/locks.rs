@@ -11,7 +11,7 @@ use catalog::{
 };
 use proto::{
     StoreId, Timestamp,
-    wire::{RowLockMode, RowLockStatus, TableUse},
+    wire::{RowLockMode, RowLockStatus, SessionStatus, TableUse},
 };
 
 use super::{
@@ -61,7 +61,25 @@ pub(super) fn lock(rows: &mut SystemTable, store: StoreId, lock: &RowLockStatus,
     ]);
 }
 
-/// The same for an advisory lock.
+/// A row of `flaredb.locks` for a session that waits for a safe snapshot.
+pub(super) fn safe_snapshot(rows: &mut SystemTable, store: StoreId, session: &SessionStatus) {
+    let waits_for = Vec::from_iter(session.safe_snapshot_blockers.iter().map(|blocker| name(*blocker)));
+    if waits_for.is_empty() {
+        return;
+    }
+    rows.push(&[
+        ("transaction", text(name(session.transaction))),
+        ("pid", int4(session.pid as i32)),
+        ("store_id", number(store.0)),
+        ("row", text("safe snapshot")),
+        ("mode", text("DEFERRABLE")),
+        ("granted", truth(false)),
+        ("waits_for", text(waits_for.join(", "))),
+        ("statement", text(String::from_utf8_lossy(&session.query))),
+    ]);
+}
+
+/// A row of `pg_locks` for an advisory lock.
 fn advisory(rows: &mut SystemTable, lock: &RowLockStatus, locked: Name, owners: &Owners) {
     let (class, object, kind) = locked.ids();
     rows.push(&[

@@ -74,7 +74,10 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
             }
             let owners = Owners::of(&sessions);
             match view {
-                View::Locks => locks.iter().for_each(|(s, lock)| locks::lock(&mut rows, *s, lock, tables, &owners)),
+                View::Locks => {
+                    locks.iter().for_each(|(store, lock)| locks::lock(&mut rows, *store, lock, tables, &owners));
+                    sessions.iter().for_each(|(store, session)| locks::safe_snapshot(&mut rows, *store, session));
+                }
                 View::PgLocks => {
                     locks.iter().for_each(|(_, lock)| locks::pg_lock(&mut rows, lock, tables, &owners));
                     uses.iter().for_each(|used| locks::pg_table_lock(&mut rows, used, catalog));

@@ -67,8 +67,9 @@ pub(super) fn activity(
     let waiting: BTreeSet<u64> = locks.iter().filter(|(_, lock)| !lock.granted).map(|(_, lock)| lock.owner).collect();
     for (_, session) in sessions {
         let wait_event = match () {
-            () if waiting.contains(&session.transaction) => Some("tuple"),
-            () if waiting.contains(&session.advisory_owner) => Some("advisory"),
+            () if waiting.contains(&session.transaction) => Some(("Lock", "tuple")),
+            () if waiting.contains(&session.advisory_owner) => Some(("Lock", "advisory")),
+            () if !session.safe_snapshot_blockers.is_empty() => Some(("IPC", "SafeSnapshot")),
             () => None,
         };
         let client: Option<SocketAddr> = session.client_address.parse().ok();
@@ -88,8 +89,8 @@ pub(super) fn activity(
             ("xact_start", time(session.transaction_started_us)),
             ("query_start", time(session.query_started_us)),
             ("state_change", time(session.state_changed_us)),
-            ("wait_event_type", wait_event.map_or(Datum::Null, |_| text("Lock"))),
-            ("wait_event", wait_event.map_or(Datum::Null, text)),
+            ("wait_event_type", wait_event.map_or(Datum::Null, |(kind, _)| text(kind))),
+            ("wait_event", wait_event.map_or(Datum::Null, |(_, event)| text(event))),
             ("state", state(session)),
             ("query", query(session)),
             ("backend_type", text("client backend")),

@@ -186,15 +186,14 @@ impl Altering<'_> {
         };
         let Some(source) = source else {
             if !new.columns[at].nullable && new.columns[at].missing.is_none() {
-                let reader = self.transaction.reader(self.gateway, &[table], "ADD COLUMN NOT NULL").await?;
+                let reader = self.transaction.reader(self.gateway, &[table]).await?;
                 validate::no_rows(&reader, &new, at).await?;
             }
             pending.put(Arc::new(new));
             return Ok(());
         };
         let sources = (0..at).map(Source::Column).chain([source]).collect();
-        let what = "ADD COLUMN with a default that differs from row to row,";
-        let change = Rewrite { new, sources, checks: Vec::new(), what };
+        let change = Rewrite { new, sources, checks: Vec::new() };
         rewrite(self.gateway, pending, table, change, self.transaction).await
     }
 
@@ -209,8 +208,8 @@ impl Altering<'_> {
         let at = new.columns.len() - 1;
         let computed = create_table::generation(text, &pending.catalog.saying(table, text), &new.columns[at])?;
         let sources = (0..at).map(Source::Column).chain([Source::Computed(Arc::new(computed))]);
-        let (sources, what) = (sources.collect(), "ADD COLUMN of a generated column");
-        let change = Rewrite { new, sources, checks: Vec::new(), what };
+        let sources = sources.collect();
+        let change = Rewrite { new, sources, checks: Vec::new() };
         rewrite(self.gateway, pending, table, change, self.transaction).await
     }
 
@@ -255,7 +254,7 @@ impl Altering<'_> {
         match operation {
             ColumnAction::SetNotNull if !column.nullable => return Ok(None),
             ColumnAction::SetNotNull => {
-                let reader = self.transaction.reader(self.gateway, &[table], "SET NOT NULL").await?;
+                let reader = self.transaction.reader(self.gateway, &[table]).await?;
                 self.transaction.guard.run(validate::not_null(&reader, table, at)).await?;
                 column.nullable = false;
             }
@@ -361,14 +360,17 @@ impl Altering<'_> {
         }
         compile_checks(&new)?;
         let mut sources: Vec<Source> = (0..table.columns.len()).map(Source::Column).collect();
-        sources[at] = Source::Computed(Arc::new(converted));
+        if using.is_some() || !keeps_values(from, to) || from.pg_type.is_integer() || from.is_opaque() != to.is_opaque()
+        {
+            sources[at] = Source::Computed(Arc::new(converted));
+        }
         let checks = new
             .checks
             .iter()
             .filter(|check| !check.not_valid && named(&check.expr))
             .map(|check| Check::new(&new, check))
             .collect();
-        let change = Rewrite { new, sources, checks, what: "ALTER COLUMN TYPE" };
+        let change = Rewrite { new, sources, checks };
         rewrite(self.gateway, pending, table, change, self.transaction).await
     }
 }

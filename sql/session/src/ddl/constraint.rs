@@ -32,8 +32,6 @@ pub struct DdlTransaction<'a> {
     pub txn: Option<Txn>,
     /// The snapshot of its later statements, if that is taken already.
     pub snapshot: Option<Timestamp>,
-    /// It is serializable.
-    pub serializable: bool,
     /// The session's time zone and styles, and when the transaction began. New values of rows depend on them.
     pub settings: FormatSettings,
     /// How long the statement waits for each lock: lock_timeout; `None`: as long as it takes.
@@ -47,19 +45,13 @@ pub struct DdlTransaction<'a> {
 }
 
 impl DdlTransaction<'_> {
-    /// Reads these tables, which nobody else writes now: what is committed, and what the transaction itself has changed. 0A000 for changes of a
-    /// serializable one: it does not see what was committed since it began, and tables that it has made itself are filled in that way.
-    pub async fn reader(&self, gateway: &Gateway, tables: &[&TableDescriptor], what: &str) -> SqlResult<Txn> {
+    /// Reads these tables, which nobody else writes now: what is committed, and what the transaction itself has changed.
+    pub async fn reader(&self, gateway: &Gateway, tables: &[&TableDescriptor]) -> SqlResult<Txn> {
         let written = |table: &&&TableDescriptor| {
             let range = rows_of(table.storage_id);
             self.txn.as_ref().is_some_and(|txn| txn.may_have_written(&range))
         };
         match (&self.txn, tables.iter().find(written)) {
-            (Some(_), Some(table)) if self.serializable => {
-                let message =
-                    format!("{what} behind changes of rows of \"{}\" in one serializable transaction", table.name);
-                Err(SqlError::unsupported(message).with_hint("Say it before them, or in a transaction of its own."))
-            }
             (Some(txn), Some(_)) => Ok(txn.at_fresh_snapshot()),
             _ => Ok(gateway.client().begin().await?),
         }
@@ -165,7 +157,7 @@ async fn check_rows(
     table: &Table,
     (check, transaction): (&CheckDescriptor, &DdlTransaction<'_>),
 ) -> SqlResult<()> {
-    let reader = transaction.reader(gateway, &[table], "a CHECK constraint").await?;
+    let reader = transaction.reader(gateway, &[table]).await?;
     transaction
         .guard
         .run(validate::check(

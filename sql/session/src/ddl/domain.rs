@@ -139,7 +139,7 @@ async fn check_rows(
     }
     let described = CheckDescriptor::unnamed(binding::rename_column(condition, "value", &column.name)?);
     let check = Check::new(&catalog.saying(table, &described.expr), &described);
-    let reader = place.transaction.reader(place.gateway, &[table], "ALTER DOMAIN").await?;
+    let reader = place.transaction.reader(place.gateway, &[table]).await?;
     place.transaction.guard.run(validate::check(&reader, table, &check, place.transaction.evaluator)).await.map_err(
         |error| match error.sqlstate {
             SqlState::CHECK_VIOLATION => {

@@ -423,7 +423,7 @@ fn constrain(pending: &mut Pending, names: &pg::Names, moved: u32) -> SqlResult<
 async fn check_rows(place: Place<'_>, pending: &Pending, id: u32, attached: bool) -> SqlResult<()> {
     let Some(table) = pending.catalog.by_id(id) else { return Ok(()) };
     let Some(partition) = &table.family.partition else { return Ok(()) };
-    let reader = place.transaction.reader(place.gateway, &[table], "ATTACH PARTITION").await?;
+    let reader = place.transaction.reader(place.gateway, &[table]).await?;
     let check = CheckDescriptor::unnamed(partition.constraint.clone());
     let checked = place
         .transaction

@@ -306,7 +306,7 @@ pub async fn fill_in(
     if unpublished {
         pending.fill(table.storage_id);
     }
-    let reader = transaction.reader(gateway, &[table], "an index").await?;
+    let reader = transaction.reader(gateway, &[table]).await?;
     let entries = (table.storage_id, index.id);
     let snapshot = transaction.snapshot.filter(|at| !unpublished && pending.catalog.usable_from(table.id) <= *at);
     let filled = transaction.guard.run(async {

@@ -44,8 +44,7 @@ pub async fn add_key(
     new.primary_key = Some(constraint);
     super::alter::moved_columns(pending, table, &kept);
     let sources = kept.into_iter().map(Source::Column).collect();
-    let what = "ALTER TABLE ADD PRIMARY KEY";
-    rewrite(gateway, pending, table, Rewrite { new, sources, checks: Vec::new(), what }, transaction).await
+    rewrite(gateway, pending, table, Rewrite { new, sources, checks: Vec::new() }, transaction).await
 }
 
 /// Keeps the rows by a hidden row id from now on.
@@ -64,6 +63,5 @@ pub async fn drop(
     if table.annotation(Topic::Cluster, WHOLE) == Some(oids::primary_index(table).to_string().as_str()) {
         new.annotate(Topic::Cluster, WHOLE, None);
     }
-    let what = "DROP CONSTRAINT of a primary key";
-    rewrite(gateway, pending, table, Rewrite { new, sources, checks: Vec::new(), what }, transaction).await
+    rewrite(gateway, pending, table, Rewrite { new, sources, checks: Vec::new() }, transaction).await
 }

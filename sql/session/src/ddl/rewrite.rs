@@ -70,8 +70,13 @@ pub struct Rewrite {
     pub sources: Vec<Source>,
     /// Constraints that the new rows have to keep, which the old ones may not have kept.
     pub checks: Vec<Check>,
-    /// What is being done, for 0A000.
-    pub what: &'static str,
+}
+
+impl Rewrite {
+    /// PostgreSQL rewrites a table only to compute new values. After any other change older snapshots still see their rows.
+    fn keeps_visibility(&self) -> bool {
+        !self.sources.iter().any(|source| matches!(source, Source::Computed(_) | Source::Drawn(_)))
+    }
 }
 
 /// The ACCESS EXCLUSIVE lock that a statement takes when its copy is nearly complete.
@@ -99,10 +104,16 @@ pub async fn rewrite(
     mut rewrite: Rewrite,
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<()> {
-    let reader = transaction.reader(gateway, &[old], rewrite.what).await?;
+    let reader = transaction.reader(gateway, &[old]).await?;
     let storage_id = gateway.new_ids(1).await?;
-    rewrite.new.storage_id = storage_id;
-    rewrite.new.annotate(Topic::LastRewrite, WHOLE, Some(storage_id.to_string()));
+    rewrite.new.reset_storage(storage_id);
+    if rewrite.keeps_visibility() {
+        rewrite.new.annotate(Topic::Origin, WHOLE, Some(old.origin().to_string()));
+        pending.copied.push(old.storage_id);
+    }
+    for (at, _) in rewrite.sources.iter().enumerate().filter(|(_, source)| matches!(source, Source::Mapped(..))) {
+        rewrite.new.annotate(Topic::Conversion, rewrite.new.columns[at].id, Some(storage_id.to_string()));
+    }
     transaction.backend.begins_progress("ALTER TABLE", old.id, 0);
     let mut copier =
         Copier::new((gateway, &transaction.backend), old, rewrite, transaction.settings.clone(), transaction.evaluator);
@@ -152,9 +163,12 @@ impl<'a> Copier<'a> {
         settings: FormatSettings,
         evaluator: SharedEvaluator<'a>,
     ) -> Self {
-        let Rewrite { mut new, sources, checks, .. } = rewrite;
-        // Every row has all of its columns now.
-        new.columns.iter_mut().for_each(|column| column.missing = None);
+        let keeps_visibility = rewrite.keeps_visibility();
+        let Rewrite { mut new, sources, checks } = rewrite;
+        // Every row has all of its columns now, but those that older snapshots see may not.
+        for (column, source) in new.columns.iter_mut().zip(&sources) {
+            column.missing.take_if(|_| !keeps_visibility || !matches!(source, Source::Column(_)));
+        }
         let (from, target) = (TableCodec::new(old), Target::for_rewrite(Arc::new(new), checks));
         let drawn = vec![Vec::new(); sources.len()];
         Copier { gateway, backend, old, from, target, sources, settings, evaluator, drawn }

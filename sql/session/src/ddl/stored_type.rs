@@ -119,7 +119,7 @@ impl Values {
             };
             sources[*at] = Source::Mapped(*at, Arc::new(mapped));
         }
-        Ok(Rewrite { new, sources, checks: Vec::new(), what: "ALTER TYPE" })
+        Ok(Rewrite { new, sources, checks: Vec::new() })
     }
 
     /// The new binary form of a value of any type.

@@ -177,7 +177,7 @@ pub async fn copy(
         let made = copy.by_id(ids.id(table.id)).ok_or_else(|| SqlError::internal("a copied table is missing"))?;
         let source = |at: usize| ids.source(at, table.columns[at].column_type, made.columns[at].column_type);
         let sources = (0..table.columns.len()).map(source).collect();
-        let rewrite = Rewrite { new: (**made).clone(), sources, checks: Vec::new(), what: "TEMPLATE" };
+        let rewrite = Rewrite { new: (**made).clone(), sources, checks: Vec::new() };
         pending.unpublished.push(made.storage_id);
         pending.changes.expected.insert(table.id, table.version);
         pending.changes.put.push(Arc::new(TableDescriptor { schema: stored(&made.schema), ..(**made).clone() }));

@@ -40,7 +40,7 @@ pub async fn first_orphan(
 ) -> SqlResult<Option<Vec<Datum>>> {
     let holders = catalog.holders(key)?;
     let read = Vec::from_iter(holders.iter().map(|(holder, _)| &***holder).chain([&**child]));
-    let (txn, codec) = (transaction.reader(gateway, &read, "a FOREIGN KEY constraint").await?, TableCodec::new(child));
+    let (txn, codec) = (transaction.reader(gateway, &read).await?, TableCodec::new(child));
     let mut scan = txn.scan(ScanOptions { range: child.rows(), ..Default::default() });
     while let Some(page) = transaction.guard.run(async { Ok(scan.next_page().await?) }).await? {
         let rows = page.rows.iter().map(|(key, value)| codec.decode(key, value)).collect::<SqlResult<Vec<_>>>()?;

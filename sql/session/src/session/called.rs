@@ -166,12 +166,11 @@ impl Session {
     /// All settings as SHOW gives them.
     pub(super) fn seen_settings(&self) -> SqlResult<Settings> {
         let mut settings = self.settings.clone();
-        let read_only = match &self.transaction.state {
-            State::Open(open) => open.read_only,
-            _ => settings.is_on("default_transaction_read_only"),
+        let (read_only, deferrable) = match &self.transaction.state {
+            State::Open(open) => (open.read_only, open.deferrable),
+            _ => (settings.typed.default_read_only, settings.typed.default_deferrable),
         };
         let shown = |truth| if truth { "on" } else { "off" };
-        let deferrable = settings.is_on("default_transaction_deferrable");
         let values = [self.isolation()?.name(), shown(read_only), shown(deferrable)];
         for (name, value) in OF_TRANSACTION.into_iter().zip(values) {
             if settings.show(name)? != value {

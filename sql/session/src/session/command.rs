@@ -188,17 +188,20 @@ impl Session {
 
     /// Commits or rolls back. `chain`: a transaction with the same modes begins.
     pub(super) async fn end_transaction(&mut self, commit: bool, chain: bool) -> SqlResult<()> {
-        let modes =
-            self.transaction.open().filter(|_| chain).map(|open| (open.explicit, open.isolation, open.read_only));
+        let modes = self
+            .transaction
+            .open()
+            .filter(|_| chain)
+            .map(|open| (open.explicit, (open.isolation, open.read_only, open.deferrable)));
         if commit {
             self.commit().await?;
         } else {
             self.rollback();
             Box::pin(self.locks_released()).await;
         }
-        if let Some((explicit, isolation, read_only)) = modes {
+        if let Some((explicit, modes)) = modes {
             let open = self.open(explicit)?;
-            (open.isolation, open.read_only) = (isolation, read_only);
+            (open.isolation, open.read_only, open.deferrable) = modes;
         }
         Ok(())
     }
@@ -270,12 +273,12 @@ impl Session {
             let level = self.settings.checked_level(&words.join(" "))?;
             return if self.in_block() { self.set_isolation(Isolation::named(&level)?) } else { Ok(()) };
         }
-        if name.eq_ignore_ascii_case("transaction_read_only") && !is_default {
+        let is_access_mode = name.eq_ignore_ascii_case("transaction_read_only");
+        if (is_access_mode || name.eq_ignore_ascii_case("transaction_deferrable")) && !is_default {
             let mut said = Settings::default();
             said.set(name, &words.join(" "))?;
-            let read_only = said.is_on(name);
-            let mode = if read_only { TransactionAccessMode::ReadOnly } else { TransactionAccessMode::ReadWrite };
-            return if self.in_block() { self.set_modes(&[TransactionMode::AccessMode(mode)]) } else { Ok(()) };
+            let set = if is_access_mode { Self::set_read_only } else { Self::set_deferrable };
+            return if self.in_block() { set(self, said.is_on(name)) } else { Ok(()) };
         }
         self.assign(name, Some(&*words.join(", ")).filter(|_| !is_default), local)
     }
@@ -534,7 +537,6 @@ impl Session {
         let txn = self.open(false)?.txn.clone();
         self.rebase();
         let base = self.catalog.of(self.backend.database.id);
-        let serializable = self.isolation()? == Isolation::Serializable;
         let keeps_snapshot = matches!(self.isolation()?, Isolation::RepeatableRead | Isolation::Serializable)
             && !self.open(false)?.unread;
         let (settings, locks_late) = (self.timed_settings(), late_lock.is_some());
@@ -543,7 +545,6 @@ impl Session {
             single,
             snapshot: txn.as_ref().filter(|_| keeps_snapshot).and_then(|txn| txn.read_ts_taken()),
             txn,
-            serializable,
             settings: settings.clone(),
             lock_timeout: self.lock_timeout(),
             guard: self.guard(),

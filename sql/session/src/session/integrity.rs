@@ -11,7 +11,7 @@ use catalog::{
     table_locks::Mode,
     types::{Datum, FormatSettings},
 };
-use futures::FutureExt;
+use futures::{FutureExt, future::BoxFuture};
 use kv::Txn;
 use proto::wire::{CheckTablesRequest, CheckTablesResponse, TableFault};
 use table::reader::Reader;
@@ -88,8 +88,7 @@ impl Session {
         }
     }
 
-    /// Like [`Session::reader`], at a snapshot that is taken now. A serializable transaction stays at its own snapshot:
-    /// 40001 if one of `tables` has had another form since.
+    /// Like [`Session::reader`], at a snapshot that is taken now. 40001 if one of `tables` has got another form meanwhile.
     pub(super) async fn newest_reader(&mut self, tables: &[u32]) -> SqlResult<(Reader, Option<Txn>)> {
         let (reader, filling) = self.reader().await?;
         let (reader, catalog) = (reader.at_fresh_snapshot(), self.snapshot());
@@ -129,16 +128,21 @@ impl Session {
 impl Gateway {
     /// Checks the integrity of tables for an administrator, and returns the first [`MAX_FAULTS`] faults.
     /// 3D000 and 42P01 for names that do not exist.
-    pub async fn check_tables(self: &Arc<Self>, request: &CheckTablesRequest) -> SqlResult<CheckTablesResponse> {
-        let databases: Vec<String> = match (request.database.as_str(), request.table.as_str()) {
-            ("", "") => self.known_catalog().databases().map(|database| database.name.clone()).collect(),
-            ("", _) => vec![DEFAULT_DATABASE.to_owned()],
-            (name, _) => vec![name.to_owned()],
-        };
-        let mut response = CheckTablesResponse::default();
-        for database in databases {
-            self.administrator(&database)?.check_database(&request.table, &mut response).boxed().await?;
-        }
-        Ok(response)
+    pub fn check_tables<'a>(
+        self: &'a Arc<Self>,
+        request: &'a CheckTablesRequest,
+    ) -> BoxFuture<'a, SqlResult<CheckTablesResponse>> {
+        Box::pin(async move {
+            let databases: Vec<String> = match (request.database.as_str(), request.table.as_str()) {
+                ("", "") => self.known_catalog().databases().map(|database| database.name.clone()).collect(),
+                ("", _) => vec![DEFAULT_DATABASE.to_owned()],
+                (name, _) => vec![name.to_owned()],
+            };
+            let mut response = CheckTablesResponse::default();
+            for database in databases {
+                self.administrator(&database)?.check_database(&request.table, &mut response).boxed().await?;
+            }
+            Ok(response)
+        })
     }
 }

@@ -57,6 +57,7 @@ mod idle_settings;
 mod integrity;
 mod local;
 mod nested;
+mod old_snapshot;
 mod output;
 mod own;
 mod past;
@@ -69,6 +70,7 @@ mod run;
 mod savepoint;
 mod scroll;
 mod search_path;
+mod serializable;
 pub mod settings;
 mod simple;
 mod sizes;
@@ -189,6 +191,7 @@ impl Session {
             was_ended_by_procedure: false,
             nextval_calls: 0,
             snapshot_catalog: None,
+            old_snapshots: Default::default(),
 
             round_trips: None,
             cumulative: None,
@@ -296,15 +299,17 @@ impl Session {
         changes
     }
     /// Ends the session: rolls back what is open, and drops its temporary objects. Dropping the session only rolls back.
-    pub async fn close(&mut self) {
-        (self.active, self.copy_in) = (Active::Nothing, None);
-        self.portals.clear();
-        self.rollback();
-        self.backend.cancel.begin_closing();
-        self.settings.typed.lock_timeout = None;
-        self.deadline = Some(self.gateway.config().clock.now() + CLEANUP_TIMEOUT);
-        self.drop_temporary().await;
-        tracing::debug!(user = %self.backend.user, gateway = self.gateway.id(), "session closed");
+    pub fn close(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            (self.active, self.copy_in) = (Active::Nothing, None);
+            self.portals.clear();
+            self.rollback();
+            self.backend.cancel.begin_closing();
+            self.settings.typed.lock_timeout = None;
+            self.deadline = Some(self.gateway.config().clock.now() + CLEANUP_TIMEOUT);
+            self.drop_temporary().await;
+            tracing::debug!(user = %self.backend.user, gateway = self.gateway.id(), "session closed");
+        })
     }
 }
 

@@ -192,6 +192,7 @@ pub(super) struct Typed {
     pub idle_session_timeout: Option<Duration>,
     pub default_isolation: Isolation,
     pub default_read_only: bool,
+    pub default_deferrable: bool,
     /// Read-only statements and transactions read from the nearest replicas, some seconds behind.
     pub reads_nearest: bool,
     pub columnar: ColumnarMode,
@@ -336,6 +337,7 @@ impl Default for Settings {
             idle_session_timeout: None,
             default_isolation: Isolation::ReadCommitted,
             default_read_only: false,
+            default_deferrable: false,
             reads_nearest: false,
             columnar: ColumnarMode::Auto,
             plan_cache_mode: PlanCacheMode::Auto,
@@ -584,6 +586,7 @@ impl Settings {
             "default_transaction_isolation" => {
                 self.typed.default_isolation = Isolation::named(value).unwrap_or(Isolation::ReadCommitted)
             }
+            "default_transaction_deferrable" => self.typed.default_deferrable = value == "on",
             "default_transaction_read_only" => self.typed.default_read_only = value == "on",
             COLUMNAR => self.typed.columnar = ColumnarMode::parse(value).unwrap_or_default(),
             "plan_cache_mode" => {

@@ -1,6 +1,6 @@
 //! The session's transaction: none, open, or failed; BEGIN to COMMIT.
 
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
 use catalog::{
     CatalogSnapshot, Fence,
@@ -13,13 +13,17 @@ use catalog::{
     system::oids,
 };
 use executor::plan_cache::CachedQuery;
-use futures::{FutureExt, future::select};
+use futures::{
+    FutureExt,
+    future::{BoxFuture, select},
+};
 use kv::{CommitOptions, DetachedRows, Floor, LockRelease, Txn};
 use parking_lot::Mutex;
 use proto::Timestamp;
 use table::{
     constraint::{Deferred, Place},
     counters::Counter,
+    old_snapshot::OldSnapshot,
     reader::{OpenFills, Reader},
     write::{Isolation, Target},
 };
@@ -49,6 +53,8 @@ pub(super) struct Open {
     pub pending: Option<Arc<Pending>>,
     /// It must not write.
     pub read_only: bool,
+    /// If it is serializable and read-only, it waits for a safe snapshot.
+    pub deferrable: bool,
     /// The catalog at the time of AS OF SYSTEM TIME, when it reads the past.
     pub past: Option<Arc<CatalogSnapshot>>,
     /// It reads from the nearest replicas, some seconds behind.
@@ -137,6 +143,8 @@ pub(super) struct Transaction {
     pub nextval_calls: u64,
     /// The catalog of the first query, if the transaction keeps that query's snapshot.
     pub snapshot_catalog: Option<Arc<CatalogSnapshot>>,
+    /// By storage id: how that snapshot reads a newer storage. `None`: like any other.
+    pub old_snapshots: BTreeMap<u32, Option<Arc<OldSnapshot>>>,
     /// Counts the requests of the running statement, for EXPLAIN ANALYZE.
     pub round_trips: Option<kv::RoundTrips>,
     /// The cumulative statistics, once the running statement has asked for them.
@@ -218,6 +226,7 @@ impl Session {
                 now_us: self.transaction.message_us.take().unwrap_or_else(|| self.gateway.now_us()) as i64,
                 pending: None,
                 read_only: self.settings.typed.default_read_only,
+                deferrable: self.settings.typed.default_deferrable,
                 past: None,
                 near: false,
                 isolation,
@@ -234,6 +243,9 @@ impl Session {
 
     /// The open transaction, begun now if need be, at the snapshot of the statement that asks for it.
     pub(super) async fn txn(&mut self) -> SqlResult<Txn> {
+        if self.open(false)?.needs_safe_snapshot() {
+            return self.take_safe_snapshot().boxed().await;
+        }
         let known = self.open(false)?.txn.is_some();
         let begun = self.begun().await?;
         let open = self.open(false)?;
@@ -280,7 +292,8 @@ impl Session {
         self.transaction.fence.begins(txn.start_ts().0);
         let open = self.open(false)?;
         let (isolation, started_us) = (open.isolation, open.now_us.unsigned_abs());
-        self.backend.begins(txn.start_ts(), isolation, started_us);
+        let read_only = open.read_only;
+        self.backend.begins(txn.start_ts(), (isolation, read_only), started_us);
         self.backend.advisory.begins(txn);
         let (fence, tables) = (Arc::clone(&self.transaction.fence), Arc::clone(&self.transaction.tables));
         self.backend.sequences.set_lock_owner(Some(LockOwner { txn: txn.clone(), fence, tables }));
@@ -290,6 +303,7 @@ impl Session {
     /// What a statement reads through, and the transaction that fills tables only this one knows.
     pub(super) async fn reader(&mut self) -> SqlResult<(Reader, Option<Txn>)> {
         let mut reader = Reader::new(self.txn().await?, Arc::clone(self.gateway.counters()));
+        self.add_old_snapshots(&mut reader);
         if let Some(trips) = &self.transaction.round_trips {
             reader = reader.counting(trips);
         }
@@ -338,7 +352,7 @@ impl Session {
         let committed = if matches!(self.transaction.state, State::Open(_)) {
             // The end of the transaction may bring back a role that sees more.
             let catalog = self.snapshot();
-            match std::panic::AssertUnwindSafe(self.commit_said().boxed()).catch_unwind().await {
+            match std::panic::AssertUnwindSafe(self.commit_said()).catch_unwind().await {
                 Ok(committed) => committed.map_err(|error| catalog.redacted(error)),
                 Err(_) => {
                     let message = "internal error during the commit: the transaction may or may not have happened";
@@ -355,38 +369,40 @@ impl Session {
     }
 
     /// Commits with what the transaction has to say to others.
-    async fn commit_said(&mut self) -> SqlResult<()> {
-        let mut ready = self.check_deferred("COMMIT", true).await;
-        if ready.is_ok() && self.has_temporary {
-            ready = self.run_commit_actions().boxed().await;
-        }
-        if let Err(error) = ready {
-            self.rollback();
-            return Err(error);
-        }
-        let (said, changes) = self.backend.pending.lock().take();
-        let count = said.len() as u64;
-        let mut last = 0;
-        if count > 0 {
-            let written = match self.txn().await {
-                Ok(txn) => Box::pin(notify::write(&txn, &self.backend, said)).await,
-                Err(error) => Err(error),
-            };
-            match written {
-                Ok(number) => last = number,
-                Err(error) => {
-                    self.rollback();
-                    return Err(error);
+    fn commit_said(&mut self) -> BoxFuture<'_, SqlResult<()>> {
+        Box::pin(async move {
+            let mut ready = self.check_deferred("COMMIT", true).await;
+            if ready.is_ok() && self.has_temporary {
+                ready = self.run_commit_actions().boxed().await;
+            }
+            if let Err(error) = ready {
+                self.rollback();
+                return Err(error);
+            }
+            let (said, changes) = self.backend.pending.lock().take();
+            let count = said.len() as u64;
+            let mut last = 0;
+            if count > 0 {
+                let written = match self.txn().await {
+                    Ok(txn) => Box::pin(notify::write(&txn, &self.backend, said)).await,
+                    Err(error) => Err(error),
+                };
+                match written {
+                    Ok(number) => last = number,
+                    Err(error) => {
+                        self.rollback();
+                        return Err(error);
+                    }
                 }
             }
-        }
-        self.commit_open().await?;
-        let channels = Arc::clone(self.gateway.channels());
-        channels.apply(&self.backend, changes).await?;
-        if count > 0 {
-            channels.sent(last + 1 - count, last).await;
-        }
-        Ok(())
+            self.commit_open().await?;
+            let channels = Arc::clone(self.gateway.channels());
+            channels.apply(&self.backend, changes).await?;
+            if count > 0 {
+                channels.sent(last + 1 - count, last).await;
+            }
+            Ok(())
+        })
     }
 
     async fn commit_open(&mut self) -> SqlResult<()> {
@@ -454,9 +470,18 @@ impl Session {
                 if changes.roles.is_some() {
                     store::check_no_restore(gateway.client()).await?;
                 }
+                for storage_id in changes.garbage.iter().filter(|id| pending.copied.contains(id)) {
+                    txn.put(garbage::sentinel_key(*storage_id), Vec::new())?;
+                }
                 gateway.write_catalog(txn, &changes, Some(tables.held())).await
             };
             version = Some(Box::pin(written).await.inspect_err(|_| txn.rollback())?);
+        }
+        if self.isolation()? == Isolation::Serializable
+            && txn.write_count() > 0
+            && (pending.is_some() || self.has_newer_table(txn))
+        {
+            txn.keep_commit_order();
         }
         // Rows that were loaded or checked have later timestamps than the transaction. Their descriptor must not be visible before them.
         let is_filled = |id: &u32| self.gateway.garbage().unpublished.contains(&garbage::Garbage::Storage(*id));
@@ -476,7 +501,9 @@ impl Session {
         let published = self.gateway.publish(version).await;
         match &published {
             Ok(()) => {
-                self.gateway.collect([pending.changes.garbage, pending.discarded].concat());
+                let (copied, unread) = pending.changes.garbage.iter().partition(|id| pending.copied.contains(id));
+                self.gateway.collect_after_snapshots(copied);
+                self.gateway.collect([unread, pending.discarded].concat());
                 self.gateway.collect_indexes([pending.changes.dropped_indexes, pending.discarded_indexes].concat());
                 self.gateway.forget_garbage(pending.unpublished, pending.unpublished_indexes);
             }
@@ -590,6 +617,7 @@ impl Session {
             self.changes.extend(changes);
         }
         (self.transaction.snapshot_catalog, self.transaction.message_us) = (None, None);
+        self.transaction.old_snapshots.clear();
         self.backend.sequences.set_lock_owner(None);
         self.transaction.fence.end();
         self.end_cursors(committed);

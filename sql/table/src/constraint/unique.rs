@@ -11,7 +11,7 @@
 //! stand in the way are waited for, too: their writers may be about to remove them. The lock is written as well, without a
 //! change: if it goes with its leader, and another one has looked meanwhile, then one of the two commits cannot.
 //!
-//! Who has a value and removes it need not look. A serializable transaction has one snapshot only: what comes after it is 40001.
+//! Who has a value and removes it need not look.
 
 use std::{collections::BTreeSet, ops::ControlFlow};
 
@@ -23,7 +23,7 @@ use catalog::{
     planted::Planted,
     types::Datum,
 };
-use kv::{LockedRow, OnLocked, RowLock, RowLockMode, ScanOptions, SpanOptions, Txn};
+use kv::{OnLocked, RowLock, RowLockMode, ScanOptions, SpanOptions, Txn};
 use proto::KeyRange;
 
 use super::{Event, EventKind, Integrity};
@@ -31,8 +31,8 @@ use crate::{
     codec::{IndexCodec, KeyForm},
     read::bounds::prefix_end,
     write::{
-        Isolation, Target,
-        locking::{MAX_ROUNDS, restless},
+        Target,
+        locking::{MAX_ROUNDS, read_as_absent, restless},
         target::contains_null,
     },
 };
@@ -156,10 +156,14 @@ impl Integrity<'_> {
             let others = two.iter().filter(|(key, _)| txn.own(key).is_none());
             let others = others.map(|(key, value)| codec.row_key(key, value)).collect::<SqlResult<Vec<Bytes>>>()?;
             if others.iter().all(|row| waited.contains(row)) {
+                for (key, _) in two.iter().filter(|(key, _)| txn.has_read(key)) {
+                    if txn.get(key).await?.is_none() {
+                        return Err(read_as_absent());
+                    }
+                }
                 return Err(duplicate(&two[0].0));
             }
-            let locked = txn.lock_rows(&others, &self.looking(RowLockMode::KeyShare)).await?;
-            self.unseen(txn, &locked)?;
+            txn.lock_rows(&others, &self.looking(RowLockMode::KeyShare)).await?;
             waited.extend(others);
         }
         Err(restless())
@@ -171,22 +175,12 @@ impl Integrity<'_> {
             return Ok(());
         }
         let lock = RowLock { absent: true, ..self.looking(RowLockMode::Update) };
-        let locked = txn.lock_rows(guards, &lock).await?;
-        self.unseen(txn, &locked)?;
+        txn.lock_rows(guards, &lock).await?;
         guards.iter().try_for_each(|guard| txn.lock(guard.clone()))?;
         Ok(txn.make_room().await?)
     }
 
     fn looking(&self, mode: RowLockMode) -> RowLock {
         self.state.locking.request(mode, OnLocked::Wait)
-    }
-
-    /// 40001 for what a serializable transaction's snapshot does not show.
-    fn unseen(&self, txn: &Txn, locked: &[LockedRow]) -> SqlResult<()> {
-        let newer = locked.iter().any(|row| row.commit_ts > txn.first_snapshot());
-        match self.state.locking.isolation == Isolation::Serializable && newer {
-            true => Err(SqlError::serialization("Another transaction wrote a unique value since this one began.")),
-            false => Ok(()),
-        }
     }
 }

@@ -3,7 +3,7 @@
 //! ```text
 //!   READ COMMITTED    find rows at the statement's snapshot ─► lock them ─► changed since? test the newest version again
 //!   REPEATABLE READ   find rows at the transaction's snapshot ─► lock them ─► changed since? 40001
-//!   SERIALIZABLE      the same, and what was read must still be so at the commit (`kv` sees to that)
+//!   SERIALIZABLE      the same, and what was read must fit into a serial order (`kv` sees to that)
 //!   on its own        find and change; the commit that follows sees whether one has changed, and then the statement is
 //!                     run again, with locks
 //! ```
@@ -169,6 +169,18 @@ impl RowLocking {
                 return Ok(RowVersion::Unchanged);
             }
         }
+        self.newer_version(txn, table, key, row, lock).await
+    }
+
+    /// [`Self::version`] of a row whose change since the snapshot conflicts with the lock.
+    pub async fn newer_version(
+        &self,
+        txn: &Txn,
+        table: &TableDescriptor,
+        key: &Bytes,
+        row: LockedRow,
+        lock: &RowLock,
+    ) -> SqlResult<RowVersion> {
         if self.isolation.keeps_snapshot() {
             return Err(concurrent_change());
         }
@@ -221,6 +233,8 @@ impl RowLocking {
         let mut rows =
             txn.lock_rows(keys, &self.request(mode, on_locked)).await.map_err(|error| lock_error(table, error))?;
         if mode == RowLockMode::KeyShare && self.isolation.keeps_snapshot() {
+            // This lock lets others update the rows.
+            txn.track_reads(keys)?;
             Box::pin(ignore_non_key_updates(txn, table, keys, &mut rows)).await?;
         }
         self.check(txn, &rows)?;
@@ -264,14 +278,20 @@ pub fn moved_away() -> SqlError {
     SqlError::new(SqlState::SERIALIZATION_FAILURE, message)
 }
 
-fn concurrent_change() -> SqlError {
+/// 40001 for a row that has changed since the transaction's one snapshot.
+pub fn concurrent_change() -> SqlError {
     SqlError::serialization("Another transaction changed a row since this one began.")
+}
+
+/// The error of [`check_duplicate`].
+pub(crate) fn read_as_absent() -> SqlError {
+    SqlError::serialization("Another transaction inserted a key that this one has read as absent.")
 }
 
 /// 40001 for a duplicate that another transaction has committed where this serializable transaction has read (manual, 13.2.3).
 pub fn check_duplicate(txn: &Txn, key: &Bytes, found: &LockedRow) -> SqlResult<()> {
     match found.value.is_some() && found.commit_ts > txn.first_snapshot() && txn.has_read(key) {
-        true => Err(SqlError::serialization("Another transaction inserted a key that this one has read as absent.")),
+        true => Err(read_as_absent()),
         false => Ok(()),
     }
 }

@@ -133,6 +133,10 @@ pub const BUGS: &[Bug] = &[
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::ValidateUnannounced),
     #[cfg(feature = "planted-bugs")]
+    Bug::Kv(kv::planted::Planted::ForgetCommittedReads),
+    #[cfg(feature = "planted-bugs")]
+    Bug::Kv(kv::planted::Planted::IgnoreNotices),
+    #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::TakeUndecided),
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::ClimbAboveIssued),

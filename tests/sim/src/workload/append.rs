@@ -5,7 +5,7 @@
 //! become long is left behind for a new one, which is read before it is there.
 //!
 //! At SERIALIZABLE all of it must be as if each transaction had happened at one instant between its beginning and its end, and one that only
-//! reads must never be refused. At REPEATABLE READ write skew is allowed. At READ COMMITTED, where every read has a snapshot of its own and
+//! reads must never be refused at its commit. At REPEATABLE READ write skew is allowed. At READ COMMITTED, where every read has a snapshot of its own and
 //! rows are locked before they are changed, so is everything but circles of writes and of what was seen.
 //!
 //! **In haste** sessions work in common bursts without pauses, and many of their transactions are one read of the newest version of a
@@ -185,6 +185,7 @@ impl Append {
     async fn look(&self, client: &Client, seat: &mut Seat, session: u64) -> Result<(), Error> {
         let invoked_ns = nanos(&seat.world);
         let (list, _) = self.pick(&mut seat.rng, false);
+        client.track_latest_read(&key(list));
         let operations = vec![Operation::List(list, values(client.get_latest(&key(list)).await?))];
         let (returned_ns, outcome) = (nanos(&seat.world), Outcome::Ok);
         self.notes.lock().transactions.push(Transaction { session, invoked_ns, returned_ns, outcome, operations });

@@ -191,6 +191,16 @@ fn looking_at_the_reads_without_holding_later_commits_off_is_found() {
 }
 
 #[test]
+fn reordering_before_a_committed_reader_is_found() {
+    must_be_found(Kind::Append, 10, Bug::Kv(Kv::ForgetCommittedReads));
+}
+
+#[test]
+fn missing_the_writes_of_a_reordered_transaction_is_found() {
+    must_be_found(Kind::Append, 40, Bug::Kv(Kv::IgnoreNotices));
+}
+
+#[test]
 fn taking_locks_that_decide_nothing_for_a_commit_is_found() {
     must_be_found(Kind::Append, 10, Bug::Kv(Kv::TakeUndecided));
 }

@@ -7,7 +7,7 @@ use super::{
 use crate::diff::answer::Answer;
 
 /// Parts of the messages. `docs/sql.md` or `tests/known_failures.txt` names each feature.
-const MISSING_FEATURES: &[&str] = &["ALTER COLUMN TYPE behind changes of rows", "in one serializable transaction"];
+const MISSING_FEATURES: &[&str] = &["ALTER COLUMN TYPE behind changes of rows"];
 
 /// The missing feature that an answer names.
 pub fn missing_feature(answer: Option<&Answer>) -> Option<&'static str> {

@@ -38,7 +38,8 @@ pub(super) fn read(parsed: &pg::Parsed, sql: &str, database: &str) -> Read {
 
 fn dispatch(parsed: &pg::Parsed, sql: &str, database: &str) -> SqlResult<Read> {
     type Reader = fn(&pg::Parsed) -> pg::Result<Option<Arc<dyn OwnStatement>>>;
-    const READERS: [Reader; 4] = [
+    const READERS: [Reader; 5] = [
+        |parsed| Ok(pg::settings::TransactionModes::of(parsed).map(shared)),
         |parsed| Ok(AccessStatement::of(parsed)?.map(shared)),
         |parsed| Ok(AlterDomain::of(parsed)?.map(shared)),
         |parsed| Ok(pg::DatabaseStatement::of(parsed)?.map(shared)),

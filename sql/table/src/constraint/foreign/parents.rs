@@ -149,16 +149,7 @@ impl Integrity<'_> {
         key: &ForeignKeyDescriptor,
         keys: &[Vec<Datum>],
     ) -> SqlResult<Vec<bool>> {
-        Parents::new(parent, key)?.present(&self.newest_index_reader(parent, key)?, keys).await
-    }
-
-    /// Reads the referenced index as it is now. 40001 for a serializable transaction whose one snapshot is older than that index.
-    fn newest_index_reader(&self, parent: &Table, key: &ForeignKeyDescriptor) -> SqlResult<Txn> {
-        let txn = self.reader.at_fresh_snapshot().txn(parent.storage_id).clone();
-        match self.state.catalog.is_index_newer((parent.id, key.index), txn.read_ts_taken()) {
-            true => Err(SqlError::serialization("A referenced index was created since the transaction began.")),
-            false => Ok(txn),
-        }
+        Parents::new(parent, key)?.present(self.reader.at_fresh_snapshot().txn(parent.storage_id), keys).await
     }
 
     fn key_share(&self, on_locked: OnLocked) -> RowLock {
@@ -271,18 +262,10 @@ impl Integrity<'_> {
         let is_index_newer = self.state.catalog.is_index_newer((parent.id, key.index), txn.read_ts_taken());
         for _ in 0..MAX_ROUNDS {
             let asked: Vec<Bytes> = open.iter().map(|place| entries[*place].clone()).collect();
-            let found = if is_index_newer && txn.is_serializable() {
-                // It has no newer snapshot. The entries only lead to rows, which must then be as its snapshot has them.
-                let probe = self.state.locking.request(RowLockMode::Probe, OnLocked::Wait);
-                txn.lock_rows(&asked, &probe)
-                    .await?
-                    .into_iter()
-                    .map(|entry| entry.value.map(Some).ok_or_else(changed))
-                    .collect::<SqlResult<_>>()?
-            } else if self.one_snapshot() && !is_index_newer {
+            let found = if self.one_snapshot() && !is_index_newer {
                 txn.get_many(&asked).await?
             } else {
-                self.newest_index_reader(parent, key)?.get_many(&asked).await?
+                self.reader.at_fresh_snapshot().txn(parent.storage_id).get_many(&asked).await?
             };
             let (mut there, mut rows) = (Vec::new(), Vec::new());
             for (place, value) in open.drain(..).zip(found) {

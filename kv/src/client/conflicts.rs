@@ -1,0 +1,315 @@
+//! What one node's serializable transactions have read, and the notices of reordered transactions. `reorder.rs` has the rules.
+//!
+//! A reader records its span and then looks for notices. A notice is announced and then compared with the recorded spans. So whichever
+//! comes second finds the other. The tracker's mutex is taken before that of a [`ReadSet`], never after it.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+
+use parking_lot::Mutex;
+use proto::{KeyRange, Timestamp, wire::ReorderRequest};
+
+use super::reads::{ReadSpans, SpanList};
+
+/// Memory for the reads of committed transactions, in bytes: some 30,000 short ones. The oldest are forgotten.
+const MAX_COMMITTED_BYTES: usize = 8 << 20;
+/// Memory for notices, in bytes: some thousands of short ones, which an old snapshot passes at each read.
+const MAX_NOTICE_BYTES: usize = 1 << 20;
+/// How far a leader may commit a transaction with reads above its client's timestamp, in milliseconds.
+const HORIZON_MS: u64 = 5000;
+
+/// A bound for the commits of a client whose last timestamp is `issued`, also if it never learns of them.
+pub(super) fn commit_horizon(issued: Timestamp) -> Timestamp {
+    Timestamp::new(issued.physical_ms() + HORIZON_MS, 0)
+}
+
+/// How far an open transaction has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// Its position is its snapshot, unless it writes.
+    #[default]
+    Reading,
+    /// It must not fail, so nobody is reordered past its snapshot.
+    SafeSnapshot,
+    /// It commits writes, at a position that is not known yet.
+    Committing,
+}
+
+/// The reads of an open transaction.
+#[derive(Debug, Default)]
+pub(super) struct ReadSet {
+    pub snapshot: Timestamp,
+    pub spans: ReadSpans,
+    pub phase: Phase,
+}
+
+/// The writes of a reordered transaction.
+struct Notice {
+    first_change: Timestamp,
+    commit_ts: Timestamp,
+    writes: SpanList,
+}
+
+impl Notice {
+    /// Whether a snapshot comes after the transaction in the serial order, but does not see it.
+    fn is_hidden_from(&self, snapshot: Timestamp) -> bool {
+        (self.first_change..self.commit_ts).contains(&snapshot)
+    }
+
+    fn conflicts_with(&self, reads: &ReadSet) -> bool {
+        match reads.phase {
+            Phase::Reading => self.is_hidden_from(reads.snapshot) && self.writes.overlaps_any(reads.spans.iter()),
+            Phase::SafeSnapshot => self.is_hidden_from(reads.snapshot),
+            Phase::Committing => self.writes.overlaps_any(reads.spans.iter()),
+        }
+    }
+}
+
+#[derive(Default)]
+struct State {
+    /// By start timestamp.
+    open: BTreeMap<Timestamp, Arc<Mutex<ReadSet>>>,
+    /// By position and start timestamp.
+    committed: BTreeMap<(Timestamp, Timestamp), SpanList>,
+    committed_bytes: usize,
+    /// Reads with a position up to this may be unknown.
+    low_water: Timestamp,
+    /// The node has run before, and has no timestamp yet to bound what it did then.
+    has_unknown_past: bool,
+    /// How many removed stores `low_water` accounts for.
+    removed_stores: usize,
+    /// Reads without a snapshot: those whose timestamp is being asked for, and later ones. `None`: no task asks.
+    unstamped: Option<[ReadSpans; 2]>,
+    /// By commit timestamp and start timestamp.
+    notices: BTreeMap<(Timestamp, Timestamp), Notice>,
+    notice_bytes: usize,
+    /// The highest commit timestamp of a notice that was dropped for lack of room.
+    dropped_notices: Timestamp,
+}
+
+impl State {
+    fn knows_reads_from(&self, position: Timestamp) -> bool {
+        !self.has_unknown_past && position > self.low_water
+    }
+
+    fn notices_above(&self, snapshot: Timestamp) -> impl Iterator<Item = &Notice> {
+        self.notices.range((snapshot.next(), Timestamp::ZERO)..).map(|(_, notice)| notice)
+    }
+
+    fn remember(&mut self, position: Timestamp, start_ts: Timestamp, spans: SpanList) {
+        if spans.is_empty() {
+            return;
+        }
+        self.committed_bytes += spans.weight();
+        self.committed.insert((position, start_ts), spans);
+        while self.committed_bytes > MAX_COMMITTED_BYTES
+            && let Some(((position, _), spans)) = self.committed.pop_first()
+        {
+            self.committed_bytes -= spans.weight();
+            self.low_water = self.low_water.max(position);
+        }
+    }
+
+    fn has_conflict(&self, writer: Timestamp, notice: &Notice) -> bool {
+        let mut committed = self.committed.range((notice.first_change, Timestamp::ZERO)..);
+        self.open.iter().any(|(start_ts, reads)| *start_ts != writer && notice.conflicts_with(&reads.lock()))
+            || self.unstamped.iter().flatten().any(|spans| notice.writes.overlaps_any(spans.iter()))
+            || committed.any(|(_, spans)| notice.writes.overlaps_any(spans.iter()))
+    }
+
+    /// Drops the oldest notices that no open snapshot needs. `false` if `bytes` more still do not fit.
+    fn make_room(&mut self, bytes: usize) -> bool {
+        while self.notice_bytes + bytes > MAX_NOTICE_BYTES {
+            let is_needed = |notice: &Notice| self.open.values().any(|set| notice.is_hidden_from(set.lock().snapshot));
+            let Some((&key, _)) = self.notices.iter().find(|(_, notice)| !is_needed(notice)) else { return false };
+            self.dropped_notices = self.dropped_notices.max(key.0);
+            self.remove_notice(key);
+        }
+        true
+    }
+
+    fn remove_notice(&mut self, key: (Timestamp, Timestamp)) {
+        self.notice_bytes -= self.notices.remove(&key).map_or(0, |notice| notice.writes.weight());
+    }
+}
+
+/// Finds rw-antidependencies between one client's serializable transactions and the reordered transactions of all nodes.
+#[derive(Default)]
+pub(crate) struct ConflictTracker {
+    state: Mutex<State>,
+    /// The highest commit timestamp of any notice. A snapshot at or above it needs no look at `state`.
+    newest_notice: AtomicU64,
+}
+
+impl ConflictTracker {
+    /// Accepts and keeps a notice, or refuses it. A request without writes withdraws the notices of its transaction.
+    pub(crate) fn receive(&self, request: ReorderRequest) -> bool {
+        let (writer, commit_ts) = (Timestamp(request.start_ts), Timestamp(request.commit_ts));
+        let mut writes = ReadSpans::default();
+        request.writes.into_iter().for_each(|span| writes.add(&span.into()));
+        let notice = Notice { first_change: Timestamp(request.first_change_ts), commit_ts, writes: writes.to_list() };
+        let mut state = self.state.lock();
+        if notice.writes.is_empty() {
+            let later = state.notices.range((writer, writer)..).map(|(key, _)| *key);
+            for key in Vec::from_iter(later.filter(|key| key.1 == writer)) {
+                state.remove_notice(key);
+            }
+            return true;
+        }
+        self.newest_notice.fetch_max(commit_ts.0, Ordering::SeqCst);
+        let is_accepted = state.knows_reads_from(notice.first_change)
+            && !state.has_conflict(writer, &notice)
+            && state.make_room(notice.writes.weight());
+        if is_accepted {
+            state.remove_notice((commit_ts, writer));
+            state.notice_bytes += notice.writes.weight();
+            state.notices.insert((commit_ts, writer), notice);
+        }
+        is_accepted
+    }
+
+    /// Registers a transaction that has read nothing, at `snapshot`. `false`: notices for it are gone, so it needs a newer one.
+    pub(super) fn open(&self, start_ts: Timestamp, reads: &Arc<Mutex<ReadSet>>, snapshot: Timestamp) -> bool {
+        let mut state = self.state.lock();
+        let mut set = reads.lock();
+        (set.snapshot, set.phase) = (snapshot, Phase::Reading);
+        state.open.insert(start_ts, Arc::clone(reads));
+        snapshot >= state.dropped_notices
+    }
+
+    /// Ends a transaction: with its position and reads if it may have committed. Only the first call counts.
+    pub(super) fn close(&self, start_ts: Timestamp, committed: Option<(Timestamp, SpanList)>) {
+        let mut state = self.state.lock();
+        if let (Some(_), Some((position, spans))) = (state.open.remove(&start_ts), committed) {
+            state.remember(position, start_ts, spans);
+        }
+    }
+
+    fn has_notice_above(&self, snapshot: Timestamp) -> bool {
+        self.newest_notice.load(Ordering::SeqCst) > snapshot.0
+    }
+
+    /// Whether a read of `range` at `snapshot` misses a write that comes before it in the serial order.
+    pub(super) fn has_hidden_write(&self, snapshot: Timestamp, range: &KeyRange) -> bool {
+        let hides =
+            |notice: &Notice| notice.is_hidden_from(snapshot) && notice.writes.overlaps(&range.start, &range.end);
+        self.has_notice_above(snapshot) && self.state.lock().notices_above(snapshot).any(hides)
+    }
+
+    /// Whether reads of `spans` at `snapshot` may have missed a write of a reordered transaction.
+    pub(super) fn may_miss_reordered(&self, snapshot: Timestamp, spans: &ReadSpans) -> bool {
+        self.has_notice_above(snapshot) && {
+            let state = self.state.lock();
+            snapshot < state.dropped_notices
+                || state.notices_above(snapshot).any(|notice| notice.writes.overlaps_any(spans.iter()))
+        }
+    }
+
+    /// Records a read without a snapshot. `true`: the caller has to start the task that gives such reads their positions.
+    pub(super) fn add_unstamped(&self, key: &[u8]) -> bool {
+        let mut state = self.state.lock();
+        let is_first = state.unstamped.is_none();
+        state.unstamped.get_or_insert_default()[1].add_key(key);
+        is_first
+    }
+
+    /// That task is about to ask for a timestamp. `false`: no read needs one, and the task ends.
+    pub(super) fn begin_stamp(&self) -> bool {
+        let mut state = self.state.lock();
+        let [mut asked, later] = state.unstamped.take().unwrap_or_default();
+        asked.add_all(&later);
+        let has_reads = asked.iter().next().is_some();
+        state.unstamped = has_reads.then(|| [asked, ReadSpans::default()]);
+        has_reads
+    }
+
+    /// Gives the reads from before [`Self::begin_stamp`] their position.
+    pub(super) fn stamp(&self, position: Timestamp) {
+        let mut state = self.state.lock();
+        if let Some(spans) = state.unstamped.as_mut().map(|[asked, _]| std::mem::take(asked)) {
+            state.remember(position, position, spans.to_list());
+        }
+    }
+
+    /// Whether no read with a position from `position` on is known to be lost.
+    pub(super) fn knows_reads_from(&self, position: Timestamp) -> bool {
+        self.state.lock().knows_reads_from(position)
+    }
+
+    /// The reads of a process whose last timestamp was at most `issued` are out of reach.
+    pub(super) fn lose_reads(&self, issued: Timestamp) {
+        let mut state = self.state.lock();
+        state.low_water = state.low_water.max(commit_horizon(issued));
+    }
+
+    /// An earlier process of this node may have run transactions.
+    pub(crate) fn note_restart(&self) {
+        self.state.lock().has_unknown_past = true;
+    }
+
+    /// The first timestamp of this process, which is above all of its predecessor's.
+    pub(super) fn note_first_timestamp(&self, ts: Timestamp) {
+        let mut state = self.state.lock();
+        if std::mem::take(&mut state.has_unknown_past) {
+            state.low_water = state.low_water.max(commit_horizon(ts));
+        }
+    }
+
+    /// Whether [`Self::note_removed`] was told of so many stores.
+    pub(super) fn knows_removed(&self, stores: usize) -> bool {
+        self.state.lock().removed_stores >= stores
+    }
+
+    /// So many stores were removed before `issued`. Their nodes end with their next heartbeat.
+    pub(super) fn note_removed(&self, stores: usize, issued: Timestamp) {
+        self.lose_reads(issued);
+        self.state.lock().removed_stores = stores;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn notice(first_change_ts: u64, commit_ts: u64) -> ReorderRequest {
+        ReorderRequest { start_ts: 1, first_change_ts, commit_ts, writes: vec![(&KeyRange::new("k", "l")).into()] }
+    }
+
+    #[test]
+    fn forgotten_reads_refuse_every_notice_that_they_could_concern() {
+        let (tracker, mut spans) = (ConflictTracker::default(), ReadSpans::default());
+        spans.add_key(&[b'a'; 50_000]);
+        for ts in (10..200).map(Timestamp) {
+            tracker.open(ts, &Arc::default(), ts);
+            tracker.close(ts, Some((ts, spans.to_list())));
+        }
+        assert_eq!((tracker.receive(notice(20, 300)), tracker.receive(notice(190, 300))), (false, true));
+    }
+
+    #[test]
+    fn a_restarted_node_refuses_until_its_predecessor_cannot_commit() {
+        let (tracker, horizon) = (ConflictTracker::default(), commit_horizon(Timestamp(10)).0);
+        tracker.note_restart();
+        assert!(!tracker.receive(notice(horizon + 1, horizon + 2)));
+        tracker.note_first_timestamp(Timestamp(10));
+        assert!(!tracker.receive(notice(horizon, horizon + 2)));
+        assert!(tracker.receive(notice(horizon + 1, horizon + 2)));
+    }
+
+    #[test]
+    fn a_notice_stays_while_a_snapshot_needs_it_unless_it_is_withdrawn() {
+        let (tracker, reader, all) = (ConflictTracker::default(), Timestamp(10), KeyRange::default());
+        tracker.open(reader, &Arc::default(), reader);
+        assert!((10..20_000).all(|ts| tracker.receive(notice(ts, ts + 1))));
+        assert!(tracker.has_hidden_write(reader, &all));
+        assert!(tracker.may_miss_reordered(Timestamp(5), &ReadSpans::default()));
+        assert!(!tracker.open(Timestamp(11), &Arc::default(), Timestamp(11)));
+        tracker.receive(ReorderRequest { start_ts: 1, ..Default::default() });
+        assert!(!tracker.has_hidden_write(reader, &all));
+    }
+}

@@ -1,0 +1,95 @@
+//! Commits a serializable transaction whose reads are out of date, by giving it an earlier place in the serial order.
+//!
+//! Every serializable transaction has a *position*: a reader that of its snapshot, a writer that of its commit timestamp, at which its
+//! reads were validated. If validation finds changes, the writer may take the position just before the first of them. This is the
+//! time-warp commit of Diegues and Romano (PPoPP 2014), except that the versions keep their real timestamp: so other isolation levels,
+//! caches and followers notice nothing.
+//!
+//! ```text
+//!   snapshot ────────── first change ─────────────── commit_ts
+//!                      ▲ │◄─── nobody with a position here may read or write what it writes ───►│
+//!                  position
+//! ```
+//!
+//! The order of positions is serial if every dependency points forward. For a reordered transaction T:
+//!
+//! 1. **What T has read** is unchanged up to its position. What its constraints have read at later snapshots, and the keys that it
+//!    writes, are validated from its position up to its commit. So all that T has seen or overwritten comes before it.
+//! 2. **Who sees or overwrites T** has a snapshot or a position at or above T's commit timestamp.
+//! 3. **Who misses T's writes** must come before T. Before T commits, it sends every node a *notice* with its writes. The node's
+//!    [`ConflictTracker`](super::conflicts::ConflictTracker) refuses if a transaction has read them whose position is at or above the
+//!    first change, or is not known yet. Otherwise it keeps the notice. A later read of those keys from a snapshot between the first
+//!    change and the commit fails. An older snapshot may read them, but its transaction can no longer write: it is validated above
+//!    T's commit timestamp, and is not reordered.
+//! 4. **Whom T has missed** commits at or above the first change. By 3, that transaction is not reordered before T's commit timestamp.
+//!
+//! What 3 refuses is PostgreSQL's dangerous structure: two rw-antidependencies in a row, whose last transaction commits first (Ports
+//! and Grittner, VLDB 2012). A position lies between its transaction's beginning and end, so the order also follows real time.
+//!
+//! Reads are tracked where their transactions run, so they cost no message, and changes of leaders or borders lose nothing. Whatever is
+//! not known refuses the reordering: a node that does not answer, has restarted, was removed, or has had to forget old reads.
+
+use futures::future::try_join;
+use proto::{
+    KeyRange, StoreId, Timestamp,
+    wire::{Mutation, ReorderRequest, StoreState, kv_request::Body, kv_response},
+};
+
+use super::{Client, route::Deadline, tracked_reads::TrackedReads, validate::Validation};
+use crate::Error;
+
+impl Client {
+    /// Validates `spans`, and reorders the transaction if they have changed. [`Error::ReadConflict`] if it has no position.
+    pub(super) async fn validate_or_reorder(
+        &self,
+        (spans, tracked): (&[KeyRange], &TrackedReads),
+        mutations: &[Mutation],
+        validation: Validation,
+        deadline: Deadline,
+    ) -> Result<(), Error> {
+        let Some((first_change, key)) = self.first_change(spans, validation, deadline).await? else { return Ok(()) };
+        let (mut writes, mut unchanged) = (tracked.spilled.clone(), tracked.checked.clone());
+        mutations.iter().for_each(|mutation| writes.add_key(&mutation.key));
+        unchanged.add_all(&writes);
+        let (unchanged, from_position) = (unchanged.take(), Validation { snapshot: first_change.prev(), ..validation });
+        let validated = self.validate_reads(&unchanged, from_position, deadline);
+        let ((), members) = try_join(validated, self.members()).await?;
+        let notice = ReorderRequest {
+            start_ts: validation.start_ts.0,
+            first_change_ts: first_change.0,
+            commit_ts: validation.at.0,
+            writes: writes.take().iter().map(Into::into).collect(),
+        };
+        match self.inner.conflicts.knows_reads_from(first_change) && self.send_notice(members, notice).await {
+            true => Ok(()),
+            false => Err(Error::ReadConflict { key }),
+        }
+    }
+
+    /// The stores whose nodes may run transactions with timestamps that were issued so far.
+    async fn members(&self) -> Result<Vec<StoreId>, Error> {
+        let stores = self.inner.pd.stores().await?.into_iter().filter_map(|status| status.store);
+        let (removed, members): (Vec<_>, Vec<_>) = stores.partition(|store| store.state() == StoreState::Removed);
+        if !self.inner.conflicts.knows_removed(removed.len()) {
+            self.inner.conflicts.note_removed(removed.len(), self.timestamp().await?);
+        }
+        Ok(members.iter().map(|store| StoreId(store.id)).collect())
+    }
+
+    /// Whether all members accept a notice. If not, it is withdrawn, so that no reader fails for a transaction that never commits.
+    async fn send_notice(&self, members: Vec<StoreId>, notice: ReorderRequest) -> bool {
+        let (count, start_ts, commit_ts) = (members.len(), notice.start_ts, Timestamp(notice.commit_ts));
+        let answers = self.ask_stores(members, Body::Reorder(notice)).await;
+        if answers.len() < count {
+            // Otherwise every such commit would wait for the silent node.
+            self.inner.conflicts.lose_reads(commit_ts);
+        }
+        let accepts = |answer: &kv_response::Body| matches!(answer, kv_response::Body::Reorder(said) if said.accepted);
+        let accepted = Vec::from_iter(answers.iter().filter(|(_, answer)| accepts(answer)).map(|(store, _)| *store));
+        if accepted.len() == count {
+            return true;
+        }
+        self.ask_stores(accepted, Body::Reorder(ReorderRequest { start_ts, ..Default::default() })).await;
+        false
+    }
+}

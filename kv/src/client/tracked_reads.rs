@@ -1,0 +1,159 @@
+//! A serializable transaction's side of the conflict tracker: it records reads, and gives them a position when the transaction ends.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::FutureExt;
+use parking_lot::Mutex;
+use proto::{KeyRange, Timestamp};
+
+use super::{
+    Client, Txn,
+    conflicts::{Phase, ReadSet, commit_horizon},
+    reads::{ReadSpans, span_of},
+};
+use crate::{Error, planted::Planted};
+
+/// Between two timestamps for reads without a snapshot: one serves all reads of that time.
+const STAMP_PAUSE: Duration = Duration::from_millis(10);
+
+/// The reads of one serializable transaction. If it is dropped without [`TrackedReads::end`], they count as committed.
+pub(crate) struct TrackedReads {
+    client: Client,
+    start_ts: Timestamp,
+    set: Arc<Mutex<ReadSet>>,
+    /// What constraints have read at later snapshots. Their row locks keep it true until the commit.
+    pub(super) checked: ReadSpans,
+    /// Where it has spilled writes; known when it commits.
+    pub(super) spilled: ReadSpans,
+    /// It may take a position before its commit timestamp.
+    pub(super) may_reorder: bool,
+}
+
+impl TrackedReads {
+    /// `None`: the transaction needs a newer timestamp.
+    pub(super) fn open(client: Client, start_ts: Timestamp) -> Option<Box<Self>> {
+        let (set, checked, spilled) = Default::default();
+        let reads = Box::new(TrackedReads { client, start_ts, set, checked, spilled, may_reorder: true });
+        reads.set_snapshot(start_ts).then_some(reads)
+    }
+
+    /// Before the first read. `false`: the transaction needs a newer snapshot.
+    pub(super) fn set_snapshot(&self, snapshot: Timestamp) -> bool {
+        self.client.inner.conflicts.open(self.start_ts, &self.set, snapshot)
+    }
+
+    /// Records a read at `read_ts`; `None` is a snapshot that is still to be taken.
+    /// [`Error::ReadConflict`] if it misses a write that comes before it in the serial order.
+    pub(super) fn add(&mut self, range: &KeyRange, read_ts: Option<Timestamp>) -> Result<(), Error> {
+        let mut set = self.set.lock();
+        let snapshot = set.snapshot;
+        if read_ts.is_none_or(|ts| ts > snapshot) {
+            self.checked.add(range);
+            return Ok(());
+        }
+        set.spans.add(range);
+        drop(set);
+        match self.client.inner.conflicts.has_hidden_write(snapshot, range) && !self.client.has(Planted::IgnoreNotices)
+        {
+            true => Err(Error::ReadConflict { key: range.start.clone() }),
+            false => Ok(()),
+        }
+    }
+
+    /// The same for one key.
+    pub(super) fn add_key(&mut self, key: &[u8], read_ts: Option<Timestamp>) -> Result<(), Error> {
+        self.add(&span_of(key), read_ts)
+    }
+
+    /// Records rows that were read under locks, before the locks go.
+    pub(super) fn add_locked<'k>(&self, keys: impl Iterator<Item = &'k Bytes>) {
+        let mut set = self.set.lock();
+        keys.for_each(|key| set.spans.add_key(key));
+    }
+
+    /// See [`ReadSpans::forget`].
+    pub(super) fn forget(&self, key: &Bytes) {
+        self.set.lock().spans.forget(key);
+    }
+
+    /// Whether the key was read at the snapshot.
+    pub(super) fn contains(&self, key: &Bytes) -> bool {
+        self.set.lock().spans.contains(key)
+    }
+
+    /// The transaction begins to commit writes. Returns the spans to validate.
+    pub(super) fn begin_commit(&mut self) -> ReadSpans {
+        let mut set = self.set.lock();
+        let (spans, snapshot) = (set.spans.clone(), set.snapshot);
+        set.phase = Phase::Committing;
+        set.spans.add_all(&self.checked);
+        set.spans.add_all(&self.spilled);
+        drop(set);
+        self.may_reorder &= !self.client.inner.conflicts.may_miss_reordered(snapshot, &spans);
+        spans
+    }
+
+    /// The transaction has committed at this position or before it; `None`: it never commits.
+    pub(super) fn end(&self, position: Option<Timestamp>) {
+        let position = position.filter(|_| !self.client.has(Planted::ForgetCommittedReads));
+        let committed = position.map(|position| (position, self.set.lock().spans.to_list()));
+        self.client.inner.conflicts.close(self.start_ts, committed);
+    }
+}
+
+impl Drop for TrackedReads {
+    fn drop(&mut self) {
+        // The tracker shares the set as long as the transaction is open.
+        if Arc::strong_count(&self.set) > 1 {
+            let ReadSet { snapshot, phase, .. } = *self.set.lock();
+            let last_timestamp = || self.client.inner.recent.lock().0;
+            self.end(Some(if phase == Phase::Committing { commit_horizon(last_timestamp()) } else { snapshot }));
+        }
+    }
+}
+
+impl Txn {
+    /// In a serializable transaction, counts `keys` as read at this handle's snapshot. [`Error::ReadConflict`] as for such a read.
+    pub fn track_reads(&self, keys: &[Bytes]) -> Result<(), Error> {
+        let mut state = self.inner.state.lock();
+        let Some(reads) = &mut state.reads else { return Ok(()) };
+        keys.iter().try_for_each(|key| reads.add_key(key, self.read_ts_taken()))
+    }
+
+    /// Makes a serializable transaction fail if any of its reads has changed at its commit. For a caller whose writes can change what
+    /// others have read under other keys, as a change of the schema does.
+    pub fn keep_commit_order(&self) {
+        if let Some(reads) = &mut self.inner.state.lock().reads {
+            reads.may_reorder = false;
+        }
+    }
+
+    /// Makes sure that no read of a serializable transaction fails with [`Error::ReadConflict`]: writers that began before its snapshot
+    /// fail instead. `false`: it is too late for this snapshot.
+    pub fn make_snapshot_safe(&self) -> bool {
+        let state = self.inner.state.lock();
+        let Some(reads) = &state.reads else { return true };
+        reads.set.lock().phase = Phase::SafeSnapshot;
+        !self.client().inner.conflicts.has_hidden_write(self.first_snapshot(), &KeyRange::default())
+    }
+}
+
+impl Client {
+    /// To be called before a [`Client::get_latest`] that is a serializable transaction. A later timestamp becomes its position.
+    pub fn track_latest_read(&self, key: &[u8]) {
+        if !self.inner.conflicts.add_unstamped(key) {
+            return;
+        }
+        let client = self.clone();
+        let task = async move {
+            while client.inner.conflicts.begin_stamp() {
+                if let Ok(position) = client.timestamp().await {
+                    client.inner.conflicts.stamp(position);
+                }
+                client.inner.clock.sleep(STAMP_PAUSE).await;
+            }
+        };
+        self.inner.spawn.spawn(task.boxed());
+    }
+}

@@ -1,0 +1,108 @@
+//! What SERIALIZABLE needs of a session: DEFERRABLE (PostgreSQL manual, SET TRANSACTION), and care for changes of the schema.
+
+use std::{sync::Arc, time::Duration};
+
+use catalog::error::{SqlError, SqlResult, SqlState};
+use futures::future::BoxFuture;
+use kv::Txn;
+use pg::settings::{ModeScope, TransactionModes};
+use proto::wire::SessionStatus;
+use table::write::Isolation;
+
+use super::{Session, own::OwnStatement, portal::Running, transaction::Open};
+use crate::statement::parse::transaction_control;
+
+/// The first pause between two looks at the transactions that a safe snapshot waits for. It doubles.
+const FIRST_PAUSE: Duration = Duration::from_millis(2);
+/// The longest such pause.
+const MAX_PAUSE: Duration = Duration::from_millis(200);
+
+impl Open {
+    /// Whether its snapshot is still to be taken, and has to be a safe one.
+    pub(super) fn needs_safe_snapshot(&self) -> bool {
+        self.deferrable
+            && self.read_only
+            && self.isolation == Isolation::Serializable
+            && self.fixed_snapshot().is_none()
+    }
+}
+
+/// A statement with `[NOT] DEFERRABLE`, for which sqlparser's tree has no place.
+impl OwnStatement for TransactionModes {
+    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<Running>> {
+        Box::pin(async move {
+            let running = session.command(&Arc::new(transaction_control(self)), single).await?;
+            match (self.deferrable, self.scope) {
+                (Some(on), ModeScope::Session) => {
+                    session.assign("default_transaction_deferrable", Some(if on { "on" } else { "off" }), false)?
+                }
+                (Some(on), _) if session.in_block() => session.set_deferrable(on)?,
+                _ => {}
+            }
+            Ok(running)
+        })
+    }
+}
+
+impl Session {
+    /// 25001 behind a savepoint or a query.
+    pub(super) fn set_deferrable(&mut self, deferrable: bool) -> SqlResult<()> {
+        let open = self.open(false)?;
+        let too_late = |why: &str| {
+            Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, format!("SET TRANSACTION [NOT] DEFERRABLE {why}")))
+        };
+        if !open.savepoints.is_empty() {
+            return too_late("cannot be called within a subtransaction");
+        }
+        if open.txn.is_some() && !open.unread {
+            return too_late("must be called before any query");
+        }
+        open.deferrable = deferrable;
+        Ok(())
+    }
+
+    /// Takes snapshots until no serializable writer can be reordered past one. 57014 if the wait is cancelled.
+    pub(super) async fn take_safe_snapshot(&mut self) -> SqlResult<Txn> {
+        loop {
+            let txn = self.begun().await?.with_late_snapshot().await?;
+            self.backend.set_read_only();
+            let waited = self.guard().run(self.wait_for_writers(&txn)).await;
+            self.backend.set_safe_snapshot_blockers(Vec::new());
+            waited?;
+            if txn.make_snapshot_safe() {
+                let open = self.open(false)?;
+                open.unread = false;
+                return Ok(open.txn.insert(txn).clone());
+            }
+        }
+    }
+
+    /// Waits for the end of the database's serializable transactions that began before the snapshot and may write.
+    async fn wait_for_writers(&mut self, txn: &Txn) -> SqlResult<()> {
+        let (backend, mut pause) = (Arc::clone(&self.backend), FIRST_PAUSE);
+        let is_blocker = |session: &SessionStatus| {
+            (1..txn.first_snapshot().0).contains(&session.transaction)
+                && session.isolation == Isolation::Serializable.name()
+                && session.database_id == backend.database.id
+                && !session.read_only
+        };
+        loop {
+            let sessions = txn.client().gateways().await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
+            let blockers = Vec::from_iter(sessions.filter(is_blocker).map(|session| session.transaction));
+            if blockers.is_empty() {
+                return Ok(());
+            }
+            backend.set_safe_snapshot_blockers(blockers);
+            self.gateway.config().clock.sleep(pause).await;
+            pause = (2 * pause).min(MAX_PAUSE);
+        }
+    }
+
+    /// Whether a table of the transaction has got another storage, other indexes or other partitions since its snapshot.
+    /// Others may then have read its rows under keys that this transaction does not write.
+    pub(super) fn has_newer_table(&self, txn: &Txn) -> bool {
+        let (catalog, snapshot) = (self.snapshot(), txn.first_snapshot());
+        let is_newer = |table| catalog.usable_from(table) > snapshot || catalog.is_created_since(table, snapshot);
+        self.transaction.fence.uses().iter().any(|used| is_newer(used.table))
+    }
+}
