@@ -124,6 +124,24 @@ async fn nulls_and_types_of_parameters() {
 }
 
 #[tokio::test]
+async fn a_failed_portal_stays_until_its_block_ends() {
+    let port = Port::open().await;
+    let mut session = port.session().await;
+    session.run("BEGIN").await;
+    session
+        .send(&[parse("", "SELECT 1 / n FROM generate_series(0, 1) n"), bind("p", "", &[], false), sync()].concat())
+        .await;
+    assert_eq!(kinds(&session.until_ready().await), "12Z");
+    for state in ["22012", "25P02"] {
+        session.send(&[execute("p", 1), sync()].concat()).await;
+        assert_eq!(session.until_ready().await[0].sqlstate(), state);
+    }
+    session.run("ROLLBACK").await;
+    session.send(&[execute("p", 1), sync()].concat()).await;
+    assert_eq!(session.until_ready().await[0].sqlstate(), "34000");
+}
+
+#[tokio::test]
 async fn a_failed_message_has_one_error_and_holds_no_cursor() {
     let port = Port::open().await;
     let mut session = port.session().await;

@@ -11,7 +11,7 @@ use catalog::{
 };
 
 use super::{
-    Active, Session, StatementDescription, Step,
+    Active, Session, StatementDescription, Step, TransactionStatus,
     own::{self, Read},
     portal::{Portal, Prepared, Progress, Source, Tag, check_count, no_portal},
 };
@@ -237,8 +237,10 @@ impl Session {
             taken.is_paged = max_rows > 0;
             taken.savepoints = self.transaction.savepoint_count();
             // A result in parts outlives the message: its transaction ends with Sync.
-            let running = self.start(&mut taken, last && max_rows == 0).await?;
-            taken.progress = Progress::Running(Box::new(running));
+            match self.start(&mut taken, last && max_rows == 0).await {
+                Ok(running) => taken.progress = Progress::Running(Box::new(running)),
+                Err(error) => return Err(self.fail_portal(portal, taken, error)),
+            }
         } else {
             taken.resumed_rows = Some(0);
         }
@@ -257,13 +259,24 @@ impl Session {
             return Ok(Some(step));
         }
         let Some(mut portal) = self.portals.remove(&name) else { return Ok(None) };
-        let mut step = self.advance(&mut portal, &mut left).await?;
+        let mut step = match self.advance(&mut portal, &mut left).await {
+            Ok(step) => step,
+            Err(error) => return Err(self.fail_portal(&name, portal, error)),
+        };
         step.iter_mut().for_each(|step| portal.count_resumed(step));
         self.portals.insert(name.clone(), portal);
         if !matches!(step, Some(Step::Done(_) | Step::Suspended | Step::Empty) | None) {
             self.active = Active::Portal(name, left);
         }
         Ok(step)
+    }
+
+    /// A portal that fails in a transaction block keeps its name until the rollback. Returns the error.
+    fn fail_portal(&mut self, name: &str, portal: Portal, error: SqlError) -> SqlError {
+        if self.status() == TransactionStatus::Failed {
+            self.portals.insert(name.to_owned(), Portal { progress: Progress::Failed, ..portal });
+        }
+        error
     }
 
     /// COPY FROM has taken all its rows: what comes next is its tag.
