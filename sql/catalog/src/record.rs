@@ -45,6 +45,8 @@ struct ColumnRecord {
     missing: Option<Bytes>,
     #[prost(string, optional, tag = "11")]
     generated: Option<String>,
+    #[prost(bool, tag = "12")]
+    has_key_prefix: bool,
 }
 
 /// In [`ColumnRecord::identity`]; 0 is no identity column.
@@ -353,6 +355,7 @@ pub fn encode(table: &TableDescriptor) -> Bytes {
         },
         missing: column.missing.clone(),
         generated: column.generated.clone(),
+        has_key_prefix: !column.has_legacy_keys,
     };
     let record = TableRecord {
         id: table.id,
@@ -460,6 +463,7 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Table> {
             },
             missing: column.missing,
             generated: column.generated,
+            has_legacy_keys: !column.has_key_prefix,
         })
     };
     let columns: Vec<ColumnDescriptor> = record.columns.into_iter().map(column).collect::<SqlResult<_>>()?;
@@ -521,7 +525,7 @@ mod tests {
             keys: vec![SpecialKey {
                 expr: "lower(k)".into(),
                 column_type: PgType::Text.plain(),
-                order: KeyOrder { descending: true, nulls_first: false, by_sort_key: true },
+                order: KeyOrder { descending: true, nulls_first: false, by_sort_key: true, has_key_prefix: true },
             }],
             predicate: Some("k > 0".into()),
             definition: "CREATE UNIQUE INDEX …".into(),
@@ -554,6 +558,7 @@ mod tests {
                 identity: Some(Identity::ByDefault),
                 missing: Some(Bytes::from_static(b"\x01")),
                 generated: Some("a + 1".into()),
+                has_legacy_keys: false,
             }],
             key: vec![0],
             primary_key: Some("t_pkey".into()),

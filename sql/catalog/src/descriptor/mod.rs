@@ -55,6 +55,8 @@ pub struct ColumnDescriptor {
     pub missing: Option<Bytes>,
     /// GENERATED ALWAYS AS (…) STORED: the expression.
     pub generated: Option<String>,
+    /// It was made by an earlier build. Its keys hold opaque values without their sort keys, and `character` with its blanks.
+    pub has_legacy_keys: bool,
 }
 
 /// Who says what is in an identity column.
@@ -80,6 +82,7 @@ impl ColumnDescriptor {
             identity: None,
             missing: None,
             generated: None,
+            has_legacy_keys: false,
         }
     }
 }
@@ -281,6 +284,9 @@ pub struct KeyOrder {
     /// An opaque value stands there as its [`pg::eval::stored_sort_key`], if its type has one.
     #[prost(bool, tag = "3")]
     pub by_sort_key: bool,
+    /// Any other opaque value stands behind its [`pg::eval::key_prefix`]. The opposite of [`ColumnDescriptor::has_legacy_keys`].
+    #[prost(bool, tag = "4")]
+    pub has_key_prefix: bool,
 }
 
 /// A column of an index.

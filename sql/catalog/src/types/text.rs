@@ -57,8 +57,7 @@ pub fn parse_plain(text: &Text, pg_type: PgType, settings: &FormatSettings) -> S
         PgType::Float4 => plain(pg::oid::FLOAT4)?,
         PgType::Float8 => plain(pg::oid::FLOAT8)?,
         PgType::Numeric => Datum::Numeric(Decimal::parse(str)?),
-        PgType::Text | PgType::Varchar | PgType::Unknown => Datum::Text(text.clone()),
-        PgType::Bpchar => Datum::Text(text.truncated(str.trim_end_matches(' ').len())),
+        PgType::Text | PgType::Varchar | PgType::Bpchar | PgType::Unknown => Datum::Text(text.clone()),
         PgType::Name => Datum::Text(text.truncated(floor_char_boundary(str, MAX_NAME_BYTES))),
         PgType::Bytea => plain(pg::oid::BYTEA)?,
         PgType::Date | PgType::Timestamp | PgType::TimestampTz => {

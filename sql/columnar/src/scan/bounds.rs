@@ -90,7 +90,7 @@ pub fn analyse(filters: &[Expr], table: &TableDescriptor, form: &KeyForm) -> Key
     let mut bounds = KeyBounds { fixed: Vec::new(), lower: None, upper: None };
     let mut spans = 1;
     for (at, _) in form.columns() {
-        // Its keys have another order than its values.
+        // Arrow compares its binary forms, which have another order than its keys.
         if table.columns[*at].column_type.is_opaque() {
             break;
         }

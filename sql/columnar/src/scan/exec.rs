@@ -138,13 +138,15 @@ impl RegionScan {
     }
 }
 
-/// Rows come in the key's order. Floats are left out: 0 and −0 share a key but not a place in Arrow's order; and so are opaque values, whose keys
-/// tell only which of them are equal.
+/// Rows come in the key's order. Floats are left out: 0 and −0 share a key but not a place in Arrow's order. So are opaque values
+/// and `character` without a length, whose bytes have another order than their keys.
 fn key_order(table: &Table, columns: &[usize], schema: &SchemaRef) -> EquivalenceProperties {
     let mut order = Vec::new();
     for at in &table.key {
         let column_type = table.columns[*at].column_type;
-        let is_apart = matches!(column_type.pg_type, PgType::Float4 | PgType::Float8) || column_type.is_opaque();
+        let is_apart = matches!(column_type.pg_type, PgType::Float4 | PgType::Float8)
+            || column_type.is_opaque()
+            || column_type == PgType::Bpchar.plain();
         let Some(position) = columns.iter().position(|column| column == at).filter(|_| !is_apart) else { break };
         let column: Arc<dyn PhysicalExpr> = Arc::new(Column::new(schema.field(position).name(), position));
         order.push(PhysicalSortExpr::new(column, SortOptions { descending: false, nulls_first: false }));

@@ -1,6 +1,6 @@
 //! Prefix-free bytes whose order is that of a type's default B-tree operator class.
 //!
-//! Indexes store those of [`stored_sort_key`], so a change of these is a change of the format.
+//! Indexes store those of [`stored_sort_key`] and [`key_prefix`], so a change of these is a change of the format.
 
 use rupg_common::{Error, Result};
 use rupg_pgcatalog::builtin;
@@ -10,7 +10,13 @@ use rupg_types::{
 };
 
 use super::fast_path;
-use crate::{extensions::base_type, values::keys};
+use crate::{
+    Facts, Runtime,
+    catalog::types::use_learned_for,
+    extensions::base_type,
+    functions::operators::order_class,
+    values::{io, keys},
+};
 
 /// Marks within a list: a shorter list comes first, and NULL comes after all values.
 const END: u8 = 0;
@@ -32,7 +38,7 @@ pub(super) enum KeyEncoding {
     Extension(u32),
 }
 
-/// Indexes may store the sort keys of a type that is no domain. The order of an enum can change, and a composite type may hold one.
+/// An index that is not unique may store the values of this type, which is no domain, as their sort keys alone.
 pub fn has_stored_sort_key(type_oid: u32) -> bool {
     let is_built_in =
         |row: &&builtin::TypeRow| row.oid < rupg_catalog::FIRST_NORMAL_OID && matches!(row.kind, b'b' | b'r' | b'm');
@@ -42,13 +48,76 @@ pub fn has_stored_sort_key(type_oid: u32) -> bool {
     })
 }
 
-/// The bytes of a value that is not NULL, of a type that [`has_stored_sort_key`].
+/// The bytes of a value that is not NULL.
 pub fn stored_sort_key(type_oid: u32, value: &Value) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
     KeyEncoding::of(type_oid).write(value, &mut bytes).map(|()| bytes)
 }
 
+/// The binary forms of this type's values have the order of the values.
+pub fn has_binary_order(type_oid: u32) -> bool {
+    matches!(
+        order_class(type_oid),
+        oid::TEXT | oid::BYTEA | oid::UUID | oid::BOOL | oid::TIME | oid::OID | oid::MACADDR | oid::MACADDR8
+    )
+}
+
+/// The sort key that a stored key has before a value's binary form.
+///
+/// It is empty for a type that [`has_binary_order`], for bytes that are no value, and for a value with a part whose order may change.
+pub fn key_prefix(type_oid: u32, binary: &[u8]) -> Vec<u8> {
+    thread_local!(static FACTS: Facts = Facts::default());
+    use_learned_for(type_oid);
+    if !KeyEncoding::of(type_oid).is_stable() || has_binary_order(type_oid) {
+        return Vec::new();
+    }
+    // The bound of a scan need not fit a domain's modifier, nor be a network address.
+    let of = match rupg_func::base_type(type_oid) {
+        oid::CIDR => oid::INET,
+        base => base,
+    };
+    let value = FACTS.with(|facts| io::receive(of, -1, binary, facts)).ok().filter(has_stable_fields);
+    value.and_then(|value| stored_sort_key(of, &value).ok()).unwrap_or_default()
+}
+
+fn has_stable_fields(value: &Value) -> bool {
+    let has_stable_bounds = |range: &Range| has_stable_fields(&range.lower) && has_stable_fields(&range.upper);
+    match value {
+        Value::Record(row) => {
+            row.types.iter().all(|of| KeyEncoding::of(*of).is_stable()) && row.values.iter().all(has_stable_fields)
+        }
+        Value::Array(array) => array.values.iter().flatten().all(has_stable_fields),
+        Value::Range(range) => has_stable_bounds(range),
+        Value::Multirange(ranges) => ranges.iter().all(has_stable_bounds),
+        _ => true,
+    }
+}
+
+/// Keys with a [`key_prefix`] have the order of all values of this type. Equal values of `tsquery` may have different keys.
+pub fn has_prefix_order(type_oid: u32, runtime: &Runtime<'_>) -> bool {
+    let of = rupg_func::base_type(type_oid);
+    let is_usable = KeyEncoding::of(type_oid).is_stable() && of != oid::TSQUERY;
+    let Some(row) = builtin::type_by_oid(of).filter(|_| is_usable) else { return false };
+    if row.kind == b'c' {
+        let fields = rupg_analyze::row_type_fields(runtime, of);
+        // A dropped attribute has the type 0.
+        return fields.is_some_and(|all| all.iter().all(|(_, of, _)| *of == 0 || has_prefix_order(*of, runtime)));
+    }
+    let inner = builtin::range_subtype(of).or_else(|| builtin::multirange_range(of)).unwrap_or(row.elem);
+    inner == 0 || has_prefix_order(inner, runtime)
+}
+
+/// The oids and names of an enum's labels in their order. `None` for another type.
+pub fn enum_labels(type_oid: u32) -> Option<&'static [(u32, String)]> {
+    builtin::enum_labels(type_oid)
+}
+
 impl KeyEncoding {
+    /// Its bytes may be stored. A new label moves the later labels of an enum, and an extension makes no promise.
+    fn is_stable(self) -> bool {
+        !matches!(self, KeyEncoding::Enum | KeyEncoding::Extension(_))
+    }
+
     pub fn of(type_oid: u32) -> Self {
         match type_oid {
             _ if fast_path::is_comparable(type_oid) => KeyEncoding::Plain,
@@ -292,6 +361,8 @@ mod tests {
         for (of, text, expected) in examples {
             let key = stored_sort_key(of, &crate::io::input(of, -1, text, &crate::Facts::default()).unwrap()).unwrap();
             assert!(has_stored_sort_key(of));
+            let binary = io::send(of, &io::input(of, -1, text, &Facts::default()).unwrap()).unwrap();
+            assert_eq!(key_prefix(of, &binary), key, "{text}");
             assert_eq!(String::from_iter(key.iter().map(|byte| format!("{byte:02x}"))), expected, "{text}");
         }
     }

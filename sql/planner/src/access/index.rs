@@ -134,7 +134,7 @@ pub(super) fn of_table(
 
 fn computed_keys(table: &Table, codec: &IndexCodec, exprs: Vec<Expr>, runtime: &Runtime) -> Option<Vec<IndexKey>> {
     let keys = exprs.into_iter().zip(codec.form().columns()).map(|(expr, &(at, encoding))| {
-        let key_type = KeyType::new(codec.key_type(at)?, encoding, codec.kept_characters(), runtime);
+        let key_type = KeyType::new(codec.key_type(at)?, encoding, codec.kept_characters(encoding), runtime);
         let position = codec.key_column(at);
         Some(IndexKey { expr, key_type, position, is_nullable: position.is_none_or(|at| table.columns[at].nullable) })
     });
@@ -154,6 +154,11 @@ fn over_registers(stored: &Expr, columns: &[(ColumnId, ScanColumn)]) -> Expr {
 }
 
 impl Index {
+    /// An entry does not prove that its row exists and has the entry's values; see [`IndexCodec::calls_users`].
+    pub fn needs_recheck(&self) -> bool {
+        self.codec.as_ref().is_some_and(|codec| codec.calls_users())
+    }
+
     /// The entries give this column.
     pub fn covers(&self, column: ScanColumn) -> bool {
         match column {
@@ -172,7 +177,14 @@ impl Index {
     }
 
     /// By how many of the first keys of `order` the rows that meet these predicates come sorted.
-    pub fn presorted(&self, order: &[(Expr, SortOrder)], predicates: &[&Predicate], is_backward: bool) -> IndexOrder {
+    /// An enum counts only among the first `listed_keys` keys of the index.
+    pub fn presorted(
+        &self,
+        order: &[(Expr, SortOrder)],
+        predicates: &[&Predicate],
+        listed_keys: usize,
+        is_backward: bool,
+    ) -> IndexOrder {
         let exactly = |keys| IndexOrder { keys, kept_characters: None };
         let fixing = || predicates.iter().filter(|own| own.is_equality() || matches!(own.test, Test::IsNull(true)));
         let has_nulls = |key: &IndexKey| {
@@ -198,7 +210,8 @@ impl Index {
                 continue;
             }
             let own = key.key_type.encoding;
-            if !(key.has(expr, order_class(expr.ty)) && key.key_type.has_ranges())
+            let has_order = key.key_type.has_ranges() || (at < listed_keys && key.key_type.labels.is_some());
+            if !(key.has(expr, order_class(expr.ty)) && has_order)
                 || (own.descending != wanted.descending) != is_backward
                 || (has_nulls(key) && (own.nulls_first != wanted.nulls_first) != is_backward)
             {

@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | btree, hash, brin | the values of the keys |
 //! | gin, gist over a type that has terms | the terms ([`pg::terms`]) |
-//! | any other; one that is not unique and calls a user's function | none: it stands in the catalog, and a notice says so |
+//! | any other | none: it stands in the catalog, and a notice says so |
 
 use std::sync::Arc;
 
@@ -138,8 +138,11 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
         }
         let (class, order) = (operator_class(catalog, key, &method), order_words(key.descending, key.nulls_first));
         shown.push(format!("{label}{class}{order}"));
-        // The message about a duplicate shows the values of its key, which a sort key does not give back.
-        let order = KeyOrder { descending: key.descending, nulls_first: key.nulls_first, by_sort_key: !create.unique };
+        // A sort key does not give its value back, which the message about a duplicate and an index-only scan need.
+        let of = column_type.pg_type;
+        let by_sort_key = !create.unique && (of.is_array() || !pg::keys::is_bytewise(of.oid()));
+        let order =
+            KeyOrder { descending: key.descending, nulls_first: key.nulls_first, by_sort_key, has_key_prefix: true };
         keys.push(SpecialKey { expr: text, column_type, order });
     }
     create.included.iter().try_for_each(|name| table.place_of(name).map(|_| ()))?;
@@ -215,8 +218,7 @@ pub async fn create(
     let mut special = SpecialIndex { id, ..described(&pending.catalog, table, create)? };
     let calling = Arc::new(pending.catalog.saying(table, &special.definition));
     let codec = IndexCodec::special(&calling, &special);
-    // Such a function may read tables, which would make the entries wrong.
-    if !special.unique && (codec.definition().is_none() || codec.calls_users()) {
+    if !special.unique && codec.definition().is_none() {
         special.entries = Entries::None;
     }
     let mut new = super::foreign_key::next(&calling);

@@ -102,10 +102,10 @@ impl RowDecoder {
     /// `wanted` has positions in the table's columns, each with its slot in the output.
     pub fn new(table: &TableDescriptor, wanted: impl IntoIterator<Item = (usize, usize)>) -> Self {
         let RowDecoder { mut key, mut fields } = RowDecoder::default();
-        key.columns.extend(table.key.iter().map(|at| KeyColumn::primary(table.columns[*at].column_type.key_type())));
+        key.columns.extend(table.key.iter().map(|at| KeyColumn::of(&table.columns[*at])));
         for (at, slot) in wanted {
             let (column, column_type) = (&table.columns[at], table.columns[at].column_type);
-            match table.key.iter().position(|known| *known == at).filter(|_| is_in_key(column_type)) {
+            match table.key.iter().position(|known| *known == at).filter(|_| is_in_key(column)) {
                 Some(place) => key.targets.push(KeyTarget { place, slot, column_type }),
                 None => {
                     let (is_opaque, missing) = (column_type.is_opaque(), column.missing.clone());

@@ -7,15 +7,17 @@
 //!   uuid, oid                as they are, big endian
 //!   text, bytea              bytes with 00 → 00 FF, then 00 01                       ("a" < "a\0" < "ab")
 //!   numeric                  02 for 0; 03 ‖ exponent i16+8000h ‖ digit pairs 1…100 ‖ 00; negative: 01 ‖ all flipped
-//!   opaque types             as bytea: the binary form of the canonical value (1 for 1.00, citext in lower case)
+//!   opaque types             as bytea: the sort key, which may be empty (`pg::eval::key_prefix`); then
+//!                            as bytea: the binary form of the canonical value (1 for 1.00, citext in lower case)
 //!   nullable column          one byte before it: 01 value, 02 NULL (NULLS LAST); NULLS FIRST: 00 NULL
 //!   DESC                     all bytes of the value flipped
 //! ```
 //!
-//! Text orders by bytes (collation "C"). `char(n)` comes without trailing blanks, as PostgreSQL compares it.
+//! Text orders by bytes (collation "C"). `character` comes without trailing blanks, as PostgreSQL compares it.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use catalog::{
+    ColumnDescriptor,
     error::{SqlError, SqlResult, SqlState},
     types::{Datum, Decimal, FormatSettings, PgType, Text, binary},
 };
@@ -46,12 +48,26 @@ pub struct KeyColumn {
     pub descending: bool,
     /// NULLs before all values.
     pub nulls_first: bool,
+    /// See [`ColumnDescriptor::has_legacy_keys`].
+    pub is_legacy: bool,
 }
 
 impl KeyColumn {
     /// A primary key's column: ascending, never NULL.
     pub fn primary(pg_type: PgType) -> Self {
-        KeyColumn { pg_type, nullable: false, descending: false, nulls_first: false }
+        KeyColumn { pg_type, nullable: false, descending: false, nulls_first: false, is_legacy: false }
+    }
+    /// The same for a column of a table.
+    pub fn of(column: &ColumnDescriptor) -> Self {
+        KeyColumn { is_legacy: column.has_legacy_keys, ..KeyColumn::primary(column.column_type.key_type()) }
+    }
+    /// Its keys lack the trailing blanks of its values.
+    pub fn trims_blanks(self) -> bool {
+        self.pg_type == PgType::Bpchar && !self.is_legacy
+    }
+    /// A sort key stands before each value.
+    pub fn has_prefix(self) -> bool {
+        !self.pg_type.is_known() && !self.is_legacy
     }
     /// What all keys begin with that go on behind `prefix` with a value, and not with NULL, of this nullable column.
     pub fn values_behind(self, prefix: &[u8]) -> Bytes {
@@ -72,20 +88,23 @@ pub fn encode(datum: &Datum, column: KeyColumn, out: &mut BytesMut) {
         out.put_u8(if datum.is_null() { null } else { NOT_NULL });
     }
     let start = out.len();
-    match column.pg_type.is_known() || datum.is_null() {
-        true => encode_value(datum, out),
-        false => encode_opaque(datum, column.pg_type, out),
+    match datum {
+        Datum::Text(text) if column.trims_blanks() => encode_bytes(text.as_str().trim_end_matches(' ').as_bytes(), out),
+        _ if column.pg_type.is_known() || datum.is_null() => encode_value(datum, out),
+        _ => encode_opaque(datum, column, out),
     }
     if column.descending {
         out[start..].iter_mut().for_each(|byte| *byte = !*byte);
     }
 }
 
-/// Equal values get equal bytes. The order of the bytes is not the order of the values.
-fn encode_opaque(datum: &Datum, pg_type: PgType, out: &mut BytesMut) {
-    let mut bytes = BytesMut::new();
-    binary::send(datum, pg_type.plain(), &FormatSettings::default(), &mut bytes);
-    let oid = pg_type.oid();
+/// Equal values get equal bytes.
+fn encode_opaque(datum: &Datum, column: KeyColumn, out: &mut BytesMut) {
+    let (oid, mut bytes) = (column.pg_type.oid(), BytesMut::new());
+    binary::send(datum, column.pg_type.plain(), &FormatSettings::default(), &mut bytes);
+    if column.has_prefix() {
+        encode_bytes(&pg::eval::key_prefix(oid, &bytes), out);
+    }
     // Bytes that are no value of the type equal only themselves.
     let canonical = (!pg::keys::is_bytewise(oid)).then(|| pg::keys::canonical(oid, &bytes).ok()).flatten();
     encode_bytes(canonical.as_deref().unwrap_or(&bytes), out);
@@ -182,7 +201,12 @@ pub fn decode(key: &mut &[u8], column: KeyColumn) -> SqlResult<Datum> {
         PgType::Numeric => Datum::Numeric(decode_numeric(key, flip)?),
         PgType::Bytea => Datum::Bytea(Bytes::from(decode_bytes(key, flip)?)),
         PgType::Void => Datum::Null,
-        opaque if !opaque.is_known() => Datum::Other(Bytes::from(decode_bytes(key, flip)?)),
+        opaque if !opaque.is_known() => {
+            if column.has_prefix() {
+                skip_bytes(key, column.descending)?;
+            }
+            Datum::Other(Bytes::from(decode_bytes(key, flip)?))
+        }
         _ => Datum::Text(Text::from_utf8(Bytes::from(decode_bytes(key, flip)?)).map_err(|_| corrupt())?),
     })
 }
@@ -194,7 +218,14 @@ pub fn skip(key: &mut &[u8], column: KeyColumn) -> SqlResult<()> {
         return decode(key, column).map(drop);
     }
     take(key, column.nullable.into())?;
-    let end = if column.descending { [!0, !TERMINATOR] } else { [0, TERMINATOR] };
+    if column.has_prefix() {
+        skip_bytes(key, column.descending)?;
+    }
+    skip_bytes(key, column.descending)
+}
+
+fn skip_bytes(key: &mut &[u8], descending: bool) -> SqlResult<()> {
+    let end = if descending { [!0, !TERMINATOR] } else { [0, TERMINATOR] };
     let at = key.windows(2).position(|pair| pair == end).ok_or_else(corrupt)?;
     take(key, at + 2).map(drop)
 }
@@ -302,13 +333,26 @@ mod tests {
         out.freeze()
     }
 
+    #[test]
+    fn opaque_keys_keep_their_bytes() {
+        let value = Datum::Other(Bytes::from_static(b"x"));
+        for (is_legacy, expected) in [(false, &b"x\0\x01x\0\x01"[..]), (true, &b"x\0\x01"[..])] {
+            let column = KeyColumn { is_legacy, ..KeyColumn::primary(PgType::Char) };
+            assert_eq!(encoded(&value, column), expected);
+            assert_eq!(decode(&mut &*expected, column).unwrap(), value);
+            let mut rest = expected;
+            skip(&mut rest, column).unwrap();
+            assert!(rest.is_empty());
+        }
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(4096))]
         #[test]
         fn the_order_of_keys_is_the_order_of_values(
             (pg_type, a, b) in pairs(), nulls in 0u8..4, descending: bool, nulls_first: bool,
         ) {
-            let column = KeyColumn { pg_type, nullable: true, descending, nulls_first };
+            let column = KeyColumn { pg_type, nullable: true, descending, nulls_first, is_legacy: false };
             let a = if nulls & 1 == 1 { Datum::Null } else { a };
             let b = if nulls & 2 == 2 { Datum::Null } else { b };
             let order = match (a.is_null(), b.is_null()) {
@@ -334,7 +378,7 @@ mod tests {
 
         #[test]
         fn random_bytes_never_panic(bytes: Vec<u8>, (pg_type, ..) in pairs(), descending: bool) {
-            let column = KeyColumn { pg_type, nullable: true, descending, nulls_first: false };
+            let column = KeyColumn { pg_type, nullable: true, descending, nulls_first: false, is_legacy: false };
             let _ = decode(&mut &bytes[..], column);
         }
     }

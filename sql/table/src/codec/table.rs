@@ -50,7 +50,7 @@ impl TableCodec {
     /// For a table.
     pub fn new(table: &TableDescriptor) -> Self {
         let column = |(at, column): (usize, &catalog::ColumnDescriptor)| {
-            let in_key = table.key.contains(&at) && is_in_key(column.column_type);
+            let in_key = table.key.contains(&at) && is_in_key(column);
             let scale = column.column_type.precision_scale().map(|(_, scale)| scale);
             let (column_type, opaque) = (column.column_type, column.column_type.is_opaque());
             let missing = column.missing.as_ref().map_or(Ok(Datum::Null), |row| value_of(row, column_type));
@@ -59,7 +59,7 @@ impl TableCodec {
             Column { id: column.id, column_type, scale, opaque, in_key, missing }
         };
         let columns: Vec<Column> = table.columns.iter().enumerate().map(column).collect();
-        let key = table.key.iter().map(|at| (*at, KeyColumn::primary(columns[*at].column_type.key_type()))).collect();
+        let key = table.key.iter().map(|at| (*at, KeyColumn::of(&table.columns[*at]))).collect();
         let mut by_id: Vec<usize> = (0..columns.len()).filter(|at| !columns[*at].in_key).collect();
         by_id.sort_by_key(|at| columns[*at].id);
         TableCodec { storage_id: table.storage_id, columns, key, by_id }
@@ -218,9 +218,11 @@ impl TableCodec {
     }
 }
 
-/// Whether a key gives the values of this type back exactly. −0 and 0 share a key, and so do values with one canonical form.
-pub(super) fn is_in_key(of: ColumnType) -> bool {
+/// Whether a key gives the values of this column back exactly. −0 and 0 share a key, and so do values with one canonical form.
+pub(super) fn is_in_key(column: &ColumnDescriptor) -> bool {
+    let of = column.column_type;
     !matches!(of.pg_type, PgType::Float4 | PgType::Float8)
+        && (of != PgType::Bpchar.plain() || column.has_legacy_keys)
         && (!of.is_opaque() || pg::keys::is_bytewise(of.pg_type.oid()))
 }
 

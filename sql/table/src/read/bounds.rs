@@ -118,7 +118,7 @@ mod tests {
         };
         for flags in 0..4 {
             let (descending, nulls_first) = (flags & 1 == 1, flags & 2 == 2);
-            let column = KeyColumn { pg_type: PgType::Int4, nullable: true, descending, nulls_first };
+            let column = KeyColumn { pg_type: PgType::Int4, nullable: true, descending, nulls_first, is_legacy: false };
             let bound = |value: i32, inclusive: bool| Some((Fitted::Value(Datum::Int4(value)), inclusive));
             let holds = |lower: &Option<(Fitted, bool)>, upper: &Option<(Fitted, bool)>| {
                 let range = range(&prefix, lower, upper, column).unwrap();

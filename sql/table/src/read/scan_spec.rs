@@ -47,6 +47,8 @@ struct SpecColumn {
     nullable: bool,
     #[prost(bytes = "bytes", optional, tag = "6")]
     missing: Option<Bytes>,
+    #[prost(bool, tag = "7")]
+    has_key_prefix: bool,
 }
 
 impl ScanSpec {
@@ -69,6 +71,7 @@ impl ScanSpec {
             name: column.name.clone(),
             nullable: column.nullable,
             missing: column.missing.clone(),
+            has_key_prefix: !column.has_legacy_keys,
         };
         let spec = ScanSpec {
             version: SPEC_VERSION,
@@ -91,6 +94,7 @@ impl ScanSpec {
             Ok(ColumnDescriptor {
                 nullable: column.nullable,
                 missing: column.missing,
+                has_legacy_keys: !column.has_key_prefix,
                 ..ColumnDescriptor::new(column.id, column.name, ColumnType { pg_type, type_mod: column.type_mod })
             })
         };

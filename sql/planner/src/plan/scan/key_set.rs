@@ -61,6 +61,8 @@ pub struct TermSearch {
 /// A set of rows, by keys.
 #[derive(Clone, Debug)]
 pub enum KeySpans {
+    /// The rows with these `ctid`s, which hold no key.
+    Locators(Vec<Locator>),
     /// Those in spans of an index, or of the primary key.
     Index(Option<Arc<IndexCodec>>, Spans),
     /// Those that all of two or more parts have.
@@ -96,7 +98,7 @@ impl KeySet {
                 {
                     return Ok(None);
                 }
-                Some(KeySpans::Index(bounds.index.clone(), bounds.spans(environment)?))
+                Some(KeySpans::Index(bounds.index.clone(), bounds.spans(environment)?.sorted()))
             }
             KeySet::Terms(search) => match search.operand.eval(environment)? {
                 Value::Null => Some(KeySpans::Or(Vec::new())),
@@ -108,9 +110,12 @@ impl KeySet {
                     Value::Null => Vec::new(),
                     one => vec![one],
                 };
-                let key = |value: &Value| Locator::decode(&pg::io::send(pg::oid::TID, value).ok()?)?.key(table);
-                let keys = locators.iter().map(key).collect::<Option<_>>();
-                keys.map(|keys| KeySpans::Index(None, Spans::union(vec![Spans::Keys(keys)])))
+                let decode = |value: &Value| Locator::decode(&pg::io::send(pg::oid::TID, value).ok()?);
+                let (exact, hashed): (Vec<_>, Vec<_>) =
+                    locators.iter().filter_map(decode).partition(|locator| locator.is_exact());
+                let keys = Spans::Keys(exact.iter().filter_map(|locator| locator.key(table)).collect());
+                let exact = KeySpans::Index(None, Spans::union(vec![keys]));
+                Some(if hashed.is_empty() { exact } else { KeySpans::Or(vec![exact, KeySpans::Locators(hashed)]) })
             }
             KeySet::And(parts) | KeySet::Or(parts) => {
                 let parts = parts.iter().map(|part| part.resolve(table, environment)).collect::<SqlResult<Vec<_>>>()?;

@@ -23,6 +23,10 @@ pub struct KeyType {
     pub kept_characters: Option<usize>,
     /// One key stands for equal values that differ: −0 and 0, or 1.0 and 1.00 without a fixed scale.
     is_canonical: bool,
+    /// The keys of an opaque type have the order of their values.
+    is_ordered: bool,
+    /// Of an enum: the oids and names of its labels, in their order. Keys hold the names, so a scan takes the labels one by one.
+    pub labels: Option<&'static [(u32, String)]>,
 }
 
 /// The place of a value among those that a column can have.
@@ -47,8 +51,9 @@ impl KeyType {
         runtime: &Runtime,
     ) -> Self {
         let of = column_type.pg_type.oid();
-        let is_canonical =
-            matches!(of, oid::FLOAT4 | oid::FLOAT8) || (column_type.is_opaque() && !pg::keys::is_bytewise(of));
+        let is_canonical = matches!(of, oid::FLOAT4 | oid::FLOAT8)
+            || column_type == PgType::Bpchar.plain()
+            || (column_type.is_opaque() && !pg::keys::is_bytewise(of));
         // That question has changed the types that the thread knows.
         runtime.activate();
         let class = if operators::ignores_case(of) { oid::TEXT } else { operators::order_class(of) };
@@ -66,21 +71,25 @@ impl KeyType {
             class,
             kept_characters: kept_characters.filter(may_be_longer),
             is_canonical,
+            is_ordered: pg::eval::has_binary_order(class)
+                || (encoding.has_prefix() && pg::eval::has_prefix_order(of, runtime)),
+            labels: pg::eval::enum_labels(class),
         }
     }
 
-    /// Equal values have equal keys. `character` without a length is stored with its trailing blanks.
+    /// Equal values have equal keys.
     pub fn has_equality(&self) -> bool {
-        self.column_type != PgType::Bpchar.plain()
+        self.column_type != PgType::Bpchar.plain() || self.encoding.trims_blanks()
     }
 
-    /// A greater value never has a lesser key. An opaque value's key is its sort key, or its binary form, which has that order for some types.
+    /// A greater value never has a lesser key.
     pub fn has_ranges(&self) -> bool {
-        let is_bytewise = matches!(
-            self.class,
-            oid::TEXT | oid::BYTEA | oid::UUID | oid::BOOL | oid::TIME | oid::OID | oid::MACADDR | oid::MACADDR8
-        );
-        self.has_equality() && (!self.column_type.is_opaque() || is_bytewise || self.is_sort_key())
+        self.has_equality() && (!self.column_type.is_opaque() || self.is_ordered || self.is_sort_key())
+    }
+
+    /// The position of an enum's value among [`KeyType::labels`]. `None` for NULL.
+    pub(super) fn label_position(&self, value: &Value) -> Option<usize> {
+        self.labels?.iter().position(|(label, _)| *value == Value::Oid(*label))
     }
 
     fn is_sort_key(&self) -> bool {
