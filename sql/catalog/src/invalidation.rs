@@ -31,6 +31,23 @@ impl CatalogSnapshot {
             || used.iter().any(|oid| self.has_changed(earlier, *oid))
     }
 
+    /// The same without the changes that a renamed enum label may cause: it rewrites tables, and the texts of definitions.
+    pub fn invalidates_beside_labels(&self, earlier: &CatalogSnapshot, mut used: BTreeSet<u32>) -> bool {
+        used.retain(|oid| {
+            let [before, now] = [earlier, self].map(|catalog| {
+                let id = descriptor_id(*oid)?;
+                let shape = catalog.by_id(id).map(|table| {
+                    let columns =
+                        Vec::from_iter(table.columns.iter().map(|own| (&own.name, own.column_type, own.nullable)));
+                    (columns, &table.indexes, table.special_indexes.len(), table.checks.len())
+                });
+                Some((catalog.name_of_id(id), shape))
+            });
+            before != now
+        });
+        self.invalidates(earlier, &used)
+    }
+
     fn has_changed(&self, earlier: &CatalogSnapshot, oid: u32) -> bool {
         let Some(id) = descriptor_id(oid) else { return false };
         let [before, now] = [earlier, self].map(|catalog| {

@@ -95,7 +95,7 @@ pub use parse::{
     parsed::{Kind, Parsed, TableName, WriteKind, column_name, first_parameter, parse, quoted},
     settings,
 };
-pub use partition::{families, partition_bounds};
+pub use partition::{families, partition_bounds, router::PartitionRouter};
 pub use query::{
     statement,
     statement::{Column, RowCheck, Rows, Statement},

@@ -229,7 +229,7 @@ pub fn shown(snapshot: &CatalogSnapshot, what: Shown, arguments: &[Datum]) -> Sq
     }
 }
 
-/// rupg cannot deparse statements that write rows. A rule or a function's body with one is shown as it is stored.
+/// The stored text of what cannot be deparsed: a function's body that writes rows, or a rule that would lose a clause.
 fn stored_text(what: Shown, object: &Object) -> Option<String> {
     let mut statements = object.statements.iter().filter(|text| !pg::definitions::is_comment(text));
     match what {

@@ -226,7 +226,10 @@ impl Statement {
             let authorship = rules.assign_privileges(&node, product, &mut query)?;
             crate::compat::rule_rows::compute_where_read(&mut query);
             let analysed = Self::analysed(parsed, &names, facts, declared, &authorship, |_| {
-                wait_policy::restore(query, &product.stmt, names.catalog())
+                let mut query = wait_policy::restore(query, &product.stmt, names.catalog())?;
+                c_collation::restore(&mut query, &rules.collation_marks());
+                c_collation::restore(&mut query, &c_collation::mark(&mut parsed.node.clone()));
+                Ok(query)
             })?;
             match &analysed.query.write {
                 Some(_) => Ok((analysed, product.sets_tag)),

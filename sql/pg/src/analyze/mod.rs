@@ -9,6 +9,7 @@ pub mod fold;
 pub mod objects;
 pub(crate) mod privileges;
 pub mod qualifiers;
+mod renamed_labels;
 pub(crate) mod row_security;
 pub mod securables;
 pub(crate) mod sql_body;

@@ -23,7 +23,9 @@ use rupg_types::oid;
 use crate::{
     Facts, Names,
     compat::{fifteen, source},
-    extensions, oids,
+    extensions,
+    functions::c_collation,
+    oids,
     oids::{MAX_OBJECTS, OWNER, VIEWS, object_of, table_of},
     parse::parsed::{Parsed, parse, quoted},
     runtime::Runtime,
@@ -486,6 +488,9 @@ impl Names {
         let linked = extensions::linked(&parsed.node);
         let with_default = self.with_base_default(&parsed.node, facts);
         let node = linked.as_ref().map(|linked| &linked.node).or(with_default.as_ref()).unwrap_or(&parsed.node);
+        let mut node = node.clone();
+        c_collation::mark_definition(&mut node);
+        let node = &node;
         let mut defined = rupg_analyze::define(node, parsed.text(), &runtime, &mut changed, OWNER);
         drop(runtime);
         let is_unchecked_function = matches!(node, Node::CreateFunctionStmt(_)) && !facts.check_bodies;
@@ -500,7 +505,7 @@ impl Names {
         if let (Node::CreateFunctionStmt(create), Err(_), true) = (&parsed.node, &defined.result, facts.check_bodies) {
             return self.run_then_check(parsed, create, facts);
         }
-        defined.result.map_err(fifteen::worded)?;
+        defined.result.map_err(fifteen::worded).map_err(c_collation::locate)?;
         detached.map_or(Ok(()), |detached| detached.attach(&mut changed))?;
         linked.map_or(Ok(()), |linked| linked.mend(&mut changed))?;
         extensions::base_type::catalog::check(&parsed.node, &changed)?;

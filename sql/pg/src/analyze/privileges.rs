@@ -10,7 +10,7 @@ use rupg_common::Result;
 use crate::{
     Names,
     catalog::authority::{Authority, RelationUse},
-    functions::own,
+    functions::{c_collation, own},
     oids::{OWNER, is_system},
     parse::walk::clauses,
     query::system,
@@ -100,7 +100,9 @@ fn check_calls(query: &Query, end: usize, of_views: &[&Expr], authority: &dyn Au
             _ => None,
         };
         // A stored expression, such as a default, has no location.
-        if let (Some(function), Some(_)) = (called, expr.location.filter(|location| *location < end)) {
+        if let (Some(function), Some(_)) =
+            (called, expr.location.filter(|at| (1..end).contains(&(at & !c_collation::MARKS))))
+        {
             authority.check_schema_of(own::original(function)).map_err(|error| error.with_position(expr.location))?;
         }
         next.extend(expr.children());

@@ -18,7 +18,7 @@ use crate::{
     compat::{source, wait_policy},
     functions::c_collation,
     oids::PG_CATALOG,
-    parse::parsed::parse,
+    parse::{parsed::parse, walk::each_own_expr},
     runtime::Runtime,
 };
 
@@ -39,6 +39,7 @@ impl SqlBody {
 
     /// Analyses the query or write at a position. 42501.
     pub(crate) fn analyse(&self, at: usize, types: &[u32], runtime: &Runtime<'_>) -> Result<Statement> {
+        let (types, is_c) = declared_types(self.function, types, runtime)?;
         runtime.has_read_time.set(false);
         let query = self.script.analyze(runtime, types, at).or_else(|error| match is_sorted_cast(&error) {
             true => with_outer_query(runtime, self.function)?.analyze(runtime, types, at),
@@ -46,10 +47,19 @@ impl SqlBody {
         });
         self.has_time_literal.update(|has| has || (runtime.has_read_time.get() && !self.script.src().is_empty()));
         let query = query?.ok_or_else(|| Error::internal("a statement of a function without a query"))?;
-        let query = wait_policy::restore(query, &self.script.statements[at].0, runtime.shared_names()?.catalog())?;
+        let mut query = wait_policy::restore(query, &self.script.statements[at].0, runtime.shared_names()?.catalog())?;
+        if is_c {
+            each_own_expr(&mut query, &mut c_collation::mark_input);
+        }
         let authorship = if self.script.src().is_empty() { Authorship::StandardBody } else { Authorship::User };
         Statement::of_function(query, &authorship, runtime)
     }
+}
+
+/// See [`c_collation::of_routine`].
+fn declared_types<'a>(function: u32, types: &'a [u32], runtime: &Runtime<'_>) -> Result<(&'a [u32], bool)> {
+    let known = runtime.shared_names()?.catalog().function(function);
+    Ok(known.map_or((types, false), |known| c_collation::of_routine(known.argtypes.len(), types)))
 }
 
 impl Statement {
@@ -135,7 +145,7 @@ pub(crate) fn with_arguments(
     };
     let mut script = script(runtime, function)?;
     script.statements.insert(0, (source.clone(), text.to_owned()));
-    let query = script.analyze(runtime, types, 0)?.unwrap_or_default();
+    let query = script.analyze(runtime, declared_types(function, types, runtime)?.0, 0)?.unwrap_or_default();
     let arguments = utility_parameters::resolve(source.clone(), &query, values);
     utility_parameters::substitute(text, source, &arguments, runtime)
 }

@@ -11,6 +11,7 @@ use crate::{
         names::{NewColumn, Unique},
         types,
     },
+    functions::c_collation,
     oids::{OWNER, oid_of},
     parse::parsed::{parse, qualified, quoted},
     runtime::Runtime,
@@ -111,7 +112,8 @@ impl Names {
     /// Gives a table that is being added a key or a default. Any other statement copies the catalog, so n tables would take n² steps.
     fn extend(&mut self, text: &str) -> Result<()> {
         // An alias may mean one of the tables that `before_tables` lacks.
-        if let ([parsed], true) = (&parse(text)?[..], aliases::ids(text).is_empty()) {
+        if let ([parsed], true) = (&mut parse(text)?[..], aliases::ids(text).is_empty()) {
+            c_collation::mark_definition(&mut parsed.node);
             let (before, facts) = (self.before_tables(), Facts::without_path());
             let runtime = Runtime::naming(&facts, &before);
             if rupg_analyze::define(&parsed.node, parsed.text(), &runtime, self.catalog_mut(), OWNER).result.is_ok() {
@@ -154,7 +156,7 @@ impl Names {
 
     /// Ends the adding of tables and objects. Afterwards only a statement's own expressions have locations.
     pub fn finish(mut self) -> Result<Self> {
-        crate::compat::stored_locations::remove(self.catalog_mut())?;
+        crate::compat::stored_locations::remove(self.catalog_mut(), c_collation::MARKS)?;
         Ok(self)
     }
 

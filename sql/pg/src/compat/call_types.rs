@@ -24,6 +24,8 @@ pub(crate) fn arguments(
     if function.nargdefaults == 0 || !function.argtypes.iter().any(|of| types::is_polymorphic(*of)) {
         return Ok(None);
     }
+    // The collation may follow the declared arguments.
+    let (given, added) = given.split_at(function.argtypes.len().min(given.len()));
     let given = Vec::from_iter(given.iter().map(|of| if types::is_polymorphic(*of) { oid::UNKNOWN } else { *of }));
     let mut resolved = function.argtypes.clone();
     resolve_polymorphic(&given, &mut resolved, oid::VOID)?;
@@ -36,11 +38,13 @@ pub(crate) fn arguments(
             _ => cast([value], from, (*to, -1), session)?,
         }
     }
+    resolved.extend(added);
     Ok(Some((resolved, values)))
 }
 
 /// `pg_proc.proallargtypes`, with the output parameters resolved for arguments of the types `inputs`.
 pub(crate) fn parameters(function: &Function, inputs: &[u32]) -> Result<Vec<u32>> {
+    let inputs = inputs.get(..function.argtypes.len()).unwrap_or(inputs);
     let resolved = |(of, mode): (&u32, &u8)| match types::is_polymorphic(*of) && is_output(*mode) {
         true => resolve_polymorphic(inputs, &mut function.argtypes.clone(), *of),
         false => Ok(*of),

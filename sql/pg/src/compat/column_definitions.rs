@@ -43,7 +43,7 @@ pub(crate) fn attach(relation: &mut Relation, takes_list: impl Fn(u32) -> bool) 
 /// The list that [`attach`] has added to the arguments of a call.
 pub(crate) fn of_call(function: u32, arguments: &[Value]) -> Option<Vec<Field>> {
     let (Value::Record(list), declared) = arguments.split_last()? else { return None };
-    builtin::proc_by_oid(function).filter(|row| row.argtypes.len() == declared.len())?;
+    builtin::proc_by_oid(function).filter(|row| row.argtypes.len() <= declared.len())?;
     let field = |(name, kind): (&[String], &[Value])| match (name, kind) {
         ([name, _], [Value::Oid(oid), Value::Int4(type_mod)]) => {
             Some(Field { name: name.clone(), oid: *oid, type_mod: *type_mod })

@@ -15,6 +15,7 @@ use crate::{
     deparse::{
         display::{Display, tidied},
         only,
+        rule::RuleDeparser,
     },
     oids,
     oids::{INFORMATION_SCHEMA_NAME, OWN, object_of, oid_of},
@@ -107,7 +108,10 @@ impl Names {
     /// names are said without their schema. `pretty`: the function's second argument.
     pub fn shown(&self, what: Shown, oid: u32, (schemas, pretty): (&[String], bool)) -> Result<Option<String>> {
         let facts = Facts { schemas: schemas.to_vec(), ..Facts::default() };
-        self.shown_with(what, (oid, pretty), &facts)
+        match self.catalog().rule(oid).filter(|rule| what == Shown::Rule && rule.event != oids::VIEWS) {
+            Some(rule) => RuleDeparser { names: self, rule, facts: &facts, pretty }.definition().map(Some),
+            None => self.shown_with(what, (oid, pretty), &facts),
+        }
     }
 
     /// The value of one of PostgreSQL's functions about the catalog, by its `pg_proc.oid`.
@@ -329,7 +333,7 @@ impl Names {
         views.chain(functions).chain(catalog.triggers().map(|trigger| trigger.oid)).find(|oid| room.contains(oid))
     }
 
-    fn shown_with(&self, what: Shown, (oid, pretty): (u32, bool), facts: &Facts) -> Result<Option<String>> {
+    pub(super) fn shown_with(&self, what: Shown, (oid, pretty): (u32, bool), facts: &Facts) -> Result<Option<String>> {
         if what == Shown::View && (!pretty || self.is_misshown(oid, facts)?) {
             return Ok(self.query_of_view(oid, (self, facts))?.map(|query| format!("{query};")));
         }
@@ -378,13 +382,18 @@ impl Names {
 
     /// True for a view whose query the `rupg` crates would show with wrong types or operators.
     fn is_misshown(&self, view: u32, facts: &Facts) -> Result<bool> {
+        view_query(&Runtime::naming(facts, self), view)?
+            .map_or(Ok(false), |query| self.needs_preparation(&query, facts))
+    }
+
+    /// The same for any query.
+    pub(super) fn needs_preparation(&self, query: &rupg_analyze::Query, facts: &Facts) -> Result<bool> {
         let mut display = Display::new(self, &facts.schemas);
-        let Some(query) = view_query(&Runtime::naming(facts, self), view)? else { return Ok(false) };
         let mut prepared = query.clone();
         display.query(&mut prepared);
         crate::compat::merged_columns::make_unique(&mut prepared);
         only::mark(&mut prepared, &Runtime::naming(facts, self))?;
-        Ok(prepared != query)
+        Ok(prepared != *query)
     }
 
     /// The query of a view, with the names of `now`.
@@ -409,7 +418,7 @@ impl Names {
     }
 
     /// A query with the schemas of the aggregates that the search path lacks. rupg writes them without.
-    fn with_aggregates(&self, query: &str, schemas: &[String]) -> Result<String> {
+    pub(super) fn with_aggregates(&self, query: &str, schemas: &[String]) -> Result<String> {
         let aggregates = self.catalog().functions().filter(|function| function.kind == b'a');
         let objects = aggregates.filter_map(|function| self.object(object_of(function.oid)?));
         let hidden = Vec::from_iter(objects.filter(|object| !schemas.contains(&object.schema)));

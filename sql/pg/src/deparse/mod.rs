@@ -6,3 +6,4 @@ pub mod domains;
 pub(crate) mod only;
 pub mod plan_text;
 pub(crate) mod restate;
+mod rule;

@@ -24,6 +24,14 @@ pub struct SortOrder {
     precedes: Option<(u32, u32)>,
 }
 
+/// Compares two values of a type that are not NULL, in the type's default order.
+pub(crate) fn default_order(type_oid: u32, left: &Value, right: &Value) -> Result<Ordering> {
+    match fast_path::compare(left, right).filter(|_| fast_path::is_comparable(type_oid)) {
+        Some(order) => Ok(order),
+        None => Ok(super::stored_sort_key(type_oid, left)?.cmp(&super::stored_sort_key(type_oid, right)?)),
+    }
+}
+
 impl SortOrder {
     /// The order of an item of ORDER BY, GROUP BY or DISTINCT over values of this type.
     pub fn new(type_oid: u32, item: &SortGroup) -> Self {

@@ -1,9 +1,9 @@
 //! Under the collations "C" and "POSIX" only ASCII letters have a case and a class. rupg's tree has no collations.
 //!
 //! A COLLATE clause is kept in the upper bits of its operand's location. Collations are then derived bottom-up (manual, 24.2.2),
-//! and a call under "C" gets that collation as a last argument.
+//! and a call under "C" gets that collation as a last argument. A function in SQL passes it on to its parameters.
 
-use rupg_analyze::{Expr, ExprKind, FuncForm, Query, Relation, types};
+use rupg_analyze::{Expr, ExprKind, Func, FuncForm, Query, Relation, types};
 use rupg_common::Error;
 use rupg_sql::nodes::Node;
 use rupg_types::{Value, oid};
@@ -12,10 +12,10 @@ use crate::{
     Names,
     compat::source::scope::strings,
     functions::own,
-    oids::object_of,
+    oids::{SQL, object_of},
     parse::{
         parsed::parse,
-        walk::{each_node, each_query},
+        walk::{each_node, each_own_expr, each_query},
     },
 };
 
@@ -25,7 +25,9 @@ const POSIX: u32 = 951;
 /// Bits of a location: the expression has COLLATE "C", or another collation.
 const EXPLICIT_C: usize = 1 << 30;
 const EXPLICIT_DEFAULT: usize = 1 << 29;
-const MARKS: usize = EXPLICIT_C | EXPLICIT_DEFAULT;
+pub(crate) const MARKS: usize = EXPLICIT_C | EXPLICIT_DEFAULT;
+/// Both bits: a parameter that has the collation "C" without a clause.
+const IMPLICIT_C: usize = MARKS;
 
 /// The collation of an expression. Among the inputs of a call the greatest wins.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -72,13 +74,71 @@ pub(crate) fn mark(statement: &mut Node) -> Vec<usize> {
     let mut marked = Vec::new();
     each_node(statement, &mut |node| {
         let Node::CollateClause(clause) = node else { return };
-        let is_c = matches!(strings(&clause.collname).last(), Some("C" | "POSIX" | "ucs_basic"));
+        let names_c = matches!(strings(&clause.collname).last(), Some("C" | "POSIX" | "ucs_basic"));
         if let Some(place) = clause.arg.as_mut().and_then(location).filter(|place| **place as usize & MARKS == 0) {
-            *place |= (if is_c { EXPLICIT_C } else { EXPLICIT_DEFAULT }) as i32;
+            *place |= (if names_c { EXPLICIT_C } else { EXPLICIT_DEFAULT }) as i32;
             marked.push(*place as usize);
         }
     });
     marked
+}
+
+/// The same for the expressions that a definition stores: defaults, generated columns, checks of domains and conditions of triggers.
+pub(crate) fn mark_definition(definition: &mut Node) {
+    let parts = match definition {
+        Node::CreateStmt(table) => &mut table.tableElts[..],
+        Node::AlterTableStmt(alter) => &mut alter.cmds[..],
+        Node::ColumnDef(column) => &mut column.constraints[..],
+        Node::CreateDomainStmt(domain) => &mut domain.constraints[..],
+        Node::AlterTableCmd(command) => std::slice::from_mut(&mut command.def),
+        Node::AlterDomainStmt(alter) => std::slice::from_mut(&mut alter.def),
+        Node::Constraint(constraint) => std::slice::from_mut(&mut constraint.raw_expr),
+        Node::CreateTrigStmt(trigger) => std::slice::from_mut(&mut trigger.whenClause),
+        expression => {
+            mark(expression);
+            return;
+        }
+    };
+    parts.iter_mut().flatten().for_each(mark_definition);
+}
+
+/// The marks of a rule's text. rupg parses a rule by itself.
+pub(crate) fn marks_of_rule(text: &str) -> Vec<usize> {
+    match parse(text).ok().and_then(|mut all| all.pop()).map(|parsed| parsed.node) {
+        Some(Node::RuleStmt(rule)) => mark(&mut Node::List([rule.actions, vec![rule.whereClause]].concat())),
+        _ => Vec::new(),
+    }
+}
+
+/// Gives the marks of a text to a query that was analysed without them.
+pub(crate) fn restore(query: &mut Query, marks: &[usize]) {
+    if !marks.is_empty() {
+        each_own_expr(query, &mut |expr| {
+            expr.location = marks.iter().copied().find(|mark| Some(mark & !MARKS) == expr.location).or(expr.location);
+        });
+    }
+}
+
+/// Gives the collation "C" to a parameter without a clause.
+pub(crate) fn mark_input(expr: &mut Expr) {
+    let place = expr.location.unwrap_or(0);
+    if matches!(expr.kind, ExprKind::Param(_)) && place & MARKS == 0 {
+        expr.location = Some(place | IMPLICIT_C);
+    }
+}
+
+/// The argument types of a call of a user's function without the one that [`put_in`] has added, and whether the collation is "C".
+pub(crate) fn of_routine(declared: usize, types: &[u32]) -> (&[u32], bool) {
+    match types {
+        [rest @ .., oid::OID] if rest.len() == declared => (rest, true),
+        _ => (types, false),
+    }
+}
+
+/// The number of parameters of a user's function in SQL whose body is a string. Any other body has got its collations at its creation.
+fn string_body_parameters(function: u32, names: &Names) -> Option<usize> {
+    let known = names.catalog().function(function).filter(|_| object_of(function).is_some())?;
+    (known.lang == SQL && known.kind == b'f' && !known.src.is_empty()).then_some(known.argtypes.len())
 }
 
 /// Takes the mark from the position of an error.
@@ -99,7 +159,8 @@ pub(crate) fn of_call(function: u32, arguments: &[Value]) -> (&[Value], bool) {
 pub(crate) fn put_in(query: &mut Query, names: &Names) {
     let mut is_affected = |expr: &Expr, _| {
         let is_marked = expr.location.is_some_and(|place| place & MARKS != 0);
-        (is_marked || matches!(&expr.kind, ExprKind::Func(call) if own::uses_collation(call.oid))).then_some(())
+        let may_use = |function| own::uses_collation(function) || string_body_parameters(function, names).is_some();
+        (is_marked || matches!(&expr.kind, ExprKind::Func(call) if may_use(call.oid))).then_some(())
     };
     let mut targets = Vec::new();
     each_query(query, &mut |query| {
@@ -108,6 +169,15 @@ pub(crate) fn put_in(query: &mut Query, names: &Names) {
             Derivation { names, targets: &targets, levels: Vec::new(), view_marks: Vec::new() }.query(query);
         }
     });
+}
+
+/// The same for an expression by itself, which may read the row of the table with this oid.
+pub(crate) fn put_into_expression(expr: &mut Expr, table: Option<(u32, &Names)>) {
+    let no_names = Names::new();
+    let (table, names) = table.unwrap_or((0, &no_names));
+    let width = names.catalog().relation(table).map_or(0, |relation| relation.columns.len());
+    let columns = (0..width).map(|at| names.has_c_collation(table, at)).collect();
+    Derivation { names, targets: &[], levels: vec![vec![columns]], view_marks: Vec::new() }.expr(expr);
 }
 
 struct Derivation<'a> {
@@ -155,15 +225,30 @@ impl Derivation<'_> {
         columns
     }
 
+    /// Tells a call that its collation is "C", unless it has no use for that or knows it already.
+    fn add_argument(&self, call: &mut Func) {
+        let position = match string_body_parameters(call.oid, self.names) {
+            // A column definition list stays the last argument.
+            Some(count) if call.args.get(count).is_none_or(|added| added.ty != oid::OID) => {
+                let Ok(arguments) = rupg_analyze::expand_arguments(call) else { return };
+                call.args = arguments.into_owned();
+                count.min(call.args.len())
+            }
+            None if own::uses_collation(call.oid) && call.args.last().is_some_and(|last| last.ty != oid::OID) => {
+                call.args.len()
+            }
+            _ => return,
+        };
+        call.form = FuncForm::Call;
+        call.args.insert(position, Expr::new(ExprKind::Const(Value::Oid(C)), oid::OID));
+    }
+
     fn expr(&mut self, expr: &mut Expr) -> Collation {
         let inputs = self.inputs(expr);
         if let ExprKind::Func(call) = &mut expr.kind
             && inputs.is_c()
-            && own::uses_collation(call.oid)
-            && call.args.last().is_some_and(|last| last.ty != oid::OID)
         {
-            call.form = FuncForm::Call;
-            call.args.push(Expr::new(ExprKind::Const(Value::Oid(C)), oid::OID));
+            self.add_argument(call);
         }
         let in_view = self.view_marks.iter().copied().find(|mark| Some(mark & !MARKS) == expr.location);
         let mark = in_view.or(expr.location).unwrap_or(0) & MARKS;
@@ -172,7 +257,7 @@ impl Derivation<'_> {
             (EXPLICIT_C, _) => Collation::ExplicitC,
             (EXPLICIT_DEFAULT, _) => Collation::ExplicitDefault,
             (_, 0) => Collation::Default,
-            (_, of_type) => inputs.max(Collation::implicit(matches!(of_type, C | POSIX))),
+            (_, of_type) => inputs.max(Collation::implicit(mark == IMPLICIT_C || matches!(of_type, C | POSIX))),
         }
     }
 
@@ -199,7 +284,8 @@ impl Derivation<'_> {
     }
 }
 
-fn marks_of_view(view: u32, names: &Names) -> Option<Vec<usize>> {
+/// The marks of the query of a user's view.
+pub(crate) fn marks_of_view(view: u32, names: &Names) -> Option<Vec<usize>> {
     let definition = names.catalog().relation(view).filter(|_| object_of(view).is_some())?.view.as_ref()?;
     let mut query = match parse(&definition.text).ok()?.pop()?.node {
         Node::ViewStmt(create) => create.query?,

@@ -13,13 +13,13 @@ use rupg_func::Call;
 use rupg_pgcatalog::builtin::{self, ProcRow};
 use rupg_types::{
     Array, Value,
-    oid::{BOOL, BPCHAR, OID, RECORD, TEXT, TEXT_ARRAY, VARCHAR},
+    oid::{BOOL, BPCHAR, OID, RECORD, REGCONFIG, TEXT, TEXT_ARRAY, VARCHAR},
 };
 
 use crate::{
     Host, Names, SqlState,
     catalog::regression,
-    compat::{column_definitions, fifteen, nested_domains, text_search},
+    compat::{column_definitions, fifteen, nested_domains, partition_keys, text_search},
     extensions,
     functions::{
         c_collation, check_table, json_rows,
@@ -80,6 +80,10 @@ const NUMBER_INPUT: u32 = 42;
 const SUBSTRING_SIMILAR: u32 = 2074;
 const SUBSTRING_REGEX: u32 = 2073;
 const SIMILAR_TO_ESCAPE: u32 = 1986;
+/// `ts_debug(text)`, and the two functions of its body. rupg would run that body without the replacements.
+const TS_DEBUG_DEFAULT: u32 = 6184;
+pub(crate) const TS_DEBUG: u32 = 6183;
+const CURRENT_TS_CONFIG: u32 = 3759;
 /// `unnest(anyarray)`.
 pub(crate) const UNNEST: u32 = 2331;
 
@@ -259,7 +263,7 @@ pub(crate) fn is_replaced(function: u32) -> bool {
 pub(crate) fn register() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
-        crate::catalog::domain_checks::REPLACE_CALLS.get_or_init(|| replace_calls);
+        crate::catalog::domain_checks::REPLACE_CALLS.get_or_init(|| replace_in_check);
         let replaced = builtin::procs().iter().map(|row| row.oid).filter(|oid| is_replaced(*oid));
         for row in Vec::from_iter(replaced.filter_map(builtin::proc_by_oid)) {
             // A call by name means PostgreSQL's, where rupg has it; otherwise this one.
@@ -311,6 +315,12 @@ pub(crate) fn put_in(query: &mut Query) {
     });
 }
 
+/// Has the check of a domain or the condition of a trigger call them.
+pub(crate) fn replace_in_check(check: &mut Expr) {
+    replace_calls(check);
+    c_collation::put_into_expression(check, None);
+}
+
 /// Has an expression call them.
 pub(crate) fn replace_calls(expr: &mut Expr) {
     expr.each_mut(0, &mut |expr, _| {
@@ -331,6 +341,13 @@ pub(crate) fn replace_calls(expr: &mut Expr) {
         {
             let pattern = Expr::new(ExprKind::Func(plain_call(SIMILAR_TO_ESCAPE, call.args.split_off(1))), TEXT);
             *call = plain_call(SUBSTRING_REGEX, vec![call.args.remove(0), pattern]);
+        }
+        if let ExprKind::Func(call) = &mut expr.kind
+            && call.oid == TS_DEBUG_DEFAULT
+            && let Ok(document) = rupg_analyze::expand_arguments(call).map(Cow::into_owned)
+        {
+            let configuration = Expr::new(ExprKind::Func(plain_call(CURRENT_TS_CONFIG, Vec::new())), REGCONFIG);
+            (call.oid, call.args) = (TS_DEBUG, [vec![configuration], document].concat());
         }
         let function = match &mut expr.kind {
             ExprKind::Func(call) if call.oid == UNNEST && !gives_rows => return false,
@@ -470,7 +487,7 @@ fn in_hash_partition(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         return Ok(Value::Bool(false));
     };
     let key: Vec<(u32, Value)> = call.args.iter().copied().zip(arguments.iter().cloned()).skip(3).collect();
-    Ok(Value::Bool(rupg_func::partition_hash(&key)? % modulus == remainder))
+    Ok(Value::Bool(partition_keys::hash(key)? % modulus == remainder))
 }
 
 /// A text with each letter beyond ASCII in lower case, and as many letters as before.

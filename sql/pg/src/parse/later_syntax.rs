@@ -8,28 +8,18 @@ use super::regex_locale::each_path_item;
 
 /// The error of PostgreSQL 15 for a node that its grammar lacks.
 pub(crate) fn refusal(node: &Node) -> Option<Error> {
-    let function = match node {
+    match node {
         Node::RangeSubselect(query) if query.alias.is_none() => {
             let is_values = matches!(&query.subquery, Some(Node::SelectStmt(select)) if !select.valuesLists.is_empty());
             let (kind, keyword) = if is_values { ("VALUES", "VALUES") } else { ("subquery", "SELECT") };
             let error = Error::new(SqlState::SYNTAX_ERROR, format!("{kind} in FROM must have an alias"));
-            return Some(error.with_hint(format!("For example, FROM ({keyword} ...) [AS] foo.")));
+            Some(error.with_hint(format!("For example, FROM ({keyword} ...) [AS] foo.")))
         }
-        Node::JsonIsPredicate(_)
-        | Node::JsonObjectConstructor(_)
-        | Node::JsonObjectAgg(_)
-        | Node::JsonTable(_)
-        | Node::JsonArrayQueryConstructor(_) => {
-            return Some(Error::new(SqlState::SYNTAX_ERROR, "syntax error in an SQL/JSON expression"));
+        Node::JsonIsPredicate(_) | Node::JsonObjectConstructor(_) => {
+            Some(Error::new(SqlState::SYNTAX_ERROR, "syntax error in an SQL/JSON expression"))
         }
-        Node::JsonArrayConstructor(_) => "json_array",
-        Node::JsonArrayAgg(_) => "json_arrayagg",
-        Node::JsonScalarExpr(_) => "json_scalar",
-        Node::JsonSerializeExpr(_) => "json_serialize",
-        Node::JsonFuncExpr(_) => "json_exists, json_query or json_value",
-        _ => return None,
-    };
-    Some(Error::new(SqlState::UNDEFINED_FUNCTION, format!("function {function} does not exist")))
+        _ => None,
+    }
 }
 
 /// 42601 for a `jsonpath` with a later method.

@@ -4,6 +4,7 @@ pub mod copy;
 pub mod cursor;
 pub mod inner;
 pub(crate) mod json_subscripts;
+pub(crate) mod later_keywords;
 pub(crate) mod later_syntax;
 pub mod lexemes;
 pub(crate) mod lists;

@@ -5,7 +5,7 @@ use std::{ops::Range, sync::Arc};
 use rupg_common::{Error, Result, SqlState};
 use rupg_sql::{Lexer, nodes::Node, token};
 
-use crate::parse::{later_syntax, lists, number_syntax, walk::each_node};
+use crate::parse::{later_keywords, later_syntax, lists, number_syntax, tokens::Edits, walk::each_node};
 
 pub use rupg_analyze::WriteKind;
 
@@ -24,6 +24,8 @@ pub struct Parsed {
     pub(crate) has_collate: bool,
     /// The error for syntax that PostgreSQL 15 lacks. Stored definitions may have such syntax.
     pub(crate) later_syntax: Option<Error>,
+    /// The quotes that [`later_keywords`] has added to the client's text.
+    pub(crate) quotes: Option<Arc<Edits>>,
 }
 
 /// What a statement does.
@@ -41,6 +43,14 @@ pub enum Kind {
 
 /// The statements of a text. 42601 with the position in bytes.
 pub fn parse(text: &str) -> Result<Vec<Parsed>> {
+    let quotes = later_keywords::quotes(text);
+    let Some(quoted) = quotes.apply(text) else { return parse_verbatim(text) };
+    let quotes = Arc::new(quotes);
+    let statements = parse_verbatim(&quoted).map_err(|error| quotes.locate(error))?;
+    Ok(statements.into_iter().map(|parsed| Parsed { quotes: Some(Arc::clone(&quotes)), ..parsed }).collect())
+}
+
+fn parse_verbatim(text: &str) -> Result<Vec<Parsed>> {
     let (list, _notices) = rupg_sql::parse(text).map_err(|error| {
         let at = error.location;
         Error::from(error).with_position(at)
@@ -63,7 +73,7 @@ pub fn parse(text: &str) -> Result<Vec<Parsed>> {
                 later_syntax = later_syntax.take().or_else(|| later_syntax::refusal(part));
             });
             let (text, range) = (Arc::clone(&text), start..end);
-            statements.push(Parsed { node, text, range, is_corrected: false, has_collate, later_syntax });
+            statements.push(Parsed { node, text, range, is_corrected: false, has_collate, later_syntax, quotes: None });
         }
     }
     Ok(statements)

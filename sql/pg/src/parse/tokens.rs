@@ -78,7 +78,7 @@ impl<'a> Tokens<'a> {
 }
 
 /// Replacements in a text, in ascending order.
-#[derive(Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Edits(Vec<(Range<usize>, String)>);
 
 impl Edits {

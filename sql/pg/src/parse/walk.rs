@@ -1,6 +1,6 @@
 //! Ways through a parsed statement and through an analysed one.
 
-use rupg_analyze::{ExprKind, Query, Relation, Write};
+use rupg_analyze::{Expr, ExprKind, Query, Relation, Write};
 use rupg_sql::nodes::Node;
 
 use crate::parse::lists::children;
@@ -103,4 +103,23 @@ pub(crate) fn try_visit_mut<E>(
 /// Every place of a statement that reads a relation.
 pub(crate) fn each_relation(query: &mut Query, change: &mut impl FnMut(&mut Relation)) {
     visit_mut(query, &mut |query| query.relations.iter_mut().for_each(&mut *change));
+}
+
+/// Calls `change` for every node of a query's expressions, but not for those of its views, whose locations belong to other texts.
+pub(crate) fn each_own_expr(query: &mut Query, change: &mut dyn FnMut(&mut Expr)) {
+    each_query(query, &mut |query| {
+        let subqueries = query.relations.iter_mut().filter(|relation| relation.oid == 0);
+        subqueries.filter_map(|relation| relation.subquery.as_mut()).for_each(|inner| each_own_expr(inner, change));
+        for expr in query.exprs_mut() {
+            expr.each_mut(0, &mut |expr, depth| {
+                if depth == 0 {
+                    change(expr);
+                    if let ExprKind::SubLink(link) = &mut expr.kind {
+                        each_own_expr(&mut link.query, change);
+                    }
+                }
+                depth > 0
+            });
+        }
+    });
 }

@@ -1,4 +1,4 @@
-//! Partitioned tables and INHERITS (PostgreSQL 5.10, 5.11): which tables have the rows of another one, and which partition a new row belongs to.
+//! Partitioned tables and INHERITS (PostgreSQL 5.10, 5.11): which tables have the rows of another one.
 //!
 //! ```text
 //!   p  PARTITION BY RANGE (a)                   c INHERITS (b)
@@ -9,9 +9,7 @@
 use rupg_analyze::{Expr, node};
 use rupg_catalog::{PartitionBound, RangeDatum, RelKind, Relation};
 use rupg_common::{Error, Result};
-use rupg_exec::Router;
 use rupg_sql::nodes::{Node, PartitionBoundSpec};
-use rupg_types::Value;
 
 use crate::{
     Facts, Names, Shown,
@@ -175,18 +173,6 @@ fn key_types(parent: &Relation) -> Result<Vec<(u32, i32)>> {
         None => exprs.next().map(|expr| (expr.ty, expr.typmod)),
     };
     Ok(key.attrs.iter().filter_map(of).collect())
-}
-
-/// Finds the partitions of new rows.
-#[derive(Default)]
-pub struct PartitionRouter(Router);
-
-impl PartitionRouter {
-    /// The oid of the partition for a row of `table`, and the row with that partition's columns. 23514 if no partition takes it.
-    pub fn route(&mut self, table: u32, row: Vec<Value>, runtime: &Runtime<'_>) -> Result<(u32, Vec<Value>)> {
-        runtime.activate();
-        self.0.route(table, row, runtime)
-    }
 }
 
 #[cfg(test)]

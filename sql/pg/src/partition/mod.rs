@@ -2,3 +2,4 @@
 
 pub mod families;
 pub mod partition_bounds;
+pub(crate) mod router;

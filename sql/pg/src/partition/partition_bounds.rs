@@ -9,7 +9,9 @@ use rupg_types::{Value, oid};
 
 use crate::{
     Names,
-    functions::operators::{Strategy, compare, order_class},
+    compat::partition_keys,
+    eval::default_order,
+    functions::operators::{Strategy, order_class},
 };
 
 /// One level of a partitioned table.
@@ -23,7 +25,7 @@ pub struct PartitionBounds {
     bounds: Vec<Bound>,
     /// The [`order_class`] of each key.
     classes: Vec<u32>,
-    /// The keys have their default operator classes, and [`compare`] knows their values.
+    /// The keys have their default operator classes.
     is_comparable: bool,
 }
 
@@ -66,6 +68,10 @@ fn constant(stored: &str) -> Result<Value> {
 }
 
 impl Bound {
+    fn has_hash(&self, hash: u64) -> bool {
+        matches!(self, Bound::Hash { modulus, remainder } if hash % modulus == *remainder)
+    }
+
     fn read(stored: &PartitionBound) -> Result<Bound> {
         let edge = |datum: &RangeDatum| match datum {
             RangeDatum::MinValue => Ok(Edge::Min),
@@ -92,6 +98,7 @@ impl PartitionBounds {
     pub fn of(names: &Names, table: u32) -> Result<Option<Self>> {
         let Some(relation) = names.catalog().relation(table) else { return Ok(None) };
         let Some(key) = &relation.partition_key else { return Ok(None) };
+        crate::catalog::thread_types::include(names.types());
         let mut exprs = key.exprs.as_deref().map(node::read_list).transpose()?.unwrap_or_default().into_iter();
         let keys = Vec::from_iter(key.attrs.iter().filter_map(|&attnum| match relation.column(attnum) {
             Some(column) => Some(Expr::new(ExprKind::Var(Var { relation: 0, attnum, levels_up: 0 }), column.ty)),
@@ -111,7 +118,6 @@ impl PartitionBounds {
             if let Bound::List(values) = &mut bound {
                 values.sort_by(|left, right| this.order(0, left, right));
             }
-            this.is_comparable &= this.can_compare(&bound);
             all.push((child.oid, bound));
         }
         all.sort_by(|(_, left), (_, right)| this.bound_order(left, right));
@@ -130,12 +136,33 @@ impl PartitionBounds {
             Some(Bound::List(_)) => self.matching_lists(tests),
             Some(Bound::Range { .. }) => self.matching_ranges(tests),
             Some(Bound::Hash { .. }) if let Some(hash) = self.hash(tests) => {
-                let has =
-                    |bound: &Bound| matches!(bound, Bound::Hash { modulus, remainder } if hash % modulus == *remainder);
-                self.bounds.iter().map(has).collect()
+                self.bounds.iter().map(|bound| bound.has_hash(hash)).collect()
             }
             _ => vec![true; self.bounds.len()],
         }
+    }
+
+    /// The position of the partition that takes a row with this key. 42883 for a type without a hash function.
+    pub(super) fn find(&self, key: &[Value]) -> Result<Option<usize>> {
+        let found = match self.bounds.first() {
+            Some(Bound::Hash { .. }) => {
+                let hash = partition_keys::hash(self.keys.iter().map(|expr| expr.ty).zip(key.to_vec()).collect())?;
+                self.bounds.iter().position(|bound| bound.has_hash(hash))
+            }
+            Some(Bound::List(_)) => {
+                let has = |all: &[Value]| all.binary_search_by(|value| self.order(0, value, &key[0])).is_ok();
+                self.bounds.iter().position(|bound| matches!(bound, Bound::List(all) if has(all)))
+            }
+            Some(Bound::Range { .. }) if !key.iter().any(Value::is_null) => {
+                let place = Vec::from_iter(key.iter().cloned().map(Edge::Value));
+                let is_reached = |edge: &[Edge]| self.place_order(edge, &place).is_le();
+                let at =
+                    self.bounds.partition_point(|own| matches!(own, Bound::Range { upper, .. } if is_reached(upper)));
+                matches!(self.bounds.get(at), Some(Bound::Range { lower, .. }) if is_reached(lower)).then_some(at)
+            }
+            _ => None,
+        };
+        Ok(found.or_else(|| matches!(self.bounds.last(), Some(Bound::Default)).then(|| self.bounds.len() - 1)))
     }
 
     fn matching_lists(&self, tests: &[KeyTest]) -> Vec<bool> {
@@ -198,17 +225,7 @@ impl PartitionBounds {
             };
             Some((of, value))
         };
-        rupg_func::partition_hash(&self.classes.iter().enumerate().map(typed).collect::<Option<Vec<_>>>()?).ok()
-    }
-
-    fn can_compare(&self, bound: &Bound) -> bool {
-        let knows = |key: usize, value: &Value| value.is_null() || compare(self.classes[key], value, value).is_some();
-        let knows_edge = |(key, edge): (usize, &Edge)| !matches!(edge, Edge::Value(value) if !knows(key, value));
-        match bound {
-            Bound::List(values) => values.iter().all(|value| knows(0, value)),
-            Bound::Range { lower, upper } => lower.iter().enumerate().chain(upper.iter().enumerate()).all(knows_edge),
-            Bound::Hash { .. } | Bound::Default => true,
-        }
+        partition_keys::hash(self.classes.iter().enumerate().map(typed).collect::<Option<Vec<_>>>()?).ok()
     }
 
     /// NULL is the greatest value.
@@ -216,7 +233,7 @@ impl PartitionBounds {
         if left.is_null() || right.is_null() {
             return left.is_null().cmp(&right.is_null());
         }
-        compare(self.classes[key], left, right).unwrap_or(Ordering::Equal)
+        default_order(self.classes[key], left, right).unwrap_or(Ordering::Equal)
     }
 
     fn place_order(&self, left: &[Edge], right: &[Edge]) -> Ordering {

@@ -163,7 +163,7 @@ impl Names {
             return Ok(None);
         };
         base_type::prepare(&mut test, self.catalog())?;
-        crate::functions::own::replace_calls(&mut test);
+        crate::functions::own::replace_in_check(&mut test);
         let mut columns = Vec::new();
         test.each_mut(0, &mut |expr, _| {
             if let ExprKind::Var(var) = expr.kind {

@@ -16,7 +16,8 @@ use super::{
     portal::{Portal, Prepared, no_statement},
 };
 use crate::{
-    plan::{Analysis, PlanKind, PlanOptions, StatementPlan},
+    keyplan::KeyPlan,
+    plan::{Analysis, PlanKind, PlanOptions, QueryStatement, StatementPlan},
     statement::{Command, parse_one},
 };
 
@@ -28,6 +29,20 @@ fn portal_catalog(portal: &Portal, catalog: &Arc<CatalogSnapshot>) -> Arc<Catalo
         }
         _ => Arc::clone(catalog),
     }
+}
+
+/// A statement's text with the present names of its enum labels. `None` if none was renamed, or if the statement is to be read anew.
+fn with_renamed_labels(prepared: &Prepared, now: &CatalogSnapshot) -> Option<String> {
+    let Analysis { catalog: before, facts } = &**prepared.analysis.as_ref()?;
+    if before.of_kind(pg::ObjectKind::Type).all(|known| now.object(known.id) == Some(known))
+        || now.invalidates_beside_labels(before, prepared.plan.dependencies())
+    {
+        return None;
+    }
+    let original = QueryStatement::analyze(&prepared.sql, before, &prepared.declared, facts).ok()?;
+    let statements = Vec::from_iter(original.queries.iter().map(|query| query.statement()));
+    let names = catalog::names::of(&prepared.sql, now).ok()?;
+    pg::Statement::with_renamed_labels(&statements, &prepared.sql, &names, facts).ok()?
 }
 
 impl Session {
@@ -62,12 +77,21 @@ impl Session {
         Ok(())
     }
 
-    /// Replaces a key plan that reads an index that is newer than the statement's snapshot.
-    pub(super) fn avoid_newer_index(&mut self, portal: &mut Portal, catalog: &Arc<CatalogSnapshot>) -> SqlResult<()> {
+    /// Replaces a key plan that reads an index or a storage that is newer than the statement's snapshot, or may meet dead rows.
+    pub(super) fn fit_key_plan_to_snapshot(
+        &mut self,
+        portal: &mut Portal,
+        catalog: &Arc<CatalogSnapshot>,
+    ) -> SqlResult<()> {
         let PlanKind::Key(plan) = &portal.plan.kind else { return Ok(()) };
-        let Some(index) = plan.index().filter(|_| portal.plan.as_of.is_none()) else { return Ok(()) };
-        let read_ts = self.transaction.open().and_then(|open| open.fixed_snapshot());
-        match catalog.is_index_newer((plan.target().table.id, index.descriptor.id), read_ts) {
+        let Some(open) = self.transaction.open().filter(|_| portal.plan.as_of.is_none()) else { return Ok(()) };
+        let Some(read_ts) = open.fixed_snapshot().filter(|_| !matches!(**plan, KeyPlan::Insert(_))) else {
+            return Ok(());
+        };
+        let table = plan.target().table.id;
+        let is_newer = catalog.is_replaced_since(table, read_ts)
+            || plan.index().is_some_and(|index| catalog.is_index_newer((table, index.descriptor.id), Some(read_ts)));
+        match is_newer || open.txn.as_ref().is_some_and(kv::Txn::has_reinserted) {
             true => self.replace_key_plan(portal, catalog, None),
             false => Ok(()),
         }
@@ -103,14 +127,19 @@ impl Session {
     /// Plans a statement again, and keeps the result under the statement's name. 0A000 when its columns or parameters have changed.
     fn replan(&mut self, prepared: &Arc<Prepared>, snapshot: Arc<CatalogSnapshot>) -> SqlResult<Arc<Prepared>> {
         let (used, now) = (prepared.plan.dependencies(), self.facts_in(Arc::clone(&snapshot)));
-        let valid = prepared.analysis.clone().filter(|analysis| !snapshot.invalidates(&analysis.catalog, &used));
+        let renamed = with_renamed_labels(prepared, &snapshot);
+        let is_valid = |analysis: &Arc<Analysis>| renamed.is_some() || !snapshot.invalidates(&analysis.catalog, &used);
+        let valid = prepared.analysis.clone().filter(is_valid);
         let analysis =
             valid.unwrap_or_else(|| Arc::new(Analysis { catalog: Arc::clone(&snapshot), facts: now.clone() }));
         let version = snapshot.plan_version();
         let catalog = snapshot.without_later_namesakes(&analysis.catalog, &used).map_or(snapshot, Arc::new);
         let facts = pg::Facts { user: now.user, ..analysis.facts.clone() };
         let options = PlanOptions { declared: &prepared.declared, facts: &facts };
-        let plan = self.gateway.planner().plan(&prepared.sql, &prepared.command, &catalog, options)?;
+        let plan = match &renamed {
+            Some(sql) => self.gateway.planner().analyze(sql, &catalog, options, None)?,
+            None => self.gateway.planner().plan(&prepared.sql, &prepared.command, &catalog, options)?,
+        };
         if !(prepared.simple || plan.same_result(&prepared.plan)) || plan.param_types != prepared.plan.param_types {
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "cached plan must not change result type"));
         }

@@ -17,7 +17,7 @@ use catalog::{
     names,
     table_locks::Mode,
 };
-use pg::{Operation, WriteKind, families::PartitionRouter};
+use pg::{Operation, PartitionRouter, WriteKind};
 use planner::plan::{ModifyTable, NodeKind, OldRow, Plan, ResultTable};
 use table::{
     counters::Counter,

@@ -11,7 +11,9 @@ use rupg_pgcatalog::builtin::SessionType;
 use rupg_sql::nodes::Node;
 
 use super::references::Collector;
-use crate::{Facts, Names, catalog::aliases, oids::object_of, parse::parsed::not_yet, runtime::Runtime};
+use crate::{
+    Facts, Names, catalog::aliases, functions::c_collation, oids::object_of, parse::parsed::not_yet, runtime::Runtime,
+};
 
 /// The least location in a rule's text. The analyser also reads the texts of views and policies, whose locations stay below.
 const MIN_OFFSET: usize = 1 << 16;
@@ -43,6 +45,15 @@ impl<'a> BoundRules<'a> {
             names.catalog_mut().create_rule(moved, true, &[], &[])?;
         }
         Ok(BoundRules { statement, names, offset, relations, facts: facts.clone().with_markers(&texts), texts })
+    }
+
+    /// The marks of the COLLATE clauses of all rules.
+    pub(crate) fn collation_marks(&self) -> Vec<usize> {
+        let ends = self.relations.keys().skip(1).map(|start| start - self.offset).chain([self.texts.len()]);
+        let marks = self.relations.keys().zip(ends).flat_map(|(start, end)| {
+            c_collation::marks_of_rule(&self.texts[start - self.offset..end]).into_iter().map(move |mark| mark + start)
+        });
+        marks.collect()
     }
 
     /// The statements that run in place of this one; `None` if no rule applies.

@@ -10,7 +10,10 @@ use rupg_common::Result;
 use rupg_types::oid;
 
 use super::{Folder, function_volatility, substitute, volatility};
-use crate::{analyze::sql_body::SqlBody, oids::SQL, parse::walk::visit, runtime::Runtime, tree, tree::Volatility};
+use crate::{
+    analyze::sql_body::SqlBody, functions::c_collation, oids::SQL, parse::walk::visit, runtime::Runtime, tree,
+    tree::Volatility,
+};
 
 /// The cost of an argument that may be computed several times, in simple operators.
 const MAX_REPEATED_COST: f64 = 10.0;
@@ -37,7 +40,8 @@ fn only_query(function: &Function, arguments: &[Expr], runtime: &Runtime<'_>) ->
     let types = Vec::from_iter(arguments.iter().map(|argument| argument.ty));
     // The defaults of polymorphic parameters get their types only at the call.
     let has_open_default = function.nargdefaults > 0 && function.argtypes.iter().any(|of| is_polymorphic(*of));
-    if types.len() != function.argtypes.len() || has_open_default || !runtime.call_scope().tables.is_empty() {
+    let (declared, _) = c_collation::of_routine(function.argtypes.len(), &types);
+    if declared.len() != function.argtypes.len() || has_open_default || !runtime.call_scope().tables.is_empty() {
         return None;
     }
     let body = SqlBody::new(function.oid, runtime)
@@ -154,7 +158,7 @@ impl Folder<'_> {
             && result != oid::VOID
             && volatility(&body) <= function_volatility(function.oid)
             && (!function.strict || is_strict(&body))
-            && arguments.iter().enumerate().all(fits);
+            && arguments.iter().take(function.argtypes.len()).enumerate().all(fits);
         is_same.then_some(body)
     }
 }

@@ -59,6 +59,7 @@ impl Pruning {
 
     /// The ascending positions of the branches that can have rows. Fails where an expression does.
     pub fn surviving(&self, environment: &mut dyn Environment) -> SqlResult<Vec<usize>> {
+        environment.runtime().activate();
         let matches = self.matching(&self.steps, Vec::new(), &mut |value| value.eval(environment).map(Some))?;
         Ok((0..self.branches.len()).filter(|branch| matches[self.branches[*branch]]).collect())
     }

@@ -1,0 +1,42 @@
+//! A prepared statement keeps the values of its literals when an enum's label gets another name.
+
+use rupg_analyze::ExprKind;
+use rupg_common::Result;
+use rupg_sql::token;
+
+use crate::{
+    Facts, Names, Statement,
+    oids::object_of,
+    parse::{
+        tokens::{Edits, Tokens},
+        walk::each_own_expr,
+    },
+};
+
+impl Statement {
+    /// The `text` that these statements were analysed from, with the labels of `now` in its literals. `None` if no literal changes.
+    pub fn with_renamed_labels(all: &[&Statement], text: &str, now: &Names, facts: &Facts) -> Result<Option<String>> {
+        let (tokens, mut edits) = (Tokens::new(text), Edits::default());
+        for statement in all {
+            let (mut constants, before) = (Vec::new(), statement.names());
+            each_own_expr(&mut statement.query.clone(), &mut |expr| {
+                if let (ExprKind::Const(value), Some(location), Some(_)) =
+                    (&expr.kind, expr.location, object_of(expr.ty))
+                {
+                    constants.extend(tokens.at(location as i32).map(|at| (&tokens.all[at], expr.ty, value.clone())));
+                }
+            });
+            for (literal, of, value) in constants {
+                // The location of a policy's constant belongs to another text.
+                let written = literal.text().filter(|_| literal.kind == token::SCONST);
+                if written.is_some_and(|written| before.input(of, written, facts).is_ok_and(|own| own == value))
+                    && let Ok(Some(new)) = now.output(of, &value, facts)
+                    && before.output(of, &value, facts)?.as_ref() != Some(&new)
+                {
+                    edits.replace(literal.start..literal.end, format!("'{}'", new.replace('\'', "''")));
+                }
+            }
+        }
+        Ok(edits.apply(text))
+    }
+}

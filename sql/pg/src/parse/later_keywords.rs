@@ -1,0 +1,40 @@
+//! Words that became keywords after PostgreSQL 15. rupg's grammar takes them for names only in quotes, so they get quotes.
+
+use super::tokens::{Edits, Tokens};
+
+/// A reserved word.
+const SYSTEM_USER: &str = "system_user";
+/// These may name anything but a function. rupg's grammar still has the calls of the built-in `json_object`.
+const FUNCTIONS: [&str; 10] = [
+    "json_array",
+    "json_arrayagg",
+    "json_exists",
+    "json_objectagg",
+    "json_query",
+    "json_scalar",
+    "json_serialize",
+    "json_table",
+    "json_value",
+    "merge_action",
+];
+
+/// The edits that quote such names in a text.
+pub(crate) fn quotes(text: &str) -> Edits {
+    let mut edits = Edits::default();
+    // Most texts are spared the lexer.
+    let lower = text.to_ascii_lowercase();
+    if !["json_", "merge_action", SYSTEM_USER].iter().any(|part| lower.contains(part)) {
+        return edits;
+    }
+    let tokens = Tokens::new(text);
+    for (at, token) in tokens.all.iter().enumerate() {
+        let word = &lower[token.start..token.end];
+        if word == SYSTEM_USER || (FUNCTIONS.contains(&word) && tokens.word(at + 1) == "(") {
+            // Two quotes in a row would be a quote within a name.
+            let [before, behind] = [text[..token.start].ends_with('"'), text[token.end..].starts_with('"')]
+                .map(|touches| if touches { " " } else { "" });
+            edits.replace(token.start..token.end, format!("{before}\"{word}\"{behind}"));
+        }
+    }
+    edits
+}

@@ -1,0 +1,139 @@
+//! Tuple routing: the partition that takes a new row. It uses the same bounds and comparisons as pruning.
+
+use std::collections::{BTreeMap, btree_map::Entry};
+
+use rupg_analyze::ExprKind;
+use rupg_catalog::Relation;
+use rupg_common::{Error, Result, SqlState};
+use rupg_types::Value;
+
+use super::partition_bounds::PartitionBounds;
+use crate::{
+    Names, Runtime,
+    eval::{self, ColumnId, RowEnvironment, Scalar},
+    extensions::base_type,
+    functions::{c_collation, own},
+};
+
+/// The bytes of a value that an error shows, as in PostgreSQL.
+const MAX_SHOWN_BYTES: usize = 64;
+
+/// Finds the partitions of one statement's new rows.
+#[derive(Default)]
+pub struct PartitionRouter {
+    /// By the oid of a partitioned table.
+    levels: BTreeMap<u32, Level>,
+}
+
+/// A partitioned table with its direct partitions.
+struct Level {
+    bounds: PartitionBounds,
+    /// Over registers that are the positions of the table's columns.
+    keys: Vec<Scalar>,
+}
+
+impl Level {
+    fn new(table: u32, names: &Names) -> Result<Self> {
+        let bounds =
+            PartitionBounds::of(names, table)?.ok_or_else(|| Error::internal("a table has no partition key"))?;
+        let mut keys = Vec::new();
+        for mut key in bounds.keys.iter().cloned() {
+            base_type::prepare(&mut key, names.catalog())?;
+            own::replace_calls(&mut key);
+            c_collation::put_into_expression(&mut key, Some((table, names)));
+            key.each_mut(0, &mut |part, _| {
+                if let ExprKind::Var(var) = &part.kind {
+                    let position = u32::from(var.attnum.unsigned_abs()).saturating_sub(1);
+                    *part = eval::column(ColumnId(position), part.ty, part.typmod);
+                }
+                false
+            });
+            keys.push(Scalar::new(key));
+        }
+        Ok(Level { bounds, keys })
+    }
+
+    fn key(&self, row: &[Value], runtime: &Runtime<'_>) -> Result<Vec<Value>> {
+        self.keys.iter().map(|key| key.eval(&mut RowEnvironment::new(row, &[], runtime))).collect()
+    }
+
+    fn partition(&self, key: &[Value]) -> Result<Option<u32>> {
+        Ok(self.bounds.find(key)?.map(|at| self.bounds.partitions[at]))
+    }
+}
+
+impl PartitionRouter {
+    /// The oid of the partition for a row of `table`, and the row with that partition's columns. 23514 if no partition takes it.
+    pub fn route(&mut self, table: u32, mut row: Vec<Value>, runtime: &Runtime<'_>) -> Result<(u32, Vec<Value>)> {
+        runtime.activate();
+        let mut table = relation(table, runtime)?;
+        self.check_ancestors(table, &row, runtime)?;
+        while table.partition_key.is_some() {
+            let level = self.level(table.oid, runtime)?;
+            let key = level.key(&row, runtime)?;
+            let Some(partition) = level.partition(&key)? else {
+                let columns = rupg_func::partition_key_columns(table, runtime)?;
+                let values = shown(level.bounds.keys.iter().map(|key| key.ty), &key, runtime)?;
+                let message = format!("no partition of relation \"{}\" found for row", table.name);
+                let detail = format!("Partition key of the failing row contains ({columns}) = ({values}).");
+                return Err(violation(table, message, detail, runtime));
+            };
+            let partition = relation(partition, runtime)?;
+            (table, row) = (partition, convert(row, table, partition));
+        }
+        Ok((table.oid, row))
+    }
+
+    /// 23514 unless each table above `table` would pass the row on towards it.
+    fn check_ancestors(&mut self, table: &Relation, row: &[Value], runtime: &Runtime<'_>) -> Result<()> {
+        let mut child = table;
+        while let Some(partition) = &child.partition_of {
+            let (parent, level) = (relation(partition.parent, runtime)?, self.level(partition.parent, runtime)?);
+            if level.partition(&level.key(&convert(row.to_vec(), table, parent), runtime)?)? != Some(child.oid) {
+                let values = shown(table.columns.iter().map(|column| column.ty), row, runtime)?;
+                let message = format!("new row for relation \"{}\" violates partition constraint", table.name);
+                return Err(violation(table, message, format!("Failing row contains ({values})."), runtime));
+            }
+            child = parent;
+        }
+        Ok(())
+    }
+
+    fn level(&mut self, table: u32, runtime: &Runtime<'_>) -> Result<&Level> {
+        Ok(match self.levels.entry(table) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(slot) => slot.insert(Level::new(table, runtime.shared_names()?)?),
+        })
+    }
+}
+
+fn relation<'a>(oid: u32, runtime: &'a Runtime<'_>) -> Result<&'a Relation> {
+    let found = runtime.shared_names()?.catalog().relation(oid);
+    found.ok_or_else(|| Error::internal(format!("cache lookup failed for relation {oid}")))
+}
+
+/// A row in the column order of another table of its tree.
+fn convert(mut row: Vec<Value>, from: &Relation, to: &Relation) -> Vec<Value> {
+    if from.columns.iter().map(|column| &column.name).eq(to.columns.iter().map(|column| &column.name)) {
+        return row;
+    }
+    let positions = to.columns.iter().map(|column| from.columns.iter().position(|own| own.name == column.name));
+    let mut take = |at: usize| Some(std::mem::replace(row.get_mut(at)?, Value::Null));
+    positions.map(|at| at.and_then(&mut take).unwrap_or(Value::Null)).collect()
+}
+
+fn shown(types: impl Iterator<Item = u32>, values: &[Value], runtime: &Runtime<'_>) -> Result<String> {
+    let mut texts = Vec::new();
+    for (of, value) in types.zip(values) {
+        let mut text = if value.is_null() { "null".to_owned() } else { runtime.output(of, value)? };
+        if text.len() > MAX_SHOWN_BYTES {
+            text.replace_range(text.floor_char_boundary(MAX_SHOWN_BYTES).., "...");
+        }
+        texts.push(text);
+    }
+    Ok(texts.join(", "))
+}
+
+fn violation(table: &Relation, message: String, detail: String, runtime: &Runtime<'_>) -> Error {
+    rupg_func::with_table(Error::new(SqlState::CHECK_VIOLATION, message).with_detail(detail), table.oid, runtime)
+}

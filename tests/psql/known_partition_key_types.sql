@@ -1,8 +1,0 @@
--- Kind partition_key_types of tests/known_failures.txt.
-CREATE TABLE t (j jsonb) PARTITION BY LIST (j);
-CREATE TABLE t1 PARTITION OF t FOR VALUES IN ('1.0');
-INSERT INTO t VALUES ('1');
-CREATE TYPE mood AS ENUM ('good');
-CREATE TABLE h (m mood) PARTITION BY HASH (m);
-CREATE TABLE h0 PARTITION OF h FOR VALUES WITH (MODULUS 1, REMAINDER 0);
-INSERT INTO h VALUES ('good');
