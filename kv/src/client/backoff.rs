@@ -42,9 +42,11 @@ pub(crate) fn patience(lost: u32) -> Duration {
     FIRST_PATIENCE * (1 << lost.min(5))
 }
 
+/// A write of so many keys is large.
+pub(crate) const MANY_KEYS: usize = 512;
+
 /// The patience with a write of so many keys. To repeat a large one early only adds to the load that has made it slow.
 pub(crate) fn patience_for(keys: usize, usual: Duration) -> Duration {
-    const MANY_KEYS: usize = 512;
     if keys >= MANY_KEYS { usual.max(patience(2)) } else { usual }
 }
 
@@ -59,6 +61,11 @@ impl Backoff {
     /// How long the next attempt waits.
     pub(crate) fn patience(&self) -> Duration {
         patience(self.lost)
+    }
+
+    /// How many answers did not come.
+    pub(crate) fn losses(&self) -> u32 {
+        self.lost
     }
 
     /// An answer did not come.

@@ -14,6 +14,7 @@ use crate::{Error, Rows, Run, error::Refusal};
 use super::{
     Client, Route, ScanOptions,
     backoff::Backoff,
+    commit::MAX_REQUEST_BYTES,
     near::Source,
     read::{unexpected, wrong_answer},
     resolver::LockWait,
@@ -119,6 +120,9 @@ impl Client {
             // A repeated request would build and replicate the file once more.
             let patience = backoff.patience() * (1 + (here.bytes().len() >> 21) as u32);
             let attempt = self.attempt(&route, Body::Load(request), patience, deadline).await;
+            if here.bytes().len() >= MAX_REQUEST_BYTES {
+                deadline = self.renewed(deadline, &attempt, &backoff);
+            }
             let Some(reply) = self.settle(attempt, &mut backoff, deadline).await? else { continue };
             let Some(kv_response::Body::Load(response)) = reply.response.body else { return Err(wrong_answer("load")) };
             match response.error.map(Refusal::from) {

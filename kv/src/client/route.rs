@@ -282,6 +282,13 @@ impl Client {
         }
     }
 
+    /// The deadline of a large write after an attempt. Its first timeouts renew the deadline: under load they would use it up, and
+    /// minutes of work would be lost.
+    pub(crate) fn renewed(&self, deadline: Deadline, attempt: &Attempt, backoff: &Backoff) -> Deadline {
+        const RENEWALS: u32 = 3;
+        if matches!(attempt, Attempt::Lost(_)) && backoff.losses() < RENEWALS { self.deadline() } else { deadline }
+    }
+
     /// Cuts sorted items into runs that lie in one region each. `key` names an item's key.
     pub(crate) async fn group<T>(
         &self,

@@ -48,7 +48,7 @@ use crate::{Error, Reply, error::Refusal, planted::Planted};
 
 use super::{
     Client, CommitOptions,
-    backoff::{Backoff, patience_for},
+    backoff::{Backoff, MANY_KEYS, patience_for},
     buffer::{self, Buffer, Own},
     commit::{self, CommitJob, MAX_PARALLEL_FULL, MAX_REQUEST_BYTES, MAX_REQUEST_KEYS, Reads},
     held::Proof,
@@ -476,6 +476,9 @@ impl Hold {
             let attempt = client
                 .attempt(&route, Body::Prewrite(request), patience_for(inside, backoff.patience()), deadline)
                 .await;
+            if inside >= MANY_KEYS {
+                deadline = client.renewed(deadline, &attempt, &backoff);
+            }
             let Some(reply) = client.settle(attempt, &mut backoff, deadline).await? else { continue };
             let Some(kv_response::Body::Prewrite(response)) = reply.response.body else {
                 return Err(wrong_answer("prewrite"));

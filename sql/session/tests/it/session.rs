@@ -32,6 +32,7 @@ fn spilling_script(path: &std::path::Path) {
     let earlier = ["foreign_key_races", "serializable"];
     if !earlier.iter().any(|name| path.ends_with(name)) {
         run(path, support::spilling);
+        run(path, support::flushing);
     }
 }
 

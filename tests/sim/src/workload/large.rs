@@ -31,7 +31,8 @@ impl Tenant for Large {
     type Client = LargeClient;
 
     fn client_config(&self, _: &mut dyn rand::RngCore) -> kv::ClientConfig {
-        kv::ClientConfig { spill_bytes: 0, spill_rows: 0, ..kv::ClientConfig::default() }
+        // A single write leaves in the background; several are waited for.
+        kv::ClientConfig { spill_bytes: 250, flush_keys: 1, spill_rows: 0, ..kv::ClientConfig::default() }
     }
 
     fn move_in(&self, floor: Floor) -> BoxFuture<'static, Result<LargeClient, String>> {

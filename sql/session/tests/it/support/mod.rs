@@ -18,6 +18,11 @@ pub fn spilling() -> kv::local::Local {
     local_with(kv::ClientConfig { spill_bytes: 0, ..kv::ClientConfig::default() })
 }
 
+/// The same in the background, while the next statement runs.
+pub fn flushing() -> kv::local::Local {
+    local_with(kv::ClientConfig { flush_keys: 1, ..kv::ClientConfig::default() })
+}
+
 fn local_with(config: kv::ClientConfig) -> kv::local::Local {
     let borders: Vec<Bytes> = [100, 101, 102].map(|id| proto::keyspace::table_prefix(1, id)).into();
     kv::local::Local::start_with(&borders, Some(Arc::new(RowScan::default())), config)
