@@ -18,3 +18,10 @@ create rule r11 as on update to t do with w as (select 1 as x) insert into log (
 create rule r12 as on update to t do update log set (a, b) = (select 1, 'z'::text);
 select pg_get_ruledef(oid) from pg_rewrite where ev_class = 't'::regclass order by rulename;
 select pg_get_ruledef(oid, true) from pg_rewrite where rulename in ('r02', 'r05', 'r06', 'r07') order by rulename;
+-- A definition makes its rule again.
+create extension hstore;
+create table h (h hstore, d date);
+create rule again as on delete to h do (insert into h values ('a=>1', '2020-01-01'); insert into h select 'b=>2', '2020-01-02');
+select pg_get_ruledef(oid) as rule from pg_rewrite where rulename = 'again' \gset
+drop rule again on h;
+:rule

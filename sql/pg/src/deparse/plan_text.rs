@@ -6,6 +6,7 @@ use rupg_pgcatalog::builtin;
 use crate::{
     Runtime,
     functions::{
+        c_collation::written_arguments,
         operators::{Operator, row_comparison},
         own,
     },
@@ -96,7 +97,7 @@ impl ExprPrinter<'_> {
             }
             (FuncForm::ExplicitCast | FuncForm::ImplicitCast, [first, ..]) => self.cast(first, expr),
             (_, [text]) if function_name(call.oid) == "int4in" => self.cast(text, expr),
-            _ => format!("{}({})", quoted(function_name(call.oid)), self.list(&call.args, ", ")),
+            _ => format!("{}({})", quoted(function_name(call.oid)), self.list(written_arguments(call), ", ")),
         }
     }
 

@@ -193,9 +193,9 @@ impl Action<'_> {
             let Some(column) = self.table.columns.iter().find(|own| quoted(&own.name) == target) else {
                 return Ok(text);
             };
-            let facts = Facts::without_path();
+            let (facts, (base, _)) = (Facts::without_path(), types::below_domains(column.ty, -1));
             let runtime = Runtime::naming(&facts, self.deparser.names);
-            text += &format!("::{}", types::shown_with(rupg_func::base_type(column.ty), -1, &runtime));
+            text += &format!("::{}", types::shown_with(base, -1, &runtime));
         }
         let shown = self.select(&format!("{text} AS \"?\""), "")?;
         let tokens = Tokens::new(&shown);

@@ -5,6 +5,7 @@
 
 use rupg_analyze::{Expr, ExprKind, Func, FuncForm, Query, Relation, types};
 use rupg_common::Error;
+use rupg_pgcatalog::builtin;
 use rupg_sql::nodes::Node;
 use rupg_types::{Value, oid};
 
@@ -135,6 +136,18 @@ pub(crate) fn of_routine(declared: usize, types: &[u32]) -> (&[u32], bool) {
     }
 }
 
+/// The arguments of a call as they were written.
+pub(crate) fn written_arguments(call: &Func) -> &[Expr] {
+    let is_added = |count: usize| {
+        own::uses_collation(call.oid)
+            || object_of(call.oid).and(builtin::proc_by_oid(call.oid)).is_some_and(|row| row.argtypes.len() == count)
+    };
+    match &call.args[..] {
+        [rest @ .., last] if last.as_const() == Some(&Value::Oid(C)) && is_added(rest.len()) => rest,
+        all => all,
+    }
+}
+
 /// The number of parameters of a user's function in SQL whose body is a string. Any other body has got its collations at its creation.
 fn string_body_parameters(function: u32, names: &Names) -> Option<usize> {
     let known = names.catalog().function(function).filter(|_| object_of(function).is_some())?;
@@ -171,13 +184,13 @@ pub(crate) fn put_in(query: &mut Query, names: &Names) {
     });
 }
 
-/// The same for an expression by itself, which may read the row of the table with this oid.
+/// The same for an expression by itself, which may read the old and the new row of the table with this oid.
 pub(crate) fn put_into_expression(expr: &mut Expr, table: Option<(u32, &Names)>) {
     let no_names = Names::new();
     let (table, names) = table.unwrap_or((0, &no_names));
     let width = names.catalog().relation(table).map_or(0, |relation| relation.columns.len());
     let columns = (0..width).map(|at| names.has_c_collation(table, at)).collect();
-    Derivation { names, targets: &[], levels: vec![vec![columns]], view_marks: Vec::new() }.expr(expr);
+    Derivation { names, targets: &[], levels: vec![vec![columns; 2]], view_marks: Vec::new() }.expr(expr);
 }
 
 struct Derivation<'a> {

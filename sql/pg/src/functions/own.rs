@@ -315,8 +315,8 @@ pub(crate) fn put_in(query: &mut Query) {
     });
 }
 
-/// Has the check of a domain or the condition of a trigger call them.
-pub(crate) fn replace_in_check(check: &mut Expr) {
+/// Has the check of a domain call them.
+fn replace_in_check(check: &mut Expr) {
     replace_calls(check);
     c_collation::put_into_expression(check, None);
 }

@@ -163,7 +163,9 @@ impl Names {
             return Ok(None);
         };
         base_type::prepare(&mut test, self.catalog())?;
-        crate::functions::own::replace_in_check(&mut test);
+        crate::functions::own::replace_calls(&mut test);
+        let table = self.catalog().trigger(trigger).map(|own| (own.relation, self));
+        crate::functions::c_collation::put_into_expression(&mut test, table);
         let mut columns = Vec::new();
         test.each_mut(0, &mut |expr, _| {
             if let ExprKind::Var(var) = expr.kind {
