@@ -111,6 +111,13 @@ impl Scan {
         Scan { changed_after: ts, ..self }
     }
 
+    /// The same scan, which a serializable transaction does not count as read: for rows that its user never learns of.
+    #[must_use]
+    pub fn untracked(mut self) -> Self {
+        self.reader = None;
+        self
+    }
+
     /// The next page; `None` at the end.
     pub async fn next_page(&mut self) -> Result<Option<Page>, Error> {
         if self.options.pushdown.is_some() && !self.own.is_empty() {

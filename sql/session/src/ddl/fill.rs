@@ -113,7 +113,8 @@ struct Reading {
 
 impl Reading {
     fn new(table: &Table, index: IndexCodec, reader: &Txn) -> Self {
-        let scan = reader.scan(ScanOptions { range: table.rows(), page_bytes: PAGE_BYTES, ..Default::default() });
+        let scan =
+            reader.scan(ScanOptions { range: table.rows(), page_bytes: PAGE_BYTES, ..Default::default() }).untracked();
         let columns = &index.descriptor.columns;
         let is_wanted = |at: usize| index.labels().is_some() || columns.iter().any(|column| column.at == at);
         let wanted = (0..table.columns.len()).map(is_wanted).collect();
