@@ -50,6 +50,12 @@ impl NewestReads {
         self.place(key).fetch_max(number, Ordering::SeqCst);
     }
 
+    /// The same for any key.
+    pub(crate) fn note_all(&self) {
+        let number = self.count.fetch_add(1, Ordering::SeqCst) + 1;
+        self.last.iter().for_each(|place| _ = place.fetch_max(number, Ordering::SeqCst));
+    }
+
     /// A timestamp of PD's that was asked for in this life. The first one counts.
     pub(crate) fn name_life(&self, fresh: Timestamp) {
         let _ = self.life.compare_exchange(0, fresh.0, Ordering::SeqCst, Ordering::SeqCst);

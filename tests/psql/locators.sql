@@ -34,5 +34,14 @@ SELECT count(DISTINCT ctid), count(*) FILTER (WHERE ctid = :'some') FROM large;
 DELETE FROM large WHERE ctid IN (SELECT ctid FROM large WHERE id % 2 = 0);
 SELECT id FROM large WHERE ctid = :'some';
 SELECT count(*), sum(id) FROM large;
+-- Batches by hashed locators: those of the statement itself, and stored ones of which one is stale.
+CREATE TABLE hashed (id uuid PRIMARY KEY, n int UNIQUE);
+INSERT INTO hashed SELECT md5(i::text)::uuid, i FROM generate_series(1, 3000) i;
+CREATE TABLE stored AS SELECT ctid AS locator FROM hashed WHERE n BETWEEN 10 AND 15;
+ANALYZE hashed, stored;
+DELETE FROM hashed WHERE ctid IN (SELECT ctid FROM hashed ORDER BY n LIMIT 5);
+UPDATE hashed SET n = -n WHERE n = 14;
+SELECT n FROM stored JOIN hashed ON hashed.ctid = locator ORDER BY n;
+SELECT count(*), sum(n) FROM hashed;
 SET client_min_messages = warning;
 DROP SCHEMA locators CASCADE;

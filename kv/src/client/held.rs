@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use proto::{StoreId, Timestamp, wire::RowLockMode};
+use proto::{KeyRange, StoreId, Timestamp, wire::RowLockMode};
 
 use crate::row_locks::Place;
 
@@ -18,6 +18,8 @@ pub(crate) struct HeldRows {
     upgrades: BTreeMap<(Bytes, RowLockMode), usize>,
     /// How many downgrades were begun.
     downgrades: u64,
+    /// The anchors among `rows`, each with the range of its pack.
+    packs: BTreeMap<Bytes, KeyRange>,
 }
 
 /// Locks that their stores have to weaken.
@@ -34,6 +36,8 @@ pub(crate) struct Downgrade {
 pub(crate) struct Proof {
     pub(crate) key: Bytes,
     pub(crate) place: Option<Place>,
+    /// Of an anchor: the range of its pack.
+    pub(crate) pack: Option<Box<KeyRange>>,
 }
 
 #[derive(Debug)]
@@ -94,6 +98,7 @@ impl HeldRows {
     fn remove(&mut self, key: &Bytes) -> Option<StoreId> {
         let row = self.rows.remove(key)?;
         self.order.remove(&row.at);
+        self.packs.remove(key);
         if !self.upgrades.is_empty() {
             let modes = (key.clone(), RowLockMode::Probe)..=(key.clone(), RowLockMode::KeyWrite);
             for upgrade in Vec::from_iter(self.upgrades.range(modes).map(|(upgrade, _)| upgrade.clone())) {
@@ -178,9 +183,9 @@ impl HeldRows {
         taken
     }
 
-    /// How many rows are locked or asked for.
+    /// How many rows are locked or asked for, outside of packs.
     pub(crate) fn len(&self) -> usize {
-        self.rows.len()
+        self.rows.len() - self.packs.len()
     }
 
     /// Rows that nobody else may lock at all.
@@ -189,9 +194,52 @@ impl HeldRows {
         self.rows.iter().filter(move |(_, row)| exclusive(row)).map(|(key, _)| key)
     }
 
+    /// The shared locks of stored rows outside of packs, by mode and place. The keys ascend.
+    pub(crate) fn shared(&self) -> Vec<(RowLockMode, Place, Vec<Bytes>)> {
+        let mut groups = BTreeMap::new();
+        for (key, row) in self.rows.iter().filter(|(key, _)| !self.is_anchor(key)) {
+            if let Some(place) =
+                row.place.filter(|_| row.mode <= RowLockMode::Share && row.seen > Some(Timestamp::ZERO))
+            {
+                let group = groups.entry((row.mode, place.region, place.term)).or_insert((row.mode, place, Vec::new()));
+                group.2.push(key.clone());
+            }
+        }
+        groups.into_values().collect()
+    }
+
+    pub(crate) fn is_anchor(&self, key: &Bytes) -> bool {
+        self.packs.contains_key(key)
+    }
+
+    /// Asks for the anchor of a pack that begins with `first`. `owner` makes the key unique.
+    pub(crate) fn ask_anchor(&mut self, first: &Bytes, owner: Timestamp) -> Bytes {
+        let anchor = Bytes::from([first, &[0][..], &owner.0.to_be_bytes(), &self.asked.to_be_bytes()].concat());
+        if let Some(&HeldRow { mode, store, .. }) = self.rows.get(first) {
+            self.ask(std::slice::from_ref(&anchor), mode, store);
+        }
+        anchor
+    }
+
+    /// `anchor` stands for `keys` from now on. It is as old as the oldest of them, so going back releases none too early.
+    pub(crate) fn packed(&mut self, anchor: Bytes, keys: &[Bytes], place: Place) {
+        let rows = || keys.iter().filter_map(|key| self.rows.get(key));
+        let (oldest, seen) = (rows().map(|row| row.at).min(), rows().filter_map(|row| row.seen).max());
+        let (Some(at), [first, .., last], Some(row)) = (oldest, keys, self.rows.get_mut(&anchor)) else { return };
+        self.order.remove(&row.at);
+        (row.at, row.seen, row.place) = (at, seen, Some(place));
+        keys.iter().for_each(|key| _ = self.remove(key));
+        self.order.insert(at, anchor.clone());
+        self.packs.insert(anchor, KeyRange::new(first.to_vec(), [last, &[0][..]].concat()));
+    }
+
     /// What proves at the end that a row has been locked all the time.
     pub(crate) fn proof(&self, key: &Bytes) -> Proof {
-        Proof { key: key.clone(), place: self.rows.get(key).and_then(|row| row.place) }
+        Proof {
+            key: key.clone(),
+            place: self.rows.get(key).and_then(|row| row.place),
+            pack: self.packs.get(key).cloned().map(Box::new),
+        }
     }
 
     /// All but these (sorted) are somebody else's business from now on.
@@ -199,6 +247,7 @@ impl HeldRows {
         let stays = |key: &Bytes| proofs.binary_search_by(|proof| proof.key.cmp(key)).is_ok();
         self.rows.retain(|key, _| stays(key));
         self.order.retain(|_, key| stays(key));
+        self.packs.retain(|key, _| stays(key));
     }
 
     /// Stores that keep locks of it.

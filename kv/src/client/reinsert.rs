@@ -1,68 +1,101 @@
 //! Inserting a key that another transaction has deleted since this transaction's snapshot.
 //!
 //! That is no write conflict: the key is free and locked. But if the snapshot has the deleted row, the transaction sees two rows under
-//! one key from then on. A read returns one value for a key, so a read of that key at that snapshot fails with [`Error::Conflict`].
+//! one key from then on. Reads return its own row, and [`Txn::reinserted_in`] returns both.
+
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use proto::KeyRange;
+use proto::{KeyRange, Timestamp};
 
-use super::{
-    buffer::Own,
-    row_locks::LockedRow,
-    txn::{State, Txn},
-};
+use super::{row_locks::LockedRow, txn::Txn};
 use crate::Error;
 
-/// Reinserted keys of one transaction at most. They stay in memory when its writes are spilled.
-const MAX_REINSERTED: usize = 100_000;
+/// Bytes of one transaction's reinserted keys, with their deleted values, at most. They stay in memory when its writes are spilled.
+const MAX_REINSERTED_BYTES: usize = 32 << 20;
+/// What such a key costs besides its bytes, roughly.
+const KEY_OVERHEAD: usize = 128;
+
+/// The keys that a transaction inserts after others have deleted them since its snapshot.
+#[derive(Default)]
+pub(crate) struct Reinsertions {
+    /// For each key: when it was deleted, and its value in the snapshot.
+    keys: BTreeMap<Bytes, (Timestamp, Option<Bytes>)>,
+    bytes: usize,
+}
+
+impl Reinsertions {
+    pub(super) fn contains_key(&self, key: &[u8]) -> bool {
+        self.keys.contains_key(key)
+    }
+
+    fn visible_in<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = (Bytes, Timestamp, Bytes)> {
+        let keys = self.keys.range(range.start.clone()..).take_while(|(key, _)| range.contains(key));
+        keys.filter_map(|(key, (deleted_at, value))| Some((key.clone(), *deleted_at, value.clone()?)))
+    }
+}
+
+/// A key under which a transaction may see two values.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReinsertedKey {
+    /// The key.
+    pub key: Bytes,
+    /// The value in the snapshot.
+    pub deleted: Bytes,
+    /// The transaction's own value, if the handle sees one.
+    pub own: Option<Bytes>,
+}
 
 impl Txn {
     /// Prepares the insertion of `keys`, which were locked as `rows`, in a transaction with one snapshot. Asks the stores only about keys
-    /// that were deleted since the snapshot. [`Error::Conflict`] for such a key that a serializable transaction has read.
+    /// that were deleted since the snapshot. [`Error::Conflict`] for such a key that a serializable transaction has read, and beyond
+    /// 32 MiB of such keys and their rows.
     pub async fn prepare_insert(&self, keys: &[Bytes], rows: &[LockedRow]) -> Result<(), Error> {
-        let (snapshot, mut deleted) = (self.first_snapshot(), Vec::new());
+        let (snapshot, mut deleted) = (self.first_snapshot(), BTreeMap::new());
         for (key, row) in keys.iter().zip(rows) {
             if row.value.is_none()
                 && row.commit_ts > snapshot
                 && (self.own(key).is_none() || self.state()?.buffer.is_inserted(key))
+                && !self.state()?.reinserted.contains_key(key)
             {
-                let count = self.state()?.reinserted.len() + deleted.len();
-                if count >= MAX_REINSERTED || self.has_read(key) {
+                if self.has_read(key) {
                     return Err(Error::Conflict { key: key.clone() });
                 }
-                deleted.push(key.clone());
+                deleted.insert(key.clone(), row.commit_ts);
             }
         }
         if deleted.is_empty() {
             return Ok(());
         }
-        deleted.sort_unstable();
-        deleted.dedup();
-        let visible = self.asking().read_many(deleted.clone(), self.at(snapshot)).await?;
-        let mut state = self.state()?;
-        for key in deleted {
-            let is_visible = visible.binary_search_by(|pair| pair.key.cmp(&key)).is_ok();
-            *state.reinserted.entry(key).or_default() |= is_visible;
+        let visible = self.asking().read_many(deleted.keys().cloned().collect(), self.at(snapshot)).await?;
+        let reinserted = &mut self.state()?.reinserted;
+        for (key, deleted_at) in deleted {
+            let value = visible.binary_search_by(|pair| pair.key.cmp(&key)).ok().map(|at| visible[at].value.clone());
+            reinserted.bytes += KEY_OVERHEAD + key.len() + value.as_ref().map_or(0, Bytes::len);
+            if reinserted.bytes > MAX_REINSERTED_BYTES {
+                return Err(Error::Conflict { key });
+            }
+            reinserted.keys.insert(key, (deleted_at, value));
         }
         Ok(())
     }
 
-    /// Whether it has inserted a key that was deleted since its snapshot. Only a read of that very key notices the two rows.
+    /// Whether it has inserted a key that was deleted since its snapshot.
     pub fn has_reinserted(&self) -> bool {
-        !self.inner.state.lock().reinserted.is_empty()
+        !self.inner.state.lock().reinserted.keys.is_empty()
     }
 
-    /// [`Error::Conflict`] if this handle sees both a deleted row and the transaction's own row under `key`.
-    pub(super) fn check_single_version(&self, state: &State, key: &[u8]) -> Result<(), Error> {
-        let sees_both = state.reinserted.get(key) == Some(&true)
-            && self.read_ts_taken() == Some(self.first_snapshot())
-            && (state.spilled.is_some() || state.own(key, self.generation()) != Own::Unknown);
-        if sees_both { Err(Error::Conflict { key: Bytes::copy_from_slice(key) }) } else { Ok(()) }
-    }
-
-    /// The first key of `range` for which [`Txn::check_single_version`] fails.
-    pub(super) fn key_with_two_versions(&self, state: &State, range: &KeyRange) -> Option<Bytes> {
-        let keys = state.reinserted.range(range.start.clone()..).map(|(key, _)| key);
-        keys.take_while(|key| range.contains(key)).find(|key| self.check_single_version(state, key).is_err()).cloned()
+    /// Those keys of `range` that have a value in the snapshot, ascending.
+    pub async fn reinserted_in(&self, range: &KeyRange) -> Result<Vec<ReinsertedKey>, Error> {
+        let (keys, mut found) = (Vec::from_iter(self.state()?.reinserted.visible_in(range)), Vec::new());
+        for (key, deleted_at, deleted) in keys {
+            let own = match self.own(&key) {
+                // At the time of the deletion only a spilled write gives the key a value.
+                None if self.has_spilled() => self.asking().read_at(key.clone(), self.at(deleted_at)).await?,
+                own => own.flatten(),
+            };
+            found.push(ReinsertedKey { key, deleted, own });
+        }
+        Ok(found)
     }
 }

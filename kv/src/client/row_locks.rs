@@ -238,6 +238,10 @@ impl Txn {
             }
         }
         let mut rows = self.lock_any_order(keys, ask, lock, snapshot).await?;
+        if let Some(substitute) = &self.substitute {
+            let newer = rows.iter_mut().zip(keys).filter(|(_, key)| substitute.newer_keys().contains(*key));
+            newer.for_each(|(row, _)| row.commit_ts = row.commit_ts.max(substitute.ts.next()));
+        }
         for (row, own) in rows.iter_mut().zip(own) {
             let Some(((generation, value), version, is_reinserted)) = own else { continue };
             (row.value, row.own_change) = (value, self.change_in(generation));
@@ -288,7 +292,9 @@ impl Txn {
     /// Makes the shared locks exclusive where nobody else holds the row, and leaves them to the next spill.
     pub(super) async fn escalate_shared_locks(&self) -> Result<(), Error> {
         let lock = RowLock { mode: RowLockMode::Update, on_locked: OnLocked::Skip, absent: true, label: Bytes::new() };
-        let keys = Vec::from_iter(self.state()?.locks.locked().cloned());
+        let keys = self
+            .state()
+            .map(|state| Vec::from_iter(state.locks.locked().filter(|key| !state.locks.is_anchor(key)).cloned()))?;
         let (mut rest, mut waits) = (&keys[..], Waits::new(self.client(), None));
         while !rest.is_empty() {
             let rows = self.lock_head(rest, &lock, &mut waits).await?;
@@ -337,7 +343,7 @@ impl Txn {
         Ok(rows)
     }
 
-    /// Asks the region of the first of `keys` for those that lie in it: their rows, or none when it has to be asked again.
+    /// Asks the region of the first of `keys` for those that lie in it: the first of their rows, or none when it has to be asked again.
     async fn lock_head(&self, keys: &[Bytes], lock: &RowLock, waits: &mut Waits) -> Result<Vec<LockedRow>, Error> {
         let client = self.asking();
         let route = client.locate(&keys[0], waits.deadline).await?;
@@ -357,13 +363,13 @@ impl Txn {
         waits.snapshot_ts = response.snapshot_ts;
         match response.error.map(Refusal::from) {
             None if response.waiting => Ok(Vec::new()),
-            None if response.rows.len() == keys.len() => {
+            None if (1..=keys.len()).contains(&response.rows.len()) => {
                 let place = Place { region: RegionId(response.region_id), term: Term(response.term) };
                 self.granted((keys, place), lock, response.rows)
             }
             None => Err(wrong_answer("row lock")),
             Some(Refusal::Locked(lock)) => {
-                Box::pin(client.clear_lock(&lock, &mut waits.locks, waits.deadline)).await?;
+                client.clear_lock(&lock, &mut waits.locks, waits.deadline).await?;
                 Ok(Vec::new())
             }
             Some(refusal) => Err(unexpected(refusal)),
@@ -386,9 +392,9 @@ impl Txn {
             mode: lock.mode as i32,
             policy: policy as i32,
             absent: lock.absent,
-            ttl_ms: self.client().inner.config.lock_ttl.as_millis() as u64,
+            ttl_ms: self.inner.lock_ttl().as_millis() as u64,
             label: lock.label.slice(..lock.label.len().min(MAX_LABEL_BYTES)),
-            spilled: self.has_spilled(),
+            spilled: self.may_have_spilled(keys),
             twin: self.twin().0,
             held,
             downgrades,
@@ -416,13 +422,16 @@ impl Txn {
                 let is_hint = lock.mode == RowLockMode::Probe && commit_ts > self.first_snapshot();
                 if let (false, Some(reads)) = (row.skipped || is_hint, &mut state.reads) {
                     // That it is not there, nothing else keeps true.
-                    reads.add_key(key);
+                    reads.add_key(key, self.read_ts_taken())?;
                 }
             } else if !state.locks.granted(key, lock.mode, commit_ts, place) {
                 // The first lock went with a leader, and somebody wrote before this one.
                 return Err(Error::Conflict { key: key.clone() });
             }
-            let fate = match row.row_end {
+            // A spilled reinsertion is another row than the one that was deleted.
+            let is_reinserted = row.own_generation > 0 && state.reinserted.contains_key(key);
+            let commit_ts = if is_reinserted { Timestamp::ZERO } else { commit_ts };
+            let fate = match row.row_end.filter(|_| !is_reinserted) {
                 None => RowFate::Same,
                 Some(end) if !end.moved => RowFate::Deleted,
                 Some(end) if end.new_key.is_empty() => RowFate::Untraceable,
@@ -551,6 +560,9 @@ impl Client {
         proofs: Vec<Proof>,
         deadline: Deadline,
     ) -> Result<(), Error> {
+        for anchor in proofs.iter().filter(|proof| proof.pack.is_some()) {
+            Box::pin(self.check_pack(start_ts, anchor, deadline)).await?;
+        }
         let regions = proofs.chunk_by(|a, b| a.place == b.place);
         let checks = Vec::from_iter(regions.map(|proofs| self.check_region_rows(start_ts, proofs, deadline)));
         try_join_all(checks).await.map(drop)
@@ -567,15 +579,12 @@ impl Client {
             let route = self.locate(&first.key, deadline).await?;
             let inside = rest.partition_point(|proof| route.region.range.contains(&proof.key)).clamp(1, MAX_KEYS);
             let (asked, others) = rest.split_at(inside);
-            let elsewhere = |proof: &&Proof| proof.place.is_none_or(|place| place.region != route.region.id);
-            if let Some(proof) = asked.iter().find(elsewhere) {
-                return Err(Error::Conflict { key: proof.key.clone() });
-            }
+            let granted = first.place.ok_or_else(|| Error::Conflict { key: first.key.clone() })?;
             let body = Body::RowLocks(RowLocksRequest {
                 start_ts: start_ts.0,
                 action: RowLocksAction::Check as i32,
                 keys: asked.iter().map(|proof| proof.key.clone()).collect(),
-                terms: asked.iter().map(|proof| proof.place.map_or(0, |place| place.term.0)).collect(),
+                granted: Some(granted.into()),
                 ..RowLocksRequest::default()
             });
             let attempt = self.attempt(&route, body, backoff.patience(), deadline).await;

@@ -18,16 +18,17 @@
 //! nothing was committed under its key since the lock's owner saw it, and a lock that no write follows is
 //! asked for once more while its transaction commits ([`RowLocks::holds`]). What is lost with a leader costs its
 //! owners a 40001 and nothing else. So an entry belongs to a [`Place`], a region and a term: of another term of that
-//! region nothing counts any more. A split keeps the entries, for the store that led both halves goes on. Who waits goes on
+//! region nothing counts any more. A split keeps the entries, and their proofs where this store is the new region's first leader. Who waits goes on
 //! waiting in the next term of the same leader, and may be granted there what another leader had granted it before: an
 //! owner names the term in which it was told that it holds a row.
 //!
 //! An owner that is not heard of (requests, [`RowLocks::keep`]) loses everything at the time it was told. Nothing here
 //! has a timer: whoever comes or asks again finds what has run out.
 
+mod packs;
 mod wait_edges;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque, btree_map::Entry};
 
 use bytes::Bytes;
 use proto::{KeyRange, RegionId, Term, Timestamp, wire::RowLockMode};
@@ -46,6 +47,9 @@ const CROWD: usize = 32;
 /// but once in this time: each of n waiters asks again and again.
 const CROWD_REFRESH: std::time::Duration = std::time::Duration::from_millis(100);
 
+/// Splits that are remembered. A lock from before them cannot be proven.
+const MAX_SPLITS: usize = 4096;
+
 /// Where a lock is valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place {
@@ -53,6 +57,18 @@ pub struct Place {
     pub region: RegionId,
     /// Of its leader.
     pub term: Term,
+}
+
+impl From<proto::wire::RowLockPlace> for Place {
+    fn from(place: proto::wire::RowLockPlace) -> Self {
+        Place { region: RegionId(place.region_id), term: Term(place.term) }
+    }
+}
+
+impl From<Place> for proto::wire::RowLockPlace {
+    fn from(place: Place) -> Self {
+        Self { region_id: place.region.0, term: place.term.0 }
+    }
 }
 
 /// What a transaction wants.
@@ -145,7 +161,10 @@ impl Owner {
 pub struct RowLocks {
     rows: BTreeMap<Bytes, Row>,
     owners: BTreeMap<Timestamp, Owner>,
+    packs: Vec<packs::Pack>,
     swept: Instant,
+    /// The places before and after each of the latest splits, oldest first.
+    splits: VecDeque<(Place, Place)>,
 }
 
 /// Whether a lock in mode `held` keeps another transaction from mode `wanted` (PostgreSQL manual, table 13.3).
@@ -170,12 +189,16 @@ impl RowLocks {
     pub fn claim(&mut self, key: &Bytes, place: Place, claim: Claim, now: Instant, grants: &mut Vec<Grant>) -> Claimed {
         self.sweep(now);
         self.bury(claim.owner, now, grants);
-        self.refresh(key, Some(place), now, grants);
-        if self.rows.len() >= MAX_ROWS && !self.rows.contains_key(key) {
-            return Claimed::Full;
-        }
         let Claim { owner, mode, until, label, twin, downgrades } = claim;
-        let claimed = self.rows.entry(key.clone()).or_default().claim(Part { owner, mode, place });
+        let (part, is_full) = (Part { owner, mode, place }, self.rows.len() >= MAX_ROWS);
+        let claimed = match self.rows.entry(key.clone()) {
+            Entry::Vacant(_) if is_full => return Claimed::Full,
+            Entry::Vacant(free) => free.insert(Row::default()).claim(part),
+            Entry::Occupied(_) => {
+                self.refresh(key, Some(place), now, grants);
+                self.rows.entry(key.clone()).or_default().claim(part)
+            }
+        };
         let entry = self.owners.entry(owner).or_insert_with(|| Owner::until(until));
         entry.until = entry.until.max(until);
         (entry.label, entry.twin) = (label, twin);
@@ -187,7 +210,10 @@ impl RowLocks {
     /// The transactions that hold a row of `range`, or wait for one.
     pub fn owners_in(&self, range: &KeyRange) -> BTreeSet<Timestamp> {
         let rows = self.rows.range(range.start.clone()..).take_while(|(key, _)| range.contains(key));
-        rows.flat_map(|(_, row)| row.holders.iter().chain(&row.queue)).map(|part| part.owner).collect()
+        rows.flat_map(|(_, row)| row.holders.iter().chain(&row.queue))
+            .map(|part| part.owner)
+            .chain(self.pack_owners(range))
+            .collect()
     }
 
     /// A written lock of `holder` stands on a row that `claimant` was given: the holder goes before it, until then if nothing is
@@ -219,6 +245,7 @@ impl RowLocks {
                 self.drop_parts(key, |part| part.owner == owner, &mut grants);
             }
         }
+        self.drop_packs(owner);
         grants
     }
 
@@ -310,6 +337,9 @@ impl RowLocks {
         place: Place,
         now: Instant,
     ) -> Option<Timestamp> {
+        if let Some((packer, _)) = self.blocking_pack(key, owner, mode, place, now) {
+            return Some(packer);
+        }
         let others = self.rows.get(key)?.holders.iter().filter(|part| part.owner != owner);
         let mut others = others.filter(|part| conflicts(part.mode, mode) && !part.is_stale(place));
         others.find(|part| self.is_alive(part.owner, now)).map(|part| part.owner)
@@ -325,6 +355,24 @@ impl RowLocks {
     pub fn holds(&self, key: &[u8], owner: Timestamp, place: Place, now: Instant) -> bool {
         let held = |part: &Part| part.owner == owner && part.place == place;
         self.rows.get(key).is_some_and(|row| row.holders.iter().any(held)) && self.is_alive(owner, now)
+    }
+
+    /// This store has split a region as the leader of `parent`. `child` is a new region in the first term that can have a leader.
+    pub fn split(&mut self, parent: Place, child: Place) {
+        if self.splits.len() == MAX_SPLITS {
+            self.splits.pop_front();
+        }
+        self.splits.push_back((parent, child));
+    }
+
+    /// Whether no other leader has had the rows of `present`, which this store leads, since it led them as `granted`.
+    pub fn continues(&self, granted: Place, mut present: Place) -> bool {
+        let mut splits = self.splits.iter().rev();
+        while present != granted {
+            let Some((parent, _)) = splits.find(|(_, child)| *child == present) else { return false };
+            present = *parent;
+        }
+        true
     }
 
     /// Rows held or waited for.
@@ -374,13 +422,18 @@ impl RowLocks {
                 self.owners.remove(&owner);
             }
         }
+        self.drop_packs(owner);
     }
 
     fn drop_parts(&mut self, key: &Bytes, gone: impl Fn(&Part) -> bool, grants: &mut Vec<Grant>) {
-        if let Some(row) = self.rows.get_mut(key) {
-            row.holders.retain(|part| !gone(part));
-            row.queue.retain(|part| !gone(part));
+        let Entry::Occupied(mut entry) = self.rows.entry(key.clone()) else { return };
+        let row = entry.get_mut();
+        row.holders.retain(|part| !gone(part));
+        row.queue.retain(|part| !gone(part));
+        if !row.queue.is_empty() {
             self.settle(key, grants);
+        } else if row.holders.is_empty() {
+            entry.remove();
         }
     }
 
@@ -474,5 +527,24 @@ impl Row {
 
     fn is_blocked_by_holder(&self, claim: &Part) -> bool {
         self.holders.iter().any(|part| part.owner != claim.owner && conflicts(part.mode, claim.mode))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_place_continues_through_splits_but_through_no_election() {
+        let place = |region, term| Place { region: RegionId(region), term: Term(term) };
+        let mut locks = RowLocks::default();
+        locks.split(place(2, 9), place(3, 6));
+        locks.split(place(3, 6), place(4, 6));
+        locks.split(place(3, 8), place(5, 6));
+        let present = [place(2, 9), place(3, 6), place(4, 6), place(2, 10), place(3, 8), place(5, 6)];
+        assert_eq!(
+            present.map(|present| locks.continues(place(2, 9), present)),
+            [true, true, true, false, false, false]
+        );
     }
 }

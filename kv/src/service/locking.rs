@@ -9,7 +9,8 @@
 //! queue like any other. Mostly it has committed, has given its row locks up, and that commit will be here in a moment. Otherwise,
 //! and at once if it has spilled, the claimant is told of the lock, and asks its primary.
 //!
-//! A request for rows does not wait for the holder of a key that has no committed row.
+//! A request for rows does not wait for the holder of a key that has no committed row. It waits only at its first key, and
+//! otherwise answers for the keys before: those among them without a row must be free again while it waits.
 //!
 //! A request waits no longer than [`SLICE`] and is then told to come again: its place in the queue stays, and a leader
 //! that is none any more is noticed.
@@ -82,7 +83,7 @@ impl Call<'_> {
         if let Err(refused) = self.check_timestamp(Timestamp(request.start_ts)).await? {
             return Ok(LockRowsResponse { error: Some(refused), ..Default::default() });
         }
-        let keys = &request.keys;
+        let (keys, owner) = (&request.keys, Timestamp(request.start_ts));
         if keys.len() > MAX_LOCK_KEYS || !keys.is_sorted_by(|a, b| a < b) {
             let reason = "the keys of a lock request are too many, not sorted, or not distinct";
             let refused = Fault::corrupt(b"", reason).into();
@@ -99,11 +100,24 @@ impl Call<'_> {
                 return Ok(LockRowsResponse { error: Some(fault.into()), ..Default::default() });
             }
         };
-        for key in &request.keys {
-            if own.contains(key) || unlocked.contains_key(key) {
-                continue;
-            }
-            match self.take_row(key, place, request, SLICE).await? {
+        for (at, key) in request.keys.iter().enumerate() {
+            let ends_early = at > 0 && !request.absent;
+            let row = match own.contains(key) {
+                true if request.mode() >= RowLockMode::Update
+                    && self.inner.rows.blocker(key, owner, request.mode(), place).is_some() =>
+                {
+                    Box::pin(self.outwait_sharers(key, place, request)).await?
+                }
+                false if !unlocked.contains_key(key) => {
+                    self.take_row(key, place, request, if ends_early { Duration::ZERO } else { SLICE }).await?
+                }
+                _ => continue,
+            };
+            match row {
+                Row::Waiting if ends_early => {
+                    request.keys.truncate(at);
+                    break;
+                }
                 Row::Held => {}
                 Row::Skipped => {
                     unlocked.insert(key.clone(), LockedRow { skipped: true, ..Default::default() });
@@ -115,9 +129,20 @@ impl Call<'_> {
                 }
             }
         }
+        self.read_taken(request, place, &unlocked, &own).await
+    }
+
+    /// Reads the rows once no other transaction has a written lock there, or reports such a lock.
+    async fn read_taken(
+        &self,
+        request: &LockRowsRequest,
+        place: Place,
+        unlocked: &BTreeMap<Bytes, LockedRow>,
+        own: &BTreeSet<Bytes>,
+    ) -> Result<LockRowsResponse, RegionError> {
         let mut before = None;
         loop {
-            let (key, lock) = match self.read_locked(request, &unlocked, &own).await? {
+            let (key, lock) = match self.read_locked(request, unlocked, own).await? {
                 Ok(response) => return Ok(response),
                 Err(met) => met,
             };
@@ -183,6 +208,28 @@ impl Call<'_> {
         Ok(rows)
     }
 
+    /// A written lock keeps new claims off, but not those who have shared the row's key since before it. They are waited for.
+    async fn outwait_sharers(&self, key: &Bytes, place: Place, request: &LockRowsRequest) -> Result<Row, RegionError> {
+        let (rows, owner) = (&self.inner.rows, Timestamp(request.start_ts));
+        let row = self.take_row(key, place, request, SLICE).await?;
+        let (Row::Held, Some(sharer)) = (&row, rows.blocker(key, owner, request.mode(), place)) else { return Ok(row) };
+        // A waiter has made the transaction a holder, for its written lock.
+        let who = Waiter { label: request.label.clone(), twin: Timestamp(request.twin) };
+        let mut behind = match request.policy() {
+            RowLockPolicy::Skip => return Ok(Row::Skipped),
+            RowLockPolicy::Refuse => {
+                return Ok(Row::Refused(Kind::RowLocked(RowLocked { key: key.clone(), owner: 0 })));
+            }
+            RowLockPolicy::Wait => rows.wait_behind(owner, key, (vec![sharer], who)),
+        };
+        let deadlock = pin!(async { behind.as_mut()?.deadlock().await });
+        Ok(match select(deadlock, self.inner.clock.sleep(SLICE / 2)).await {
+            Either::Left((Some(deadlock), _)) => Row::Refused(Kind::Deadlock(deadlock)),
+            _ => Row::Waiting,
+        })
+    }
+
+    /// Claims a row and waits for it, or for the end of a pack that has it.
     async fn take_row(
         &self,
         key: &Bytes,
@@ -190,6 +237,16 @@ impl Call<'_> {
         request: &LockRowsRequest,
         patience: Duration,
     ) -> Result<Row, RegionError> {
+        let anchor = match self.claim(key, place, request) {
+            Taken::Packed(anchor) => anchor,
+            taken => return self.await_claim(taken, key, request, patience).await,
+        };
+        let row = self.await_claim(self.claim(&anchor, place, request), key, request, patience).await;
+        self.inner.rows.release(Timestamp(request.start_ts), &[anchor]);
+        if matches!(row, Ok(Row::Held)) { Ok(Row::Waiting) } else { row }
+    }
+
+    fn claim(&self, key: &Bytes, place: Place, request: &LockRowsRequest) -> Taken {
         let (rows, clock) = (&self.inner.rows, &self.inner.clock);
         let claim = Claim {
             owner: Timestamp(request.start_ts),
@@ -199,12 +256,23 @@ impl Call<'_> {
             twin: Timestamp(request.twin),
             downgrades: request.downgrades,
         };
-        let mut waiting = match rows.claim(key, place, claim) {
+        rows.claim(key, place, claim)
+    }
+
+    async fn await_claim(
+        &self,
+        taken: Taken,
+        key: &Bytes,
+        request: &LockRowsRequest,
+        patience: Duration,
+    ) -> Result<Row, RegionError> {
+        let clock = &self.inner.clock;
+        let mut waiting = match taken {
             Taken::Held => return Ok(Row::Held),
             Taken::Full => {
                 return Ok(Row::Refused(Kind::TooManyRowLocks(TooManyRowLocks { limit: MAX_ROWS as u64 })));
             }
-            Taken::Gated => {
+            Taken::Gated | Taken::Packed(_) => {
                 clock.sleep(super::quiesce::POLL).await;
                 return Ok(Row::Waiting);
             }
@@ -289,7 +357,14 @@ impl Call<'_> {
             RowLocksAction::Release => {
                 // It may have read them and committed, at a timestamp that nobody knows here: who writes them next comes later.
                 request.keys.iter().for_each(|key| self.inner.concurrency.newest().note(key));
+                if self.inner.rows.has_packs(owner) {
+                    self.inner.concurrency.newest().note_all();
+                }
                 self.inner.rows.release(owner, &request.keys);
+            }
+            RowLocksAction::Pack => {
+                let granted = request.granted.unwrap_or_default().into();
+                return answer(self.inner.rows.pack(owner, &request.keys, request.mode(), granted));
             }
             RowLocksAction::Downgrade => {
                 self.inner.rows.downgrade(owner, &request.keys, request.mode(), request.downgrades)
@@ -308,9 +383,8 @@ impl Call<'_> {
                 check_keys(&snapshot.region, request.keys.iter().map(|key| key.as_ref()))?;
                 let place = place_of(&snapshot);
                 // Granted in another term, it may have been somebody else's in between, though it is the owner's again.
-                let of_now =
-                    request.terms.len() == request.keys.len() && request.terms.iter().all(|t| *t == place.term.0);
-                let held = of_now && self.inner.rows.holds(&request.keys, owner, place);
+                let held =
+                    self.inner.rows.holds(&request.keys, owner, request.granted.unwrap_or_default().into(), place);
                 return answer(held || self.inner.plant.has(Planted::TrustLostRowLocks));
             }
         }

@@ -4,10 +4,7 @@ use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 
 use proto::Timestamp;
 
-use crate::descriptor::{
-    Table, TableDescriptor,
-    annotation::{Topic, WHOLE},
-};
+use crate::descriptor::{Table, TableDescriptor};
 
 /// When a gateway has learned of the changes of one table.
 #[derive(Clone, Debug, Default)]
@@ -16,8 +13,6 @@ pub(crate) struct TableHistory {
     pub(crate) changed_at: Timestamp,
     /// The last change of its storage or its key.
     pub(crate) replaced_at: Timestamp,
-    /// The last such change that was neither a TRUNCATE nor a bulk load.
-    pub(crate) rewritten_at: Timestamp,
     /// By index id: the first timestamp at which the index is known to be complete.
     pub(crate) indexed_at: BTreeMap<u32, Timestamp>,
 }
@@ -28,10 +23,6 @@ impl TableHistory {
         let key = |table: &TableDescriptor| Vec::from_iter(table.key.iter().map(|at| table.columns[*at].id));
         if old.storage_id != new.storage_id || key(old) != key(new) {
             self.replaced_at = ts;
-            let is_copied = old.annotation(Topic::LastRewrite, WHOLE) != new.annotation(Topic::LastRewrite, WHOLE);
-            if is_copied || key(old) != key(new) || new.family.materialized.is_some() {
-                self.rewritten_at = ts;
-            }
         }
         self.indexed_at.retain(|id, _| new.stored_indexes().any(|(known, _)| known == *id));
         let added = new.stored_indexes().filter(|index| index.1 && !old.stored_indexes().any(|known| known == *index));

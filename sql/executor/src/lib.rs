@@ -14,6 +14,7 @@ pub mod backend;
 pub mod execution;
 mod hash_table;
 mod incomparable;
+mod locator_keys;
 mod operator;
 pub mod plan_cache;
 mod quicksort;

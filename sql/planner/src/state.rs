@@ -25,6 +25,8 @@ pub struct PlanRequest<'a> {
     pub catalog: &'a Arc<CatalogSnapshot>,
     /// The snapshot of a transaction that is older than the catalog. Newer indexes lack its rows.
     pub read_ts: Option<proto::Timestamp>,
+    /// The snapshot may have several rows under one unique key ([`table::dead_rows`]).
+    pub has_dead_rows: bool,
     /// Computes constants, and reports a cancel.
     pub runtime: &'a Runtime<'a>,
     /// The parameters of a custom plan, which become constants. `None` for a generic plan.
@@ -113,6 +115,10 @@ impl<'a> PlannerState<'a> {
 }
 
 impl AccessCatalog for PlannerState<'_> {
+    fn has_dead_rows(&self) -> bool {
+        self.request.has_dead_rows
+    }
+
     fn names(&self) -> &pg::Names {
         self.request.statement.names()
     }

@@ -13,9 +13,11 @@
 pub mod codec;
 pub mod constraint;
 pub mod counters;
+pub mod dead_rows;
 pub mod descriptor_cache;
 pub mod expression;
 pub mod memory;
+pub mod old_snapshot;
 pub mod read;
 pub mod reader;
 pub mod spill;

@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use catalog::{TableDescriptor, system::oids};
 
-use crate::counters::{Counter, Counters};
+use crate::{
+    counters::{Counter, Counters},
+    old_snapshot::OldSnapshot,
+};
 
 /// The unpublished tables that running statements write or check, by storage id, with the transactions that hold those writes.
 ///
@@ -43,13 +46,15 @@ pub struct Reader {
     main: kv::Txn,
     unpublished: Option<(Arc<[u32]>, kv::Txn)>,
     enclosing: OpenFills,
+    /// The storages that are newer than the snapshot of `main`, each with a handle of that transaction.
+    old_snapshots: Vec<(u32, Arc<OldSnapshot>, kv::Txn)>,
     counters: Arc<Counters>,
 }
 
 impl Reader {
     /// Reads everything through `main`.
     pub fn new(main: kv::Txn, counters: Arc<Counters>) -> Self {
-        Reader { main, unpublished: None, enclosing: OpenFills::default(), counters }
+        Reader { main, unpublished: None, enclosing: OpenFills::default(), old_snapshots: Vec::new(), counters }
     }
     /// Adds to one of the gateway's counters.
     pub fn count(&self, counter: Counter, oid: u32, count: usize) {
@@ -76,8 +81,26 @@ impl Reader {
     pub fn txn(&self, storage_id: u32) -> &kv::Txn {
         match &self.unpublished {
             Some((ids, txn)) if ids.contains(&storage_id) => self.enclosing.txn(storage_id).unwrap_or(txn),
-            _ => &self.main,
+            _ => self.old_snapshots.iter().find(|(id, ..)| *id == storage_id).map_or(&self.main, |(.., txn)| txn),
         }
+    }
+    /// Reads a storage that is newer than the transaction's snapshot as `snapshot` says.
+    pub fn add_old_snapshot(&mut self, storage_id: u32, snapshot: &Arc<OldSnapshot>) {
+        if self.old_snapshot(storage_id).is_none() {
+            self.old_snapshots.push((
+                storage_id,
+                Arc::clone(snapshot),
+                self.main.with_substitute(&snapshot.substitute),
+            ));
+        }
+    }
+    /// What [`Reader::add_old_snapshot`] was given for a storage.
+    pub fn old_snapshot(&self, storage_id: u32) -> Option<&OldSnapshot> {
+        self.old_snapshots.iter().find(|(id, ..)| *id == storage_id).map(|(_, snapshot, _)| &**snapshot)
+    }
+    /// Whether the snapshot may have other rows of some table than reads return.
+    pub fn needs_corrections(&self) -> bool {
+        self.main.has_reinserted() || self.old_snapshots.iter().any(|(_, snapshot, _)| snapshot.differs())
     }
     /// The table with this storage id is one that nobody else knows yet.
     pub fn is_unpublished(&self, storage_id: u32) -> bool {
@@ -85,7 +108,9 @@ impl Reader {
     }
     /// The same transactions, published tables at a fresh snapshot.
     pub fn at_fresh_snapshot(&self) -> Self {
-        Reader { main: self.main.at_fresh_snapshot(), ..self.clone() }
+        let mut fresh = Reader { main: self.main.at_fresh_snapshot(), ..self.clone() };
+        fresh.old_snapshots.iter_mut().for_each(|(.., txn)| *txn = txn.at_fresh_snapshot());
+        fresh
     }
     /// For what a statement reads that writes meanwhile: it sees what was written before now.
     pub fn as_statement(&self) -> Self {
@@ -100,10 +125,15 @@ impl Reader {
             main: change(&self.main),
             unpublished: self.unpublished.as_ref().map(|(ids, txn)| (Arc::clone(ids), change(txn))),
             enclosing: OpenFills(self.enclosing.0.iter().map(|(id, txn)| (*id, change(txn))).collect()),
+            old_snapshots: self
+                .old_snapshots
+                .iter()
+                .map(|(id, old, txn)| (*id, Arc::clone(old), change(txn)))
+                .collect(),
             counters: Arc::clone(&self.counters),
         }
     }
-    /// The transaction all published tables are read through.
+    /// The transaction of the published tables.
     pub fn main(&self) -> &kv::Txn {
         &self.main
     }

@@ -250,8 +250,12 @@ async fn a_large_insert_into_a_new_or_blank_table_is_a_bulk_load() {
         assert_eq!(refusal(&client, &insert(value)).await, code);
     }
     rows(&other, "BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT FROM witness").await;
+    let storage = async || rows(&client, "SELECT relfilenode FROM pg_class WHERE relname = 't'").await;
+    let blank = storage().await;
     rows(&client, &insert("g + 1")).await;
-    assert_eq!(refusal(&other, "SELECT * FROM t").await, "40001", "the table has a new storage id");
+    assert_ne!(storage().await, blank, "the table has a new storage id");
+    assert_eq!(rows(&other, "SELECT count(*) FROM t").await, "0");
+    rows(&other, "COMMIT").await;
     assert_eq!(rows(&client, "SELECT count(*), (SELECT id FROM t WHERE n = 78) FROM t").await, "20000|77");
 
     rows(&client, "BEGIN; CREATE TABLE u AS SELECT id FROM t; INSERT INTO u SELECT -id FROM u; SAVEPOINT s").await;

@@ -27,8 +27,10 @@ pub enum Topic {
     LocalCheck = 8,
     /// Of the table: UNLOGGED. Its rows are replicated and durable all the same. The text is empty.
     Unlogged = 9,
-    /// Of the table: the storage id to which its rows were last copied. It tells a rewrite from a TRUNCATE or a bulk load.
-    LastRewrite = 10,
+    /// Of the table: see [`TableDescriptor::origin`].
+    Origin = 10,
+    /// Of a column: the storage id of the last copy that converted its values. Rows from before that copy do not fit the column.
+    Conversion = 11,
 }
 
 /// The part that means the table itself. Any other part is the id of a column, an index or a check. Ids are never used again.
@@ -50,6 +52,18 @@ impl TableDescriptor {
     /// The items of an annotation that is a list.
     pub fn annotations(&self, topic: Topic, part: u32) -> impl Iterator<Item = &str> {
         self.annotation(topic, part).into_iter().flat_map(|list| list.split(','))
+    }
+
+    /// Equal for two descriptors of one table if only copies lie between them that keep the rows visible to older snapshots.
+    /// It is the storage id before the first of these copies.
+    pub fn origin(&self) -> u32 {
+        self.annotation(Topic::Origin, WHOLE).and_then(|id| id.parse().ok()).unwrap_or(self.storage_id)
+    }
+
+    /// Moves the table to a storage in which older snapshots do not find their rows.
+    pub fn reset_storage(&mut self, storage_id: u32) {
+        self.storage_id = storage_id;
+        self.annotate(Topic::Origin, WHOLE, None);
     }
 
     /// Sets or removes an annotation.

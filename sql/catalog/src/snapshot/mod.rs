@@ -627,10 +627,6 @@ impl CatalogSnapshot {
     pub fn is_replaced_since(&self, table: u32, ts: Timestamp) -> bool {
         self.histories.get(&table).is_some_and(|history| history.replaced_at > ts)
     }
-    /// Whether a table's rows were copied to a new storage after `ts`. A snapshot at `ts` cannot read it then.
-    pub fn is_rewritten_since(&self, table: u32, ts: Timestamp) -> bool {
-        self.histories.get(&table).is_some_and(|history| history.rewritten_at > ts)
-    }
     /// Whether an index may lack entries at `read_ts`. `None` is a snapshot that is still to be taken.
     pub fn is_index_newer(&self, (table, index): (u32, u32), read_ts: Option<Timestamp>) -> bool {
         self.histories.get(&table).zip(read_ts).is_some_and(|(history, ts)| history.is_index_newer(index, ts))

@@ -62,6 +62,12 @@ impl Garbage {
     }
 }
 
+/// The first key of a storage, which gets a value when the storage is kept for older snapshots. Keys are deleted in ascending order,
+/// so whoever finds this one after a read has read the whole storage.
+pub fn sentinel_key(storage_id: u32) -> Bytes {
+    Garbage::Storage(storage_id).keys().start
+}
+
 /// A note.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Note {

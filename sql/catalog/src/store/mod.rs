@@ -107,6 +107,11 @@ pub fn number<const N: usize>(bytes: &[u8], what: &str) -> SqlResult<[u8; N]> {
     bytes.try_into().map_err(|_| corrupt(what))
 }
 
+/// A table's descriptor as `txn` sees it.
+pub async fn descriptor(txn: &Txn, id: u32) -> SqlResult<Option<crate::Table>> {
+    txn.get(&id_key(DESCRIPTORS, id)).await?.map(|stored| record::decode(&stored)).transpose()
+}
+
 /// A counter's value, if it was ever set.
 pub async fn counter(txn: &Txn, id: u32) -> SqlResult<Option<u64>> {
     match txn.get(&id_key(COUNTERS, id)).await? {

@@ -50,6 +50,7 @@ pub struct ExecutionState {
     ctes: Vec<Option<Box<cte::CteState>>>,
     create: fn(&Node) -> Box<dyn AnyOperator>,
     outer_rows: outer_row::OuterRows,
+    locator_keys: Option<Box<crate::locator_keys::LocatorKeys>>,
     steps: u32,
     pub(crate) memo: eval::Memo,
     /// The error of a subplan, on its way through an expression.
@@ -57,6 +58,10 @@ pub struct ExecutionState {
 }
 
 impl ExecutionState {
+    pub(crate) fn locator_keys(&mut self) -> &mut crate::locator_keys::LocatorKeys {
+        self.locator_keys.get_or_insert_with(|| Box::new(crate::locator_keys::LocatorKeys::new(&self.spill)))
+    }
+
     pub(crate) fn new(
         plan: &Plan,
         parameters: Vec<Value>,
@@ -76,6 +81,7 @@ impl ExecutionState {
             ctes: plan.ctes.iter().map(|_| None).collect(),
             create,
             outer_rows: Default::default(),
+            locator_keys: None,
             steps: 0,
             memo: eval::Memo::default(),
             subplan_error: None,

@@ -28,6 +28,9 @@ pub(crate) struct ColumnarState {
 
 /// The engine's operators for the current arguments. An argument that fails is left to the row plan, which may not need it.
 pub(crate) fn open(scan: &ColumnarScan, execution: &mut Execution) -> SqlResult<Option<Box<dyn ColumnarRun>>> {
+    if execution.state.reader.needs_corrections() {
+        return Ok(None);
+    }
     let Ok(arguments) = scan.arguments.iter().map(|argument| execution.eval(argument)).collect() else {
         return execution.backend.check_interrupts().map(|()| None);
     };

@@ -10,7 +10,10 @@ use catalog::error::{SqlError, SqlResult};
 use kv::{LockedRow, OnLocked, RowLock, RowLockMode};
 use pg::tree::{Strength, WaitPolicy};
 use planner::plan::{LockRows, LockedTable};
-use table::write::locking::{RowVersion, lock_error};
+use table::{
+    dead_rows::is_dead,
+    write::locking::{RowVersion, concurrent_change, known_version, lock_error},
+};
 
 use super::row_buffer::{BATCH_ROWS, RowBuffer, recheck, row_address};
 use crate::execution::{Demand, Execution, NodeRef, Operator, WriteSession};
@@ -24,6 +27,8 @@ pub(super) struct LockRowsState {
     wanted: u64,
     /// The rows of the next request. It shrinks after a wait.
     window: usize,
+    /// FOR KEY SHARE has waited. Whoever it waits for holds FOR UPDATE, and an update under that lock counts as one of the key.
+    has_waited: bool,
 }
 
 impl Operator for LockRowsState {
@@ -62,12 +67,16 @@ impl LockRowsState {
     fn lock_batch(&mut self, node: &LockRows, session: &WriteSession, execution: &mut Execution) -> SqlResult<()> {
         let count = self.wanted.min(self.window as u64) as usize;
         self.rows.fill(&node.input, execution, count);
-        let (mut wanted, mut places) = (Vec::new(), Vec::new());
+        let (txn, mut wanted, mut places) = (session.reader.main(), Vec::new(), Vec::new());
         let parts = self.rows.len().min(count) * node.tables.len();
         for (place, table) in (0..parts).zip(node.tables.iter().cycle()) {
             let value = |column| self.rows.value(&node.input, place / node.tables.len(), column);
             if let Some((oid, key)) = row_address(value(table.row.table_oid), value(table.row.key))
-                && table.members.get(&oid).is_some_and(|member| !session.reader.is_unpublished(member.storage_id))
+                && !is_dead(&key)
+                && table
+                    .members
+                    .get(&oid)
+                    .is_some_and(|member| std::ptr::eq(session.reader.txn(member.storage_id), txn))
             {
                 wanted.push((key, mode(table)));
                 places.push(place);
@@ -77,7 +86,6 @@ impl LockRowsState {
         if wanted.len() < 2 {
             return Ok(());
         }
-        let txn = session.reader.main();
         let rows = match &node.tables[..] {
             [only] if only.wait == WaitPolicy::Skip => {
                 let keys: Vec<Bytes> = wanted.into_iter().map(|(key, _)| key).collect();
@@ -109,18 +117,11 @@ impl LockRowsState {
             if session.reader.is_unpublished(member.storage_id) {
                 continue;
             }
-            let (txn, lock) = (session.reader.main(), request(table, session));
-            let version = execution.wait(async {
-                let mut row = match answer {
-                    Some(row) => row,
-                    None => {
-                        let rows = txn.lock_rows(std::slice::from_ref(&key), &lock).await;
-                        rows.map_err(|error| lock_error(member, error))?.pop().unwrap_or_default()
-                    }
-                };
-                row.own_change = txn.own_change(&key).unwrap_or(row.own_change);
-                session.constraints.locking.version(txn, member, &key, row, &lock).await
-            })?;
+            if is_dead(&key) {
+                return Err(concurrent_change());
+            }
+            let lock = request(table, session);
+            let version = execution.wait(lock_row(session, (member, &key), &lock, answer, &mut self.has_waited))?;
             match version {
                 RowVersion::Unchanged => {}
                 RowVersion::Absent | RowVersion::SelfModified(_) => return Ok(false),
@@ -131,6 +132,36 @@ impl LockRowsState {
             }
         }
         Ok(!has_changed || recheck(&node.recheck, &node.input, execution)?)
+    }
+}
+
+/// Locks one row, unless a batch has the `answer`, and learns what has become of it.
+async fn lock_row(
+    session: &WriteSession,
+    (table, key): (&catalog::Table, &Bytes),
+    lock: &RowLock,
+    mut answer: Option<LockedRow>,
+    has_waited: &mut bool,
+) -> SqlResult<RowVersion> {
+    let (txn, locking, keys) =
+        (session.reader.txn(table.storage_id), &session.constraints.locking, std::slice::from_ref(key));
+    if answer.is_none()
+        && lock.mode == RowLockMode::KeyShare
+        && lock.on_locked != OnLocked::Skip
+        && !locking.isolation.keeps_snapshot()
+    {
+        answer =
+            txn.lock_rows(keys, &locking.request(lock.mode, OnLocked::Skip)).await?.pop().filter(|row| !row.skipped);
+        *has_waited |= answer.is_none();
+    }
+    let mut row = match answer {
+        Some(row) => row,
+        None => txn.lock_rows(keys, lock).await.map_err(|error| lock_error(table, error))?.pop().unwrap_or_default(),
+    };
+    row.own_change = txn.own_change(key).unwrap_or(row.own_change);
+    match *has_waited && known_version(txn.read_ts().await?, &row).is_none() {
+        true => locking.newer_version(txn, table, key, row, lock).await,
+        false => locking.version(txn, table, key, row, lock).await,
     }
 }
 

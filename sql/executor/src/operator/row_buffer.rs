@@ -6,7 +6,7 @@ use bytes::Bytes;
 use catalog::{
     Table,
     error::{SqlError, SqlResult},
-    types::{Datum, values},
+    types::values,
 };
 use pg::{Value, eval};
 use planner::plan::{ColumnId, Node, RecheckStep, RowIdentity, ScanColumn};
@@ -102,7 +102,7 @@ impl RowBuffer {
                     let Some(at) = member.position(&identity.table.columns[*at].name) else { continue };
                     values::value(&row[at], member.columns[at].column_type)?
                 }
-                ScanColumn::Ctid => ctid(&target, &row)?,
+                ScanColumn::Ctid => Locator::of(member, &target.codec, key, value)?.value(),
                 ScanColumn::RowKey => Value::Bytea(key.to_vec()),
                 ScanColumn::RowValue => Value::Bytea(value.to_vec()),
                 ScanColumn::TableOid => continue,
@@ -135,8 +135,4 @@ pub(super) fn recheck(steps: &[RecheckStep], input: &Node, execution: &mut Execu
 pub(super) fn row_address(table_oid: &Value, key: &Value) -> Option<(u32, Bytes)> {
     let Value::Bytea(key) = key else { return None };
     Some((table_oid.as_oid()?, Bytes::copy_from_slice(key)))
-}
-
-pub(super) fn ctid(target: &Target, row: &[Datum]) -> SqlResult<Value> {
-    Ok(Locator::of(&target.codec, &Vec::from_iter(target.table.key.iter().map(|at| row[*at].clone())))?.value())
 }

@@ -31,6 +31,8 @@ pub(super) struct Index {
     pub own_keys: usize,
     /// No two rows have the same values that are not NULL.
     pub is_unique: bool,
+    /// Scans may add rows with the keys of others, so no key tells all rows apart.
+    pub has_dead_rows: bool,
     pub predicate: Option<Expr>,
 }
 
@@ -102,14 +104,22 @@ pub(super) fn of_table(
     let secondary = |codec: Arc<IndexCodec>, keys: Vec<IndexKey>, predicate| Index {
         prefix: codec.form().range().start,
         is_unique: codec.descriptor.is_strict(),
+        has_dead_rows: false,
         codec: Some(codec),
         own_keys: keys.len(),
         keys: [keys, row_keys.clone()].concat(),
         predicate,
     };
     let (prefix, own_keys) = (form.range().start, row_keys.len());
-    let mut sorted =
-        vec![Index { codec: None, prefix, keys: row_keys.clone(), own_keys, is_unique: true, predicate: None }];
+    let mut sorted = vec![Index {
+        codec: None,
+        prefix,
+        keys: row_keys.clone(),
+        own_keys,
+        is_unique: true,
+        has_dead_rows: false,
+        predicate: None,
+    }];
     for index in table.public_indexes() {
         let codec = Arc::new(IndexCodec::new(table, index));
         let keys = keys_of(codec.form());
@@ -173,7 +183,7 @@ impl Index {
     /// At most one of its rows meets these predicates.
     pub fn is_unique_for(&self, predicates: &[&Predicate]) -> bool {
         let is_fixed = |key: &IndexKey| predicates.iter().any(|own| own.is_equality() && key.is_tested_by(own));
-        self.is_unique && self.keys[..self.own_keys].iter().all(is_fixed)
+        self.is_unique && !self.has_dead_rows && self.keys[..self.own_keys].iter().all(is_fixed)
     }
 
     /// By how many of the first keys of `order` the rows that meet these predicates come sorted.
@@ -197,13 +207,15 @@ impl Index {
                 || (key.position.is_some() && self.keys[..at].iter().any(|earlier| earlier.position == key.position))
         };
         // So many keys tell all rows apart.
-        let is_distinct = self.is_unique && !self.keys[..self.own_keys].iter().any(has_nulls);
+        let is_distinct = self.is_unique && (self.has_dead_rows || !self.keys[..self.own_keys].iter().any(has_nulls));
         let (distinct_keys, mut at) = (if is_distinct { self.own_keys } else { self.keys.len() }, 0);
         for (sorted, (expr, wanted)) in order.iter().enumerate() {
             while at < distinct_keys && is_decided(at) {
                 at += 1;
             }
-            let Some(key) = self.keys[..distinct_keys].get(at) else { break };
+            let Some(key) = self.keys[..distinct_keys].get(at) else {
+                return exactly(if self.has_dead_rows { sorted } else { order.len() });
+            };
             if !wanted.is_encodable() {
                 return exactly(sorted);
             } else if fixing().any(|own| own.is_about(expr)) {

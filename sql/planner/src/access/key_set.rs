@@ -123,10 +123,19 @@ impl<'a> ScanPlanner<'a> {
         let predicate = clause.predicate.as_ref()?;
         let is_ctid = self.table.columns.contains(&(as_column(predicate.subject)?, ScanColumn::Ctid));
         let one = |value: &Expr| KeySet::Ctid(Scalar::new(value.clone()));
+        // The executor knows the key of a hashed `ctid` that the statement itself has read.
+        let is_read = |value: &Expr| {
+            value
+                .find(0, &mut |part, _| {
+                    (as_column(part).is_some() || matches!(part.kind, ExprKind::SubColumn(_))).then_some(())
+                })
+                .is_some()
+        };
+        let is_exact = self.table.has_exact_ctid();
         let set = match &predicate.test {
-            _ if !(is_ctid && self.table.has_exact_ctid()) => return None,
-            Test::Compare(Strategy::Equal, value) | Test::ElementOf(value) => one(value),
-            Test::OneOf(values) => KeySet::Or(values.iter().copied().map(one).collect()),
+            _ if !is_ctid => return None,
+            Test::Compare(Strategy::Equal, value) | Test::ElementOf(value) if is_exact || is_read(value) => one(value),
+            Test::OneOf(values) if is_exact => KeySet::Or(values.iter().copied().map(one).collect()),
             _ => return None,
         };
         Some(KeySetPath { set, rows: list_length(&predicate.test), cost: 0.0, used: vec![clause.expr] })

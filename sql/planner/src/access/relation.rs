@@ -25,6 +25,8 @@ pub trait AccessCatalog {
     fn check_interrupts(&self) -> SqlResult<()>;
     /// A new register for a computed value.
     fn new_column(&mut self, type_oid: u32) -> ColumnId;
+    /// The snapshot may have several rows under one unique key.
+    fn has_dead_rows(&self) -> bool;
     /// One for the whole statement.
     fn estimator(&self) -> &Estimator;
 }

@@ -76,7 +76,8 @@ impl StoredTable {
         columns: Vec<(ColumnId, ScanColumn)>,
         statistics: Option<Arc<TableStatistics>>,
     ) -> Self {
-        let (indexes, inverted) = index::of_table(&table, &columns, catalog.runtime());
+        let (mut indexes, inverted) = index::of_table(&table, &columns, catalog.runtime());
+        indexes.iter_mut().for_each(|index| index.has_dead_rows = catalog.has_dead_rows());
         let estimate = TableEstimate::new(&table, statistics, &columns, catalog.estimator());
         StoredTable { table, columns, estimate, indexes, inverted }
     }

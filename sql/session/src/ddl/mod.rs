@@ -89,6 +89,8 @@ pub struct Pending {
     /// Storage ids that only this transaction knew and has done with. They are no change of the catalog: nobody else reads
     /// them, and a note that they are garbage was written when they were filled.
     pub discarded: Vec<u32>,
+    /// Storage ids whose rows were copied, and stay visible to older snapshots.
+    pub copied: Vec<u32>,
     /// Indexes, by storage and index id, that only this transaction knows, of tables that others know: their entries are there.
     pub unpublished_indexes: Vec<(u32, u32)>,
     /// Those of them that it has done with. A note that they are garbage was written when they were filled.
@@ -114,6 +116,7 @@ impl Pending {
             changes: Changes::default(),
             unpublished: Vec::new(),
             discarded: Vec::new(),
+            copied: Vec::new(),
             unpublished_indexes: Vec::new(),
             discarded_indexes: Vec::new(),
             indexed: BTreeMap::new(),

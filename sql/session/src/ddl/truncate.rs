@@ -41,7 +41,7 @@ pub async fn truncate(gateway: &Arc<Gateway>, pending: &mut Pending, truncate: &
 
     for table in tables {
         let mut new = foreign_key::next(&table);
-        new.storage_id = gateway.new_ids(1).await?;
+        new.reset_storage(gateway.new_ids(1).await?);
         pending.replace_storage(table.storage_id, Arc::new(new));
         if truncate.restart_identity {
             sequence::restart_owned(gateway, pending, table.id).await?;

@@ -23,6 +23,7 @@ use catalog::{
     store,
 };
 use futures::FutureExt;
+use table::write::Isolation;
 
 use crate::{backup_hold as hold, config::GatewayConfig, gateway::Gateway};
 
@@ -78,6 +79,16 @@ async fn wait_for_backups(client: &kv::Client, clock: &dyn kv::Clock) {
     }
 }
 
+/// Whether a session of a node that answers keeps a snapshot from before `horizon`, which the first call sets to now.
+async fn has_older_snapshot(client: &kv::Client, horizon: &mut Option<u64>) -> SqlResult<bool> {
+    let horizon = *horizon.get_or_insert(client.timestamp().await?.0);
+    let mut sessions = client.gateways().await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
+    Ok(sessions.any(|session| {
+        (1..horizon).contains(&session.transaction)
+            && Isolation::named(&session.isolation).is_ok_and(Isolation::keeps_snapshot)
+    }))
+}
+
 /// Deletes the garbage of a gateway's queue until the queue is empty or the gateway is gone.
 async fn delete_queued(gateway: Weak<Gateway>, GatewayConfig { client, clock, .. }: GatewayConfig) {
     while let Some(due) = gateway.upgrade().and_then(|gateway| gateway.garbage().next_due()) {
@@ -124,6 +135,24 @@ impl Gateway {
     /// Deletes, in the background, all under storage ids that nobody reads or writes any more.
     pub(crate) fn collect(self: &Arc<Self>, storage_ids: Vec<u32>) {
         self.collect_all(storage_ids.into_iter().map(Garbage::Storage).collect());
+    }
+
+    /// The same, once the snapshots have ended that may still read them.
+    pub(crate) fn collect_after_snapshots(self: &Arc<Self>, storage_ids: Vec<u32>) {
+        if storage_ids.is_empty() {
+            return;
+        }
+        let (gateway, GatewayConfig { client, clock, .. }) = (Arc::downgrade(self), self.config().clone());
+        let collect = async move {
+            let mut horizon = None;
+            while gateway.strong_count() > 0 && has_older_snapshot(&client, &mut horizon).await.unwrap_or(true) {
+                clock.sleep(RETRY_PAUSE).await;
+            }
+            if let Some(gateway) = gateway.upgrade() {
+                gateway.collect(storage_ids);
+            }
+        };
+        self.config().spawn.spawn(collect.boxed());
     }
 
     /// The same for entries of dropped indexes, by storage and index id.

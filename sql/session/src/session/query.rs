@@ -73,11 +73,13 @@ struct SessionPlanMaker<'a> {
     parameters: &'a [Value],
     /// Indexes that are newer than this snapshot are left out.
     read_ts: Option<Timestamp>,
+    /// See [`PlanRequest::has_dead_rows`].
+    has_dead_rows: bool,
 }
 
 impl PlanMaker for SessionPlanMaker<'_> {
     fn make_plan(&mut self, parameters: Option<&[Value]>) -> SqlResult<CachedPlan> {
-        let SessionPlanMaker { query, settings, read_ts, .. } = *self;
+        let SessionPlanMaker { query, settings, read_ts, has_dead_rows, .. } = *self;
         let example_parameters = if parameters.is_none() { self.parameters } else { &[] };
         let (gateway, statement) = (Arc::clone(&self.session.gateway), query.statement());
         gateway.planner().count_run();
@@ -109,6 +111,7 @@ impl PlanMaker for SessionPlanMaker<'_> {
                         .map(|engine| (engine, settings.columnar)),
                     wanted_rows: settings.wanted_rows.map(|rows| rows as f64),
                     read_ts,
+                    has_dead_rows,
                 })?;
                 failure.into_inner()?;
                 let mut plan = CachedPlan::new(plan, query);
@@ -172,12 +175,14 @@ impl Session {
         };
         let typed = self.settings.typed;
         let settings = PlanSettings { columnar: typed.columnar, wanted_rows: options.demand.rows() };
-        let mut maker = SessionPlanMaker { session: self, query, settings, parameters, read_ts: None };
+        let mut maker =
+            SessionPlanMaker { session: self, query, settings, parameters, read_ts: None, has_dead_rows: false };
         let plan = query.plan(parameters, settings, typed.plan_cache_mode, &mut maker)?;
         let has_newer_index =
             |table| matches!(query.catalog().readable_at(table, read_ts), Cow::Owned(older) if older != *table);
-        if read_ts.is_some() && plan.scanned.iter().any(has_newer_index) {
-            return SessionPlanMaker { read_ts, ..maker }.make_plan(Some(parameters)).map(Arc::new);
+        let has_dead_rows = maker.session.may_have_dead_rows(&plan.scanned, query.catalog());
+        if has_dead_rows || (read_ts.is_some() && plan.scanned.iter().any(has_newer_index)) {
+            return SessionPlanMaker { read_ts, has_dead_rows, ..maker }.make_plan(Some(parameters)).map(Arc::new);
         }
         Ok(plan)
     }
@@ -214,7 +219,7 @@ impl Session {
         self.admit_query(&query)?;
         query.check_populated()?;
         let (reader, filling) = self.guard().block_on(async {
-            let (reader, filling) = match options.reader.take() {
+            let (mut reader, filling) = match options.reader.take() {
                 Some(reader) => (reader, None),
                 None => {
                     let (reader, filling) = self.reader().await?;
@@ -225,8 +230,8 @@ impl Session {
             if query.may_wait && (!plan.scanned.is_empty() || query.statement().calls_users()) {
                 reader.main().read_ts().await?;
             }
-            self.usable(if query.writes { &query.tables } else { &query.locks }, &reader).await?;
-            self.usable(&plan.locks, &reader).await.map(|()| (reader, filling))
+            self.usable(if query.writes { &query.tables } else { &query.locks }, &mut reader).await?;
+            self.usable(&plan.locks, &mut reader).await.map(|()| (reader, filling))
         })??;
         let fills = (filling.is_some() && query.writes).then(|| self.fills_with(&query, &reader));
         let spill = self.gateway.config().spill.clone();

@@ -88,10 +88,10 @@ impl Session {
         let Some(read_ts) = open.fixed_snapshot().filter(|_| !matches!(**plan, KeyPlan::Insert(_))) else {
             return Ok(());
         };
-        let table = plan.target().table.id;
-        let is_newer = catalog.is_replaced_since(table, read_ts)
-            || plan.index().is_some_and(|index| catalog.is_index_newer((table, index.descriptor.id), Some(read_ts)));
-        match is_newer || open.txn.as_ref().is_some_and(kv::Txn::has_reinserted) {
+        let table = &plan.target().table;
+        let is_newer =
+            plan.index().is_some_and(|index| catalog.is_index_newer((table.id, index.descriptor.id), Some(read_ts)));
+        match is_newer || self.may_have_dead_rows(std::slice::from_ref(table), catalog) {
             true => self.replace_key_plan(portal, catalog, None),
             false => Ok(()),
         }

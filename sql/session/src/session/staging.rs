@@ -87,7 +87,7 @@ impl Session {
             return Ok(None);
         }
         let mut successor = foreign_key::next(table);
-        successor.storage_id = gateway.new_ids(1).await?;
+        successor.reset_storage(gateway.new_ids(1).await?);
         gateway.note_garbage(garbage::Garbage::Storage(successor.storage_id)).await?;
         Ok(Some(Staged { gateway, table: Arc::clone(table), successor: Arc::new(successor), is_taken: false }))
     }

@@ -1,12 +1,14 @@
 //! Locators: the values of the system column `ctid`. PURE.
 //!
 //! ```text
-//!   one integer key or row id, 0 ≤ k < 2^46      number = k                       exact
-//!   any other key                                number = 2^46 + 47 bits of SHA-256
+//!   one integer key or row id k < 2^30      number = k ‖ 16 bits of the hash          exact
+//!   the same, 2^30 ≤ k < 2^38               number = 2^46 + (k ‖ 8 bits of the hash)  exact
+//!   any other key                           number = 2^47 + nearly 47 bits of the hash
 //!   ctid = (number / 65,535, number % 65,535 + 1)
 //! ```
 //!
-//! A locator stays the same as long as its row keeps its key. Two hashed keys may share a locator, so whoever writes must check that.
+//! The hash is SHA-256 of the row's key and stored value, so a locator names one version of a row. Two rows with hashed keys may share
+//! a locator, so whoever writes must check that.
 
 use bytes::Bytes;
 use catalog::{
@@ -19,13 +21,17 @@ use sha2::{Digest, Sha256};
 
 use super::TableCodec;
 
-/// Numbers below this one are keys.
-const EXACT: u64 = 1 << 46;
+/// Numbers of each of the two exact forms.
+const FORM_SIZE: u64 = 1 << 46;
+/// Bits of the hash in each of them.
+const VERSION_BITS: [u32; 2] = [16, 8];
+/// Numbers below this one hold keys.
+const EXACT: u64 = 2 * FORM_SIZE;
 /// Offsets in a block. PostgreSQL never uses the offset 0, and clients cut their scans there.
 const OFFSETS: u64 = u16::MAX as u64;
 
 /// A row's locator.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Locator(u64);
 
 /// The type of the table's key, if that is one integer.
@@ -35,20 +41,19 @@ pub fn integer_key(table: &TableDescriptor) -> Option<PgType> {
 }
 
 impl Locator {
-    /// The locator of the row with these values in its key columns.
-    pub fn of(codec: &TableCodec, key: &[Datum]) -> SqlResult<Self> {
-        let exact = match key {
-            [one @ (Datum::Int2(_) | Datum::Int4(_) | Datum::Int8(_))] => one.as_i64(),
-            _ => None,
-        };
-        if let Some(number) = exact.map(i64::cast_unsigned).filter(|number| *number < EXACT) {
-            return Ok(Locator(number));
-        }
-        let key = codec.key_of(key)?;
+    /// The locator of the row that `table` stores under this key and value. XX001 for a key that does not decode.
+    pub fn of(table: &TableDescriptor, codec: &TableCodec, key: &[u8], value: &[u8]) -> SqlResult<Self> {
         // The storage id changes when the table is written anew.
-        let values = proto::keyspace::split_prefix(&key).map_or(&key[..], |(_, _, _, values)| values);
-        let hash = Sha256::digest(values).iter().take(8).fold(0, |hash, byte| hash << 8 | u64::from(*byte));
-        Ok(Locator(EXACT + hash % (2 * EXACT)))
+        let key_values = key.get(proto::keyspace::PREFIX_LEN..).unwrap_or_default();
+        let digest = Sha256::new().chain_update(key_values).chain_update(value).finalize();
+        let hash = digest.iter().take(8).fold(0, |hash, byte| hash << 8 | u64::from(*byte));
+        if integer_key(table).is_some()
+            && let Some(number) = codec.decode_key(key)?[table.key[0]].as_i64().map(i64::cast_unsigned)
+            && let Some((form, bits)) = (0..).zip(VERSION_BITS).find(|(_, bits)| number < FORM_SIZE >> bits)
+        {
+            return Ok(Locator(form * FORM_SIZE + (number << bits) + hash % (1 << bits)));
+        }
+        Ok(Locator(EXACT + hash % (u64::from(u32::MAX) * OFFSETS - EXACT)))
     }
 
     /// From the binary form of `tid`. `None` for a value that no row has.
@@ -64,10 +69,11 @@ impl Locator {
 
     /// The key of the row, for an exact locator and a table with an [`integer_key`].
     pub fn key(self, table: &TableDescriptor) -> Option<Bytes> {
-        let value = match integer_key(table).filter(|_| self.is_exact())? {
-            PgType::Int2 => Datum::Int2(self.0.try_into().ok()?),
-            PgType::Int4 => Datum::Int4(self.0.try_into().ok()?),
-            _ => Datum::Int8(self.0.cast_signed()),
+        let number = (self.0 % FORM_SIZE) >> VERSION_BITS.get((self.0 / FORM_SIZE) as usize)?;
+        let value = match integer_key(table)? {
+            PgType::Int2 => Datum::Int2(number.try_into().ok()?),
+            PgType::Int4 => Datum::Int4(number.try_into().ok()?),
+            _ => Datum::Int8(number.cast_signed()),
         };
         TableCodec::new(table).key_of(&[value]).ok()
     }
@@ -98,14 +104,16 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_locator_survives_its_binary_form_and_names_its_key(key in prop_oneof![0..200_000_i64, any::<i64>()]) {
+        fn a_locator_survives_its_binary_form_and_names_its_key(key in prop_oneof![0..200_000_i64, 0..1_i64 << 39, any::<i64>()]) {
             let table = TableDescriptor::new(100, "t", vec![ColumnDescriptor::new(1, "k", PgType::Int8.plain())], vec![0]);
             let (codec, row) = (TableCodec::new(&table), [Datum::Int8(key)]);
-            let locator = Locator::of(&codec, &row).unwrap();
+            let of = |codec: &TableCodec, value| Locator::of(&table, codec, &codec.key(&row).unwrap(), &[value]).unwrap();
+            let locator = of(&codec, 0);
+            prop_assert!((1..9).any(|value| of(&codec, value) != locator));
             prop_assert_eq!(Locator::decode(&pg::io::send(pg::oid::TID, &locator.value()).unwrap()), Some(locator));
-            prop_assert_eq!(locator.key(&table), (0..1 << 46).contains(&key).then(|| codec.key(&row).unwrap()));
-            let rewritten = TableCodec::new(&TableDescriptor { storage_id: 101, ..table });
-            prop_assert_eq!(Locator::of(&rewritten, &row).unwrap(), locator);
+            prop_assert_eq!(locator.key(&table), (0..1 << 38).contains(&key).then(|| codec.key(&row).unwrap()));
+            let rewritten = TableCodec::new(&TableDescriptor { storage_id: 101, ..table.clone() });
+            prop_assert_eq!(of(&rewritten, 0), locator);
         }
     }
 }

@@ -168,7 +168,7 @@ impl Target {
     }
 
     /// The secondary index that a key of this table belongs to.
-    pub(super) fn index_of(&self, key: &[u8]) -> Option<&IndexCodec> {
+    pub(crate) fn index_of(&self, key: &[u8]) -> Option<&IndexCodec> {
         let id = proto::keyspace::split_prefix(key).map_or(PRIMARY_INDEX, |(_, _, index, _)| index);
         self.indexes.iter().find(|index| index.descriptor.id == id)
     }

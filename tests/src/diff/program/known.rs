@@ -6,13 +6,12 @@ use super::{
     compare::{Comparison, Symptom, Verdict},
     fact::{Fact, TableId},
     generate::TABLES_MAX,
-    step::{Isolation, Step, block_of},
+    step::Step,
 };
 
 type Rule = fn(&Statement, TableId) -> bool;
 
-const RULES: &[(&str, Rule)] =
-    &[("function_plan_cache", function_plan_cache), ("snapshot_before_rewrite", snapshot_before_rewrite)];
+const RULES: &[(&str, Rule)] = &[("function_plan_cache", function_plan_cache)];
 
 /// The `listed` kinds that explain a difference, each with the position of its statement.
 ///
@@ -42,21 +41,12 @@ struct Statement<'a> {
     steps: &'a [Step],
     /// Its facts, with those of the functions, views and prepared statements that it uses.
     facts: Vec<&'a Fact>,
-    /// The facts of the other sessions' steps.
-    concurrent: Vec<&'a Fact>,
 }
 
 impl<'a> Statement<'a> {
     fn new(comparison: &'a Comparison, at: usize) -> Statement<'a> {
         let steps = &comparison.flaredb.steps[..];
-        let others = steps.iter().filter(|step| step.session != steps[at].session);
-        Statement {
-            comparison,
-            position: at,
-            steps,
-            facts: expand(steps, steps[at].tree.facts()),
-            concurrent: expand(steps, others.flat_map(|step| step.tree.facts()).collect()),
-        }
+        Statement { comparison, position: at, steps, facts: expand(steps, steps[at].tree.facts()) }
     }
 
     /// The number of its parts that write `table`.
@@ -81,12 +71,6 @@ impl<'a> Statement<'a> {
             Verdict::Different(Symptom::Outcome(theirs, ours), at) if at == self.position => Some((theirs, ours)),
             _ => None,
         }
-    }
-
-    /// Whether it fails with 40001 on FlareDB alone, in a block that keeps one snapshot.
-    fn loses_snapshot(&self) -> bool {
-        block_of(self.steps, self.position).is_some_and(|(_, level)| level != Isolation::ReadCommitted)
-            && self.outcomes().is_some_and(|(_, ours)| ours == "40001")
     }
 }
 
@@ -120,8 +104,4 @@ fn function_plan_cache(statement: &Statement, _: TableId) -> bool {
     let cause = if has_stale_type { Fact::Rewrites } else { Fact::ChangesResolution };
     let change = steps[..position].iter().rposition(|step| step.tree.facts().contains(&&cause));
     runs_plpgsql(position) && change.is_some_and(|change| (0..change).any(runs_plpgsql))
-}
-
-fn snapshot_before_rewrite(statement: &Statement, _: TableId) -> bool {
-    statement.loses_snapshot() && statement.concurrent.contains(&&Fact::Rewrites)
 }

@@ -10,10 +10,7 @@ use planner::plan::{OldRow, ResultTable, RowColumn, RowConditions, RowRegisters,
 use table::{constraint::RowChange, write::target::failing_row};
 
 use super::Modify;
-use crate::{
-    operator::row_buffer::ctid,
-    trigger::{self, TriggerRows},
-};
+use crate::trigger::{self, TriggerRows};
 
 /// Triggers fire in the order of their names, and PostgreSQL's triggers for foreign keys have names that begin so.
 const CONSTRAINT_TRIGGERS: &str = "RI_ConstraintTrigger";
@@ -153,12 +150,26 @@ impl<'a> Modify<'a, '_> {
                     values::value(&row[at], table.table().columns[at].column_type)?
                 }
                 (RowColumn::TableOid, Row::Stored(table, _)) => Value::Oid(table.oid),
-                (RowColumn::Ctid, Row::Stored(table, row)) => ctid(&table.target, row)?,
+                (RowColumn::Ctid, Row::Stored(table, row)) => self.ctid(table, row)?,
                 (RowColumn::Xmax, _) => Value::Oid(xmax.into()),
             };
             self.execution.set(*register, value);
         }
         Ok(())
+    }
+
+    /// A deleted row may be stored with other columns than it would be written with now.
+    fn ctid(&self, table: &ResultTable, row: &[Datum]) -> SqlResult<Value> {
+        let codec = &table.target.codec;
+        let value = match (&self.node.old_row, self.node.kind) {
+            (planner::plan::OldRow::Stored { value, .. }, pg::WriteKind::Delete)
+                if let Value::Bytea(stored) = self.execution.get(*value) =>
+            {
+                stored.clone().into()
+            }
+            _ => codec.value(row)?,
+        };
+        Ok(table::codec::locator::Locator::of(table.table(), codec, &codec.key(row)?, &value)?.value())
     }
 
     /// The name of the first condition that is not true of a row.

@@ -7,7 +7,10 @@ use catalog::{error::SqlResult, planted::Planted};
 use kv::{LockedRow, OnLocked, OwnChange, RowLockMode, Txn};
 use pg::Operation;
 use planner::plan::{ColumnId, OldRow, ResultTable, RowIdentity, WriteCommand};
-use table::write::locking::{RowVersion, known_version};
+use table::{
+    dead_rows::is_dead,
+    write::locking::{RowVersion, concurrent_change, known_version},
+};
 
 use super::{Modify, UNBATCHED_ROWS};
 use crate::operator::row_buffer::{BATCH_ROWS, row_address};
@@ -112,6 +115,7 @@ impl Modify<'_, '_> {
             let txn = reader.txn(table.table().storage_id);
             // An error is left to the row's own turn.
             if self.needs_lock(&table)
+                && !is_dead(&key)
                 && std::ptr::eq(*batch_txn.get_or_insert(txn), txn)
                 && let Ok(Some(mode)) = self.expected_mode(&table, at, &key, value)
             {
@@ -181,6 +185,9 @@ impl Modify<'_, '_> {
 
     /// Locks the current row, and waits if need be. May be called again: for a stronger mode, and after triggers that may have changed it.
     pub(super) fn lock(&mut self, table: &ResultTable, key: &Bytes, mode: RowLockMode) -> SqlResult<RowVersion> {
+        if is_dead(key) {
+            return Err(concurrent_change());
+        }
         let plant = self.session.constraints.plant;
         Ok(match self.newest_version(table, key, mode)? {
             RowVersion::Updated(new_key, _) if new_key == *key && plant.has(Planted::SkipRecheck) => {

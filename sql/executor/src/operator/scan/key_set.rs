@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use catalog::error::SqlResult;
 use planner::plan::{KeySpans, Scan, Spans};
 use table::{
-    codec::IndexCodec,
+    codec::{IndexCodec, TableCodec, locator::Locator},
     read::cursor::{FIRST_BATCH_ROWS, IndexCursor, IndexRead, Step},
 };
 
@@ -77,6 +77,7 @@ fn count_scans(node: &Scan, spans: &KeySpans, counted: &mut Vec<Option<u32>>, ex
                 count_scan(node, index.as_deref(), false, execution);
             }
         }
+        KeySpans::Locators(_) => {}
         KeySpans::And(parts) | KeySpans::Or(parts) => {
             parts.iter().for_each(|part| count_scans(node, part, counted, execution))
         }
@@ -88,6 +89,7 @@ fn visit(node: NodeRef<Scan>, spans: &KeySpans, execution: &mut Execution, sink:
     match spans {
         KeySpans::Index(None, Spans::Keys(keys)) => all(keys, |key| sink(key)),
         KeySpans::Index(index, spans) => visit_index(node, index.as_deref(), spans.clone(), execution, sink),
+        KeySpans::Locators(locators) => visit_locators(node, locators, execution, sink),
         KeySpans::Or(parts) => all(parts, |part| visit(node, part, execution, sink)),
         KeySpans::And(parts) => match intersect(node, parts, execution)? {
             Some(keys) => all(keys, |key| sink(&key)),
@@ -128,6 +130,51 @@ fn visit_index(
             Step::End => return Ok(true),
         }
     }
+}
+
+/// Hashed locators that the statement has not computed itself are searched in the whole table. The second search remembers all rows, so
+/// it is the last.
+fn visit_locators(
+    node: NodeRef<Scan>,
+    locators: &[Locator],
+    execution: &mut Execution,
+    sink: KeySink<'_>,
+) -> SqlResult<bool> {
+    let (table, mut unknown) = (&node.table, BTreeSet::new());
+    for locator in locators {
+        let keys = execution.state.locator_keys().get(*locator, &table.rows().start)?;
+        unknown.extend(keys.is_empty().then_some(*locator));
+        if !all(keys, |key| sink(&key))? {
+            return Ok(false);
+        }
+    }
+    let searches = execution.state.locator_keys().searches.get(&table.storage_id).copied().unwrap_or(0);
+    if unknown.is_empty() || searches > 1 {
+        return Ok(true);
+    }
+    let (codec, mut cursor, mut row_bytes) =
+        (TableCodec::new(table), [IndexCursor::of_ranges(vec![table.rows()], FIRST_BATCH_ROWS)], 0);
+    loop {
+        execution.tick()?;
+        match cursor[0].step() {
+            Step::Row(key, value) => {
+                let locator = Locator::of(table, &codec, key, value)?;
+                if searches == 1 && !locator.is_exact() {
+                    execution.state.locator_keys().insert(locator, key)?;
+                }
+                if unknown.contains(&locator) && !sink(key)? {
+                    return Ok(false);
+                }
+            }
+            Step::Pending => {
+                let read = IndexRead { txn: &txn_of(node, execution), rows_of: None, reverse: false };
+                execution.wait(read.fill(&mut cursor, &mut row_bytes))?;
+            }
+            Step::End => break,
+        }
+    }
+    execution.state.locator_keys().searches.insert(table.storage_id, searches + 1);
+    Ok(true)
 }
 
 /// The keys of a small part, without those that the parts which are worth reading lack. `None`: all parts are large.

@@ -49,9 +49,9 @@ fn covering_index(node: &Scan) -> Option<&IndexCodec> {
 }
 
 impl Output {
-    pub(super) fn new(node: &Scan, execution: &Execution) -> Self {
-        // An entry does not tell the snapshot's row from the transaction's own under the same key.
-        let index = covering_index(node).filter(|_| !execution.state.reader.main().has_reinserted());
+    /// `needs_rows`: index entries do not suffice, whatever the plan says.
+    pub(super) fn new(node: &Scan, needs_rows: bool) -> Self {
+        let index = covering_index(node).filter(|_| !needs_rows);
         let (early, entry) = match index {
             Some(index) => {
                 let mut columns = stored_columns(node).collect();
@@ -108,6 +108,7 @@ impl Output {
             late.decode(key, value, &mut execution.state.registers)?;
         }
         if let Some(locators) = self.locators.as_mut().filter(|locators| !locators.current.is_exact()) {
+            execution.state.locator_keys().insert(locators.current, key)?;
             let given = locators.given.get_or_insert_with(|| KeySet::new(&execution.state.spill));
             if !given.insert(&locators.current.to_bytes())? {
                 return Err(locator::ambiguous());
@@ -162,9 +163,7 @@ fn assign_system_columns(
                 let locators = locators.get_or_insert_with(|| {
                     Box::new(Locators { codec: TableCodec::new(&node.table), current: Locator::default(), given: None })
                 });
-                let row = locators.codec.decode_key(key)?;
-                locators.current =
-                    Locator::of(&locators.codec, &Vec::from_iter(node.table.key.iter().map(|at| row[*at].clone())))?;
+                locators.current = Locator::of(&node.table, &locators.codec, key, value)?;
                 *out = locators.current.value();
             }
         }

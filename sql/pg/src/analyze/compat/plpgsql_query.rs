@@ -69,8 +69,18 @@ pub(crate) struct Source {
     pub tree: Node,
     /// The tree is the value of an assignment, which casts it to the type of its variable.
     is_assigned: bool,
-    /// It is a statement by itself, and no part of FOR, PERFORM, EXECUTE or the like. So its rows can only go to INTO.
-    is_standalone: bool,
+    /// Of a statement by itself, which is no part of FOR, PERFORM, EXECUTE or the like. So its rows can only go to INTO.
+    standalone: Option<StatementPlace>,
+}
+
+/// What the call stack tells of a statement's place in its body.
+struct StatementPlace {
+    /// The text, without INTO.
+    text: String,
+    /// The line on which it begins, from 1.
+    line: usize,
+    /// The body is the code of a DO.
+    is_inline: bool,
 }
 
 impl Source {
@@ -93,16 +103,38 @@ impl Source {
             }
         };
         let mut ends = quoted.match_indices("\"\nPL/pgSQL function ");
-        let (tree, frames) = ends.find_map(|(end, _)| Some((parsed(&quoted[..end])?, &quoted[end..])))?;
-        let is_standalone = frames.lines().nth(1).is_some_and(|frame| frame.ends_with(" at SQL statement"));
-        Some(Source { tree, is_assigned: kind == "assignment", is_standalone })
+        let (tree, (text, frames)) = ends.find_map(|(end, _)| Some((parsed(&quoted[..end])?, quoted.split_at(end))))?;
+        let standalone = frames.lines().nth(1).and_then(|frame| {
+            let (function, line) = frame.strip_suffix(" at SQL statement")?.rsplit_once(" line ")?;
+            let is_inline = function.ends_with(" inline_code_block");
+            Some(StatementPlace { text: text.to_owned(), line: line.parse().ok()?, is_inline })
+        });
+        Some(Source { tree, is_assigned: kind == "assignment", standalone })
     }
 
-    /// The rows that SELECT INTO needs. The call stack does not show STRICT, so any STRICT in the function's `body` counts.
+    /// The rows that SELECT INTO needs: two with STRICT. The call stack does not show that word, so the statement is looked up in the
+    /// function's `body` by its line and its other tokens. In doubt it is two.
     pub(crate) fn row_limit(&self, body: &str) -> Option<u64> {
-        let tokens = (self.is_standalone && matches!(self.tree, Node::SelectStmt(_))).then(|| Tokens::new(body))?;
-        let is_nested_code = |at: usize| tokens.is(at, &["do"]) && !tokens.is(at + 1, &["update", "nothing"]);
-        Some(1 + u64::from((0..tokens.all.len()).any(|at| tokens.is(at, &["strict"]) || is_nested_code(at))))
+        let place = self.standalone.as_ref().filter(|_| matches!(self.tree, Node::SelectStmt(_)))?;
+        let (tokens, own) = (Tokens::new(body), Tokens::new(&place.text));
+        let positions = Vec::from_iter(0..tokens.all.len());
+        let is_nested_code = |at: &usize| tokens.is(*at, &["do"]) && !tokens.is(at + 1, &["update", "nothing"]);
+        if place.is_inline && positions.iter().any(is_nested_code) {
+            return Some(2);
+        }
+        let breaks = Vec::from_iter(body.match_indices('\n').map(|(at, _)| at));
+        let line = |at: usize| 1 + breaks.partition_point(|end| *end < tokens.all[at].start);
+        let is_on_line = |statement: &[usize]| statement.iter().any(|at| line(*at) == place.line);
+        let has_tokens = |statement: &[usize]| {
+            let mut words = statement.iter().map(|at| tokens.word(*at));
+            (0..own.all.len()).all(|at| words.any(|word| word == own.word(at)))
+        };
+        // A correction of the body may have changed the statement's text.
+        let rank = |statement: &[usize]| {
+            (is_on_line(statement), has_tokens(statement), statement.iter().any(|at| tokens.is(*at, &["strict"])))
+        };
+        let (.., is_strict) = positions.split(|at| tokens.word(*at) == ";").map(rank).max()?;
+        Some(1 + u64::from(is_strict))
     }
 
     /// The names that may mean variables, by their locations.

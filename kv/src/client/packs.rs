@@ -1,0 +1,73 @@
+//! Has the stores pack a transaction's shared row locks when they are too many for this memory. The transaction then keeps one lock for
+//! each pack, its anchor.
+
+use bytes::Bytes;
+use proto::{
+    KeyRange, Timestamp,
+    wire::{RowLocksAction, RowLocksRequest, kv_request::Body, kv_response},
+};
+
+use super::{Client, Txn, held::Proof, near::Source, read::wrong_answer, route::Deadline};
+use crate::{Error, Reply};
+
+/// Bytes of the keys of one pack at most: they go into one message.
+const PACK_BYTES: usize = 1 << 20;
+
+fn is_held(reply: Reply) -> Result<bool, Error> {
+    match reply.response.body {
+        Some(kv_response::Body::RowLocks(answer)) => Ok(answer.held),
+        _ => Err(wrong_answer("pack of row locks")),
+    }
+}
+
+impl Txn {
+    /// Packs the shared locks, as far as the stores still have them and have room.
+    pub(super) async fn pack_shared_locks(&self) -> Result<(), Error> {
+        let (client, groups) = (self.client(), self.state()?.locks.shared());
+        for (mode, place, keys) in groups {
+            let count = PACK_BYTES.div_ceil(1 + keys.iter().map(Bytes::len).max().unwrap_or(0));
+            for keys in keys.chunks(count).filter(|keys| keys.len() > 1) {
+                let anchor = self.state()?.locks.ask_anchor(&keys[0], self.start_ts());
+                let request = || {
+                    Body::RowLocks(RowLocksRequest {
+                        start_ts: self.start_ts().0,
+                        action: RowLocksAction::Pack as i32,
+                        keys: std::iter::once(&anchor).chain(keys).cloned().collect(),
+                        mode: mode as i32,
+                        granted: Some(place.into()),
+                        ..RowLocksRequest::default()
+                    })
+                };
+                match is_held(client.call(&anchor, client.deadline(), request).await?.1)? {
+                    true => self.state()?.locks.packed(anchor, keys, place),
+                    false => self.state()?.locks.forget(&anchor),
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Client {
+    /// [`Error::Conflict`] if another store has led a part of an anchor's pack, which a split may have given to another region.
+    pub(super) async fn check_pack(
+        &self,
+        start_ts: Timestamp,
+        anchor: &Proof,
+        deadline: Deadline,
+    ) -> Result<(), Error> {
+        let Some(mut rest) = anchor.pack.as_deref().cloned() else { return Ok(()) };
+        let request = |_: KeyRange| {
+            let (action, granted) = (RowLocksAction::Check as i32, anchor.place.map(Into::into));
+            Body::RowLocks(RowLocksRequest { start_ts: start_ts.0, action, granted, ..RowLocksRequest::default() })
+        };
+        loop {
+            let (part, reply) = self.call_clipped(&rest, false, Source::Leader, deadline, request).await?;
+            match is_held(reply)? {
+                false => return Err(Error::Conflict { key: part.start }),
+                true if part.end == rest.end => return Ok(()),
+                true => rest.start = part.end,
+            }
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! Packs: many shared locks of one transaction in 8 bytes each. PURE.
+//!
+//! A pack keeps the hashes of its rows, and one ordinary lock of the same mode: its anchor, on a key that no row has. The pack stands
+//! while the anchor is held, so it is kept alive, proven and released as that lock is. A claim that conflicts with a pack waits at
+//! the anchor, where deadlocks are found as usual.
+
+use bytes::Bytes;
+use proto::{KeyRange, Timestamp, wire::RowLockMode};
+use raftstore::Instant;
+
+use super::{Part, Place, RowLocks, conflicts};
+use crate::latch::hash;
+
+/// Packed rows of one store at most: 128 MiB.
+const MAX_PACKED_ROWS: usize = 1 << 24;
+/// Packs of one store at most: each claim passes them all.
+const MAX_PACKS: usize = 4096;
+
+#[derive(Debug)]
+pub(super) struct Pack {
+    owner: Timestamp,
+    mode: RowLockMode,
+    anchor: Bytes,
+    /// From its first row to its last.
+    range: KeyRange,
+    /// Ascending. Two keys with one hash only cost a needless wait.
+    hashes: Vec<u64>,
+}
+
+impl Pack {
+    fn contains(&self, key: &[u8]) -> bool {
+        self.range.contains(key) && self.hashes.binary_search(&hash(key)).is_ok()
+    }
+}
+
+impl RowLocks {
+    /// Replaces the owner's locks of the ascending `keys` by a pack. May be repeated. `false`, and nothing changes, unless all of them
+    /// have been held in `mode` since they were granted at `place`, and the store has room.
+    pub fn pack(
+        &mut self,
+        owner: Timestamp,
+        (anchor, keys): (&Bytes, &[Bytes]),
+        mode: RowLockMode,
+        place: Place,
+        now: Instant,
+    ) -> bool {
+        if self.rows.contains_key(anchor) {
+            return self.holds(anchor, owner, place, now);
+        }
+        let is_own = |part: &Part| (part.owner, part.mode, part.place) == (owner, mode, place);
+        let is_held = |key: &Bytes| self.rows.get(key).is_some_and(|row| row.holders.iter().any(is_own));
+        let packed: usize = self.packs.iter().map(|pack| pack.hashes.len()).sum();
+        let has_room = self.packs.len() < MAX_PACKS && packed + keys.len() <= MAX_PACKED_ROWS;
+        let [first, .., last] = keys else { return false };
+        if !(has_room && keys.is_sorted() && self.is_alive(owner, now) && keys.iter().all(is_held)) {
+            return false;
+        }
+        let mut hashes = Vec::from_iter(keys.iter().map(|key| hash(key)));
+        hashes.sort_unstable();
+        // Copies, which do not keep the request's buffer.
+        let (anchor, range) =
+            (Bytes::copy_from_slice(anchor), KeyRange::new(first.to_vec(), [last, &[0][..]].concat()));
+        self.rows.entry(anchor.clone()).or_default().admit(Part { owner, mode, place });
+        self.owners.entry(owner).and_modify(|entry| _ = entry.keys.insert(anchor.clone()));
+        self.packs.push(Pack { owner, mode, anchor, range, hashes });
+        for key in keys {
+            // Waiters must not be granted the row. They ask again, and come to the anchor.
+            let queue = self.rows.get_mut(key).map(|row| std::mem::take(&mut row.queue)).unwrap_or_default();
+            queue.iter().for_each(|waiter| drop(self.give_up(waiter.owner, key)));
+        }
+        self.release(owner, keys);
+        true
+    }
+
+    /// The owner and the anchor of another transaction's pack that excludes `mode` on a row.
+    pub fn blocking_pack(
+        &self,
+        key: &[u8],
+        owner: Timestamp,
+        mode: RowLockMode,
+        place: Place,
+        now: Instant,
+    ) -> Option<(Timestamp, &Bytes)> {
+        let mut others = self.packs.iter().filter(|pack| pack.owner != owner && conflicts(pack.mode, mode));
+        let pack = others.find(|pack| pack.contains(key) && self.excludes(&pack.anchor, pack.owner, place, now))?;
+        Some((pack.owner, &pack.anchor))
+    }
+
+    /// The transactions that may have packed a row of `range`.
+    pub fn pack_owners(&self, range: &KeyRange) -> impl Iterator<Item = Timestamp> {
+        self.packs.iter().filter(|pack| pack.range.intersect(range).is_some()).map(|pack| pack.owner)
+    }
+
+    /// Drops the packs of `owner` whose anchors it has lost.
+    pub(super) fn drop_packs(&mut self, owner: Timestamp) {
+        let is_anchored = |pack: &Pack| self.owners.get(&owner).is_some_and(|entry| entry.keys.contains(&pack.anchor));
+        self.packs.retain(|pack| pack.owner != owner || is_anchored(pack));
+    }
+}

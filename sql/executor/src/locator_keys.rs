@@ -1,0 +1,42 @@
+//! The keys behind the hashed `ctid`s that one statement has computed. So `WHERE ctid IN (SELECT ctid …)` reads by key.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use catalog::error::SqlResult;
+use proto::keyspace::PREFIX_LEN;
+use table::{
+    codec::locator::Locator,
+    spill::{RecordStore, SpillSpace},
+};
+
+/// The keys spill; their locators stay in memory.
+pub(crate) struct LocatorKeys {
+    /// Each locator with the number of a key.
+    numbers: BTreeSet<(Locator, usize)>,
+    /// Without their prefix: a locator does not depend on the partition.
+    keys: RecordStore,
+    /// By storage id: how often the whole table was searched for unknown locators.
+    pub searches: BTreeMap<u32, u32>,
+}
+
+impl LocatorKeys {
+    pub fn new(space: &SpillSpace) -> Self {
+        LocatorKeys { numbers: BTreeSet::new(), keys: RecordStore::new(space), searches: BTreeMap::new() }
+    }
+
+    /// Remembers a row's key.
+    pub fn insert(&mut self, locator: Locator, key: &[u8]) -> SqlResult<()> {
+        let (prefix, values) = key.split_at_checked(PREFIX_LEN).unwrap_or_default();
+        if !self.get(locator, prefix)?.iter().any(|known| known == key) {
+            self.numbers.insert((locator, self.keys.len()));
+            self.keys.push(values)?;
+        }
+        Ok(())
+    }
+
+    /// The known keys with this locator, in the table whose keys begin with `prefix`.
+    pub fn get(&mut self, locator: Locator, prefix: &[u8]) -> SqlResult<Vec<Vec<u8>>> {
+        let numbers = self.numbers.range((locator, 0)..=(locator, usize::MAX));
+        numbers.map(|(_, number)| Ok([prefix, self.keys.get(*number)?.unwrap_or_default()].concat())).collect()
+    }
+}

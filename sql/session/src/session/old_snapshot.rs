@@ -1,0 +1,58 @@
+//! Tables whose storage is newer than the transaction's snapshot. [`table::old_snapshot`] says what it sees of them.
+
+use std::sync::Arc;
+
+use catalog::{CatalogSnapshot, Table, error::SqlResult, table_locks::Mode};
+use futures::FutureExt;
+use table::{
+    old_snapshot::{OldSnapshot, unreadable},
+    reader::Reader,
+};
+
+use super::Session;
+
+impl Session {
+    /// Prepares `reader` for these locked tables. 55000 for a table that has another form than at the time of AS OF SYSTEM TIME;
+    /// 40001 for a snapshot that cannot read a table.
+    pub(super) async fn usable(&mut self, tables: &[(u32, Mode)], reader: &mut Reader) -> SqlResult<()> {
+        if tables.is_empty() {
+            return Ok(());
+        }
+        let catalog = self.snapshot();
+        if self.is_past() {
+            return self.unchanged_since(tables, &catalog);
+        }
+        // A snapshot that is still to be taken is later than everything that is known here.
+        let Some(read_ts) = reader.main().read_ts_taken() else { return Ok(()) };
+        let is_fixed = self.open(false)?.fixed_snapshot() == Some(read_ts);
+        for &(id, _) in tables {
+            if (catalog.is_replaced_since(id, read_ts) || (is_fixed && catalog.is_created_since(id, read_ts)))
+                && let Some(table) = catalog.by_id(id).filter(|table| !reader.is_unpublished(table.storage_id))
+            {
+                if !is_fixed {
+                    return Err(unreadable());
+                }
+                if !self.transaction.old_snapshots.contains_key(&table.storage_id) {
+                    let snapshot = self.guard().run(OldSnapshot::of(reader.main(), table).boxed()).await?;
+                    self.transaction.old_snapshots.insert(table.storage_id, snapshot.map(Arc::new));
+                }
+                self.add_old_snapshots(reader);
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether scans of these tables may have to add [`table::dead_rows`].
+    pub(super) fn may_have_dead_rows(&mut self, tables: &[Table], catalog: &CatalogSnapshot) -> bool {
+        let Some(open) = self.transaction.open() else { return false };
+        let Some((txn, read_ts)) = open.txn.as_ref().zip(open.fixed_snapshot()) else { return false };
+        tables.iter().any(|table| txn.has_reinserted() || catalog.is_replaced_since(table.id, read_ts))
+    }
+
+    /// Tells `reader` how the transaction has read such tables so far.
+    pub(super) fn add_old_snapshots(&self, reader: &mut Reader) {
+        for (storage_id, snapshot) in &self.transaction.old_snapshots {
+            snapshot.iter().for_each(|snapshot| reader.add_old_snapshot(*storage_id, snapshot));
+        }
+    }
+}

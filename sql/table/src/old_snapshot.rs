@@ -1,0 +1,203 @@
+//! What a snapshot sees of a table whose storage is newer than the snapshot (PostgreSQL manual, 13.6).
+//!
+//! A new storage is filled before its descriptor is committed, so the timestamps of its rows say nothing. The table is read at a
+//! substitute timestamp instead:
+//!
+//! ```text
+//!   CREATE, TRUNCATE, a rewrite      no rows              a time before the first row
+//!   REFRESH MATERIALIZED VIEW        the new rows         now
+//!   a copy, as for ADD PRIMARY KEY   the snapshot's rows  now, corrected by a comparison with the old storage
+//! ```
+//!
+//! The comparison sums the hashes of both sides' rows into buckets, and then matches the rows of the buckets that differ. So its memory
+//! grows with the changes since the snapshot, and the two sides need no common key or order.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
+    sync::Arc,
+};
+
+use bytes::Bytes;
+use catalog::{
+    TableDescriptor,
+    annotation::Topic,
+    error::{SqlError, SqlResult},
+    garbage, store,
+    types::Datum,
+};
+use kv::{Client, ScanOptions, SubstituteSnapshot, Txn};
+use proto::{KeyRange, Timestamp};
+
+use crate::codec::TableCodec;
+
+/// Sums of a comparison: 4 MiB. Each changed row brings the other rows of its bucket into memory.
+const BUCKETS: usize = 1 << 19;
+/// Bytes of the rows that a comparison matches at most.
+const MAX_DIFFERENCE_BYTES: usize = 32 << 20;
+/// What such a row costs besides its bytes, roughly.
+const ROW_OVERHEAD: usize = 128;
+
+/// How one transaction reads one such table.
+pub struct OldSnapshot {
+    /// When the storage is read, and which of its rows are left out.
+    pub substitute: Arc<SubstituteSnapshot>,
+    /// Keys and values of the snapshot's rows that the storage lacks then.
+    pub dead_rows: Vec<(Bytes, Bytes)>,
+}
+
+impl OldSnapshot {
+    /// `None` if `txn` reads the table rightly as it is. [`unreadable`] if the snapshot's rows are gone or do not fit the table, if
+    /// too many have changed, and for a read of the past.
+    pub async fn of(txn: &Txn, table: &TableDescriptor) -> SqlResult<Option<Self>> {
+        let (client, ts) = (txn.client(), txn.read_ts().await?);
+        let at = |ts| OldSnapshot {
+            substitute: SubstituteSnapshot::new(client, ts, BTreeSet::new()),
+            dead_rows: Vec::new(),
+        };
+        Ok(match store::descriptor(&client.begin_at(ts), table.id).await? {
+            Some(old) if old.storage_id == table.storage_id => None,
+            Some(_) if txn.is_historical() => return Err(unreadable()),
+            Some(old) if old.origin() == table.origin() => Some(compare(txn, &old, table).await?),
+            Some(_) if table.family.materialized.is_some() => Some(at(client.timestamp().await?)),
+            _ => Some(empty_at(client, table.storage_id, ts).await?).filter(|empty| *empty != ts).map(at),
+        })
+    }
+
+    /// Whether reads at the substitute need corrections.
+    pub fn differs(&self) -> bool {
+        !self.dead_rows.is_empty() || !self.substitute.newer_keys().is_empty()
+    }
+}
+
+/// 40001 for a snapshot that cannot read a table.
+pub fn unreadable() -> SqlError {
+    SqlError::serialization("A table was changed since the transaction began.")
+}
+
+/// A timestamp up to `ts` at which a storage has no key. The steps back double.
+async fn empty_at(client: &Client, storage_id: u32, mut ts: Timestamp) -> SqlResult<Timestamp> {
+    let mut step_ms = 16;
+    loop {
+        match has_keys(&client.begin_at(ts), store::rows_of(storage_id)).await {
+            Ok(false) => return Ok(ts),
+            Ok(true) if ts.physical_ms() > step_ms => ts = Timestamp::new(ts.physical_ms() - step_ms, 0),
+            Ok(true) | Err(kv::Error::SnapshotTooOld { .. }) => return Err(unreadable()),
+            Err(error) => return Err(error.into()),
+        }
+        step_ms *= 2;
+    }
+}
+
+async fn has_keys(txn: &Txn, range: KeyRange) -> Result<bool, kv::Error> {
+    let mut scan = txn.scan(ScanOptions { range, limit: 1, keys_only: true, ..Default::default() });
+    while let Some(page) = scan.next_page().await? {
+        if !page.rows.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// A row's key and value in the present table. The key is empty for a row id, which a copy does not keep.
+type Content = (Bytes, Bytes);
+
+/// One side of a comparison.
+struct Side<'a> {
+    txn: &'a Txn,
+    /// Has the storage and key of this side, and all columns of `table`.
+    stored: &'a TableDescriptor,
+    table: &'a TableDescriptor,
+}
+
+impl Side<'_> {
+    /// Calls `visit` with each row's stored key, its content, and the hash of that.
+    async fn scan(&self, mut visit: impl FnMut(&[u8], Content, u64) -> SqlResult<()>) -> SqlResult<()> {
+        let Side { txn, stored, table } = *self;
+        let (from, to) = (TableCodec::new(stored), TableCodec::new(table));
+        let sources =
+            Vec::from_iter(table.columns.iter().map(|new| stored.columns.iter().position(|old| old.id == new.id)));
+        let mut scan = txn.scan(ScanOptions { range: stored.rows(), ..Default::default() });
+        while let Some(page) = scan.next_page().await? {
+            for (key, value) in &page.rows {
+                let row = from.decode(key, value)?;
+                let row = Vec::from_iter(sources.iter().map(|at| at.map_or(Datum::Null, |at| row[at].clone())));
+                let new_key = match table.row_id() {
+                    Some(_) => Bytes::new(),
+                    None if table.key.iter().any(|at| row[*at].is_null()) => return Err(unreadable()),
+                    None => to.key(&row)?,
+                };
+                let content = (new_key, to.value(&row)?);
+                let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(&content);
+                visit(key, content, hash)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// `old` with the columns that `table` has got or widened since.
+fn with_columns_of(old: &TableDescriptor, table: &TableDescriptor) -> SqlResult<TableDescriptor> {
+    let mut stored = old.clone();
+    for (_, column) in table.visible() {
+        if old.annotation(Topic::Conversion, column.id) != table.annotation(Topic::Conversion, column.id) {
+            return Err(unreadable());
+        }
+        let Some(at) = old.columns.iter().position(|known| known.id == column.id) else {
+            stored.columns.push(column.clone());
+            continue;
+        };
+        let (from, to) = (old.columns[at].column_type, column.column_type);
+        if old.key.contains(&at) && from != to && !(from.pg_type.is_text() && to.pg_type.is_text()) {
+            return Err(unreadable());
+        }
+        stored.columns[at].column_type = to;
+    }
+    Ok(stored)
+}
+
+/// Compares the rows that `txn` sees in the storage of `old` with the present rows of `table`.
+async fn compare(txn: &Txn, old: &TableDescriptor, table: &TableDescriptor) -> SqlResult<OldSnapshot> {
+    let (now, stored) = (txn.client().begin().await?, with_columns_of(old, table)?);
+    let (before, after) = (Side { txn, stored: &stored, table }, Side { txn: &now, stored: table, table });
+    txn.track_substituted(&table.rows())?;
+    let mut sums = vec![0_u64; BUCKETS];
+    for (side, sign) in [(&before, 1), (&after, u64::MAX)] {
+        let add = |_: &[u8], _, hash: u64| {
+            let sum = &mut sums[hash as usize % BUCKETS];
+            *sum = sum.wrapping_add(hash.wrapping_mul(sign));
+            Ok(())
+        };
+        side.scan(add).await?;
+    }
+    let (mut unmatched, mut newer_keys, mut bytes) = (BTreeMap::<Content, usize>::new(), BTreeSet::new(), 0);
+    if sums.iter().any(|sum| *sum != 0) {
+        for (side, is_old) in [(&before, true), (&after, false)] {
+            let pair_off = |key: &[u8], content: Content, hash: u64| {
+                if sums[hash as usize % BUCKETS] == 0 {
+                    return Ok(());
+                }
+                if is_old {
+                    bytes += ROW_OVERHEAD + content.0.len() + content.1.len();
+                    *unmatched.entry(content).or_default() += 1;
+                } else if let Some(count @ 1..) = unmatched.get_mut(&content) {
+                    *count -= 1;
+                } else {
+                    bytes += ROW_OVERHEAD + key.len();
+                    newer_keys.insert(Bytes::copy_from_slice(key));
+                }
+                if bytes > MAX_DIFFERENCE_BYTES { Err(unreadable()) } else { Ok(()) }
+            };
+            side.scan(pair_off).await?;
+        }
+    }
+    if now.get(&garbage::sentinel_key(old.storage_id)).await?.is_none() {
+        return Err(unreadable());
+    }
+    let (codec, mut dead_rows) = (TableCodec::new(table), Vec::new());
+    for (key, value) in unmatched.into_iter().flat_map(|(content, count)| std::iter::repeat_n(content, count)) {
+        let unused_id = Datum::Int8(-1 - dead_rows.len() as i64);
+        dead_rows.push((if key.is_empty() { codec.key_of(&[unused_id])? } else { key }, value));
+    }
+    Ok(OldSnapshot { substitute: SubstituteSnapshot::new(txn.client(), now.start_ts(), newer_keys), dead_rows })
+}
