@@ -46,7 +46,7 @@ pub(crate) fn rows(form: Form, call: &Call<'_>, arguments: &[Value], env: &dyn E
     let said = column_definitions::of_call(form.oid, arguments);
     // rupg takes what such a function gives for the one column that there is.
     let bare = !form.set && said.as_ref().is_some_and(|said| said.len() == 1);
-    let fields = match (row_type_fields(env, call.ret), base, said) {
+    let fields = match (row_type_fields(env, rupg_func::base_type(call.ret)), base, said) {
         (Some(fields), ..) => fields.into_iter().map(|(name, oid, type_mod)| Field { name, oid, type_mod }).collect(),
         (None, Some(base), said) => {
             let fields = of_record(base);

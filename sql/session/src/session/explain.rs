@@ -84,8 +84,11 @@ impl Session {
         };
         self.transaction.round_trips = outer_trips;
         let returned = self.return_sequence_values();
-        let rows = explain::render(&queries?, explain.options);
-        returned.map(|()| rows)
+        let queries = queries?;
+        // IF NOT EXISTS has found its table.
+        let is_skipped = queries.is_empty() && matches!(explain.inner.command, Command::Utility(_));
+        let has_rows = !is_skipped || !matches!(explain.options.format, explain::Format::Text);
+        returned.map(|()| if has_rows { explain::render(&queries, explain.options) } else { Vec::new() })
     }
 
     /// Explains a query, a write, EXECUTE or DECLARE.
