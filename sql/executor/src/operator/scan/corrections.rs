@@ -5,6 +5,7 @@ use std::{collections::VecDeque, sync::Arc};
 use bytes::Bytes;
 use catalog::error::SqlResult;
 use planner::plan::{Access, Scan, Spans};
+use proto::KeyRange;
 use table::{
     dead_rows::{RowCorrections, dead_key},
     write::Target,
@@ -26,10 +27,11 @@ pub(super) struct CorrectionMerge {
     target: Arc<Target>,
     /// The extra rows that the index would have, ascending.
     extra: Vec<OrderedRow>,
-    /// The rows that this run has not given yet, in its order.
-    pending: VecDeque<OrderedRow>,
-    /// How many of them stand before the cursor's next row.
-    ready: usize,
+    /// The spans of this run that the cursor has not left, in its order, each with its extra rows that are not ready yet.
+    /// Spans over an enum follow its labels, not their bytes.
+    spans: VecDeque<(KeyRange, VecDeque<OrderedRow>)>,
+    /// The rows before the cursor's next row.
+    ready: VecDeque<OrderedRow>,
 }
 
 impl CorrectionMerge {
@@ -49,30 +51,36 @@ impl CorrectionMerge {
             extra.extend(place.map(|place| OrderedRow { place, key, value: row.value.clone() }));
         }
         extra.sort_by(|a, b| a.place.cmp(&b.place));
-        Ok(Some(Box::new(CorrectionMerge { corrections, target, extra, pending: VecDeque::new(), ready: 0 })))
+        Ok(Some(Box::new(CorrectionMerge {
+            corrections,
+            target,
+            extra,
+            spans: VecDeque::new(),
+            ready: VecDeque::new(),
+        })))
     }
 
     /// Begins a run. The filter of a key set tests all conditions, so it gets all extra rows.
     pub(super) fn rescan(&mut self, node: &Scan, execution: &mut Execution) -> SqlResult<()> {
-        self.ready = 0;
-        let Access::Index(scan) = &node.access else {
-            self.pending = self.extra.clone().into();
-            return Ok(());
+        let mut ranges = match &node.access {
+            Access::Index(scan) => match scan.bounds.spans(execution).map_err(|error| execution.whole_error(error))? {
+                Spans::Keys(keys) => {
+                    keys.iter().map(|key| KeyRange::new(key.clone(), [key, &[0][..]].concat())).collect()
+                }
+                Spans::Ranges(ranges) => ranges,
+            },
+            Access::KeySet(_) => vec![node.table.rows()],
         };
-        let from = |start: &Bytes| self.extra[self.extra.partition_point(|row| row.place < *start)..].iter();
-        self.pending = match scan.bounds.spans(execution).map_err(|error| execution.whole_error(error))? {
-            Spans::Keys(keys) => {
-                keys.iter().flat_map(|key| from(key).take_while(move |row| row.place == *key)).cloned().collect()
-            }
-            Spans::Ranges(ranges) => ranges
-                .iter()
-                .flat_map(|range| from(&range.start).take_while(|row| range.contains(&row.place)))
-                .cloned()
-                .collect(),
-        };
-        if scan.is_backward {
-            self.pending.make_contiguous().reverse();
+        if is_backward(node) {
+            ranges.reverse();
         }
+        let with_rows = |range: KeyRange| {
+            let rest = &self.extra[self.extra.partition_point(|row| row.place < range.start)..];
+            let rows = rest[..rest.partition_point(|row| range.contains(&row.place))].iter().cloned();
+            (range, if is_backward(node) { rows.rev().collect() } else { rows.collect() })
+        };
+        self.spans = ranges.into_iter().map(with_rows).collect();
+        self.ready.clear();
         Ok(())
     }
 
@@ -82,27 +90,34 @@ impl CorrectionMerge {
             return Ok(());
         }
         let (key, value) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
-        let place =
-            if self.pending.is_empty() { None } else { place_of(node, &self.target, (&key, &value), execution)? };
-        let (place, is_backward) =
-            (place.unwrap_or_default(), matches!(&node.access, Access::Index(scan) if scan.is_backward));
-        let at = self.pending.partition_point(|row| (row.place <= place) != is_backward);
-        self.pending.insert(at, OrderedRow { place, key, value });
-        self.ready = at + 1;
+        let place = place_of(node, &self.target, (&key, &value), execution)?.unwrap_or_default();
+        while let Some((range, rows)) = self.spans.front_mut() {
+            if range.contains(&place) {
+                let count = rows.partition_point(|row| (row.place <= place) != is_backward(node));
+                self.ready.extend(rows.drain(..count));
+                break;
+            }
+            self.ready.append(rows);
+            self.spans.pop_front();
+        }
+        self.ready.push_back(OrderedRow { place, key, value });
         Ok(())
     }
 
     /// The cursor has ended. Returns whether rows are left.
     pub(super) fn finish(&mut self) -> bool {
-        self.ready = self.pending.len();
-        self.ready > 0
+        self.ready.extend(self.spans.drain(..).flat_map(|(_, rows)| rows));
+        !self.ready.is_empty()
     }
 
     /// The next row, unless the cursor's next row may come before it.
     pub(super) fn pop(&mut self) -> Option<OrderedRow> {
-        self.ready = self.ready.checked_sub(1)?;
-        self.pending.pop_front()
+        self.ready.pop_front()
     }
+}
+
+fn is_backward(node: &Scan) -> bool {
+    matches!(&node.access, Access::Index(scan) if scan.is_backward)
 }
 
 /// A row's key in the scan's index; `None` outside of a partial index.
