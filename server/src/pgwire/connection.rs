@@ -113,6 +113,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         // A client that sends ahead never makes this task wait.
         tokio::task::consume_budget().await;
         let frame = self.next_message().await?;
+        // A blocking read does not notice a termination.
+        self.session.cancel_token().check_terminated()?;
         let (kind, is_extended) = (frame.kind(), frame.is_extended());
         if self.skipping && !matches!(kind, b'S' | b'X') {
             return Ok(());
@@ -150,7 +152,6 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         if session::thread::is_dedicated() && over(&self.phase.borrow()) {
             return Err(Fault::Statement(SqlError::terminated()));
         }
-        cancel.check_terminated()?;
         let backend = Arc::clone(self.session.backend());
         let limit = self.session.idle_limit().filter(|_| at_rest);
         let mut idle = limit.unwrap_or_else(|| std::future::pending().boxed());

@@ -100,3 +100,14 @@ async fn draining_does_not_wait_for_ever() {
     port.door.drain(Duration::ZERO).await;
     assert_eq!(stuck.until_closed().await[0].sqlstate(), "57P01");
 }
+
+#[tokio::test]
+async fn a_terminated_session_runs_no_further_statement() {
+    let port = Port::open().await;
+    let (mut victim, mut other) = (port.session().await, port.session().await);
+    let pid = u32::from_be_bytes(victim.key()[..4].try_into().expect("four bytes"));
+    victim.run("BEGIN; SELECT count(*) FROM generate_series(1, 2)").await;
+    other.run(&format!("SELECT pg_terminate_backend({pid})")).await;
+    victim.send(&query("ROLLBACK")).await;
+    assert_eq!(victim.until_closed().await[0].sqlstate(), "57P01");
+}

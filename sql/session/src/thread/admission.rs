@@ -150,5 +150,5 @@ pub fn end_slice() {
 
 /// The thread's next statement starts as a short one.
 pub(super) fn reset_usage() {
-    with_usage(|usage| (usage.slot, usage.time, usage.slices) = (None, Duration::ZERO, 0));
+    with_usage(|usage| (usage.slot, usage.time, usage.slices, usage.checks) = (None, Duration::ZERO, 0, 0));
 }

@@ -43,7 +43,7 @@ pub(super) struct RunQueue<W> {
     extra_turn_at: Instant,
     /// Only every second extra turn goes to the longest waiter, because on a slow machine all turns are extra ones.
     takes_oldest: bool,
-    /// New statements are taken from both ends in turn, so one that follows a burst does not wait for all of it.
+    /// Young statements are taken from both ends of a level in turn, so one that follows a burst does not wait for all of it.
     takes_newest: bool,
 }
 
@@ -83,14 +83,14 @@ impl<W> RunQueue<W> {
         if !self.has_room(if is_due { Priority::Start } else { priority }) {
             return None;
         }
+        let is_by_age = is_due && self.takes_oldest;
         if is_due {
-            self.extra_turn_at = now;
-            if self.takes_oldest {
-                priority = *self.levels.iter().min_by_key(|(_, level)| level.front().map(|(arrival, _)| *arrival))?.0;
-            }
-            self.takes_oldest ^= true;
+            (self.extra_turn_at, self.takes_oldest) = (now, !is_by_age);
         }
-        let alternates = priority == Priority::Start;
+        if is_by_age {
+            priority = *self.levels.iter().min_by_key(|(_, level)| level.front().map(|(arrival, _)| *arrival))?.0;
+        }
+        let alternates = !is_by_age && (Priority::Start..Priority::Expired(MAX_COUNTED_SLICES)).contains(&priority);
         let level = self.levels.get_mut(&priority)?;
         let (_, waiter) = if alternates && self.takes_newest { level.pop_back() } else { level.pop_front() }?;
         self.takes_newest ^= alternates;
