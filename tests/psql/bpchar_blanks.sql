@@ -31,3 +31,7 @@ create index on t (c) where c is not null;
 insert into t values ('a' || repeat(' ', 300) || 'x'), (E'a\t');
 select octet_length(c) from t where c = 'a';
 select octet_length(c) from t where c >= 'a' order by c;
+create table follower (c bpchar references k on update cascade, f bpchar references k (f) on update cascade);
+insert into follower values ('c', 'r');
+update k set c = 'c  ', f = 's' where c = 'c';
+select c, f, 0 from follower;

@@ -12,7 +12,7 @@ use catalog::{
     foreign_key::Action,
     name::quoted,
     names,
-    types::{ColumnType, Datum, FormatSettings},
+    types::{ColumnType, Datum, FormatSettings, PgType, values},
 };
 use kv::RowLockMode;
 use pg::WriteKind;
@@ -223,8 +223,14 @@ impl Integrity<'_> {
         }
         let new = new_keys.get(&name_of(&at(&change.old, &key.columns), &types_of(child, &key.columns)));
         let new = new.ok_or_else(|| SqlError::internal("a child of no key was found"))?;
-        for ((at, value), from) in key.columns.iter().zip(*new).zip(types_of(self.parent(key)?, &key.referenced)) {
-            change.row[*at] = exactly(value, from, child.columns[*at].column_type, settings)?;
+        let parent = self.parent(key)?;
+        for ((at, value), referenced) in key.columns.iter().zip(*new).zip(&key.referenced) {
+            let (from, to) = (parent.columns[*referenced].column_type, child.columns[*at].column_type);
+            change.row[*at] = match from.pg_type {
+                // `character` without a length takes the parent's trailing blanks.
+                PgType::Bpchar if to == PgType::Bpchar.plain() => values::datum(values::value(value, from)?, to)?,
+                _ => exactly(value, from.pg_type, to, settings)?,
+            };
         }
         Ok(())
     }
