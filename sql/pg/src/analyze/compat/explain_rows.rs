@@ -16,7 +16,10 @@ use super::utility_parameters::{Argument, numbered, resolve, substitute};
 use crate::{
     Explain,
     functions::own,
-    parse::parsed::{Kind, parse},
+    parse::{
+        parsed::{Kind, not_yet, parse, table_name},
+        walk::each_node,
+    },
     runtime::Runtime,
 };
 
@@ -53,6 +56,8 @@ pub(crate) fn statement(query: &Query) -> Option<&str> {
 }
 
 /// An EXPLAIN with constants in the place of the variables that its marker reads, or of the values of USING.
+///
+/// 0A000 if it reads a transition table, because the session explains it outside of the trigger.
 pub(crate) fn with_arguments(
     text: &str,
     (query, parameters): (&Query, &[Value]),
@@ -63,7 +68,18 @@ pub(crate) fn with_arguments(
         Some(source) => resolve(tree(&source)?, query, parameters),
         None => numbered(using),
     };
-    let query = innermost(tree(text)?).ok_or_else(|| Error::internal("EXPLAIN of no statement"))?;
+    let mut query = innermost(tree(text)?).ok_or_else(|| Error::internal("EXPLAIN of no statement"))?;
+    let mut reads_transition = false;
+    each_node(&mut query, &mut |node| {
+        if let Node::RangeVar(table) = node
+            && let (None, name) = table_name(table)
+        {
+            reads_transition |= runtime.transition_table(&name).is_some();
+        }
+    });
+    if reads_transition {
+        return Err(not_yet("EXPLAIN of a query over a transition table"));
+    }
     substitute(text, query, &arguments, runtime)
 }
 
