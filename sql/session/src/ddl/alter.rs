@@ -360,8 +360,7 @@ impl Altering<'_> {
         }
         compile_checks(&new)?;
         let mut sources: Vec<Source> = (0..table.columns.len()).map(Source::Column).collect();
-        if using.is_some() || !keeps_values(from, to) || from.pg_type.is_integer() || from.is_opaque() != to.is_opaque()
-        {
+        if using.is_some() || !is_binary_coercible(from, to) {
             sources[at] = Source::Computed(Arc::new(converted));
         }
         let checks = new
@@ -472,6 +471,11 @@ fn keeps_values(from: ColumnType, to: ColumnType) -> bool {
         (Some(_), None) => from.pg_type == to.pg_type && to.type_mod == catalog::types::NO_TYPE_MOD,
         _ => false,
     }
+}
+
+/// Whether the values stay as they are in memory too. PostgreSQL rewrites no table then.
+fn is_binary_coercible(from: ColumnType, to: ColumnType) -> bool {
+    keeps_values(from, to) && !from.pg_type.is_integer() && from.is_opaque() == to.is_opaque()
 }
 
 /// Foreign keys on a table name its columns by their positions.
