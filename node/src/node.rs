@@ -320,8 +320,7 @@ impl Node {
         let serving = (door.service.clone(), client.clone());
         let old_versions = OldVersions::new((store.clone(), engine), serving, clock, self.config.client.plant);
         let public_kv = PublicKv { spaces, eventual: Arc::new(eventual) };
-        let (sizes, verified) = (Arc::default(), Arc::default());
-        let old_versions = Arc::new(old_versions);
+        let (sizes, verified, old_versions) = (Arc::default(), Arc::default(), Arc::new(old_versions));
         Ok(Running {
             cluster,
             sender,

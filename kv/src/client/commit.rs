@@ -74,6 +74,18 @@ pub(crate) struct CommitJob {
     pub(crate) spilled: bool,
 }
 
+impl CommitJob {
+    /// The state machine of this commit, which takes the mutations over.
+    fn committer(&mut self) -> Committer {
+        let mutations = std::mem::take(&mut self.mutations);
+        let (one_pc, reads) = (self.proven.is_empty() || self.only_above_floor, !self.reads.spans.is_empty());
+        match self.spilled {
+            true => Committer::spilled(mutations),
+            false => Committer::new(mutations, one_pc, reads),
+        }
+    }
+}
+
 /// What a serializable transaction has read; of others nothing.
 #[derive(Default)]
 pub(crate) struct Reads {
@@ -132,12 +144,7 @@ type Doing = BoxFuture<'static, Option<Event>>;
 
 /// Commits, or says why not.
 pub(crate) async fn run(mut job: CommitJob) -> Result<Timestamp, Error> {
-    let mutations = std::mem::take(&mut job.mutations);
-    let (one_pc, reads) = (job.proven.is_empty() || job.only_above_floor, !job.reads.spans.is_empty());
-    let mut committer = match job.spilled {
-        true => Committer::spilled(mutations),
-        false => Committer::new(mutations, one_pc, reads),
-    };
+    let mut committer = job.committer();
     let job = Arc::new(Job { keys: committer.mutations().to_vec(), job, is_declined: false.into() });
     let client = job.job.client.clone();
     let latest = client.inner.clock.now() + COMMIT_MEMORY;

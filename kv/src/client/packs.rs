@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use proto::{
     KeyRange, Timestamp,
-    wire::{RowLocksAction, RowLocksRequest, kv_request::Body, kv_response},
+    wire::{RowLockMode, RowLocksAction, RowLocksRequest, kv_request::Body, kv_response},
 };
 
 use super::{Client, Txn, held::Proof, near::Source, read::wrong_answer, route::Deadline};
@@ -25,6 +25,9 @@ impl Txn {
     pub(super) async fn pack_shared_locks(&self) -> Result<(), Error> {
         let (client, groups) = (self.client(), self.state()?.locks.shared());
         for (mode, place, keys) in groups {
+            if let (RowLockMode::Share, Some(reads)) = (mode, &self.state()?.reads) {
+                reads.add_locked(keys.iter());
+            }
             let count = PACK_BYTES.div_ceil(1 + keys.iter().map(Bytes::len).max().unwrap_or(0));
             for keys in keys.chunks(count).filter(|keys| keys.len() > 1) {
                 let anchor = self.state()?.locks.ask_anchor(&keys[0], self.start_ts());

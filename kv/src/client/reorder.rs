@@ -26,6 +26,9 @@
 //! What 3 refuses is PostgreSQL's dangerous structure: two rw-antidependencies in a row, whose last transaction commits first (Ports
 //! and Grittner, VLDB 2012). A position lies between its transaction's beginning and end, so the order also follows real time.
 //!
+//! Rows that are read under locks are recorded before the locks are released. A release, like any later read, keeps T from committing
+//! at the timestamp of its notice: T then takes another one, and sends another notice.
+//!
 //! Reads are tracked where their transactions run, so they cost no message, and changes of leaders or borders lose nothing. Whatever is
 //! not known refuses the reordering: a node that does not answer, has restarted, was removed, or has had to forget old reads.
 
