@@ -132,6 +132,13 @@ impl Call<'_> {
         self.read_taken(request, place, &unlocked, &own).await
     }
 
+    /// Gives up the new claims behind a row with a spilled lock; the request comes again. Their rows may have such locks too,
+    /// whose owner would take the claimant for an earlier sharer.
+    fn release_behind(&self, request: &LockRowsRequest, key: &Bytes) {
+        let new = request.keys.iter().filter(|later| *later > key && request.held.binary_search(later).is_err());
+        self.inner.rows.release(Timestamp(request.start_ts), &Vec::from_iter(new.cloned()));
+    }
+
     /// Reads the rows once no other transaction has a written lock there, or reports such a lock.
     async fn read_taken(
         &self,
@@ -325,7 +332,10 @@ impl Call<'_> {
             Ok(Err((key, lock))) => {
                 // Under the latch still: its commit comes after this, and calls the claimant.
                 match (&lock.spilled, request.policy()) {
-                    (Some(_), _) => self.inner.rows.yield_to(lock.start_ts, &key, owner, SPILLED_STANDS_IN),
+                    (Some(_), _) => {
+                        self.inner.rows.yield_to(lock.start_ts, &key, owner, SPILLED_STANDS_IN);
+                        self.release_behind(request, &key);
+                    }
                     (None, RowLockPolicy::Wait) => self.inner.rows.yield_to(lock.start_ts, &key, owner, SOON),
                     // Who does not wait must not find it there once the lock is resolved.
                     (None, RowLockPolicy::Refuse | RowLockPolicy::Skip) => {}
