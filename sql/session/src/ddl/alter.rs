@@ -363,12 +363,8 @@ impl Altering<'_> {
         if using.is_some() || !is_binary_coercible(from, to) {
             sources[at] = Source::Computed(Arc::new(converted));
         }
-        let checks = new
-            .checks
-            .iter()
-            .filter(|check| !check.not_valid && named(&check.expr))
-            .map(|check| Check::new(&new, check))
-            .collect();
+        let affected = new.checks.iter().filter(|check| !check.not_valid && named(&check.expr));
+        let checks = affected.map(|check| Check::new(&new, check)).collect();
         let change = Rewrite { new, sources, checks };
         rewrite(self.gateway, pending, table, change, self.transaction).await
     }
