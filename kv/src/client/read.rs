@@ -101,7 +101,7 @@ impl Client {
                     rest.drain(..inside);
                     ask_near = from == Source::Nearest;
                 }
-                Err(Refusal::Locked(lock)) => Box::pin(self.clear_lock(&lock, &mut wait, deadline)).await?,
+                Err(Refusal::Locked(lock)) => self.clear_lock(&lock, &mut wait, deadline).await?,
                 Err(refusal) => return Err(unexpected(refusal)),
             }
         }

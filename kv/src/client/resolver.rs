@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use proto::{
     Timestamp,
     wire::{
@@ -95,26 +96,28 @@ pub(crate) enum Fate {
 
 impl Client {
     /// Gets a lock out of the way, or waits a while for its owner: afterwards the read or write is tried again.
-    pub(crate) async fn clear_lock(
-        &self,
-        lock: &LockRecord,
-        wait: &mut LockWait,
+    pub(crate) fn clear_lock<'a>(
+        &'a self,
+        lock: &'a LockRecord,
+        wait: &'a mut LockWait,
         deadline: Deadline,
-    ) -> Result<(), Error> {
-        let why = || format!("key {} is locked by transaction {}", crate::error::hex(&lock.key), lock.start_ts);
-        let start_ts = Timestamp(lock.start_ts);
-        let now = self.timestamp().await?;
-        let expired = now.physical_ms() >= start_ts.physical_ms().saturating_add(lock.ttl_ms);
-        match self.ask_primary(&lock.primary, start_ts, now, wait.read_ts, expired, deadline).await? {
-            Fate::Committed(commit_ts) => self.resolve(lock, commit_ts, wait.neighbours, deadline).await,
-            Fate::RolledBack => self.resolve(lock, Timestamp::ZERO, wait.neighbours, deadline).await,
-            Fate::Above => {
-                wait.passed.push(lock.start_ts);
-                Ok(())
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let why = || format!("key {} is locked by transaction {}", crate::error::hex(&lock.key), lock.start_ts);
+            let start_ts = Timestamp(lock.start_ts);
+            let now = self.timestamp().await?;
+            let expired = now.physical_ms() >= start_ts.physical_ms().saturating_add(lock.ttl_ms);
+            match self.ask_primary(&lock.primary, start_ts, now, wait.read_ts, expired, deadline).await? {
+                Fate::Committed(commit_ts) => self.resolve(lock, commit_ts, wait.neighbours, deadline).await,
+                Fate::RolledBack => self.resolve(lock, Timestamp::ZERO, wait.neighbours, deadline).await,
+                Fate::Above => {
+                    wait.passed.push(lock.start_ts);
+                    Ok(())
+                }
+                Fate::Alive(_) if wait.yields && lock.spilled => Err(Error::Conflict { key: lock.key.clone() }),
+                Fate::Alive(_) | Fate::Absent => self.pause(&mut wait.backoff, Duration::ZERO, deadline, &why()).await,
             }
-            Fate::Alive(_) if wait.yields && lock.spilled => Err(Error::Conflict { key: lock.key.clone() }),
-            Fate::Alive(_) | Fate::Absent => self.pause(&mut wait.backoff, Duration::ZERO, deadline, &why()).await,
-        }
+        })
     }
 
     /// Asks the primary what became of a transaction. One whose TTL has run out at `now` is ended, if it is not

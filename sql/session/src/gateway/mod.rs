@@ -27,7 +27,7 @@ use catalog::{
     store,
     table_locks::{Modes, SessionId, record::Holder},
 };
-use futures::FutureExt;
+use futures::{FutureExt, future::BoxFuture};
 use proto::{
     KeyRange, keyspace,
     wire::{CallBackRequest, GatewayRequest, GatewayResponse, SignalRequest, TableUse, gateway_request::Body},
@@ -113,21 +113,23 @@ impl Gateway {
 
     /// Makes or loads the system catalog and starts to keep its lease. Call before [`Gateway::connect`]; after an error it may be
     /// called again.
-    pub async fn start(self: &Arc<Self>) -> SqlResult<()> {
-        let id = self.config.pd.alloc_ids(1).await?;
-        store::bootstrap(&self.config.client).await?;
-        let GatewayConfig { client, pd, clock, .. } = self.config.clone();
-        let catalog = Arc::new(LeasedCatalog::open(client, pd, clock, id, self.plant).await?);
-        if self.id.set(id).is_err() || self.catalog.set(Arc::clone(&catalog)).is_err() {
-            return Err(SqlError::internal("the gateway was started twice"));
-        }
-        let (watched, backends) = (Arc::clone(&catalog), Arc::clone(&self.backends));
-        self.config.spawn.spawn(Arc::clone(&self.statistics).keep_fresh(Arc::clone(&catalog)).boxed());
-        self.config.spawn.spawn(async move { catalog.keep().await }.boxed());
-        self.config.spawn.spawn(async move { watched.watch(|| backends.end_holders()).await }.boxed());
-        let gateway = Arc::downgrade(self);
-        self.config.spawn.spawn(async move { garbage::sweep(gateway).await }.boxed());
-        Ok(())
+    pub fn start(self: &Arc<Self>) -> BoxFuture<'_, SqlResult<()>> {
+        Box::pin(async move {
+            let id = self.config.pd.alloc_ids(1).await?;
+            store::bootstrap(&self.config.client).await?;
+            let GatewayConfig { client, pd, clock, .. } = self.config.clone();
+            let catalog = Arc::new(LeasedCatalog::open(client, pd, clock, id, self.plant).await?);
+            if self.id.set(id).is_err() || self.catalog.set(Arc::clone(&catalog)).is_err() {
+                return Err(SqlError::internal("the gateway was started twice"));
+            }
+            let (watched, backends) = (Arc::clone(&catalog), Arc::clone(&self.backends));
+            self.config.spawn.spawn(Arc::clone(&self.statistics).keep_fresh(Arc::clone(&catalog)).boxed());
+            self.config.spawn.spawn(async move { catalog.keep().await }.boxed());
+            self.config.spawn.spawn(async move { watched.watch(|| backends.end_holders()).await }.boxed());
+            let gateway = Arc::downgrade(self);
+            self.config.spawn.spawn(async move { garbage::sweep(gateway).await }.boxed());
+            Ok(())
+        })
     }
 
     /// When it was made, in microseconds since 1970 by its own clock.

@@ -5,6 +5,7 @@ use catalog::{
     store,
     types::{FormatSettings, values},
 };
+use futures::future::BoxFuture;
 use kv::{CommitOptions, Floor};
 
 use crate::gateway::Gateway;
@@ -16,22 +17,25 @@ impl Gateway {
     /// Upgrades all databases. Several gateways may do so at once.
     ///
     /// A definition that cannot be bound is logged and skipped. The error of one database is returned after the others have been upgraded.
-    pub async fn upgrade_definitions(&self) -> SqlResult<()> {
-        let known = self.known_catalog();
-        let databases = Vec::from_iter(known.databases().map(|database| database.id).filter(|_| known.has_unbound()));
-        let mut result = Ok(());
-        for database in databases {
-            for attempt in 1..=ATTEMPTS {
-                match self.upgrade_database(database).await {
-                    Err(error) if error.sqlstate == SqlState::SERIALIZATION_FAILURE && attempt < ATTEMPTS => {}
-                    outcome => {
-                        result = result.and(outcome);
-                        break;
+    pub fn upgrade_definitions(&self) -> BoxFuture<'_, SqlResult<()>> {
+        Box::pin(async move {
+            let known = self.known_catalog();
+            let databases =
+                Vec::from_iter(known.databases().map(|database| database.id).filter(|_| known.has_unbound()));
+            let mut result = Ok(());
+            for database in databases {
+                for attempt in 1..=ATTEMPTS {
+                    match self.upgrade_database(database).await {
+                        Err(error) if error.sqlstate == SqlState::SERIALIZATION_FAILURE && attempt < ATTEMPTS => {}
+                        outcome => {
+                            result = result.and(outcome);
+                            break;
+                        }
                     }
                 }
             }
-        }
-        result
+            result
+        })
     }
 
     async fn upgrade_database(&self, database: u32) -> SqlResult<()> {

@@ -8,24 +8,26 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     role::POSTGRES,
 };
-use futures::FutureExt;
+use futures::{FutureExt, future::BoxFuture};
 
 use super::{LocalSession, Session};
 use crate::{config::Startup, gateway::Gateway, login};
 
 impl Gateway {
     /// Runs a statement for an administrator, as `postgres`. Neither login rules nor the role's options stand in the way.
-    pub async fn administer(self: &Arc<Self>, statement: &str) -> SqlResult<()> {
-        let mut session = LocalSession::new(self.administrator(POSTGRES)?);
-        let done = async {
-            session.simple(statement).await?;
-            while session.next().await?.is_some() {}
-            Ok(())
-        }
-        .boxed()
-        .await;
-        session.close().await;
-        done
+    pub fn administer<'a>(self: &'a Arc<Self>, statement: &'a str) -> BoxFuture<'a, SqlResult<()>> {
+        Box::pin(async move {
+            let mut session = LocalSession::new(self.administrator(POSTGRES)?);
+            let done = async {
+                session.simple(statement).await?;
+                while session.next().await?.is_some() {}
+                Ok(())
+            }
+            .boxed()
+            .await;
+            session.close().await;
+            done
+        })
     }
 
     /// A session of `postgres` in a database.

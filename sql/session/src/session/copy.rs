@@ -326,13 +326,15 @@ impl Session {
     }
 
     /// CopyData from the client, after [`Step::CopyIn`]. After an error the COPY is over, and more data is to be skipped.
-    pub async fn copy_data(&mut self, data: Bytes) -> SqlResult<()> {
-        let Some(mut copy) = self.copy_in.take() else { return Err(no_copy()) };
-        copy.unstored += data.len();
-        self.backend.progresses(0, data.len());
-        copy.input.feed(data);
-        let fed = self.copy_rows(&mut copy).await;
-        self.copied(copy, fed)
+    pub fn copy_data(&mut self, data: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        Box::pin(async move {
+            let Some(mut copy) = self.copy_in.take() else { return Err(no_copy()) };
+            copy.unstored += data.len();
+            self.backend.progresses(0, data.len());
+            copy.input.feed(data);
+            let fed = self.copy_rows(&mut copy).await;
+            self.copied(copy, fed)
+        })
     }
 
     /// Keeps the COPY after success; after an error the transaction has failed.
@@ -449,18 +451,20 @@ impl Session {
     }
 
     /// CopyDone from the client: then ask for the next step.
-    pub async fn copy_done(&mut self) -> SqlResult<()> {
-        let Some(mut copy) = self.copy_in.take() else { return Err(no_copy()) };
-        let done = self.copy_end(&mut copy).await;
-        let (count, single) = (copy.count, copy.single);
-        self.copied(copy, done)?;
-        self.copy_in = None;
-        if single {
-            self.checked()?;
-            self.commit().await?;
-        }
-        self.end_copy(format!("COPY {count}"));
-        Ok(())
+    pub fn copy_done(&mut self) -> BoxFuture<'_, SqlResult<()>> {
+        Box::pin(async move {
+            let Some(mut copy) = self.copy_in.take() else { return Err(no_copy()) };
+            let done = self.copy_end(&mut copy).await;
+            let (count, single) = (copy.count, copy.single);
+            self.copied(copy, done)?;
+            self.copy_in = None;
+            if single {
+                self.checked()?;
+                self.commit().await?;
+            }
+            self.end_copy(format!("COPY {count}"));
+            Ok(())
+        })
     }
 
     async fn copy_end(&mut self, copy: &mut CopyIn) -> SqlResult<()> {

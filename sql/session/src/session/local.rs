@@ -97,12 +97,12 @@ impl LocalSession {
 
     /// See [`Session::copy_data`].
     pub async fn copy_data(&mut self, data: Bytes) -> SqlResult<()> {
-        self.call(|session| session.copy_data(data).boxed()).await
+        self.call(|session| session.copy_data(data)).await
     }
 
     /// See [`Session::copy_done`].
     pub async fn copy_done(&mut self) -> SqlResult<()> {
-        self.call(|session| session.copy_done().boxed()).await
+        self.call(|session| session.copy_done()).await
     }
 
     /// See [`Session::close`].
