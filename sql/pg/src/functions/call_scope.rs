@@ -47,6 +47,12 @@ pub enum SnapshotChoice {
 }
 
 impl CallScope {
+    /// The scope of a foreign key's action. In PostgreSQL an action is a trigger, so it counts for `pg_trigger_depth()`.
+    #[must_use]
+    pub fn of_foreign_key_action(&self) -> CallScope {
+        CallScope { depth: self.depth + 1, ..self.clone() }
+    }
+
     /// The scope of a client's statement.
     pub fn top_level() -> &'static CallScope {
         static TOP: CallScope =

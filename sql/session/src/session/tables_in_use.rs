@@ -66,8 +66,9 @@ impl Session {
 }
 
 /// The ids of the tables that CREATE INDEX or ALTER TABLE works on. A change of a name alone disturbs nobody.
+/// DROP CONSTRAINT of a foreign key also works on the referenced table.
 fn named_tables(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec<u32> {
-    use AlterAction::{Rename, RenameColumn, RenameConstraint, SetSchema};
+    use AlterAction::{DropConstraint, Rename, RenameColumn, RenameConstraint, SetSchema};
     let tables = match statement {
         Ddl::CreateIndex(create) => catalog.relation(&create.table).map(|table| catalog.with_partitions(table.id)),
         Ddl::AlterTable(alter) => match &alter.actions[..] {
@@ -79,5 +80,10 @@ fn named_tables(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec<u32> {
         },
         _ => return Vec::new(),
     };
-    tables.unwrap_or_default().iter().map(|table| table.id).collect()
+    let tables = tables.unwrap_or_default();
+    let actions = if let Ddl::AlterTable(alter) = statement { &alter.actions[..] } else { &[] };
+    let is_dropped =
+        |key: &str| actions.iter().any(|action| matches!(action, DropConstraint { name, .. } if name == key));
+    let dropped = tables.iter().flat_map(|table| &table.foreign_keys).filter(|key| is_dropped(&key.name));
+    tables.iter().map(|table| table.id).chain(dropped.map(|key| key.parent)).collect()
 }

@@ -90,7 +90,7 @@ impl WriteBackend for SessionHost<'_> {
         session.enter_frame(&[], Some(statement.owner))?;
         let query = session.locked_action(&statement)?;
         let parameters = statement.parameters.iter().map(|(datum, column_type)| values::value(datum, *column_type));
-        let options = QueryOptions { scope: self.scope.call.clone(), ..QueryOptions::default() };
+        let options = QueryOptions { scope: self.scope.call.of_foreign_key_action(), ..QueryOptions::default() };
         let mut running = session.start_query(&query, parameters.collect::<SqlResult<_>>()?, options)?;
         running.executor.state.writes.queue = queue.take();
         session.fetch_rows(&mut running, |_, _| Ok(true))?;
