@@ -189,6 +189,8 @@ async fn statistics_come_by_themselves_and_change_plans() {
 async fn staged((client, other): (&Client, &Client), before: &str, meanwhile: &str) -> Result<bool, String> {
     rows(client, "DROP TABLE IF EXISTS t; CREATE TABLE t (id int PRIMARY KEY, n serial UNIQUE CHECK (n > 0))").await;
     rows(client, before).await;
+    let storage = "SELECT relfilenode FROM pg_class WHERE relname = 't'";
+    let blank = rows(client, storage).await;
     let mut sink = std::pin::pin!(client.copy_in("COPY t (id) FROM STDIN").await.unwrap());
     sink.send(Bytes::from(String::from_iter((1..=12_000).map(|id| format!("{id}\n"))))).await.unwrap();
     let progress = "SELECT relid::regclass, command, tuples_processed, bytes_processed FROM pg_stat_progress_copy";
@@ -196,7 +198,10 @@ async fn staged((client, other): (&Client, &Client), before: &str, meanwhile: &s
     rows(other, "BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT * FROM witness").await;
     rows(other, meanwhile).await;
     let copied = sink.finish().await.map_err(|error| error.code().expect("an SQL error").code().to_owned());
-    let is_swapped = other.batch_execute("SELECT * FROM t WHERE id = 1").await.is_err();
+    let is_swapped = rows(client, storage).await != blank;
+    if is_swapped {
+        assert_eq!(rows(other, "SELECT count(*) FROM t").await, "0", "the older snapshot sees none of the load");
+    }
     rows(other, "ROLLBACK").await;
     copied.map(|_| is_swapped)
 }
