@@ -220,6 +220,8 @@ class Postgres:
         with open(primary / "postgresql.conf", "a") as conf:
             conf.write("wal_level = replica\nmax_wal_senders = 4\nmax_connections = 100\nshared_buffers = 256MB\n")
             conf.write("max_wal_size = 4GB\n")
+            # With the default, eight SERIALIZABLE readers can run out of shared memory.
+            conf.write("max_pred_locks_per_transaction = 1024\n")
         self.start(primary, self.ports[0])
         for n in self.standbys:
             standby = self.folder / f"standby{n}"
