@@ -118,6 +118,10 @@ pub trait Spawn: Send + Sync + 'static {
     fn spawn_beside(&self, task: BoxFuture<'static, ()>) {
         self.spawn(task);
     }
+    /// Runs work that computes or reads files, where it holds up no task.
+    fn offload(&self, work: Box<dyn FnOnce() + Send>) {
+        self.spawn(Box::pin(async move { work() }));
+    }
 }
 
 /// What the store-side half of a scan made of a page of rows.

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | sorts, aggregates, joins, cursors, trigger queues | 1/4 | spill to disk |
 //! | column blocks | 1/4 | scans read the row store |
-//! | row cache | 1/16 | eviction |
+//! | row cache | 1/16, and what the column blocks do not use | eviction |
 //! | RocksDB's block cache | 1/8 | eviction |
 //! | RocksDB's memtables | 3/32, 192 MiB at most | flush |
 //! | long messages of clients | 1/8 | 53200 |

@@ -278,6 +278,11 @@ impl Spawn for LocalSpawn {
             runtime.spawn(task);
         }
     }
+
+    /// At once, so that a test knows what the row cache holds.
+    fn offload(&self, work: Box<dyn FnOnce() + Send>) {
+        work();
+    }
 }
 
 /// A placement driver of one process: it never fails.

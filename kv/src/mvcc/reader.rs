@@ -69,13 +69,6 @@ pub struct Latest {
     pub value: Option<Bytes>,
 }
 
-impl Latest {
-    /// Whether a read at `ts` sees this state.
-    pub fn is_visible_at(&self, ts: Timestamp) -> bool {
-        self.newest.is_none_or(|newest| newest.commit_ts <= ts)
-    }
-}
-
 /// From so many keys on, a request shares one cursor. Fewer keys gain more from the filters that only a cursor for one key can use.
 const MANY_KEYS: usize = if cfg!(test) { 2 } else { 16 };
 

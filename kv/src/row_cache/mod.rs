@@ -6,13 +6,17 @@
 //! ```
 //!
 //! A seek in RocksDB opens a cursor over every level. A segment answers with two binary searches, as a page of PostgreSQL's buffer pool does.
-//! A read that misses fills a segment around its key. Writes go through: the engine reports each batch.
+//! A read that misses has a segment filled around its key, and more of its index while memory is spare. Writes go through: the engine reports each batch.
 //!
-//! Invariant: a segment has every key of its range that has a version or a lock in this store's engine, apart from a batch that is being written.
+//! Scans prune the tombstones that they step over, and a segment without rows joins the next one. So the head of a queue is found at once,
+//! however many finished jobs the engine still keeps. Only a read that is older than the pruned deletions goes to the engine.
+//!
+//! Invariant: a segment has every key of its range that has a version or a lock in this store's engine, apart from pruned tombstones and
+//! a batch that is being written.
 //!
 //! - That batch is not acknowledged yet, and its latches and in-memory locks are still held. So no request must see it.
 //! - The cache is no snapshot. It answers the whole read of one key or nothing, so each key is read at one instant.
-//! - A fill opens a watch before it takes its snapshot. A segment with a write during the watch is not kept.
+//! - A fill opens a watch before it takes its snapshot. A segment is kept only up to the first key written during the watch.
 //! - A write that a segment can't follow drops the segment.
 //!
 //! Follower reads and pushed-down scans do not use the cache.
@@ -32,6 +36,7 @@ use proto::{Cf, KeyRange, Timestamp};
 use raftstore::engine::WriteOp;
 use smallvec::SmallVec;
 
+use segment::Pruning;
 pub use segment::Segment;
 
 use crate::{
@@ -45,13 +50,15 @@ pub const LARGEST_VALUE_BYTES: usize = 8 << 10;
 pub const SHORT_SCAN_ROWS: u64 = 1024;
 /// A full cache fills a segment for one of so many misses. Data that is far larger than the cache then costs little more than without a cache.
 const MISSES_FOR_A_FILL: u64 = 32;
+/// A read prunes only tombstones that are so much older than itself: the statements that run beside it can still use the segment.
+const TOMBSTONE_LIFETIME_MS: u64 = 1000;
 
 /// Bounds of a store's row cache.
 #[derive(Clone, Copy, Debug)]
 pub struct RowCacheLimits {
-    /// Bytes of all segments; 0 keeps none.
+    /// Bytes of all segments, beside what [`RowCache::borrow`] adds.
     pub memory_bytes: usize,
-    /// Rows of a new segment at most. A segment that grows to twice as many is dropped.
+    /// Rows of a new segment at most. A segment that grows to twice as many is cut back.
     pub rows: usize,
 }
 
@@ -70,7 +77,9 @@ pub enum ScanStop {
     Border,
     /// The next key has a lock or a newer version: the row store must answer for it.
     Unknown(Bytes),
-    /// No segment holds the next keys.
+    /// The segment of this key has many old tombstones: call [`RowCache::prune`], and go on.
+    Tombstones(Bytes),
+    /// No segment holds the next keys as they were at the timestamp.
     Gap,
 }
 
@@ -90,6 +99,8 @@ pub struct RowCache {
     limits: RowCacheLimits,
     segments: BTreeMap<Start, Segment>,
     bytes: usize,
+    /// See [`RowCache::borrow`].
+    borrowed_bytes: usize,
     /// The hand of the CLOCK eviction.
     hand: Start,
     misses_while_full: AtomicU64,
@@ -119,22 +130,52 @@ impl RowCache {
         self.bytes
     }
 
+    /// Lets the cache use so many bytes beyond its own limit, in place of an earlier loan. Evicts what no longer fits.
+    pub fn borrow(&mut self, bytes: usize) {
+        self.borrowed_bytes = bytes;
+        self.evict();
+    }
+
+    fn capacity(&self) -> usize {
+        self.limits.memory_bytes + self.borrowed_bytes
+    }
+
+    /// Whether segments may be filled that no read has asked for yet. They leave an eighth of the memory to those that reads miss.
+    pub fn has_spare_room(&self) -> bool {
+        self.bytes < self.capacity() / 8 * 7
+    }
+
+    fn pruning(&self, read_ts: Timestamp) -> Pruning {
+        let before = Timestamp::new(read_ts.physical_ms().saturating_sub(TOMBSTONE_LIFETIME_MS), 0);
+        Pruning { before, least_rows: self.limits.rows.div_ceil(4) }
+    }
+
     fn holding(&self, key: &[u8]) -> Option<&Segment> {
         let (_, segment) = self.segments.range::<[u8], _>(up_to(key)).next_back()?;
         segment.is_before_end(key).then_some(segment)
     }
 
-    /// The newest state of a key. `None` for a key with a lock, and outside of all segments.
+    /// The newest state of a key. `None` for a key with a lock, for one whose tombstone may have been pruned, and outside of all segments.
     pub fn latest(&self, key: &[u8]) -> Option<Latest> {
         self.holding(key)?.latest(key)
     }
 
-    /// The same for each of many keys. Neighbours in one segment share its search.
+    /// The same for each of many keys.
     pub fn latest_of_each(&self, keys: &[Bytes]) -> impl Iterator<Item = Option<Latest>> {
+        self.segments_of(keys).map(|(key, segment)| segment?.latest(key))
+    }
+
+    /// For each key its value at `ts` or the absence of a row; `None` where the cache does not know.
+    pub fn values_at(&self, keys: &[Bytes], ts: Timestamp) -> impl Iterator<Item = Option<Option<Bytes>>> {
+        self.segments_of(keys).map(move |(key, segment)| segment?.value_at(key, ts))
+    }
+
+    /// Each key with its segment. Neighbours in one segment share its search.
+    fn segments_of<'k>(&self, keys: &'k [Bytes]) -> impl Iterator<Item = (&'k Bytes, Option<&Segment>)> {
         let mut last: Option<&Segment> = None;
         keys.iter().map(move |key| {
             last = last.filter(|segment| segment.range.contains(key)).or_else(|| self.holding(key));
-            last?.latest(key)
+            (key, last)
         })
     }
 
@@ -148,7 +189,27 @@ impl RowCache {
         accept: impl FnMut(&[u8], &[u8]) -> bool,
     ) -> ScanStop {
         let segment = if reverse { self.reaching(&rest.end) } else { self.holding(&rest.start) };
-        segment.map_or(ScanStop::Gap, |segment| segment.scan(rest, ts, reverse, accept))
+        segment.map_or(ScanStop::Gap, |segment| segment.scan(rest, (ts, self.pruning(ts)), reverse, accept))
+    }
+
+    /// Removes the tombstones that are old for a read at `read_ts` from the segment that holds `key`, if it has many.
+    pub fn prune(&mut self, key: &[u8], read_ts: Timestamp) {
+        let start = self.holding(key).map(|segment| segment.range.start.clone());
+        if let Some(mut segment) = start.and_then(|start| self.remove(&start)) {
+            segment.prune(self.pruning(read_ts));
+            self.insert(segment);
+        }
+    }
+
+    /// Adds a segment that overlaps no other. It takes the place of an empty one right before it.
+    fn insert(&mut self, mut segment: Segment) {
+        let before = self.segments.range::<[u8], _>(up_to(&segment.range.start)).next_back();
+        let empty = before.filter(|(_, before)| before.is_empty_before(&segment)).map(|(start, _)| start.clone());
+        if let Some(empty) = empty.and_then(|start| self.remove(&start)) {
+            segment.absorb(empty);
+        }
+        self.bytes += segment.bytes();
+        self.segments.insert(Start::from_slice(&segment.range.start), segment);
     }
 
     /// The segment that holds the keys just below `end`, which is empty for the end of all keys.
@@ -168,16 +229,19 @@ impl RowCache {
         (start < *key).then(|| KeyRange::new(start, key.clone()))
     }
 
-    /// The first key from `first` to `last` that no segment holds, if a segment is to be filled from there. Counts a miss.
-    pub fn wanted_from(&self, first: &[u8], last: &[u8]) -> Option<Bytes> {
+    /// The first key from `first` to `last` that no segment holds.
+    pub fn first_missing(&self, first: &[u8], last: &[u8]) -> Option<Bytes> {
         let mut start = first;
         while let Some(segment) = self.holding(start) {
             start = Some(&segment.range.end[..]).filter(|end| !end.is_empty() && *end <= last)?;
         }
-        let is_full = self.bytes >= self.limits.memory_bytes / 16 * 15;
-        let waits =
-            is_full && !self.misses_while_full.fetch_add(1, Ordering::Relaxed).is_multiple_of(MISSES_FOR_A_FILL);
-        (self.limits.memory_bytes > 0 && !waits).then(|| Bytes::copy_from_slice(start))
+        Some(Bytes::copy_from_slice(start))
+    }
+
+    /// Counts a miss. Returns whether a segment is to be filled for it.
+    pub fn admits_miss(&self) -> bool {
+        let is_full = self.bytes >= self.capacity() / 16 * 15;
+        !is_full || self.misses_while_full.fetch_add(1, Ordering::Relaxed).is_multiple_of(MISSES_FOR_A_FILL)
     }
 
     /// Begins a watch for a fill. Returns its id, and the range from `start` up to the next segment.
@@ -188,16 +252,23 @@ impl RowCache {
         (self.last_watch, KeyRange::new(start, next.unwrap_or_default()))
     }
 
-    /// Ends a watch, and keeps the segment that was read under it.
-    pub fn offer(&mut self, watch: u64, segment: Option<Segment>) {
-        let (Some(watch), Some(segment)) = (self.watches.remove(&watch), segment) else { return };
-        let is_stale = watch.first_written.is_some_and(|key| segment.is_before_end(&key));
-        if is_stale || self.starts_in(&segment.range).next().is_some() {
-            return;
+    /// Ends a watch, and keeps the segment that was read under it, without the tombstones that are old for a read at `read_ts`.
+    /// Returns the end of the range that is kept.
+    pub fn offer(&mut self, watch: u64, segment: Option<Segment>, read_ts: Timestamp) -> Option<Bytes> {
+        let (watch, mut segment) = (self.watches.remove(&watch)?, segment?);
+        match watch.first_written.filter(|key| segment.is_before_end(key)) {
+            Some(key) if *key <= *segment.range.start => return None,
+            Some(key) => segment.truncate(&key),
+            None => {}
         }
-        self.bytes += segment.bytes();
-        self.segments.insert(Start::from_slice(&segment.range.start), segment);
+        if self.starts_in(&segment.range).next().is_some() {
+            return None;
+        }
+        let end = segment.range.end.clone();
+        segment.prune(self.pruning(read_ts));
+        self.insert(segment);
         self.evict();
+        Some(end)
     }
 
     /// Whether a write of a key from `first` to `last` may concern the cache.
@@ -211,21 +282,24 @@ impl RowCache {
         if self.segments.is_empty() && self.watches.is_empty() {
             return;
         }
-        let rows = self.limits.rows;
         for op in ops {
             match op {
                 WriteOp::Put(Cf::Data, key, record) => {
                     let Some((key, ts)) = codec::split_versioned(key) else { continue };
-                    self.follow(key, |segment| segment.put_version(key, ts, record, rows));
+                    self.follow(key, |segment| segment.put_version(key, ts, record));
                 }
                 WriteOp::Delete(Cf::Data, key) => {
                     let Some((key, ts)) = codec::split_versioned(key) else { continue };
                     self.follow(key, |segment| segment.outlives(key, ts));
                 }
-                WriteOp::Put(Cf::Lock, key, record) if !lock::is_rollback(record) => {
-                    self.follow(key, |segment| segment.lock(key, rows));
-                }
-                WriteOp::Delete(Cf::Lock, key) => self.follow(key, |segment| segment.unlock(key)),
+                WriteOp::Put(Cf::Lock, key, record) if !lock::is_rollback(record) => self.follow(key, |segment| {
+                    segment.lock(key);
+                    true
+                }),
+                WriteOp::Delete(Cf::Lock, key) => self.follow(key, |segment| {
+                    segment.unlock(key);
+                    true
+                }),
                 WriteOp::DeleteRange(Cf::Data | Cf::Lock, start, end) => {
                     self.forget(&KeyRange::new(start.clone(), end.clone()));
                 }
@@ -254,6 +328,7 @@ impl RowCache {
         let Some((start, segment)) = before.filter(|(_, segment)| segment.is_before_end(key)) else { return };
         self.bytes -= segment.bytes();
         let has_followed = change(segment);
+        segment.bound(self.limits.rows);
         self.bytes += segment.bytes();
         if !has_followed {
             let start = start.clone();
@@ -268,17 +343,17 @@ impl RowCache {
         starts.take_while(|start| range.end.is_empty() || start[..] < range.end[..])
     }
 
-    fn remove(&mut self, start: &[u8]) {
-        self.bytes -= self.segments.remove(start).map_or(0, |segment| segment.bytes());
+    fn remove(&mut self, start: &[u8]) -> Option<Segment> {
+        self.segments.remove(start).inspect(|segment| self.bytes -= segment.bytes())
     }
 
     /// Evicts segments that were not read since the hand last passed them, until the rest fits.
     fn evict(&mut self) {
-        while self.bytes > self.limits.memory_bytes {
+        while self.bytes > self.capacity() {
             let mut ahead = self.segments.range_mut::<[u8], _>(from(&self.hand));
             let unused = ahead.find_map(|(start, segment)| (!segment.take_use()).then(|| start.clone()));
             self.hand = unused.clone().unwrap_or_default();
-            unused.into_iter().for_each(|start| self.remove(&start));
+            unused.and_then(|start| self.remove(&start));
         }
     }
 }

@@ -63,6 +63,11 @@ impl Row {
         self.kind.map(|kind| Newest { commit_ts: self.commit_ts, start_ts: self.start_ts, kind })
     }
 
+    /// Whether no read from `ts` on finds a row or a lock here.
+    fn is_tombstone_before(&self, ts: Timestamp) -> bool {
+        !self.has_value && !self.is_locked && self.commit_ts < ts
+    }
+
     /// The same row with a new record, which is appended to `records`.
     fn with_record(self, records: &mut Vec<u8>, key: &[u8], value: Option<&[u8]>) -> Row {
         let (offset, has_value, value) = (records.len() as u32, value.is_some(), value.unwrap_or_default());
@@ -77,7 +82,16 @@ fn head(key: &[u8], from: usize) -> u32 {
     (from..from + 4).fold(0, |head, at| head << 8 | u32::from(key.get(at).copied().unwrap_or(0)))
 }
 
-/// All keys of a range.
+/// Which tombstones, the entries of deleted keys, a segment gives up.
+#[derive(Clone, Copy)]
+pub(super) struct Pruning {
+    /// Only older tombstones go.
+    pub before: Timestamp,
+    /// Fewer tombstones are not worth it.
+    pub least_rows: usize,
+}
+
+/// All keys of a range, apart from tombstones up to its horizon.
 pub struct Segment {
     pub(super) range: KeyRange,
     rows: Vec<Row>,
@@ -87,6 +101,8 @@ pub struct Segment {
     shared: usize,
     /// Keys and values. Replaced ones stay until the buffer is full.
     records: Vec<u8>,
+    /// The newest deletion whose tombstone was pruned; zero before the first. An older read cannot use the segment.
+    horizon: Timestamp,
     was_used: AtomicBool,
 }
 
@@ -150,13 +166,67 @@ impl Segment {
         let (locks, rest) = Reader::new(snapshot).locks_where(&range, LOCKS_VISITED, |_| true)?;
         range.end = rest.unwrap_or(range.end);
         rows.retain(|row| range.contains(row.key(&records)));
-        rows.shrink_to_fit();
-        records.shrink_to_fit();
-        let shared = range.start.iter().zip(&range.end).take_while(|(a, b)| a == b).count();
-        let heads = rows.iter().map(|row| head(row.key(&records), shared)).collect();
-        let mut segment = Segment { range, rows, heads, shared, records, was_used: true.into() };
-        locks.iter().for_each(|lock| _ = segment.lock(&lock.key, most_rows));
+        let (heads, horizon, was_used) = (Vec::new(), Timestamp::ZERO, true.into());
+        let mut segment = Segment { range, rows, heads, shared: 0, records, horizon, was_used };
+        segment.records.shrink_to_fit();
+        segment.abbreviate();
+        locks.iter().for_each(|lock| segment.lock(&lock.key));
         Ok(Some(segment))
+    }
+
+    /// Computes the abbreviated keys, after a change of the range or a removal of rows.
+    fn abbreviate(&mut self) {
+        self.rows.shrink_to_fit();
+        self.shared = self.range.start.iter().zip(&self.range.end).take_while(|(a, b)| a == b).count();
+        self.heads = self.rows.iter().map(|row| head(row.key(&self.records), self.shared)).collect();
+    }
+
+    /// Copies the records of the rows into a new buffer that has `spare` more bytes.
+    fn repack(&mut self, spare: impl FnOnce(usize) -> usize) {
+        let used = self.rows.iter().map(Row::bytes).sum::<usize>();
+        let old = std::mem::replace(&mut self.records, Vec::with_capacity(used + spare(used)));
+        for row in &mut self.rows {
+            *row = row.with_record(&mut self.records, row.key(&old), row.value(&old));
+        }
+    }
+
+    /// Gives up the keys from `end` on, which lies in the range.
+    pub(super) fn truncate(&mut self, end: &[u8]) {
+        self.rows.truncate(self.find(end).unwrap_or_else(|at| at));
+        self.range.end = Bytes::copy_from_slice(end);
+        self.repack(|_| 0);
+        self.abbreviate();
+    }
+
+    /// Keeps only the first `most_rows` rows of a segment that has grown to twice as many.
+    pub(super) fn bound(&mut self, most_rows: usize) {
+        if self.rows.len() > 2 * most_rows {
+            let end = self.rows[most_rows].key(&self.records).to_vec();
+            self.truncate(&end);
+        }
+    }
+
+    /// Removes old tombstones, and raises the horizon to the newest of them.
+    pub(super) fn prune(&mut self, Pruning { before, least_rows }: Pruning) {
+        let tombstones = || self.rows.iter().filter(|row| row.is_tombstone_before(before));
+        if tombstones().count() < least_rows {
+            return;
+        }
+        self.horizon = tombstones().map(|row| row.commit_ts).fold(self.horizon, Timestamp::max);
+        self.rows.retain(|row| !row.is_tombstone_before(before));
+        self.repack(|_| 0);
+        self.abbreviate();
+    }
+
+    /// Whether it has no row and ends where `next` begins.
+    pub(super) fn is_empty_before(&self, next: &Segment) -> bool {
+        self.rows.is_empty() && !self.range.end.is_empty() && self.range.end == next.range.start
+    }
+
+    /// Takes over the range of a segment for which [`Segment::is_empty_before`] holds.
+    pub(super) fn absorb(&mut self, empty: Segment) {
+        (self.range.start, self.horizon) = (empty.range.start, self.horizon.max(empty.horizon));
+        self.abbreviate();
     }
 
     /// Memory, in bytes.
@@ -200,29 +270,41 @@ impl Segment {
     pub(super) fn scan(
         &self,
         rest: &mut KeyRange,
-        ts: Timestamp,
+        (ts, pruning): (Timestamp, Pruning),
         reverse: bool,
         mut accept: impl FnMut(&[u8], &[u8]) -> bool,
     ) -> ScanStop {
+        if ts < self.horizon {
+            return ScanStop::Gap;
+        }
         self.note_use();
         let place = |key: &[u8]| self.find(key).unwrap_or_else(|at| at);
         let has_start = !reverse || rest.start >= self.range.start;
         let first = if has_start { place(&rest.start) } else { 0 };
         let end =
             if !rest.end.is_empty() && self.is_before_end(&rest.end) { place(&rest.end) } else { self.rows.len() };
+        let mut tombstones = 0;
         for step in first..end {
             let at = if reverse { end - 1 - (step - first) } else { step };
-            let row = &self.rows[at];
-            let is_unknown = row.is_locked || row.commit_ts > ts;
-            if is_unknown || row.value(&self.records).is_some_and(|value| !accept(row.key(&self.records), value)) {
-                let key_of = |row: &Row| Bytes::copy_from_slice(row.key(&self.records));
-                match reverse {
-                    true if step > first => rest.end = key_of(&self.rows[at + 1]),
-                    true => {}
-                    false => rest.start = key_of(row),
+            let (row, key_of) = (&self.rows[at], |row: &Row| Bytes::copy_from_slice(row.key(&self.records)));
+            let stop = match row.value(&self.records) {
+                _ if row.is_locked || row.commit_ts > ts => ScanStop::Unknown(key_of(row)),
+                Some(value) if accept(row.key(&self.records), value) => continue,
+                Some(_) => ScanStop::Border,
+                None => {
+                    tombstones += usize::from(row.is_tombstone_before(pruning.before));
+                    if tombstones < pruning.least_rows {
+                        continue;
+                    }
+                    ScanStop::Tombstones(key_of(row))
                 }
-                return if is_unknown { ScanStop::Unknown(key_of(row)) } else { ScanStop::Border };
+            };
+            match reverse {
+                true if step > first => rest.end = key_of(&self.rows[at + 1]),
+                true => {}
+                false => rest.start = key_of(row),
             }
+            return stop;
         }
         match reverse {
             true if !has_start => rest.end = self.range.start.clone(),
@@ -232,13 +314,29 @@ impl Segment {
         ScanStop::Border
     }
 
-    pub(super) fn latest(&self, key: &[u8]) -> Option<Latest> {
+    /// The row of a key, or an empty one without a version.
+    fn row_or_none(&self, key: &[u8]) -> Row {
         self.note_use();
-        match self.find(key).ok().map(|at| &self.rows[at]) {
-            Some(row) => (!row.is_locked)
-                .then(|| Latest { newest: row.newest(), value: row.value(&self.records).map(Bytes::copy_from_slice) }),
-            None => Some(Latest::default()),
-        }
+        self.find(key).map_or_else(|_| Row::default(), |at| self.rows[at])
+    }
+
+    /// See [`super::RowCache::latest`].
+    pub(super) fn latest(&self, key: &[u8]) -> Option<Latest> {
+        let row = self.row_or_none(key);
+        let is_known = !row.is_locked && (row.kind.is_some() || self.horizon == Timestamp::ZERO);
+        is_known.then(|| Latest { newest: row.newest(), value: row.value(&self.records).map(Bytes::copy_from_slice) })
+    }
+
+    /// See [`super::RowCache::values_at`].
+    pub(super) fn value_at(&self, key: &[u8], ts: Timestamp) -> Option<Option<Bytes>> {
+        let row = self.row_or_none(key);
+        let is_known = !row.is_locked && self.unchanged_since(&row) <= ts;
+        is_known.then(|| row.value(&self.records).map(Bytes::copy_from_slice))
+    }
+
+    /// The row's key has no newer version than this. A key without a version here may have had its tombstone pruned.
+    fn unchanged_since(&self, row: &Row) -> Timestamp {
+        if row.kind.is_some() { row.commit_ts } else { self.horizon }
     }
 
     /// The position of a key's row; of a new one without a version where there is none.
@@ -253,22 +351,17 @@ impl Segment {
 
     /// Makes room for `bytes` more. A full buffer is copied without its replaced records, and with a quarter to spare.
     fn reserve(&mut self, bytes: usize) {
-        if self.records.len() + bytes <= self.records.capacity() {
-            return;
-        }
-        let needed = bytes + self.rows.iter().map(Row::bytes).sum::<usize>();
-        let old = std::mem::replace(&mut self.records, Vec::with_capacity(needed + needed / 4));
-        for row in &mut self.rows {
-            *row = row.with_record(&mut self.records, row.key(&old), row.value(&old));
+        if self.records.len() + bytes > self.records.capacity() {
+            self.repack(|used| bytes + (used + bytes) / 4);
         }
     }
 
-    /// Follows a new version. Like the next three, returns false when the segment must be dropped.
-    pub(super) fn put_version(&mut self, key: &[u8], commit_ts: Timestamp, record: &[u8], most_rows: usize) -> bool {
+    /// Follows a new version. Returns false when the segment must be dropped.
+    pub(super) fn put_version(&mut self, key: &[u8], commit_ts: Timestamp, record: &[u8]) -> bool {
         let Ok(Version { kind, start_ts, value, .. }) = Version::decode(key, record) else { return false };
         let at = self.row(key);
         let mut row = self.rows[at];
-        if value.len() > LARGEST_VALUE_BYTES || row.commit_ts > commit_ts {
+        if value.len() > LARGEST_VALUE_BYTES || self.unchanged_since(&row) > commit_ts {
             return false;
         }
         match kind {
@@ -284,7 +377,7 @@ impl Segment {
             }
         }
         self.rows[at] = Row { commit_ts, start_ts, kind: Some(kind), ..row };
-        self.rows.len() <= 2 * most_rows
+        true
     }
 
     /// Whether the segment stays true without a version. Garbage collection keeps the version that gives a row its value.
@@ -293,16 +386,14 @@ impl Segment {
         newest.is_none_or(|newest| newest.commit_ts != commit_ts)
     }
 
-    pub(super) fn lock(&mut self, key: &[u8], most_rows: usize) -> bool {
+    pub(super) fn lock(&mut self, key: &[u8]) {
         let at = self.row(key);
         self.rows[at].is_locked = true;
-        self.rows.len() <= 2 * most_rows
     }
 
-    pub(super) fn unlock(&mut self, key: &[u8]) -> bool {
+    pub(super) fn unlock(&mut self, key: &[u8]) {
         if let Ok(at) = self.find(key) {
             self.rows[at].is_locked = false;
         }
-        true
     }
 }

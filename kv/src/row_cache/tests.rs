@@ -20,6 +20,13 @@ enum Step {
     Begin(u8),
     /// The oldest fill ends.
     Offer,
+    /// A scan prunes the tombstones around a key.
+    Prune(u8),
+}
+
+/// The timestamp of a step. A tombstone is old after three steps.
+fn at(step: u64) -> Timestamp {
+    Timestamp::new(step * TOMBSTONE_LIFETIME_MS / 2, 0)
 }
 
 /// Neighbours differ before, within or after their abbreviated keys.
@@ -28,7 +35,7 @@ fn key(number: u8) -> Bytes {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let kind = prop_oneof![3 => Just(WriteKind::Put), 1 => Just(WriteKind::Delete), 1 => Just(WriteKind::Lock)];
+    let kind = prop_oneof![3 => Just(WriteKind::Put), 2 => Just(WriteKind::Delete), 1 => Just(WriteKind::Lock)];
     prop_oneof![
         12 => (0..KEYS, kind).prop_map(|(key, kind)| Step::Version(key, kind)),
         3 => (0..KEYS).prop_map(Step::Lock),
@@ -37,18 +44,19 @@ fn step() -> impl Strategy<Value = Step> {
         1 => (0..KEYS).prop_map(Step::DeleteFrom),
         8 => (0..KEYS).prop_map(Step::Begin),
         10 => Just(Step::Offer),
+        4 => (0..KEYS).prop_map(Step::Prune),
     ]
 }
 
 fn ops(step: &Step, now: u64) -> Vec<WriteOp> {
-    let versioned = |number, ts| codec::versioned(&key(number), Timestamp(ts));
+    let versioned = |number, ts| codec::versioned(&key(number), at(ts));
     match *step {
         Step::Version(number, kind) => {
             let value = if kind == WriteKind::Put { now.to_be_bytes().repeat(now as usize % 3) } else { Vec::new() };
-            vec![WriteOp::Put(Cf::Data, versioned(number, now), version::record(kind, Timestamp(now - 1), &value))]
+            vec![WriteOp::Put(Cf::Data, versioned(number, now), version::record(kind, at(now - 1), &value))]
         }
         Step::Lock(number) => {
-            let (kind, start_ts, primary, value) = (WriteKind::Put, Timestamp(now), key(number), Bytes::new());
+            let (kind, start_ts, primary, value) = (WriteKind::Put, at(now), key(number), Bytes::new());
             let lock = Lock {
                 kind,
                 start_ts,
@@ -65,14 +73,21 @@ fn ops(step: &Step, now: u64) -> Vec<WriteOp> {
         Step::Unlock(number) => vec![WriteOp::Delete(Cf::Lock, key(number))],
         Step::Collect(number) => (1..now).map(|ts| WriteOp::Delete(Cf::Data, versioned(number, ts))).collect(),
         Step::DeleteFrom(number) => vec![WriteOp::DeleteRange(Cf::Data, key(number), key(number + 3))],
-        Step::Begin(_) | Step::Offer => Vec::new(),
+        Step::Begin(_) | Step::Offer | Step::Prune(_) => Vec::new(),
     }
 }
 
 fn assert_mirrors(cache: &RowCache, reader: &Reader<'_>, ts: Timestamp) {
     for key in (0..KEYS).map(key).filter(|key| cache.holding(key).is_some()) {
         let stored = Latest { newest: reader.newest(&key).unwrap(), value: reader.get(&key, Timestamp::MAX).unwrap() };
-        assert_eq!(cache.latest(&key), reader.lock(&key).unwrap().is_none().then_some(stored), "{key:?}");
+        let is_free = reader.lock(&key).unwrap().is_none();
+        match cache.latest(&key) {
+            Some(latest) => assert!(is_free && latest == stored, "{key:?}"),
+            None => assert!(!is_free || stored.value.is_none(), "{key:?}"),
+        }
+        let value_at = |ts| cache.values_at(std::slice::from_ref(&key), ts).next().unwrap();
+        assert_eq!(value_at(Timestamp::MAX), is_free.then_some(stored.value), "{key:?}");
+        assert!(value_at(ts).is_none_or(|value| value == reader.get(&key, ts).unwrap()), "{key:?}");
         let range = KeyRange::new(key.clone(), self::key(key[6] + 5));
         for reverse in [false, true] {
             let (mut rest, mut rows) = (range.clone(), BTreeMap::new());
@@ -104,10 +119,11 @@ proptest! {
                     let (watch, gap) = cache.watch(key(*number));
                     fills.push_back((watch, Segment::read(&*engine.snapshot(), &gap, 3).unwrap()));
                 }
-                Step::Offer => fills.pop_front().into_iter().for_each(|(watch, segment)| cache.offer(watch, segment)),
+                Step::Offer => _ = fills.pop_front().map(|(watch, segment)| cache.offer(watch, segment, at(now))),
+                Step::Prune(number) => cache.prune(&key(*number), at(now)),
                 _ => {}
             }
-            assert_mirrors(&cache, &Reader::new(&*engine.snapshot()), Timestamp(now - 5));
+            assert_mirrors(&cache, &Reader::new(&*engine.snapshot()), at(now - 5));
         }
     }
 }
@@ -117,10 +133,39 @@ fn a_segment_follows_writes_and_a_full_cache_fills_seldom() {
     let engine = MemoryEngine::new();
     let mut cache = RowCache::new(RowCacheLimits { memory_bytes: 1 << 20, rows: 4 });
     let (watch, gap) = cache.watch(key(1));
-    cache.offer(watch, Segment::read(&*engine.snapshot(), &gap, 4).unwrap());
+    cache.offer(watch, Segment::read(&*engine.snapshot(), &gap, 4).unwrap(), Timestamp::ZERO);
     cache.written(&ops(&Step::Version(2, WriteKind::Put), 7));
     assert_eq!(cache.latest(&key(2)).unwrap().value.unwrap(), 7_u64.to_be_bytes()[..]);
-    assert_eq!((cache.wanted_from(&key(0), &key(9)), cache.wanted_from(&key(1), &key(9))), (Some(key(0)), None));
+    assert_eq!((cache.first_missing(&key(0), &key(9)), cache.first_missing(&key(1), &key(9))), (Some(key(0)), None));
     cache.limits.memory_bytes = cache.bytes();
-    assert_eq!((0..2 * MISSES_FOR_A_FILL).filter_map(|_| cache.wanted_from(&key(0), &key(0))).count(), 2);
+    assert_eq!((0..2 * MISSES_FOR_A_FILL).filter(|_| cache.admits_miss()).count(), 2);
+}
+
+#[test]
+fn finished_jobs_shrink_to_one_segment_that_older_reads_do_not_use() {
+    let (engine, last) = (MemoryEngine::new(), KEYS - 1);
+    let mut cache = RowCache::new(RowCacheLimits { memory_bytes: 1 << 20, rows: 4 });
+    let jobs = (0..KEYS).flat_map(|number| ops(&Step::Version(number, WriteKind::Put), 2));
+    let finished = (0..last).flat_map(|number| ops(&Step::Version(number, WriteKind::Delete), 5));
+    engine.write(WriteBatch { ops: jobs.chain(finished).collect() }).unwrap();
+    while let Some(start) = cache.first_missing(&key(0), &key(last)) {
+        let (watch, gap) = cache.watch(start);
+        cache.offer(watch, Segment::read(&*engine.snapshot(), &gap, 4).unwrap(), at(5));
+    }
+    assert_eq!(cache.segments.len(), usize::from(KEYS) / 4, "young tombstones stay");
+    let (queue, mut found) = (KeyRange::new(key(0), Bytes::new()), Vec::new());
+    let mut rest = queue.clone();
+    loop {
+        let accept = |key: &[u8], _: &[u8]| {
+            found.push(key.to_vec());
+            true
+        };
+        match cache.scan(&mut rest, at(9), false, accept) {
+            ScanStop::Tombstones(key) => cache.prune(&key, at(9)),
+            ScanStop::Border => {}
+            stop => break assert_eq!(stop, ScanStop::End),
+        }
+    }
+    assert_eq!((found, cache.segments.len()), (vec![key(last).to_vec()], 1));
+    assert_eq!(cache.scan(&mut queue.clone(), at(4), false, |_, _| true), ScanStop::Gap);
 }

@@ -95,6 +95,7 @@ impl Call<'_> {
         let offer = |(block, changed): (Block, Vec<Bytes>)| {
             let block = Arc::new(block);
             watch.cache.lock().offer(watch.id, &block, &changed, now);
+            self.inner.caches.rebalance();
             (block, changed)
         };
         let limits = watch.cache.lock().limits();

@@ -9,17 +9,8 @@ use raftstore::{
 };
 use smallvec::SmallVec;
 
-use super::Call;
-use crate::{
-    blocks::BlockCache,
-    mvcc::Reader,
-    planted::Planted,
-    row_cache::{LARGEST_VALUE_BYTES, RowCache, Segment},
-    tickets::TicketTable,
-};
-
-/// Segments that one request fills at most.
-const FILLS_AT_MOST: usize = 2;
+use super::{Call, fill::FillQueue};
+use crate::{blocks::BlockCache, mvcc::Reader, planted::Planted, row_cache::RowCache, tickets::TicketTable};
 
 /// A large batch is mostly sorted. So many of its operations are skipped together where a cache has none of their keys.
 const RUN_OPS: usize = 64;
@@ -29,7 +20,18 @@ const RUN_OPS: usize = 64;
 pub(super) struct Caches {
     pub(super) blocks: Mutex<BlockCache>,
     pub(super) rows: RwLock<RowCache>,
+    pub(super) fills: Mutex<FillQueue>,
     pub(super) tickets: Mutex<TicketTable>,
+}
+
+impl Caches {
+    /// Lends the row cache the memory that the column blocks do not use now.
+    pub(super) fn rebalance(&self) {
+        let blocks = self.blocks.lock();
+        let unused = blocks.limits().memory_bytes.saturating_sub(blocks.bytes());
+        drop(blocks);
+        self.rows.write().borrow(unused);
+    }
 }
 
 impl Observer for Caches {
@@ -77,14 +79,14 @@ impl Call<'_> {
     /// What the row cache has of `keys` at `ts`. Call after the read was announced, and the lease was seen.
     pub(super) fn cached_values(&self, keys: &[Bytes], ts: Timestamp) -> Cached {
         let ts = if self.inner.plant.has(Planted::CachedFromTheFuture) { Timestamp::MAX } else { ts };
-        let cache = self.inner.caches.rows.read();
-        cache.latest_of_each(keys).map(|latest| Some(latest.filter(|latest| latest.is_visible_at(ts))?.value)).collect()
+        self.inner.caches.rows.read().values_at(keys, ts).collect()
     }
 
     /// A reader for sorted `keys` whose latches are held. Row cache and snapshot then agree about these keys.
     pub(super) fn latched_reader<'s>(&self, snapshot: &'s RegionSnapshot, keys: &[Bytes]) -> Reader<'s> {
         let cache = self.inner.caches.rows.read();
-        let mut known = Vec::from_iter(keys.iter().filter_map(|key| Some((key.clone(), cache.latest(key)?))));
+        let states = keys.iter().zip(cache.latest_of_each(keys));
+        let mut known = Vec::from_iter(states.filter_map(|(key, latest)| latest.map(|latest| (key.clone(), latest))));
         drop(cache);
         // A later leader writes without these latches.
         if !known.is_empty() && self.inner.store.leased(&Target { term: Some(snapshot.term), ..self.target }).is_none()
@@ -92,36 +94,5 @@ impl Call<'_> {
             known.clear();
         }
         Reader::for_keys(&*snapshot.engine, if known.len() == keys.len() { &[] } else { keys }).knowing(known)
-    }
-
-    /// After a read of single rows from the row store.
-    pub(super) fn cache_rows<'r>(&self, rows: impl Iterator<Item = (&'r Bytes, &'r Bytes)>) {
-        let small = rows.filter(|(_, value)| value.len() <= LARGEST_VALUE_BYTES);
-        small.filter(|(key, _)| self.fill(key, key)).take(FILLS_AT_MOST).for_each(drop);
-    }
-
-    /// After a short scan of the row store from `start` to `end`.
-    pub(super) fn cache_span(&self, start: &[u8], end: &[u8]) {
-        (0..FILLS_AT_MOST).take_while(|_| self.fill(start, end)).for_each(drop);
-    }
-
-    /// Fills a segment around the first key between `first` and `last` that the cache lacks. Returns whether the cache wanted one.
-    fn fill(&self, first: &[u8], last: &[u8]) -> bool {
-        let cache = &self.inner.caches.rows;
-        let Some(missed) = cache.read().wanted_from(first, last) else { return false };
-        let most_rows = cache.read().limits().rows;
-        let snapshot = || self.inner.store.try_snapshot(&self.target)?.ok();
-        let before = cache.read().gap_before(&missed);
-        let start = before.and_then(|gap| {
-            let snapshot = snapshot()?;
-            Segment::start_in(&*snapshot.engine, &gap.intersect(&snapshot.region.range)?, most_rows).ok()
-        });
-        let (watch, gap) = cache.write().watch(start.unwrap_or(missed));
-        // The read that has caused the fill reports its own faults.
-        let segment = snapshot().and_then(|snapshot| {
-            Segment::read(&*snapshot.engine, &gap.intersect(&snapshot.region.range)?, most_rows).ok()?
-        });
-        cache.write().offer(watch, segment);
-        true
     }
 }

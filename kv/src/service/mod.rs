@@ -24,6 +24,7 @@
 mod blocks;
 mod caches;
 mod callers;
+mod fill;
 mod load;
 mod locking;
 mod past;

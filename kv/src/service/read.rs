@@ -71,9 +71,11 @@ impl Call<'_> {
             return Ok(reply(Body::Get(GetResponse { pairs, error: None })));
         };
         let seen = seen(request.own, request.passed);
+        let first_miss = cached.iter().position(Option::is_none).map(|at| request.keys[at].clone()).unwrap_or_default();
         Ok(match self.read_keys(&snapshot, (request.keys, cached), at, &seen) {
             Ok(Ok(pairs)) => {
-                self.cache_rows(pairs.iter().map(|pair| (&pair.key, &pair.value)));
+                let rows = pairs.iter().map(|pair| (&pair.key, &pair.value));
+                self.cache_rows(rows.skip_while(|(key, _)| **key < first_miss));
                 reply(Body::Get(GetResponse { pairs, error: None }))
             }
             Ok(Err(error)) => get_refused(error),

@@ -200,6 +200,10 @@ impl Call<'_> {
             let (key, snapshot) = match (stop, snapshot) {
                 (ScanStop::End, _) => break,
                 (ScanStop::Border, _) => continue,
+                (ScanStop::Tombstones(key), _) => {
+                    self.inner.caches.rows.write().prune(&key, read_ts);
+                    continue;
+                }
                 (_, _) if pages.is_full() => continue,
                 (_, None) => return Ok(None),
                 (ScanStop::Gap, Some(snapshot)) => return self.scan_row_store(rest, pages, snapshot).map(Some),
@@ -226,9 +230,9 @@ impl Call<'_> {
         let is_short = pages.rows <= SHORT_SCAN_ROWS && pages.bytes < pages.spec.max_bytes && !pages.has_large_value;
         if pages.uses_cache && is_short && pages.missed_spans <= FILLING_SPANS {
             match &end {
-                PageEnd::Done => self.cache_span(&rest.start, &rest.end),
-                PageEnd::More(border) if spec.reverse => self.cache_span(border, &rest.end),
-                PageEnd::More(border) => self.cache_span(&rest.start, border),
+                PageEnd::Done => self.cache_span(&rest.start, &rest.end, spec.read_ts),
+                PageEnd::More(border) if spec.reverse => self.cache_span(border, &rest.end, spec.read_ts),
+                PageEnd::More(border) => self.cache_span(&rest.start, border, spec.read_ts),
                 PageEnd::Locked(_) => {}
             }
         }

@@ -37,7 +37,7 @@ impl Call<'_> {
     ) -> Result<PrewriteResponse, RegionError> {
         let (owner, place) = (Timestamp(request.start_ts), place_of(&stage.snapshot));
         let blocker = |m: &Mutation| self.inner.rows.blocker(&m.key, owner, row_lock_of(m.kind()), place);
-        let evaluated = txn::spill(&Reader::for_keys(&*stage.snapshot.engine, keys), &request, &blocker);
+        let evaluated = txn::spill(&self.latched_reader(&stage.snapshot, keys), &request, &blocker);
         match evaluated {
             Ok((batch, response)) => self.finish(stage, batch, (None, None)).await.map(|()| response),
             Err(fault) => Ok(txn::prewrite_failed(fault.into())),

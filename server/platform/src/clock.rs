@@ -104,6 +104,10 @@ impl kv::Spawn for Tasks {
         };
         Tasks(self.0.clone(), Handle::try_current().unwrap_or_else(|_| self.1.clone())).spawn(task);
     }
+
+    fn offload(&self, work: Box<dyn FnOnce() + Send>) {
+        self.run("blocking", on_thread(work));
+    }
 }
 
 /// Runs work that computes or blocks on a thread of its own, so that sessions do not wait behind it.

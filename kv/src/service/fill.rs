@@ -1,0 +1,143 @@
+//! Fills the row cache behind the reads that have missed it: the driver of its segments.
+//!
+//! ```text
+//!   read ── miss ──► queue ──► one blocking task ──► read-ahead in the index, then the segments of the missed keys
+//! ```
+//!
+//! A fill costs as much as ten reads from the row store, so no request waits for one. Filling costs far less by the row in key order than
+//! by misses. So while memory is spare, each miss also pays for a run of segments, as InnoDB's read-ahead does for an extent.
+
+use std::{collections::VecDeque, sync::Arc};
+
+use bytes::Bytes;
+use proto::{KeyRange, Timestamp, keyspace};
+use raftstore::Target;
+
+use super::{Call, caches::Caches};
+use crate::{
+    RegionStore,
+    row_cache::{LARGEST_VALUE_BYTES, Segment},
+};
+
+/// Misses that wait for their fills. Later ones are dropped: a key that matters is missed again.
+const MAX_QUEUED: usize = 64;
+/// The rows of one request that may cause a fill.
+const MISSES_OF_A_REQUEST: usize = 4;
+/// Segments that are read ahead for one miss: about a millisecond of work.
+const READ_AHEAD_SEGMENTS: usize = 32;
+/// Segments for the keys of one miss. They cover what one page of a scan can step over in deleted rows.
+const MAX_SEGMENTS: usize = 2048;
+
+/// Keys that a read has not found in the row cache.
+struct Miss {
+    target: Target,
+    first: Bytes,
+    last: Bytes,
+    /// Of a scan, which prunes tombstones; zero for a read by key.
+    read_ts: Timestamp,
+}
+
+/// The misses of a store, oldest first.
+#[derive(Default)]
+pub(super) struct FillQueue {
+    misses: VecDeque<Miss>,
+    /// A task takes them.
+    has_task: bool,
+}
+
+impl Call<'_> {
+    /// After a read of single rows that the row cache may lack.
+    pub(super) fn cache_rows<'r>(&self, rows: impl Iterator<Item = (&'r Bytes, &'r Bytes)>) {
+        let small = rows.filter(|(_, value)| value.len() <= LARGEST_VALUE_BYTES);
+        small.take(MISSES_OF_A_REQUEST).for_each(|(key, _)| self.cache_span(key, key, Timestamp::ZERO));
+    }
+
+    /// After a short scan of the row store from `first` to `last`.
+    pub(super) fn cache_span(&self, first: &[u8], last: &[u8], read_ts: Timestamp) {
+        let caches = &self.inner.caches;
+        let cache = caches.rows.read();
+        let Some(first) = cache.first_missing(first, last).filter(|_| cache.admits_miss()) else { return };
+        drop(cache);
+        let mut queue = caches.fills.lock();
+        if queue.misses.len() < MAX_QUEUED {
+            queue.misses.push_back(Miss { target: self.target, first, last: Bytes::copy_from_slice(last), read_ts });
+        }
+        if !std::mem::replace(&mut queue.has_task, true) {
+            drop(queue);
+            let (caches, store) = (Arc::clone(caches), Arc::clone(&self.inner.store));
+            self.inner.spawn.offload(Box::new(move || drain(&caches, &*store)));
+        }
+    }
+}
+
+fn drain(caches: &Caches, store: &dyn RegionStore) {
+    let next = || {
+        let mut queue = caches.fills.lock();
+        queue.has_task = !queue.misses.is_empty();
+        queue.misses.pop_front()
+    };
+    while let Some(miss) = next() {
+        caches.rebalance();
+        if let Some(region) = store.leased(&miss.target) {
+            let fill = Fill { caches, store, miss: &miss, region: &region.range };
+            fill.read_ahead();
+            fill.missed_keys();
+        }
+    }
+}
+
+/// The work for one miss. A fault of the engine only ends it: the reads that meet the fault report it.
+struct Fill<'a> {
+    caches: &'a Caches,
+    store: &'a dyn RegionStore,
+    miss: &'a Miss,
+    region: &'a KeyRange,
+}
+
+impl Fill<'_> {
+    /// Narrows the gap that holds the first missed key from its start, within the key's index.
+    fn read_ahead(&self) -> Option<()> {
+        let (cache, first) = (&self.caches.rows, &self.miss.first);
+        let (space, table, index, _) = keyspace::split_prefix(first)?;
+        let bounds = keyspace::index_range(space, table, index).intersect(self.region)?;
+        let mut start = cache.read().gap_before(first)?.intersect(&bounds)?.start;
+        for _ in 0..READ_AHEAD_SEGMENTS {
+            let cache = cache.read();
+            cache.first_missing(&start, &start).filter(|_| cache.has_spare_room() && bounds.contains(&start))?;
+            drop(cache);
+            start = self.segment_from(start).filter(|end| !end.is_empty())?;
+        }
+        Some(())
+    }
+
+    fn missed_keys(&self) -> Option<()> {
+        let (cache, Miss { first, last, .. }) = (&self.caches.rows, self.miss);
+        let missed = cache.read().first_missing(first, last)?;
+        let mut start = self.start_around(&missed).unwrap_or(missed);
+        for _ in 0..MAX_SEGMENTS {
+            let end = self.segment_from(start).filter(|end| !end.is_empty() && end <= last)?;
+            start = cache.read().first_missing(&end, last)?;
+        }
+        Some(())
+    }
+
+    /// The start of a segment that has `key` in its middle.
+    fn start_around(&self, key: &Bytes) -> Option<Bytes> {
+        let cache = self.caches.rows.read();
+        let (gap, most_rows) = (cache.gap_before(key)?.intersect(self.region)?, cache.limits().rows);
+        drop(cache);
+        let snapshot = self.store.try_snapshot(&self.miss.target)?.ok()?;
+        Segment::start_in(&*snapshot.engine, &gap, most_rows).ok()
+    }
+
+    /// Fills one segment, and returns its end.
+    fn segment_from(&self, start: Bytes) -> Option<Bytes> {
+        let mut cache = self.caches.rows.write();
+        let ((watch, gap), most_rows) = (cache.watch(start), cache.limits().rows);
+        drop(cache);
+        let segment = self.store.try_snapshot(&self.miss.target).and_then(Result::ok).and_then(|snapshot| {
+            Segment::read(&*snapshot.engine, &gap.intersect(&snapshot.region.range)?, most_rows).ok()?
+        });
+        self.caches.rows.write().offer(watch, segment, self.miss.read_ts)
+    }
+}
