@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use hashbrown::HashMap;
 use proto::{KeyRange, StoreId, Timestamp, wire::RowLockMode};
 
 use crate::row_locks::Place;
@@ -10,7 +11,8 @@ use crate::row_locks::Place;
 /// Rows locked, or asked for.
 #[derive(Debug, Default)]
 pub(crate) struct HeldRows {
-    rows: BTreeMap<Bytes, HeldRow>,
+    /// The order of this map differs between runs, so whatever lists its keys sorts them.
+    rows: HashMap<Bytes, HeldRow>,
     /// In the order in which they were asked for first.
     order: BTreeMap<usize, Bytes>,
     asked: usize,
@@ -190,14 +192,20 @@ impl HeldRows {
 
     /// Rows that nobody else may lock at all.
     pub(crate) fn exclusive(&self) -> impl Iterator<Item = &Bytes> {
-        let exclusive = |row: &HeldRow| row.seen.is_some() && row.mode >= RowLockMode::NoKeyUpdate;
-        self.rows.iter().filter(move |(_, row)| exclusive(row)).map(|(key, _)| key)
+        self.granted_rows().filter(|(_, row)| row.mode >= RowLockMode::NoKeyUpdate).map(|(key, _)| key)
+    }
+
+    /// The rows that are locked, in key order.
+    fn granted_rows(&self) -> impl Iterator<Item = (&Bytes, &HeldRow)> {
+        let mut rows = Vec::from_iter(self.rows.iter().filter(|(_, row)| row.seen.is_some()));
+        rows.sort_unstable_by_key(|(key, _)| *key);
+        rows.into_iter()
     }
 
     /// The shared locks of stored rows outside of packs, by mode and place. The keys ascend.
     pub(crate) fn shared(&self) -> Vec<(RowLockMode, Place, Vec<Bytes>)> {
         let mut groups = BTreeMap::new();
-        for (key, row) in self.rows.iter().filter(|(key, _)| !self.is_anchor(key)) {
+        for (key, row) in self.granted_rows().filter(|(key, _)| !self.is_anchor(key)) {
             if let Some(place) =
                 row.place.filter(|_| row.mode <= RowLockMode::Share && row.seen > Some(Timestamp::ZERO))
             {
@@ -262,7 +270,7 @@ impl HeldRows {
 
     /// All that are locked, in key order.
     pub(crate) fn locked(&self) -> impl Iterator<Item = &Bytes> {
-        self.rows.iter().filter(|(_, row)| row.seen.is_some()).map(|(key, _)| key)
+        self.granted_rows().map(|(key, _)| key)
     }
 
     /// None was asked for.

@@ -28,9 +28,10 @@
 mod packs;
 mod wait_edges;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque, btree_map::Entry};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use hashbrown::{HashMap, HashSet, hash_map::Entry};
 use proto::{KeyRange, RegionId, Term, Timestamp, wire::RowLockMode};
 use raftstore::Instant;
 use smallvec::SmallVec;
@@ -39,6 +40,8 @@ pub use wait_edges::Wait;
 
 /// Rows locked and waited for on one store at most: some 200 bytes each.
 pub const MAX_ROWS: usize = 1_000_000;
+/// The table of rows gives memory back down to about so many rows.
+const KEPT_CAPACITY: usize = 4096;
 /// Between two searches for owners that are not heard of any more and whom nobody waits for.
 const SWEEP: std::time::Duration = std::time::Duration::from_secs(10);
 
@@ -144,7 +147,7 @@ struct Owner {
     /// The greatest [`Claim::downgrades`].
     downgrades: u64,
     /// Held or waited for.
-    keys: BTreeSet<Bytes>,
+    keys: HashSet<Bytes>,
     /// Behind a row that it holds, whoever else has to end before it goes on.
     behind: Option<(Bytes, Vec<Timestamp>)>,
 }
@@ -152,14 +155,15 @@ struct Owner {
 impl Owner {
     /// Of no row yet.
     fn until(until: Instant) -> Self {
-        Owner { until, label: Bytes::new(), twin: Timestamp::ZERO, downgrades: 0, keys: BTreeSet::new(), behind: None }
+        Owner { until, label: Bytes::new(), twin: Timestamp::ZERO, downgrades: 0, keys: HashSet::new(), behind: None }
     }
 }
 
 /// The row locks of one store.
 #[derive(Debug, Default)]
 pub struct RowLocks {
-    rows: BTreeMap<Bytes, Row>,
+    /// The order of this map and of [`Owner::keys`] differs between runs, so whatever lists their keys sorts them.
+    rows: HashMap<Bytes, Row>,
     owners: BTreeMap<Timestamp, Owner>,
     packs: Vec<packs::Pack>,
     swept: Instant,
@@ -209,7 +213,7 @@ impl RowLocks {
 
     /// The transactions that hold a row of `range`, or wait for one.
     pub fn owners_in(&self, range: &KeyRange) -> BTreeSet<Timestamp> {
-        let rows = self.rows.range(range.start.clone()..).take_while(|(key, _)| range.contains(key));
+        let rows = self.rows.iter().filter(|(key, _)| range.contains(key));
         rows.flat_map(|(_, row)| row.holders.iter().chain(&row.queue))
             .map(|part| part.owner)
             .chain(self.pack_owners(range))
@@ -246,6 +250,9 @@ impl RowLocks {
             }
         }
         self.drop_packs(owner);
+        if self.rows.capacity() > KEPT_CAPACITY.max(8 * self.rows.len()) {
+            self.rows.shrink_to(KEPT_CAPACITY / 2 + 2 * self.rows.len());
+        }
         grants
     }
 
@@ -323,7 +330,7 @@ impl RowLocks {
     /// What an owner had whose time is over is gone, even if it is heard of again: others may have written there.
     fn bury(&mut self, owner: Timestamp, now: Instant, grants: &mut Vec<Grant>) {
         let dead = self.owners.get(&owner).filter(|entry| entry.until <= now);
-        if let Some(keys) = dead.map(|entry| entry.keys.clone()) {
+        if let Some(keys) = dead.map(|entry| BTreeSet::from_iter(entry.keys.iter().cloned())) {
             grants.extend(self.release(owner, &keys));
         }
     }

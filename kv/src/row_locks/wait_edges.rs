@@ -22,12 +22,23 @@ pub struct Wait {
     pub soft: bool,
 }
 
+/// The `limit` rows with the lowest keys, sorted.
+fn first_in_key_order<'a, T>(rows: impl Iterator<Item = (&'a Bytes, T)>, limit: usize) -> Vec<(&'a Bytes, T)> {
+    let mut rows = Vec::from_iter(rows);
+    if rows.len() > limit {
+        rows.select_nth_unstable_by_key(limit, |(key, _)| *key);
+        rows.truncate(limit);
+    }
+    rows.sort_unstable_by_key(|(key, _)| *key);
+    rows
+}
+
 impl RowLocks {
     /// The first `limit` of all that is held or waited for.
     pub fn list(&self, limit: usize) -> Vec<RowLockStatus> {
         let mut waits: BTreeMap<(Timestamp, Bytes), Vec<u64>> = BTreeMap::new();
         self.waits().into_iter().for_each(|wait| waits.entry((wait.waiter, wait.key)).or_default().push(wait.holder.0));
-        let parts = self.rows.iter().flat_map(|(key, row)| {
+        let parts = first_in_key_order(self.rows.iter(), limit).into_iter().flat_map(|(key, row)| {
             let held = row.holders.iter().map(|part| (part, true));
             held.chain(row.queue.iter().map(|part| (part, false))).map(move |(part, granted)| (key, part, granted))
         });
@@ -47,7 +58,7 @@ impl RowLocks {
     /// all those that one waits for.
     pub fn waits(&self) -> Vec<Wait> {
         let mut waits = self.waits_behind();
-        for (key, row) in self.rows.iter().filter(|(_, row)| !row.queue.is_empty()) {
+        for (key, row) in first_in_key_order(self.rows.iter().filter(|(_, row)| !row.queue.is_empty()), usize::MAX) {
             let mut order: Vec<_> = row.queue.iter().collect();
             order.sort_by_cached_key(|part| !row.is_upgrade(part));
             // The first claim in each mode: the search for those ahead need not go beyond the first that is in the way.

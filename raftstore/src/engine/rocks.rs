@@ -33,7 +33,7 @@ use super::{
 pub struct RocksOptions {
     /// Cache of uncompressed blocks, bytes, shared by the column families.
     pub block_cache_bytes: usize,
-    /// One memtable of the data family, bytes; the lock family gets a quarter of it.
+    /// One memtable of the data family, bytes; the lock family gets half of it.
     pub memtable_bytes: usize,
     /// Threads that flush and compact.
     pub background_jobs: i32,
@@ -189,7 +189,9 @@ fn family_options(cf: Cf, memtable_bytes: usize, cache: &Cache) -> Options {
             // Nearly every look-up of a lock finds none: the filter answers in the memtable too.
             family.set_memtable_prefix_bloom_ratio(0.05);
             family.set_memtable_whole_key_filtering(true);
-            family.set_write_buffer_size(memtable_bytes / 4);
+            family.set_write_buffer_size(memtable_bytes / 2);
+            // A lock is deleted soon after it was flushed.
+            family.set_compression_type(DBCompressionType::None);
         }
         Cf::Meta => family.set_write_buffer_size(4 << 20),
     }
