@@ -41,6 +41,8 @@ pub struct Load {
 const BYTES_A_REQUEST: u64 = 4 << 10;
 /// A leader averages load over seconds, and what it counted first weighs half: so long it says too little.
 const LOAD_IS_KNOWN_AFTER_MS: u64 = 15_000;
+/// An affinity is kept so long after its last report. A leader that left in a pause of the load would come back with cold caches.
+const AFFINITY_KEPT_MS: u64 = 600_000;
 
 impl Load {
     /// One number to compare by: requests a second, large ones counted several times. A write costs three replicas a log
@@ -83,8 +85,10 @@ pub struct RegionView {
     pub load: Load,
     /// What the one before it had to do, and since when (monotonic, ms) it is another one.
     pub load_before: (Load, u64),
-    /// What its short requests are tied to. A new leader inherits it until it has counted by itself.
+    /// What its short requests are tied to. It outlasts a change of the leader and a pause of the load.
     pub affinity: Option<wire::Affinity>,
+    /// Since when (monotonic, ms) the reports have no affinity, while `affinity` is an earlier one.
+    pub affinity_unreported_ms: Option<u64>,
 }
 
 impl RegionView {
@@ -102,6 +106,7 @@ impl RegionView {
             load: Load::default(),
             load_before: (Load::default(), 0),
             affinity: None,
+            affinity_unreported_ms: None,
         }
     }
 
@@ -117,8 +122,9 @@ impl RegionView {
         let led_by = |view: &RegionView| view.leader.map(|leader| leader.store);
         let stays = led_by(old) == led_by(self);
         self.load_before = if stays { old.load_before } else { (old.load_at(now), now.monotonic_ms) };
-        if self.affinity.is_none() && now.monotonic_ms.saturating_sub(self.load_before.1) < LOAD_IS_KNOWN_AFTER_MS {
-            self.affinity.clone_from(&old.affinity);
+        let since_ms = old.affinity_unreported_ms.unwrap_or(now.monotonic_ms);
+        if self.affinity.is_none() && old.affinity.is_some() && now.monotonic_ms < since_ms + AFFINITY_KEPT_MS {
+            (self.affinity, self.affinity_unreported_ms) = (old.affinity.clone(), Some(since_ms));
         }
     }
 
@@ -205,6 +211,7 @@ impl TryFrom<RegionStatus> for RegionView {
             },
             load_before: (Load::default(), 0),
             affinity: s.affinity,
+            affinity_unreported_ms: None,
         })
     }
 }
