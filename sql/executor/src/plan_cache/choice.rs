@@ -8,7 +8,7 @@ use std::{
 use catalog::{Table, error::SqlResult, table_locks::Mode};
 use pg::Value;
 use planner::{
-    cost::is_generic_as_good,
+    cost::{calls_users_for_each_row, is_generic_as_good},
     plan::{ColumnarMode, NodeKind, Plan},
 };
 
@@ -141,12 +141,12 @@ impl CachedQuery {
         }
         let custom = maker.make_plan(Some(parameters))?;
         let mut history = self.plans.lock();
-        let is_as_good =
-            history.generic.as_ref().is_some_and(|generic| is_generic_as_good(&generic.plan, &custom.plan));
+        // A call that the parameters make constant runs once in a custom plan, and a generic plan may run it for each row.
+        let repeats_calls = |generic: &CachedPlan| custom.is_private && calls_users_for_each_row(&generic.plan);
+        let generic = history.generic.as_deref().filter(|generic| !repeats_calls(generic));
+        let is_as_good = generic.is_some_and(|generic| is_generic_as_good(&generic.plan, &custom.plan));
         history.votes = history.votes.saturating_add_signed(if is_as_good { 1 } else { -1 });
         history.has_run = true;
-        // Calls that the parameters make constant run once in a custom plan, and for each row in a generic plan.
-        history.lacks_generic |= custom.is_private && !custom.reads_by_unique_keys;
         Ok(Arc::new(custom))
     }
 

@@ -9,6 +9,7 @@ use std::{
 };
 
 use catalog::descriptor::PRIMARY_INDEX;
+use pg::tree::{Expr, ExprKind};
 
 use crate::plan::{Access, IndexBounds, KeySet, Node, NodeKind, Plan};
 
@@ -71,4 +72,19 @@ pub fn is_generic_as_good(generic: &Plan, custom: &Plan) -> bool {
         || (generic_shape.has_columnar == custom_shape.has_columnar
             && custom_shape.indexes.is_subset(&generic_shape.indexes)
             && generic.root.estimate.total <= custom.root.estimate.total + planning)
+}
+
+/// The plan calls a function of a user elsewhere than in the bounds of a scan, which are computed only when the scan starts.
+pub fn calls_users_for_each_row(plan: &Plan) -> bool {
+    let calls_users = |expr: &Expr| {
+        let call = expr.find(0, &mut |part, _| match &part.kind {
+            ExprKind::Func(call) => pg::oids::object_of(call.oid),
+            _ => None,
+        });
+        call.is_some()
+    };
+    plan.nodes().into_iter().any(|node| match &*node.kind {
+        NodeKind::Scan(scan) => scan.filter.iter().any(|condition| calls_users(condition.expr())),
+        _ => node.exprs().into_iter().any(calls_users),
+    })
 }

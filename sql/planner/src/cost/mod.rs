@@ -9,7 +9,7 @@ mod selectivity;
 
 pub(crate) use estimator::ColumnEstimate;
 pub use estimator::{Estimator, SubplanSummary};
-pub use generic::is_generic_as_good;
+pub use generic::{calls_users_for_each_row, is_generic_as_good};
 pub(crate) use sample::TableEstimate;
 pub(crate) use selectivity::list_length;
 

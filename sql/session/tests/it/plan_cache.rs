@@ -13,6 +13,7 @@ const SETUP: &str = "
     CREATE INDEX ON pet (owner);
     INSERT INTO owner SELECT g, 'n' || g FROM generate_series(1, 40) g;
     INSERT INTO pet SELECT g, g FROM generate_series(1, 40) g;
+    CREATE FUNCTION decoded(k int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN RETURN k; END $$;
     CREATE FUNCTION name_of(k int) RETURNS text LANGUAGE plpgsql AS $$ BEGIN RETURN (SELECT name FROM owner WHERE id = k); END $$";
 
 /// Each gives the name of the owner whose id stands for `#`.
@@ -52,6 +53,17 @@ async fn statements_that_differ_in_their_literals_share_a_plan() {
     for statement in STATEMENTS {
         plans(&gateway, &mut session, statement, 1..10).await;
         assert_eq!(plans(&gateway, &mut session, statement, 10..15).await, 0, "{statement}");
+    }
+}
+
+#[tokio::test]
+async fn a_function_of_a_parameter_is_planned_again_only_where_it_would_run_for_each_row() {
+    let (gateway, mut session) = start().await;
+    let join = "PREPARE q(int) AS SELECT name FROM pet JOIN owner ON owner.id = pet.owner WHERE";
+    for (condition, expected) in [("pet.owner = decoded($1)", 0), ("pet.owner = $1 AND pet.id + 1 > decoded($1)", 5)] {
+        rows(&mut session, &format!("DEALLOCATE ALL; {join} {condition}")).await.unwrap();
+        plans(&gateway, &mut session, "EXECUTE q(#)", 1..10).await;
+        assert_eq!(plans(&gateway, &mut session, "EXECUTE q(#)", 10..15).await, expected, "{condition}");
     }
 }
 
