@@ -36,8 +36,8 @@ use proto::{Cf, KeyRange, Timestamp};
 use raftstore::engine::WriteOp;
 use smallvec::SmallVec;
 
-use segment::Pruning;
 pub use segment::Segment;
+use segment::{PREFETCH_KEYS, Pruning};
 
 use crate::{
     codec,
@@ -173,9 +173,13 @@ impl RowCache {
     /// Each key with its segment. Neighbours in one segment share its search.
     fn segments_of<'k>(&self, keys: &'k [Bytes]) -> impl Iterator<Item = (&'k Bytes, Option<&Segment>)> {
         let mut last: Option<&Segment> = None;
-        keys.iter().map(move |key| {
-            last = last.filter(|segment| segment.range.contains(key)).or_else(|| self.holding(key));
-            (key, last)
+        keys.chunks(PREFETCH_KEYS).flat_map(move |keys| {
+            let group = SmallVec::<[_; PREFETCH_KEYS]>::from_iter(keys.iter().map(|key| {
+                last = last.filter(|segment| segment.range.contains(key)).or_else(|| self.holding(key));
+                (key, last)
+            }));
+            segment::prefetch(&group);
+            group
         })
     }
 

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use proto::{Cf, KeyRange, Timestamp};
 use raftstore::engine::Snapshot;
+use smallvec::SmallVec;
 
 use super::{LARGEST_VALUE_BYTES, ScanStop};
 use crate::{
@@ -20,6 +21,8 @@ use crate::{
 const SEGMENT_BYTES: usize = 32 << 10;
 /// Records of the lock family that a fill looks at.
 const LOCKS_VISITED: usize = 1024;
+/// Keys whose rows are loaded together: about as many misses as a core can have under way.
+pub(super) const PREFETCH_KEYS: usize = 16;
 /// Memory of a segment beside its rows.
 const OVERHEAD_BYTES: usize = 2 * size_of::<Segment>() + 64;
 
@@ -80,6 +83,28 @@ impl Row {
 /// Four bytes of a key from `from` on, padded with zeros. Heads have the order of keys that share the bytes before.
 fn head(key: &[u8], from: usize) -> u32 {
     (from..from + 4).fold(0, |head, at| head << 8 | u32::from(key.get(at).copied().unwrap_or(0)))
+}
+
+/// Brings the rows of keys in different segments into the processor's cache.
+///
+/// A search misses that cache three times in a row: at the abbreviated keys, the row and the record. Taking each step for all keys
+/// before the next lets these misses overlap (group prefetching; Chen, Ailamaki, Gibbons and Mowry, ICDE 2004).
+pub(super) fn prefetch(group: &[(&Bytes, Option<&Segment>)]) {
+    let [(_, Some(first)), _, .., (_, Some(last))] = group else { return };
+    if std::ptr::eq(*first, *last) {
+        return;
+    }
+    let mut places = SmallVec::<[(&Segment, usize); PREFETCH_KEYS]>::new();
+    for (key, segment) in group.iter().filter_map(|(key, segment)| Some((key, (*segment)?))) {
+        let head = head(key, segment.shared);
+        places.push((segment, segment.heads.partition_point(|own| *own < head)));
+    }
+    for (segment, at) in &mut places {
+        *at = segment.rows.get(*at).map_or(0, |row| row.offset as usize);
+    }
+    for (segment, offset) in places {
+        std::hint::black_box([0, 64, 128].map(|ahead| segment.records.get(offset + ahead).copied()));
+    }
 }
 
 /// Which tombstones, the entries of deleted keys, a segment gives up.

@@ -40,8 +40,6 @@ pub use wait_edges::Wait;
 
 /// Rows locked and waited for on one store at most: some 200 bytes each.
 pub const MAX_ROWS: usize = 1_000_000;
-/// The table of rows gives memory back down to about so many rows.
-const KEPT_CAPACITY: usize = 4096;
 /// Between two searches for owners that are not heard of any more and whom nobody waits for.
 const SWEEP: std::time::Duration = std::time::Duration::from_secs(10);
 
@@ -250,9 +248,6 @@ impl RowLocks {
             }
         }
         self.drop_packs(owner);
-        if self.rows.capacity() > KEPT_CAPACITY.max(8 * self.rows.len()) {
-            self.rows.shrink_to(KEPT_CAPACITY / 2 + 2 * self.rows.len());
-        }
         grants
     }
 
@@ -468,6 +463,7 @@ impl RowLocks {
         };
         let keys: Vec<Bytes> = keys.into_iter().filter(|key| !waited_for(key)).collect();
         keys.iter().for_each(|key| self.refresh(key, None, now, &mut Vec::new()));
+        self.rows.shrink_to(2 * self.rows.len());
     }
 }
 

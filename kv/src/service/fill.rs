@@ -22,7 +22,7 @@ use crate::{
 /// Misses that wait for their fills. Later ones are dropped: a key that matters is missed again.
 const MAX_QUEUED: usize = 64;
 /// The rows of one request that may cause a fill.
-const MISSES_OF_A_REQUEST: usize = 4;
+pub(super) const MISSES_OF_A_REQUEST: usize = 4;
 /// Segments that are read ahead for one miss: about a millisecond of work.
 const READ_AHEAD_SEGMENTS: usize = 32;
 /// Segments for the keys of one miss. They cover what one page of a scan can step over in deleted rows.
@@ -46,9 +46,9 @@ pub(super) struct FillQueue {
 }
 
 impl Call<'_> {
-    /// After a read of single rows that the row cache may lack.
-    pub(super) fn cache_rows<'r>(&self, rows: impl Iterator<Item = (&'r Bytes, &'r Bytes)>) {
-        let small = rows.filter(|(_, value)| value.len() <= LARGEST_VALUE_BYTES);
+    /// After a read of single keys that the row cache may lack. Each comes with the bytes of its value; 0 without a row.
+    pub(super) fn cache_rows<'r>(&self, rows: impl Iterator<Item = (&'r Bytes, usize)>) {
+        let small = rows.filter(|(_, bytes)| *bytes <= LARGEST_VALUE_BYTES);
         small.take(MISSES_OF_A_REQUEST).for_each(|(key, _)| self.cache_span(key, key, Timestamp::ZERO));
     }
 

@@ -346,7 +346,7 @@ impl Call<'_> {
         };
         drop(turn);
         self.cache_rows(
-            request.keys.iter().zip(&rows).filter(|(_, row)| row.exists).map(|(key, row)| (key, &row.value)),
+            request.keys.iter().zip(&rows).filter(|(_, row)| row.exists).map(|(key, row)| (key, row.value.len())),
         );
         let is_unwanted = |(key, row): &(&Bytes, &LockedRow)| {
             let is_wanted = request.mode() != RowLockMode::Probe && (row.exists || request.absent);

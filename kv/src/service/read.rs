@@ -20,7 +20,7 @@ use crate::{
     planted::Planted,
 };
 
-use super::{Call, caches::Cached, check_keys};
+use super::{Call, caches::Cached, check_keys, fill::MISSES_OF_A_REQUEST};
 
 /// Bytes of a page when the caller does not say.
 const DEFAULT_PAGE_BYTES: u64 = 1 << 20;
@@ -71,11 +71,12 @@ impl Call<'_> {
             return Ok(reply(Body::Get(GetResponse { pairs, error: None })));
         };
         let seen = seen(request.own, request.passed);
-        let first_miss = cached.iter().position(Option::is_none).map(|at| request.keys[at].clone()).unwrap_or_default();
+        let unknown = request.keys.iter().zip(&cached).filter(|(_, value)| value.is_none());
+        let missed = Vec::from_iter(unknown.map(|(key, _)| key.clone()).take(MISSES_OF_A_REQUEST));
         Ok(match self.read_keys(&snapshot, (request.keys, cached), at, &seen) {
             Ok(Ok(pairs)) => {
-                let rows = pairs.iter().map(|pair| (&pair.key, &pair.value));
-                self.cache_rows(rows.skip_while(|(key, _)| **key < first_miss));
+                let bytes = |key: &Bytes| pairs.iter().find(|pair| pair.key == *key).map_or(0, |pair| pair.value.len());
+                self.cache_rows(missed.iter().map(|key| (key, bytes(key))));
                 reply(Body::Get(GetResponse { pairs, error: None }))
             }
             Ok(Err(error)) => get_refused(error),
