@@ -10,7 +10,7 @@ use rupg_types::{
     oid::{self, FLOAT4, FLOAT8, INT2, INT4, INT8, NAME, NUMERIC, TEXT},
 };
 
-use super::{decimal::Decimal, jsonb};
+use super::{decimal::Decimal, jsonb, regex_match};
 
 /// The last parameter of a function is the type of the result.
 #[derive(Clone, Copy)]
@@ -51,6 +51,12 @@ fn of_operator(name: &str, left: u32, right: u32) -> Option<FastPath> {
         (TEXT, "||", TEXT) => |a, b, _| concatenate(a.as_str()?, b.as_str()?),
         (TEXT | NAME, "~~", TEXT) => |a, b, _| Some(Value::Bool(like(a.as_str()?, b.as_str()?)?)),
         (TEXT | NAME, "!~~", TEXT) => |a, b, _| Some(Value::Bool(!like(a.as_str()?, b.as_str()?)?)),
+        (TEXT, "~~*", TEXT) => |a, b, _| Some(Value::Bool(like_in_any_case(a, b)?)),
+        (TEXT, "!~~*", TEXT) => |a, b, _| Some(Value::Bool(!like_in_any_case(a, b)?)),
+        (TEXT, "~", TEXT) => |a, b, _| Some(Value::Bool(regex_match::is_match(a.as_str()?, b.as_str()?, false)?)),
+        (TEXT, "!~", TEXT) => |a, b, _| Some(Value::Bool(!regex_match::is_match(a.as_str()?, b.as_str()?, false)?)),
+        (TEXT, "~*", TEXT) => |a, b, _| Some(Value::Bool(regex_match::is_match(a.as_str()?, b.as_str()?, true)?)),
+        (TEXT, "!~*", TEXT) => |a, b, _| Some(Value::Bool(!regex_match::is_match(a.as_str()?, b.as_str()?, true)?)),
         (oid::JSONB, "->", TEXT) => |a, b, _| jsonb::field(a.as_str()?, b.as_str()?),
         (oid::JSONB, "->>", TEXT) => |a, b, _| jsonb::field_text(a.as_str()?, b.as_str()?),
         _ => return None,
@@ -140,6 +146,10 @@ fn ascii(value: &Value) -> Option<&str> {
 
 fn concatenate(left: &str, right: &str) -> Option<Value> {
     (left.len() + right.len() < super::function::LARGE_VALUE_BYTES).then(|| Value::Text([left, right].concat()))
+}
+
+fn like_in_any_case(text: &Value, pattern: &Value) -> Option<bool> {
+    like(&ascii(text)?.to_ascii_lowercase(), &ascii(pattern)?.to_ascii_lowercase())
 }
 
 /// LIKE, for patterns whose only special character is `%`.

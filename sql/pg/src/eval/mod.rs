@@ -19,6 +19,7 @@ mod incomparable;
 mod jsonb;
 mod key_encoding;
 mod node;
+mod regex_match;
 mod serialization;
 mod set_call;
 mod sort_order;

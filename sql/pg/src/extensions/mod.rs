@@ -301,12 +301,17 @@ impl Linked {
 
 /// The function is one of an extension: it only computes, whoever calls it.
 pub(crate) fn is_native(function: u32) -> bool {
-    object_of(function).is_some() && builtin::proc_by_oid(function).is_some_and(|row| !row.src.is_empty())
+    symbol(function).is_some()
+}
+
+/// The name of the body of an extension's function.
+pub(crate) fn symbol(function: u32) -> Option<&'static str> {
+    object_of(function).and_then(|_| builtin::proc_by_oid(function)).map(|row| row.src).filter(|src| !src.is_empty())
 }
 
 /// Calls the function of an extension that `pg_proc` has under this oid; `None` for one that is none.
 pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Option<Result<Vec<Value>>> {
-    let row = builtin::proc_by_oid(function).filter(|_| is_native(function))?;
+    let row = symbol(function).and_then(|_| builtin::proc_by_oid(function))?;
     Some(computed(row.src, call, arguments).map(|value| match value {
         Value::Array(set) if row.retset => set.values.into_iter().map(|value| value.unwrap_or(Value::Null)).collect(),
         value => vec![value],

@@ -397,7 +397,7 @@ pub(crate) fn original(function: u32) -> u32 {
 
 /// The name of an extension's function that the session answers.
 pub(crate) fn of_extension(function: u32) -> Option<&'static str> {
-    let symbol = builtin::proc_by_oid(function).filter(|_| extensions::is_native(function))?.src;
+    let symbol = extensions::symbol(function)?;
     SESSIONS.contains(&symbol).then_some(symbol)
 }
 

@@ -1,0 +1,159 @@
+//! The operators `~` and `~*` through the crate `regex`, for a pattern that a thread matches often.
+//!
+//! Whether a pattern matches does not depend on which match an engine prefers. So the common part of PostgreSQL's syntax (manual, 9.7.3)
+//! is translated, for ASCII patterns and subjects. Everything else, and every invalid pattern, is left to the function's kernel.
+
+use std::{cell::RefCell, collections::VecDeque, fmt::Write};
+
+use regex::bytes::{Regex, RegexBuilder};
+
+/// Compiling a pattern costs about as much as so many matches by the kernel.
+const USES_BEFORE_COMPILING: u32 = 32;
+/// Patterns that a thread remembers.
+const CACHED_PATTERNS: usize = 8;
+/// Longer patterns are left to the kernel, so that the cache stays small.
+const MAX_PATTERN_BYTES: usize = 1024;
+/// Memory of a compiled pattern, and also of its automaton's cache.
+const MAX_COMPILED_BYTES: usize = 256 << 10;
+/// The classes of a bracket expression that both engines know.
+const CLASSES: [&str; 12] =
+    ["alnum", "alpha", "blank", "cntrl", "digit", "graph", "lower", "print", "punct", "space", "upper", "xdigit"];
+
+struct CachedPattern {
+    text: String,
+    ignores_case: bool,
+    uses: u32,
+    /// `None` before it is compiled, and for a pattern that has no translation.
+    regex: Option<Regex>,
+}
+
+thread_local! {
+    /// The newest pattern first.
+    static PATTERNS: RefCell<VecDeque<CachedPattern>> = const { RefCell::new(VecDeque::new()) };
+}
+
+/// Whether `pattern` matches somewhere in `subject`. `None`: the kernel has to answer.
+pub(super) fn is_match(subject: &str, pattern: &str, ignores_case: bool) -> Option<bool> {
+    if !subject.is_ascii() || pattern.len() > MAX_PATTERN_BYTES {
+        return None;
+    }
+    PATTERNS.with_borrow_mut(|patterns| {
+        let Some(cached) = patterns.iter_mut().find(|own| own.text == pattern && own.ignores_case == ignores_case)
+        else {
+            patterns.truncate(CACHED_PATTERNS - 1);
+            patterns.push_front(CachedPattern { text: pattern.to_owned(), ignores_case, uses: 1, regex: None });
+            return None;
+        };
+        cached.uses = cached.uses.saturating_add(1);
+        if cached.uses == USES_BEFORE_COMPILING {
+            cached.regex = compile(pattern, ignores_case);
+        }
+        Some(cached.regex.as_ref()?.is_match(subject.as_bytes()))
+    })
+}
+
+fn compile(pattern: &str, ignores_case: bool) -> Option<Regex> {
+    let mut builder = RegexBuilder::new(&translate(pattern)?);
+    builder.unicode(false).dot_matches_new_line(true).case_insensitive(ignores_case);
+    builder.size_limit(MAX_COMPILED_BYTES).dfa_size_limit(MAX_COMPILED_BYTES).build().ok()
+}
+
+/// The pattern in the syntax of the crate. Unbalanced parentheses are left for the crate to refuse.
+fn translate(pattern: &str) -> Option<String> {
+    let (mut written, mut rest, mut follows_atom) = (String::new(), pattern.as_bytes(), false);
+    while let Some((&first, behind)) = rest.split_first() {
+        let whole = std::mem::replace(&mut rest, behind);
+        match first {
+            b'*' | b'+' | b'?' | b'{' => {
+                let length = quantifier_length(whole).filter(|_| follows_atom)?;
+                written.extend(whole[..length].iter().copied().map(char::from));
+                rest = whole[length..].strip_prefix(b"?").unwrap_or(&whole[length..]);
+            }
+            b'(' => {
+                rest = rest.strip_prefix(b"?:").unwrap_or(rest);
+                written += "(?:";
+            }
+            b')' | b'|' | b'^' | b'$' | b'.' => written.push(first.into()),
+            b'[' => rest = translate_bracket(rest, &mut written)?,
+            _ => {
+                rest = translate_class_escape(whole, &mut written).or_else(|| translate_letter(whole, &mut written))?
+            }
+        }
+        follows_atom = !b"*+?{(|^$".contains(&first);
+    }
+    Some(written)
+}
+
+/// The length of the quantifier at the start of `text`. PostgreSQL's bounds end at 255.
+fn quantifier_length(text: &[u8]) -> Option<usize> {
+    let Some(bounds) = text.strip_prefix(b"{") else { return Some(1) };
+    let bounds = str::from_utf8(&bounds[..bounds.iter().position(|byte| *byte == b'}')?]).ok()?;
+    let number = |text: &str| text.parse::<u8>().ok().filter(|_| !text.starts_with('+'));
+    let (least, most) = bounds.split_once(',').unwrap_or((bounds, ""));
+    (number(least)? <= if most.is_empty() { u8::MAX } else { number(most)? }).then_some(bounds.len() + 2)
+}
+
+/// Translates `\d` or one of its kin at the start of `text`, and returns what follows.
+fn translate_class_escape<'t>(text: &'t [u8], written: &mut String) -> Option<&'t [u8]> {
+    let [b'\\', class @ (b'd' | b's' | b'w' | b'D' | b'S' | b'W'), rest @ ..] = text else { return None };
+    written.extend(['\\', char::from(*class)]);
+    Some(rest)
+}
+
+/// The same for a character that stands for itself, with or without a backslash.
+fn translate_letter<'t>(text: &'t [u8], written: &mut String) -> Option<&'t [u8]> {
+    let (letter, rest) = match text {
+        [b'\\', letter, rest @ ..] if letter.is_ascii_punctuation() => (letter, rest),
+        [letter, rest @ ..] if letter.is_ascii() && *letter != b'\\' => (letter, rest),
+        _ => return None,
+    };
+    write!(written, "\\x{letter:02x}").ok().map(|()| rest)
+}
+
+/// The same for a bracket expression behind its `[`. A hyphen that is neither part of a range nor the last item has no translation.
+fn translate_bracket<'t>(text: &'t [u8], written: &mut String) -> Option<&'t [u8]> {
+    let mut rest = text.strip_prefix(b"^").unwrap_or(text);
+    *written += if rest.len() < text.len() { "[^" } else { "[" };
+    let is_plain = |text: &[u8]| !matches!(text, [b'[' | b']', ..] | [b'-', ..]) || text.starts_with(b"-]");
+    loop {
+        if let Some(class) = rest.strip_prefix(b"[:") {
+            let name = CLASSES.into_iter().find(|name| class.starts_with(name.as_bytes()))?;
+            rest = class[name.len()..].strip_prefix(b":]")?;
+            written.extend(["[:", name, ":]"]);
+        } else if let Some(behind) = translate_class_escape(rest, written) {
+            rest = behind;
+        } else {
+            rest = translate_letter(Some(rest).filter(|text| is_plain(text))?, written)?;
+            if let Some(end) = rest.strip_prefix(b"-").filter(|end| !matches!(end, [b'[' | b']' | b'-', ..])) {
+                written.push('-');
+                rest = translate_letter(end, written)?;
+            }
+        }
+        if let Some(behind) = rest.strip_prefix(b"]") {
+            written.push(']');
+            return Some(behind);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn common_patterns_are_compiled() {
+        for pattern in ["abc[0-9]{2}", r"^\w+@(?:[a-z-]+\.)+org$", "(a|b)*?c{2,}", r"[^[:space:]\]]", ""] {
+            assert!(compile(pattern, false).is_some(), "{pattern}");
+        }
+    }
+
+    #[test]
+    fn what_postgresql_refuses_or_reads_otherwise_is_not() {
+        let invalid =
+            ["a**", "^*", "(*a)", "a{256}", "a{2,1}", "a{1", "(a", "a)", "[a", "[b-a]", "[a-c-e]", r"[\d-z]", "\\"];
+        let different = [r"\b", r"(a)\1", "(?i)a", "(?=a)", "***=a", "a{,2}", "[]a]", "[[.a.]]", "[[:<:]]", "é"];
+        for pattern in invalid.into_iter().chain(different) {
+            assert!(compile(pattern, false).is_none(), "{pattern}");
+        }
+    }
+}
