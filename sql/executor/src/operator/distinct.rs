@@ -9,6 +9,7 @@ use table::spill::Reservation;
 use crate::{
     execution::{Demand, Execution, Input, NodeRef, Operator},
     hash_table::KeyTable,
+    incomparable::IncomparableKeys,
     sorter::Sorter,
 };
 
@@ -20,6 +21,7 @@ pub(super) struct DistinctState {
     known_keys: KeyTable,
     reservation: Option<Reservation>,
     overflow: Option<Sorter>,
+    incomparable: IncomparableKeys,
 }
 
 impl Operator for DistinctState {
@@ -34,6 +36,7 @@ impl Operator for DistinctState {
     fn next(&mut self, node: NodeRef<Distinct>, execution: &mut Execution) -> SqlResult<bool> {
         while self.input.next(&node.input, execution)? {
             execution.encode_key(&node.keys, &mut self.key)?;
+            self.incomparable.check_current(&node.keys, execution)?;
             if node.is_sorted {
                 if starts_group(&mut self.last_key, &self.key) {
                     return Ok(true);

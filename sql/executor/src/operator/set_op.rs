@@ -7,6 +7,7 @@ use planner::plan::SetOp;
 
 use crate::{
     execution::{Demand, Execution, Input, NodeRef, Operator},
+    incomparable::IncomparableKeys,
     operator::distinct::starts_group,
     sorter::Sorter,
 };
@@ -32,12 +33,14 @@ impl Operator for SetOpState {
     fn rescan(&mut self, node: NodeRef<SetOp>, execution: &mut Execution, _: Demand) -> SqlResult<()> {
         self.last_key = None;
         let (sorter, mut key) = (self.sorter.insert(Sorter::new(&execution.state.spill, None)), Vec::new());
+        let mut incomparable = IncomparableKeys::default();
         for (input, branch, side) in [(&mut self.left, &node.left, LEFT), (&mut self.right, &node.right, RIGHT)] {
             input.rescan(Demand::All);
             let stored = if side == LEFT { &node.columns[..] } else { &[] };
             while input.next(&branch.node, execution)? {
                 execution.copy_from(branch, node.columns.iter().copied());
                 execution.encode_key(&node.keys, &mut key)?;
+                incomparable.check_current(&node.keys, execution)?;
                 key.push(side);
                 sorter.push(&key, |row| execution.serialize(stored, row))?;
             }

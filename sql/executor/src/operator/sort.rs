@@ -82,7 +82,7 @@ impl SortState {
                 execution.serialize(&node.input.output, self.lookahead.insert(Vec::new()));
                 break;
             }
-            incomparable.check(0, node.keys.iter().map(|key| (&key.order, execution.get(key.column))), execution)?;
+            incomparable.check_current(&node.keys, execution)?;
             if count == enough {
                 execution.encode_key(&node.keys[..node.presorted], &mut last_group)?;
             }

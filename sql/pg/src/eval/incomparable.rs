@@ -1,11 +1,13 @@
-//! Fields of rows whose types have no order, such as `json`. Analysis does not see the fields of an anonymous row.
+//! Fields of rows that cannot be compared: their type has no order, such as `json`, or two rows have different types there.
+//!
+//! Analysis does not see the fields of an anonymous row.
 
 use rupg_analyze::types::element;
-use rupg_common::{Error, SqlState};
+use rupg_common::{Error, Result, SqlState};
 use rupg_func::base_type;
 use rupg_types::{Value, format_type, oid};
 
-use super::fast_path;
+use super::{fast_path, key_encoding::KeyEncoding};
 
 /// The built-in types without a B-tree operator class.
 const UNORDERED_TYPES: [u32; 14] = [
@@ -49,4 +51,84 @@ fn is_unordered(type_oid: u32) -> bool {
     }
     let of = base_type(type_oid);
     UNORDERED_TYPES.contains(&of) || is_unordered(element(of))
+}
+
+/// The type is `record` or `record[]`.
+pub(super) fn is_anonymous(type_oid: u32) -> bool {
+    matches!(type_oid, oid::RECORD | oid::RECORD_ARRAY)
+}
+
+/// The field types of the first anonymous row that was seen at each place of some keys.
+#[derive(Default)]
+pub struct RowShapes(Vec<(u64, Vec<u32>)>);
+
+impl RowShapes {
+    /// Whether all anonymous rows within a value have the field types of the earlier ones. `place` numbers the key.
+    pub fn agrees(&mut self, place: u64, value: &Value) -> bool {
+        /// More than a row has fields.
+        const PLACES: u64 = 2048;
+        match value {
+            Value::Array(array) => array.values.iter().flatten().all(|element| self.agrees(place, element)),
+            Value::Record(row) => {
+                match self.0.iter().find(|(known, _)| *known == place) {
+                    Some((_, types)) if *types != row.types => return false,
+                    Some(_) => {}
+                    None => self.0.push((place, row.types.clone())),
+                }
+                let mut fields = (1..).zip(row.types.iter().zip(&row.values)).filter(|(_, (of, _))| is_anonymous(**of));
+                fields.all(|(at, (_, field))| {
+                    self.agrees(place.wrapping_add(1).wrapping_mul(PLACES).wrapping_add(at), field)
+                })
+            }
+            _ => true,
+        }
+    }
+}
+
+/// A field of an anonymous row, or the end of such a row.
+#[derive(Clone, Copy, Debug)]
+pub struct RowField {
+    /// The length of the bytes that stand for all that a comparison passes before it.
+    pub offset: usize,
+    /// Its number in its row, from 1.
+    pub column: usize,
+    /// Its type; 0 for the end.
+    pub type_oid: u32,
+}
+
+/// Appends bytes that only equal values share, and lists the fields of a value of type `record` or `record[]` in the order of a comparison.
+pub fn row_fields(value: &Value, bytes: &mut Vec<u8>, fields: &mut Vec<RowField>) -> Result<()> {
+    const END: u8 = 0;
+    bytes.push(1 + u8::from(value.is_null()));
+    match value {
+        Value::Array(array) => {
+            array.values.iter().try_for_each(|item| row_fields(item.as_ref().unwrap_or(&Value::Null), bytes, fields))?
+        }
+        Value::Record(row) => {
+            for (column, (of, field)) in (1..).zip(row.types.iter().zip(&row.values)) {
+                fields.push(RowField { offset: bytes.len(), column, type_oid: *of });
+                if is_anonymous(*of) {
+                    row_fields(field, bytes, fields)?
+                } else {
+                    KeyEncoding::of(*of).item(field, bytes)?
+                }
+            }
+            fields.push(RowField { offset: bytes.len(), column: row.types.len() + 1, type_oid: 0 });
+        }
+        _ => {}
+    }
+    bytes.push(END);
+    Ok(())
+}
+
+/// 42804 for a comparison that has reached `field`, where the other row has the type `other`.
+pub fn dissimilar_fields(other: u32, field: RowField) -> Error {
+    let message = match (other, field.type_oid) {
+        (0, _) | (_, 0) => "cannot compare record types with different numbers of columns".to_owned(),
+        (left, right) => {
+            let [left, right] = [left, right].map(format_type);
+            format!("cannot compare dissimilar column types {left} and {right} at record column {}", field.column)
+        }
+    };
+    Error::new(SqlState::DATATYPE_MISMATCH, message)
 }

@@ -193,7 +193,8 @@ impl KeyEncoding {
         Ok(())
     }
 
-    fn item(self, value: &Value, out: &mut Vec<u8>) -> Result<()> {
+    /// Appends the bytes of an element or a field, which may be NULL.
+    pub fn item(self, value: &Value, out: &mut Vec<u8>) -> Result<()> {
         out.push(if value.is_null() { NULL } else { ITEM });
         self.write(value, out)
     }

@@ -39,7 +39,7 @@ use compiler::Compiler;
 pub(crate) use constructor::append_subarray;
 pub use constructor::{array_of, record_of};
 pub use environment::{ColumnId, Environment, Memo, RowEnvironment, SubplanId};
-pub use incomparable::{incomparable_field, no_comparison};
+pub use incomparable::{RowField, RowShapes, dissimilar_fields, incomparable_field, no_comparison, row_fields};
 pub use key_encoding::{
     enum_labels, has_binary_order, has_prefix_order, has_stored_sort_key, key_prefix, stored_sort_key,
 };

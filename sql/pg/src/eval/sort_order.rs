@@ -9,7 +9,7 @@ use rupg_func::base_type;
 use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
 
-use super::{fast_path, function::Function, key_encoding::KeyEncoding};
+use super::{fast_path, function::Function, incomparable::is_anonymous, key_encoding::KeyEncoding};
 use crate::Runtime;
 
 /// How the values of a key compare. Types that compare alike, such as all integers, have equal orders.
@@ -19,6 +19,8 @@ pub struct SortOrder {
     pub descending: bool,
     /// NULL comes before all values, whatever the direction.
     pub nulls_first: bool,
+    /// The values are anonymous rows or arrays of them, so two of them may have fields of different types.
+    pub has_anonymous_rows: bool,
     encoding: KeyEncoding,
     /// The function and the operand type of an operator of USING that does not give the type's default order.
     precedes: Option<(u32, u32)>,
@@ -41,14 +43,20 @@ impl SortOrder {
         SortOrder {
             descending: name.contains('>'),
             nulls_first: item.nulls_first,
-            encoding: KeyEncoding::of(type_oid),
             precedes: (!is_default).then_some((item.sort, type_oid)),
+            ..SortOrder::ascending(type_oid)
         }
     }
 
     /// The default order of a type, with NULL last.
     pub fn ascending(type_oid: u32) -> Self {
-        SortOrder { descending: false, nulls_first: false, encoding: KeyEncoding::of(type_oid), precedes: None }
+        SortOrder {
+            descending: false,
+            nulls_first: false,
+            has_anonymous_rows: is_anonymous(type_oid),
+            encoding: KeyEncoding::of(type_oid),
+            precedes: None,
+        }
     }
 
     /// An order whose encodings are equal exactly when the operator with this function is true. `None` if there is none.

@@ -10,6 +10,7 @@ use super::groups::{Groups, InputRow};
 use crate::{
     execution::{Execution, NodeRef},
     hash_table::KeyTable,
+    incomparable::IncomparableKeys,
     sorter::Sorter,
 };
 
@@ -25,6 +26,7 @@ pub(super) struct GroupTable {
     record: Vec<u8>,
     /// `key` and `record` hold the first row of the next group of `overflow`.
     has_record: bool,
+    incomparable: IncomparableKeys,
 }
 
 impl GroupTable {
@@ -39,6 +41,7 @@ impl GroupTable {
             key: Vec::new(),
             record: Vec::new(),
             has_record: false,
+            incomparable: IncomparableKeys::default(),
         }
     }
 
@@ -46,6 +49,7 @@ impl GroupTable {
     #[inline]
     pub fn add(&mut self, node: NodeRef<Aggregate>, row: &InputRow, execution: &mut Execution) -> SqlResult<()> {
         execution.encode_key(&self.keys, &mut self.key)?;
+        self.incomparable.check_current(&self.keys, execution)?;
         if let Some(overflow) = &mut self.overflow {
             if let Some(group) = self.numbers.find(&self.key) {
                 return self.groups.advance(group, node, row, execution);
