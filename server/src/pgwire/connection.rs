@@ -244,7 +244,13 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         let param_formats = formats(&bind.parameter_format_codes)?;
         let result_formats = formats(&bind.result_column_format_codes)?;
         let (portal, statement) = (named(&bind.portal_name), named(&bind.statement_name));
-        Ok(self.session.bind(portal, statement, &param_formats, bind.parameters, &result_formats).await?)
+        self.session.bind(portal, statement, &param_formats, bind.parameters, &result_formats).await?;
+        // Nobody can tell a snapshot of Bind from one of the Execute right behind it, which may need none at all.
+        if !self.wire.executes_next(portal).await? {
+            self.session.open_portal(portal).boxed().await?;
+            self.notices();
+        }
+        Ok(())
     }
 
     async fn describe_statement(&mut self, name: &str) -> Result<(), Fault> {

@@ -164,6 +164,24 @@ pub fn announced(buffer: &[u8]) -> usize {
     buffer.get(1..HEADER_BYTES).map_or(0, |l| u32::from_be_bytes(l.try_into().expect("four bytes")) as usize + 1)
 }
 
+/// Whether `buffer` begins with an Execute of this portal, perhaps behind one Describe. `None` while that is not known.
+pub fn begins_with_execute(buffer: &[u8], portal: &str) -> Option<bool> {
+    let mut rest = buffer;
+    if *rest.first()? == b'D' {
+        rest.get(..HEADER_BYTES)?;
+        if announced(rest) > SHORT_MESSAGE_BYTES_MAX {
+            return Some(false);
+        }
+        rest = rest.get(announced(rest)..)?;
+    }
+    if *rest.first()? != b'E' {
+        return Some(false);
+    }
+    let name = rest.get(HEADER_BYTES..)?;
+    let is_same = name.iter().zip(portal.bytes().chain([0])).all(|(found, wanted)| *found == wanted);
+    (!is_same || name.len() > portal.len()).then_some(is_same)
+}
+
 /// Cuts the next of the first packets off `buffer` and reads it; `None` until it is whole. The answer is an SSLRequest, a
 /// GSSENCRequest, a CancelRequest or a StartupMessage.
 pub fn opening(buffer: &mut BytesMut) -> Result<Option<PgWireFrontendMessage>, BadStartup> {

@@ -139,6 +139,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         }
     }
 
+    /// Whether the client goes on with an Execute of this portal. It cannot wait for an answer before it has sent more, as it
+    /// has to ask for one by Flush or Sync.
+    pub async fn executes_next(&mut self, portal: &str) -> Result<bool, WireError> {
+        loop {
+            if let Some(executes) = guard::begins_with_execute(&self.input, portal) {
+                return Ok(executes);
+            }
+            if self.flush_due {
+                self.flush().await?;
+            }
+            if !self.fill().await? {
+                return Ok(false);
+            }
+        }
+    }
+
     /// Where answers are written.
     pub fn say(&mut self) -> Backend<'_> {
         Backend(&mut self.output)

@@ -51,6 +51,48 @@ async fn portals_stop_at_their_row_limit_and_go_on() {
 }
 
 #[tokio::test]
+async fn a_query_has_the_snapshot_of_its_bind() {
+    let port = Port::open().await;
+    let (mut session, mut other) = (port.session().await, port.session().await);
+    session.run("CREATE TABLE t (k int PRIMARY KEY, v int); CREATE INDEX ON t (v)").await;
+    let queries = ["v FROM t WHERE k = 1", "v FROM t WHERE k > 0", "v FROM t WHERE v = 1", "max(v) FROM t"];
+    for sql in queries.map(|rest| format!("SELECT {rest}")) {
+        other.run("DELETE FROM t; INSERT INTO t VALUES (1, 1)").await;
+        session.run("BEGIN").await;
+        session.send(&[parse("", &sql), bind("p", "", &[], false), describe('P', "p"), sync()].concat()).await;
+        assert_eq!(kinds(&session.until_ready().await), "12TZ");
+        other.run("UPDATE t SET v = 2").await;
+        session.run("INSERT INTO t VALUES (2, 1), (3, 3)").await;
+        session.send(&[execute("p", 0), sync()].concat()).await;
+        let answer = session.until_ready().await;
+        assert_eq!((kinds(&answer).as_str(), answer[0].columns()), ("DCZ", vec![Some("1".to_owned())]), "{sql}");
+        session.run("ROLLBACK").await;
+    }
+}
+
+#[tokio::test]
+async fn bind_computes_no_row_and_a_write_has_the_snapshot_of_its_execute() {
+    let port = Port::open().await;
+    let (mut session, mut other) = (port.session().await, port.session().await);
+    session.run("CREATE TABLE t (k int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 0)").await;
+    session.run("BEGIN").await;
+    let portals = [
+        ("lock", "SELECT v FROM t WHERE k = 1 FOR UPDATE"),
+        ("divide", "SELECT 1 / v FROM t WHERE k = 1"),
+        ("write", "UPDATE t SET v = v + 1 WHERE k = 2 RETURNING v"),
+    ];
+    let binds = portals.map(|(name, sql)| [parse("", sql), bind(name, "", &[], false)].concat());
+    session.send(&[binds.concat(), sync()].concat()).await;
+    assert_eq!(kinds(&session.until_ready().await), "121212Z");
+    other.run("SELECT FROM t FOR UPDATE NOWAIT; INSERT INTO t VALUES (2, 7)").await;
+    other.run("BEGIN").await;
+    assert_eq!(other.query("LOCK t IN SHARE MODE NOWAIT").await[0].sqlstate(), "55P03", "the write has its table");
+    session.send(&[execute("write", 0), execute("divide", 0), sync()].concat()).await;
+    let answer = session.until_ready().await;
+    assert_eq!((kinds(&answer).as_str(), answer[0].columns()), ("DCEZ", vec![Some("8".to_owned())]));
+}
+
+#[tokio::test]
 async fn after_an_error_everything_up_to_sync_is_skipped() {
     let port = Port::open().await;
     let mut session = port.session().await;

@@ -122,3 +122,16 @@ proptest::proptest! {
         let _ = opening(&mut BytesMut::from(&bytes[..]));
     }
 }
+
+#[test]
+fn an_execute_is_recognised_by_its_portal() {
+    let round = b"D\0\0\0\x07Pp\0E\0\0\0\x0ap\0\0\0\0\0";
+    for length in 0..=round.len() {
+        assert_eq!(begins_with_execute(&round[..length], "p"), (length >= 15).then_some(true), "{length}");
+    }
+    assert_eq!(begins_with_execute(&round[8..], "p"), Some(true));
+    for other in ["", "pq", "q"] {
+        assert_eq!(begins_with_execute(round, other), Some(false));
+    }
+    assert_eq!(begins_with_execute(b"S", "p"), Some(false));
+}

@@ -111,7 +111,8 @@ impl IndexRead {
     /// Starts one.
     pub fn new(plan: &Arc<KeyPlan>, work: &Work<'_>, limit: Option<u64>) -> SqlResult<Self> {
         let (read, index) = parts(plan)?;
-        let txn = work.reader.txn(read.target.table.storage_id).clone();
+        // The transaction may write between two pages of a portal.
+        let txn = work.reader.txn(read.target.table.storage_id).as_statement();
         let entries = match spans(&read.selection.access, index.form(), &work.env(&[]))? {
             _ if limit == Some(0) => Entries::End,
             Spans::Points(points) => Entries::Points(points),

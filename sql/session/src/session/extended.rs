@@ -149,6 +149,27 @@ impl Session {
         Ok(())
     }
 
+    /// Completes a Bind whose Execute does not follow at once. As in PostgreSQL, a query locks its tables, is planned and takes its
+    /// snapshot now, but computes no row. A write in an open transaction locks its tables, and has the snapshot of its Execute.
+    pub async fn open_portal(&mut self, name: &str) -> SqlResult<()> {
+        let Some(mut portal) = self.portals.remove(name) else { return Ok(()) };
+        let is_query = match &portal.plan.kind {
+            PlanKind::Key(plan) => !plan.writes(),
+            PlanKind::Query(statement) => statement.is_streamed(),
+            _ => false,
+        };
+        self.begin_statement(&portal.prepared.sql)?;
+        if is_query {
+            (portal.is_paged, portal.starts_at_bind) = (true, true);
+            portal.progress = Progress::Running(Box::new(self.start(&mut portal, false).await?));
+        } else if portal.plan.changes_rows() && self.transaction.open().is_some() {
+            let locked = self.lock_named_tables(&portal.prepared).await;
+            self.noting_failure(locked)?;
+        }
+        self.portals.insert(name.to_owned(), portal);
+        Ok(())
+    }
+
     fn bound(
         &mut self,
         statement: &str,

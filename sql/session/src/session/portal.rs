@@ -88,6 +88,8 @@ pub(super) struct Portal {
     pub hold: Hold,
     /// Its rows are asked for in parts, so none is computed ahead.
     pub is_paged: bool,
+    /// It starts before its first Execute. A key plan would read, lock and fail at that start, so the executor runs it.
+    pub starts_at_bind: bool,
     /// Its query has begun to compute rows. From then on, the simple protocol describes the result even before an error.
     pub is_streaming: bool,
     /// From its second Execute on: the rows that the current one has sent.
@@ -133,6 +135,7 @@ impl Portal {
 
             hold: Hold::No,
             is_paged: false,
+            starts_at_bind: false,
             is_streaming: false,
             resumed_rows: None,
             started: None,

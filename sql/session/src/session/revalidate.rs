@@ -78,12 +78,16 @@ impl Session {
     }
 
     /// Replaces a key plan that reads an index or a storage that is newer than the statement's snapshot, or may meet dead rows.
+    /// Also that of a portal which [`Portal::starts_at_bind`].
     pub(super) fn fit_key_plan_to_snapshot(
         &mut self,
         portal: &mut Portal,
         catalog: &Arc<CatalogSnapshot>,
     ) -> SqlResult<()> {
         let PlanKind::Key(plan) = &portal.plan.kind else { return Ok(()) };
+        if portal.starts_at_bind {
+            return self.replace_key_plan(portal, catalog, None);
+        }
         let Some(open) = self.transaction.open().filter(|_| portal.plan.as_of.is_none()) else { return Ok(()) };
         let Some(read_ts) = open.fixed_snapshot().filter(|_| !matches!(**plan, KeyPlan::Insert(_))) else {
             return Ok(());

@@ -23,7 +23,7 @@ use table::{
 use super::{
     Session, Step,
     command::SchemaStatement,
-    portal::{Portal, Progress, Running, Source, Tag},
+    portal::{Portal, Prepared, Progress, Running, Source, Tag},
     query_portal::BoundPlan,
     step::{RowBatch, RowShape},
     transaction::State,
@@ -341,17 +341,18 @@ impl Session {
     /// In a transaction block, PREPARE takes the transaction's snapshot and locks the tables that its statement names.
     async fn lock_prepared(&mut self, name: &str) -> SqlResult<()> {
         let Some(prepared) = self.statements.get(name).filter(|_| self.in_block()).cloned() else { return Ok(()) };
+        self.lock_named_tables(&prepared).await.inspect_err(|_| _ = self.statements.remove(name))
+    }
+
+    /// Takes the transaction's one snapshot, if it keeps one, and locks the tables that a statement names.
+    pub(super) async fn lock_named_tables(&mut self, prepared: &Prepared) -> SqlResult<()> {
         let (named, mut tables) = (prepared.plan.dependencies(), prepared.plan.tables.to_vec());
         tables.retain(|(id, _)| named.contains(&pg::oids::oid_of(*id)));
         let mut catalog = self.snapshot();
         if self.snapshot_before_wait().await?.is_some() {
             self.transaction.snapshot_catalog = Some(Arc::clone(&catalog));
         }
-        while !self
-            .try_enter(&tables, &catalog, &prepared.sql)
-            .await
-            .inspect_err(|_| _ = self.statements.remove(name))?
-        {
+        while !self.try_enter(&tables, &catalog, &prepared.sql).await? {
             catalog = self.snapshot();
         }
         Ok(())
