@@ -1,7 +1,7 @@
 //! The choice between a statement's generic plan and a custom plan.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, atomic::Ordering},
 };
 
@@ -56,6 +56,8 @@ pub struct CachedPlan {
     pub locks: Vec<(u32, Mode)>,
     /// The tables that it scans.
     pub scanned: Vec<Table>,
+    /// The object ids of the enums whose labels it scans one by one.
+    pub scanned_enums: BTreeSet<u32>,
     /// The tables whose statistics the planner has asked for, with [`PlanMaker::statistics_version`] at that time.
     pub statistics: Vec<(Table, u64)>,
     /// A function of a user has computed one of its constants. Such a function may be marked IMMUTABLE and still read its session.
@@ -69,11 +71,13 @@ impl CachedPlan {
     /// A plan of `query` that depends on no statistics yet.
     pub fn new(plan: Plan, query: &CachedQuery) -> Self {
         let (mut scanned, mut reads_by_unique_keys) = (BTreeMap::new(), true);
+        let mut scanned_enums = BTreeSet::new();
         for node in plan.nodes() {
             // The row counts of these depend on their arguments.
             reads_by_unique_keys &= !matches!(*node.kind, NodeKind::FunctionScan(_) | NodeKind::SystemScan(_));
             if let NodeKind::Scan(scan) = &*node.kind {
                 scanned.insert(scan.table.id, Arc::clone(&scan.table));
+                scanned_enums.extend(scan.enums_by_label().into_iter().filter_map(pg::oids::object_of));
                 reads_by_unique_keys &= scan.is_unique_lookup();
             }
         }
@@ -88,6 +92,7 @@ impl CachedPlan {
             plan: Arc::new(plan),
             locks: locks.into_iter().filter(|lock| !query.locks.contains(lock)).collect(),
             scanned: scanned.into_values().collect(),
+            scanned_enums,
             statistics: Vec::new(),
             is_private: false,
             is_generic: false,

@@ -134,6 +134,21 @@ impl Scan {
             && pg::terms::is_exact_union(&search.operand.eval(environment)?))
     }
 
+    /// The oids of the enums for which it reads one span for each label.
+    pub fn enums_by_label(&self) -> Vec<u32> {
+        let all: Vec<&IndexBounds> = match &self.access {
+            Access::Index(scan) => scan.all_bounds().collect(),
+            Access::KeySet(set) => {
+                let leaves = set.leaves().into_iter();
+                leaves.filter_map(|leaf| if let KeySet::Index(bounds) = leaf { Some(bounds) } else { None }).collect()
+            }
+        };
+        all.into_iter()
+            .filter(|bounds| bounds.is_by_label)
+            .map(|bounds| bounds.columns[bounds.equal.len()].class)
+            .collect()
+    }
+
     /// The conditions that the bounds of an index scan come from.
     pub fn index_conditions(&self) -> &[Expr] {
         match &self.access {

@@ -28,6 +28,7 @@ use table::reader::{OpenFills, Reader};
 use super::{
     Session,
     host::{HostScope, SessionHost},
+    serializable::read_enum_definitions,
 };
 use crate::thread;
 
@@ -229,6 +230,9 @@ impl Session {
             // A snapshot is taken at its first use. That must not come after a function's wait.
             if query.may_wait && (!plan.scanned.is_empty() || query.statement().calls_users()) {
                 reader.main().read_ts().await?;
+            }
+            if !plan.scanned_enums.is_empty() {
+                Box::pin(read_enum_definitions(reader.main(), &plan.scanned_enums)).await?;
             }
             self.usable(if query.writes { &query.tables } else { &query.locks }, &mut reader).await?;
             self.usable(&plan.locks, &mut reader).await.map(|()| (reader, filling))

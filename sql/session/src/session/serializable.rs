@@ -1,8 +1,11 @@
 //! What SERIALIZABLE needs of a session: DEFERRABLE (PostgreSQL manual, SET TRANSACTION), and care for changes of the schema.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use catalog::error::{SqlError, SqlResult, SqlState};
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    store,
+};
 use futures::future::BoxFuture;
 use kv::Txn;
 use pg::settings::{ModeScope, TransactionModes};
@@ -25,6 +28,18 @@ impl Open {
             && self.isolation == Isolation::Serializable
             && self.fixed_snapshot().is_none()
     }
+}
+
+/// Has a serializable transaction read the records of these enums. A scan of their labels has no span for the rows of a label that
+/// comes later, so the transaction must precede the one that adds it.
+pub(super) async fn read_enum_definitions(txn: &Txn, ids: &BTreeSet<u32>) -> SqlResult<()> {
+    if txn.is_serializable() {
+        let keys = ids.iter().map(|id| store::id_key(store::OBJECTS, *id)).filter(|key| !txn.has_read(key));
+        for key in Vec::from_iter(keys) {
+            txn.get(&key).await?;
+        }
+    }
+    Ok(())
 }
 
 /// A statement with `[NOT] DEFERRABLE`, for which sqlparser's tree has no place.
