@@ -10,7 +10,10 @@ use catalog::{
 };
 use pg::{Value, eval};
 use planner::plan::{ColumnId, Node, RecheckStep, RowIdentity, ScanColumn};
-use table::{codec::locator::Locator, write::Target};
+use table::{
+    codec::locator::Locator,
+    write::{Target, locking::concurrent_change},
+};
 
 use crate::execution::{Demand, Execution, Input};
 
@@ -85,6 +88,7 @@ impl RowBuffer {
     }
 
     /// Replaces one table's part of the current row by a newer version, which `member` stores under this key and value.
+    /// 40001 if the statement reads `ctid`, and two different versions happen to have the same.
     pub fn replace(
         &mut self,
         input: &Node,
@@ -96,6 +100,7 @@ impl RowBuffer {
         self.last.get_or_insert_with(|| execution.values(&input.output).cloned().collect());
         let target = Target::of(member);
         let row = target.codec.decode(key, value)?;
+        let (mut keeps_ctid, mut has_changed) = (false, false);
         for (register, column) in identity.columns.iter().filter(|(register, _)| input.output.contains(register)) {
             let value = match column {
                 ScanColumn::Column(at) => {
@@ -107,9 +112,11 @@ impl RowBuffer {
                 ScanColumn::RowValue => Value::Bytea(value.to_vec()),
                 ScanColumn::TableOid => continue,
             };
+            keeps_ctid |= *column == ScanColumn::Ctid && *execution.get(*register) == value;
+            has_changed |= *column == ScanColumn::RowValue && *execution.get(*register) != value;
             execution.set(*register, value);
         }
-        Ok(())
+        if keeps_ctid && has_changed { Err(concurrent_change()) } else { Ok(()) }
     }
 }
 
