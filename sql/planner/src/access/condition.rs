@@ -70,7 +70,7 @@ impl Condition {
             };
             (!is_safe && reads_row(expr)).then_some(())
         });
-        leak.is_none() && !self.is_volatile
+        leak.is_none()
     }
 
     /// Its cost in whole calls, so that conditions of one cost keep the statement's order, as in PostgreSQL.

@@ -152,7 +152,7 @@ impl<'a> ScanPlanner<'a> {
         let (mut ranked, mut clauses) = (Vec::new(), Vec::new());
         for (level, conditions) in security.iter().map(Vec::as_slice).chain([request.conditions]).enumerate() {
             for condition in conditions {
-                let is_safe = level == 0 || condition.is_leakproof(&reads_row);
+                let is_safe = level == 0 || (!condition.is_volatile && condition.is_leakproof(&reads_row));
                 if is_safe && !condition.is_volatile {
                     clauses.push(IndexClause::new(condition.expr(), &reads_row));
                 }

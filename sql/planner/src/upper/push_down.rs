@@ -1,6 +1,7 @@
 //! Moves the conditions on a subquery's columns into it, and those of HAVING into WHERE, where that changes no row.
 //!
-//! The rules are those of PostgreSQL's `subquery_is_pushdown_safe`, except that a volatile condition never moves.
+//! The rules are those of PostgreSQL's `subquery_is_pushdown_safe`. A volatile condition moves exactly where it does there, because that
+//! decides how often it and the subquery's targets run.
 
 use std::{borrow::Cow, mem};
 
@@ -9,8 +10,8 @@ use pg::{eval::as_column, operators::without_relabeling, tree::Expr};
 
 use crate::{
     access::Condition,
-    expression::{Assignments, has_subplan, into_conjuncts, may_copy, node_count, returns_set, substitute},
-    logical::{Block, Derived, Grouping, SetOperation, SetOperator, inner_join, take_tree},
+    expression::{Assignments, as_subplan, has_subplan, into_conjuncts, may_copy, node_count, returns_set, substitute},
+    logical::{Block, Derived, Grouping, SetOperation, SetOperator, Usage, inner_join, take_tree},
     plan::{ColumnId, SortKey},
     state::PlannerState,
 };
@@ -50,23 +51,47 @@ pub(super) fn push_into_block(
 
 /// An expression over the inputs of `assignments`. `None` if it could then have another value, or if a subplan needs their registers.
 pub(super) fn below_assignments(state: &PlannerState, assignments: &Assignments, mut expr: Expr) -> Option<Expr> {
-    let size = node_count(&expr);
+    let is_volatile = |(column, _): &(ColumnId, Expr)| {
+        let mut value = state.column_expr(*column);
+        substitute(&mut value, assignments);
+        state.estimator.is_volatile(&value)
+    };
+    let (size, read) = (node_count(&expr), state.estimator.columns(&expr));
+    if assignments.iter().filter(|(column, _)| read.contains(column)).any(is_volatile) {
+        return None;
+    }
     substitute(&mut expr, assignments);
     if !may_copy(&expr) && node_count(&expr) > size {
         return None;
     }
     let read = state.estimator.columns(&expr);
     let is_complete = assignments.iter().all(|(column, _)| !read.contains(column));
-    (is_complete && !returns_set(&expr) && !state.estimator.is_volatile(&expr)).then_some(expr)
+    (is_complete && !returns_set(&expr)).then_some(expr)
+}
+
+/// With the condition inside of the block, the volatile functions of both run as often as in PostgreSQL.
+fn keeps_call_counts(state: &PlannerState, block: &Block, condition: &Expr) -> bool {
+    let is_volatile = state.estimator.is_volatile(condition);
+    if block.grouping.as_ref().is_some_and(|grouping| grouping.sets.is_some()) || has_row_subplan(state, condition) {
+        return !is_volatile && !Usage::new(&state.estimator).block(block).is_volatile;
+    }
+    let multiplies_rows = || block.projection.iter().any(|(_, expr)| returns_set(expr));
+    !is_volatile || (block.distinct.is_empty() && block.windows.is_empty() && !multiplies_rows())
+}
+
+/// The condition has a subquery that reads the row, which PostgreSQL moves nowhere.
+pub(super) fn has_row_subplan(state: &PlannerState, condition: &Expr) -> bool {
+    condition.find(0, &mut |part, _| as_subplan(part).filter(|_| !state.estimator.columns(part).is_empty())).is_some()
 }
 
 /// A condition on the output as one of HAVING, or of WHERE in a block without groups.
-fn below_targets(state: &PlannerState, block: &Block, condition: &Expr) -> Option<Expr> {
+pub(super) fn below_targets(state: &PlannerState, block: &Block, condition: &Expr) -> Option<Expr> {
     let read = state.estimator.columns(condition);
     let own = || read.iter().filter(|column| block.output.contains(column));
     let reads_only = |keys: &[SortKey]| own().all(|column| keys.iter().any(|key| key.column == *column));
     let reads_row = |expr: &Expr| state.estimator.reads(expr, |column| block.output.contains(&column));
     let is_safe = !block.limit.is_present()
+        && keeps_call_counts(state, block, condition)
         && (!block.is_barrier || Condition::new(condition.clone(), &state.estimator).is_leakproof(&reads_row))
         && (!block.is_distinct_on || reads_only(&block.distinct))
         && block.windows.iter().all(|window| reads_only(&window.partition));
@@ -80,7 +105,7 @@ fn below_groups(state: &PlannerState, grouping: &Grouping, condition: &Expr) -> 
     let reads_calls = grouping.calls.iter().any(|(column, _)| read.contains(column));
     // A subquery would run for each row, not for each group.
     let is_costly = has_subplan(condition) && state.estimator.cost(condition) > crate::cost::ROUND_TRIP;
-    if grouping.sets.is_some() || reads_calls || is_costly {
+    if grouping.sets.is_some() || reads_calls || is_costly || state.estimator.is_volatile(condition) {
         return None;
     }
     below_assignments(state, &grouping.inputs, condition.clone())

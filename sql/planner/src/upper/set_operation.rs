@@ -6,13 +6,14 @@ use pg::tree::Expr;
 use super::{
     goal::Demand,
     plan_block,
-    push_down::{below_assignments, passes_conditions},
+    push_down::{below_assignments, below_targets, has_row_subplan, passes_conditions},
     stream::{Stream, common_prefix},
 };
 use crate::{
     cost,
     expression::Assignments,
-    logical::{Block, SetOperation, SetOperator},
+    join::{DerivedRelation, DerivedSource, JoinTree},
+    logical::{Block, Derived, SetOperation, SetOperator},
     plan::{Append, Branch, Estimate, Node, NodeKind, RecursiveUnion, SetOp, SortKey},
     state::PlannerState,
 };
@@ -27,9 +28,8 @@ pub(super) fn plan_set(
     conditions: Vec<Expr>,
     demand: &Demand,
 ) -> SqlResult<Stream> {
-    let (below, above): (Vec<Expr>, Vec<Expr>) = conditions.into_iter().partition(|condition| {
-        passes_conditions(set) && input_condition(state, set, &set.inputs[0], condition).is_some()
-    });
+    let (below, above): (Vec<Expr>, Vec<Expr>) =
+        conditions.into_iter().partition(|condition| moves_into_inputs(state, set, condition));
     let appends = set.kind == SetOperator::Union && set.all;
     let demand = if appends { demand.below_filter(state, &above) } else { Demand::default() };
     let mut inputs = Vec::new();
@@ -54,6 +54,30 @@ pub(super) fn plan_set(
         _ => Stream::unordered(binary(set, branches)?),
     };
     Ok(stream.filter(state, above))
+}
+
+/// Where equal rows merge, a volatile condition moves only if each input takes it, as in PostgreSQL.
+fn moves_into_inputs(state: &PlannerState, set: &SetOperation, condition: &Expr) -> bool {
+    let takes = |input: &Block| {
+        let Some(own) = input_condition(state, set, input, condition).and_then(|own| below_targets(state, input, &own))
+        else {
+            return false;
+        };
+        nested_set(state, input).is_none_or(|nested| moves_into_inputs(state, nested, &own))
+    };
+    let appends = set.kind == SetOperator::Union && set.all;
+    passes_conditions(set)
+        && input_condition(state, set, &set.inputs[0], condition).is_some()
+        && (!state.estimator.is_volatile(condition)
+            || (!has_row_subplan(state, condition) && (appends || set.inputs.iter().all(takes))))
+}
+
+/// The set operation that is all of a block's FROM.
+fn nested_set<'a>(state: &'a PlannerState, block: &Block) -> Option<&'a SetOperation> {
+    let JoinTree::Derived(DerivedRelation { source: DerivedSource::Subquery { id, .. }, .. }) = &block.tree else {
+        return None;
+    };
+    if let Derived::Set(set) = &*state.derived[*id] { Some(set) } else { None }
 }
 
 fn input_condition(state: &PlannerState, set: &SetOperation, input: &Block, condition: &Expr) -> Option<Expr> {
