@@ -112,7 +112,7 @@ pub use rupg_types::{Array, ArrayDim, DateFormat, DateOrder, DateStyle, Interval
 pub use tree::{Strength, is_volatile};
 pub use values::{
     builtin::{Builtin, CastContext},
-    embedded_oids, io, keys, terms,
+    embedded_oids, io, keys, spatial_terms, terms,
 };
 
 /// What may cross threads, checked by the compiler.

@@ -210,6 +210,8 @@ pub enum Entries {
     Values = 1,
     /// One entry for each term of each key ([`pg::terms`]).
     Terms = 2,
+    /// The same, and one for each term of a point or a network address ([`pg::spatial_terms`]).
+    SpatialTerms = 3,
 }
 
 /// An index over expressions, over some rows only, or of another method than btree. Only the executor reads it.

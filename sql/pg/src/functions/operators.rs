@@ -226,6 +226,16 @@ pub fn datetime_bound(value: &Expr, to: u32, is_lower: bool) -> Option<Expr> {
     Some(call(TIMESTAMP_SMALLER, FuncForm::Call, by_offsets_around.into(), to))
 }
 
+/// The least and the greatest `inet` that can lie within the network of `value`.
+pub fn network_bounds(value: &Expr) -> [Expr; 2] {
+    const SET_MASKLEN: u32 = 605;
+    const NETWORK: u32 = 683;
+    const BROADCAST: u32 = 698;
+    let of_value = |function| call(function, FuncForm::Call, vec![value.clone()], oid::INET);
+    let longest_mask = Expr::new(ExprKind::Const(Value::Int4(-1)), oid::INT4);
+    [of_value(NETWORK), call(SET_MASKLEN, FuncForm::Call, vec![of_value(BROADCAST), longest_mask], oid::INET)]
+}
+
 /// `left(text, count)`.
 pub fn first_characters(text: Expr, count: usize) -> Expr {
     const LEFT: u32 = 3060;

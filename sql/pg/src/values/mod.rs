@@ -4,4 +4,5 @@ pub(crate) mod builtin;
 pub mod embedded_oids;
 pub mod io;
 pub mod keys;
+pub mod spatial_terms;
 pub mod terms;

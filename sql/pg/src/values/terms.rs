@@ -29,6 +29,8 @@ pub enum Search {
     Term(Vec<u8>),
     /// The value has a term that begins with these bytes of UTF-8.
     Prefix(Vec<u8>),
+    /// The value has a term from the first of these to the second.
+    Between(Vec<u8>, Vec<u8>),
     /// All of these hold. An empty list says nothing.
     All(Vec<Search>),
     /// One of these holds.

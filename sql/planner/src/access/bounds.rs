@@ -5,7 +5,7 @@ use pg::{
     Value,
     eval::SortOrder,
     oid,
-    operators::{Strategy, is_same, row_comparison},
+    operators::{Strategy, is_same, network_bounds, row_comparison},
     tree::{BoolOp, Expr, ExprKind},
 };
 
@@ -196,6 +196,10 @@ impl<'a> IndexMatch<'a> {
                 };
                 let kind = PatternKind::of_operator(name).filter(has_prefix);
                 self.range.extend(kind.map(|kind| KeyBound::Prefix(kind, scalar(pattern))));
+            }
+            Some(Test::Operator("<<" | "<<=", network)) if key_type.class == oid::INET => {
+                let bounds = [Strategy::GreaterOrEqual, Strategy::LessOrEqual].into_iter().zip(network_bounds(network));
+                self.range.extend(bounds.map(|(side, value)| KeyBound::Compare(side, vec![Scalar::new(value)])));
             }
             _ => self.range.extend(row_bound(keys, clause).or_else(|| keyset_bound(&keys[0], clause))),
         }

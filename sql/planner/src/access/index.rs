@@ -11,7 +11,7 @@ use pg::{
     tree::Expr,
 };
 use table::{
-    codec::{IndexCodec, KeyForm},
+    codec::{IndexCodec, KeyForm, TermKind},
     write::special_indexes,
 };
 
@@ -40,8 +40,8 @@ pub(super) struct Index {
 pub(super) struct InvertedIndex {
     pub codec: Arc<IndexCodec>,
     pub keys: Vec<Expr>,
-    /// For each key, whether its type has terms.
-    pub has_terms: Vec<bool>,
+    /// For each key, the kind of its terms, if it has any.
+    pub terms: Vec<Option<TermKind>>,
     pub predicate: Option<Expr>,
 }
 
@@ -131,8 +131,8 @@ pub(super) fn of_table(
         let keys = Vec::from_iter(definition.keys.iter().map(|key| over_registers(key, columns)));
         let predicate = definition.predicate.as_ref().map(|predicate| over_registers(predicate, columns));
         if definition.inverted {
-            let has_terms = keys.iter().map(|key| pg::terms::has(key.ty)).collect();
-            inverted.push(InvertedIndex { codec, keys, has_terms, predicate });
+            let terms = definition.terms.clone();
+            inverted.push(InvertedIndex { codec, keys, terms, predicate });
         } else if let Some(keys) = computed_keys(table, &codec, keys, runtime) {
             sorted.push(secondary(codec, keys, predicate));
         }

@@ -6,9 +6,10 @@ use pg::{
     eval::as_column,
     oid,
     operators::Strategy,
-    terms,
+    spatial_terms, terms,
     tree::{BoolOp, Expr, ExprKind},
 };
+use table::codec::TermKind;
 
 use super::{
     bounds::{IndexClause, IndexMatch, contains},
@@ -99,16 +100,20 @@ impl<'a> ScanPlanner<'a> {
         let predicate = clause.predicate.as_ref()?;
         let (operator, operand) = match predicate.test {
             Test::Operator(name, operand) => (name, operand),
-            Test::Compare(Strategy::Equal, operand) if predicate.class == oid::TEXT => ("=", operand),
+            Test::Compare(Strategy::Equal, operand) if matches!(predicate.class, oid::TEXT | oid::INET) => {
+                ("=", operand)
+            }
             _ => return None,
         };
         let key = index.keys.iter().position(|key| predicate.is_about(key))?;
-        if !(index.has_terms[key] && terms::serves(index.keys[key].ty, operator)) {
-            return None;
-        }
+        let kind = index.terms[key].filter(|kind| match kind {
+            TermKind::Parts => terms::serves(index.keys[key].ty, operator),
+            TermKind::Spatial => spatial_terms::serves(index.keys[key].ty, operator, operand.ty),
+        })?;
         let search = TermSearch {
             index: Arc::clone(&index.codec),
             key,
+            kind,
             key_type: index.keys[key].ty,
             operator,
             operand: Scalar::new(operand.clone()),

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | btree, hash, brin | the values of the keys |
 //! | gin, gist over a type that has terms | the terms ([`pg::terms`]) |
+//! | gist, spgist over a point or a network address | the terms, also of these ([`pg::spatial_terms`]) |
 //! | any other | none: it stands in the catalog, and a notice says so |
 
 use std::sync::Arc;
@@ -175,6 +176,7 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
 fn entries(method: &str, keys: &[SpecialKey]) -> Entries {
     let mut types = keys.iter().map(|key| key.column_type.pg_type.oid());
     match method {
+        "gist" | "spgist" if types.clone().any(pg::spatial_terms::has) => Entries::SpatialTerms,
         "gin" | "gist" if types.any(pg::terms::has) => Entries::Terms,
         "btree" | "hash" | "brin" if types.all(pg::keys::is_ordered) => Entries::Values,
         _ => Entries::None,

@@ -139,6 +139,27 @@ pub struct IndexDefinition {
     pub predicate: Option<Expr>,
     /// The entries are the terms of the keys.
     pub inverted: bool,
+    /// For each key, the kind of terms that the entries hold of it.
+    pub terms: Vec<Option<TermKind>>,
+}
+
+/// Which module makes the terms of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TermKind {
+    /// [`pg::terms`].
+    Parts,
+    /// [`pg::spatial_terms`].
+    Spatial,
+}
+
+impl TermKind {
+    fn of(entries: Entries, type_oid: u32) -> Option<Self> {
+        match entries {
+            Entries::SpatialTerms if pg::spatial_terms::has(type_oid) => Some(TermKind::Spatial),
+            Entries::Terms | Entries::SpatialTerms if pg::terms::has(type_oid) => Some(TermKind::Parts),
+            _ => None,
+        }
+    }
 }
 
 /// The compiled expressions of a special index.
@@ -150,6 +171,7 @@ struct Computed {
     predicate: Option<Expression>,
     labels: Vec<String>,
     inverted: bool,
+    terms: Vec<Option<TermKind>>,
     /// `None` if an expression is not immutable.
     definition: Option<IndexDefinition>,
 }
@@ -167,16 +189,18 @@ impl Computed {
         let keys =
             index.keys.iter().map(|key| Expression::computed(&key.expr, table)).collect::<SqlResult<Vec<_>>>()?;
         let predicate = index.predicate.as_ref().map(|text| Expression::check(text, table)).transpose()?;
-        let inverted = index.entries == Entries::Terms;
+        let inverted = matches!(index.entries, Entries::Terms | Entries::SpatialTerms);
+        let terms = Vec::from_iter(keys.iter().map(|key| TermKind::of(index.entries, key.gives().pg_type.oid())));
         let definition = keys.iter().chain(&predicate).all(Expression::is_immutable).then(|| IndexDefinition {
             keys: keys.iter().map(|key| key.folded(pg::fold::expression)).collect(),
             predicate: predicate.as_ref().map(|predicate| predicate.folded(pg::fold::condition)),
             inverted,
+            terms: terms.clone(),
         });
         let labels = index.keys.iter().map(|key| label(&key.expr, table)).collect();
         let sort_types =
             keys.iter().zip(&index.keys).map(|(key, stored)| sort_type(key.gives(), stored.order)).collect();
-        Ok(Computed { keys, sort_types, predicate, labels, inverted, definition })
+        Ok(Computed { keys, sort_types, predicate, labels, inverted, terms, definition })
     }
 
     fn expressions(&self) -> impl Iterator<Item = &Expression> {
@@ -201,9 +225,13 @@ impl Computed {
             return Ok(vec![columns.collect::<SqlResult<_>>()?]);
         }
         let mut all = Vec::new();
-        for (at, key) in self.keys.iter().enumerate().filter(|(_, key)| pg::terms::has(key.gives().pg_type.oid())) {
-            let terms =
-                pg::terms::of(key.gives().pg_type.oid(), &values::value(&key.eval(row, evaluator)?, key.gives())?)?;
+        for (at, key) in self.keys.iter().enumerate() {
+            let Some(kind) = self.terms[at] else { continue };
+            let value = values::value(&key.eval(row, evaluator)?, key.gives())?;
+            let terms = match kind {
+                TermKind::Parts => pg::terms::of(key.gives().pg_type.oid(), &value)?,
+                TermKind::Spatial => pg::spatial_terms::of(&value),
+            };
             all.extend(terms.iter().map(|term| IndexCodec::term(at, term)));
         }
         Ok(all)

@@ -18,5 +18,5 @@ pub mod row;
 pub mod table;
 
 pub use decoder::{KeyDecoder, RowDecoder};
-pub use index::{Entry, IndexCodec, IndexDefinition, KeyForm};
+pub use index::{Entry, IndexCodec, IndexDefinition, KeyForm, TermKind};
 pub use table::TableCodec;

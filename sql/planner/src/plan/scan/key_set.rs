@@ -12,12 +12,13 @@ use catalog::{Table, error::SqlResult};
 use pg::{
     Value,
     eval::{Environment, Scalar},
+    spatial_terms,
     terms::{self, Search},
     tree::Expr,
 };
 use proto::KeyRange;
 use table::{
-    codec::{IndexCodec, locator::Locator},
+    codec::{IndexCodec, TermKind, locator::Locator},
     read::bounds::prefix_end,
 };
 
@@ -48,9 +49,11 @@ pub struct TermSearch {
     pub index: Arc<IndexCodec>,
     /// Position among the index's keys.
     pub key: usize,
+    /// The kind of that key's terms.
+    pub kind: TermKind,
     /// `pg_type.oid` of that key.
     pub key_type: u32,
-    /// One that [`terms::serves`].
+    /// One that terms of that kind serve.
     pub operator: &'static str,
     /// The right operand.
     pub operand: Scalar,
@@ -102,7 +105,7 @@ impl KeySet {
             }
             KeySet::Terms(search) => match search.operand.eval(environment)? {
                 Value::Null => Some(KeySpans::Or(Vec::new())),
-                value => terms::search(search.key_type, search.operator, &value).and_then(|terms| search.spans(&terms)),
+                value => search.terms(&value).and_then(|terms| search.spans(&terms)),
             },
             KeySet::Ctid(value) => {
                 let locators = match value.eval(environment)? {
@@ -126,6 +129,13 @@ impl KeySet {
 }
 
 impl TermSearch {
+    fn terms(&self, operand: &Value) -> Option<Search> {
+        match self.kind {
+            TermKind::Parts => terms::search(self.key_type, self.operator, operand),
+            TermKind::Spatial => spatial_terms::search(self.operator, operand),
+        }
+    }
+
     fn spans(&self, search: &Search) -> Option<KeySpans> {
         let between = |first: &[u8], last: &[u8]| {
             let [first, last] =
@@ -135,6 +145,7 @@ impl TermSearch {
         };
         match search {
             Search::Term(term) => between(term, term),
+            Search::Between(first, last) => between(first, last),
             // UTF-8 has no such byte.
             Search::Prefix(prefix) => between(prefix, &[prefix, &[u8::MAX][..]].concat()),
             Search::All(parts) => intersection(parts.iter().take(MAX_TERMS).map(|part| self.spans(part)).collect()),

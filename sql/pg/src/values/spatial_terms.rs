@@ -1,0 +1,106 @@
+//! The terms of points and network addresses, for GiST and SP-GiST indexes. A search reads a range of them. PURE.
+//!
+//! ```text
+//!   point   two terms:  'x' ‖ the coordinate      'y' ‖ the coordinate        a coordinate: 8 bytes in the order of the numbers
+//!   inet    one term:   bits of the family ‖ the network's address ‖ the length of its mask
+//! ```
+//!
+//! As with [`super::terms`], a search may find more than the operator accepts, and the bytes are part of the format.
+
+use std::collections::BTreeSet;
+
+use rupg_func::base_type;
+use rupg_types::{Inet, Value, oid};
+
+use super::terms::Search;
+
+const X: u8 = b'x';
+const Y: u8 = b'y';
+/// More than the tolerance of the geometric operators, which is 1e-6.
+const TOLERANCE: f64 = 2e-6;
+/// More than the relative error of their arithmetic.
+const ROUNDING: f64 = 1e-12;
+
+/// Values of the type have such terms.
+pub fn has(of: u32) -> bool {
+    matches!(base_type(of), oid::POINT | oid::INET | oid::CIDR)
+}
+
+/// The terms of a point or an address. NULL has none.
+pub fn of(value: &Value) -> BTreeSet<Vec<u8>> {
+    match (value, &numbers(value)[..]) {
+        (Value::Inet(address), _) => BTreeSet::from([network(address, address.bits, false)]),
+        (_, &[x, y]) => BTreeSet::from([coordinate(X, x), coordinate(Y, y)]),
+        _ => BTreeSet::new(),
+    }
+}
+
+/// [`search`] knows this operator between values of these types.
+pub fn serves(subject: u32, operator: &str, operand: u32) -> bool {
+    match (base_type(subject), base_type(operand)) {
+        (oid::POINT, oid::POINT) => matches!(operator, "<<" | ">>" | "<<|" | "|>>" | "<^" | ">^" | "~="),
+        (oid::POINT, oid::BOX | oid::CIRCLE) => operator == "<@",
+        (oid::INET | oid::CIDR, oid::INET | oid::CIDR) => matches!(operator, "<<" | "<<=" | ">>" | ">>=" | "&&" | "="),
+        _ => false,
+    }
+}
+
+/// What `value OPERATOR operand` needs of a value, for an operator that this module [`serves`]. `None`: terms do not help.
+pub fn search(operator: &str, operand: &Value) -> Option<Search> {
+    if let Value::Inet(address) = operand {
+        return of_networks(operator, address);
+    }
+    let numbers = Some(numbers(operand)).filter(|all| all.iter().all(|number| number.is_finite()))?;
+    let rectangle = |x, y| Search::All(vec![interval(X, x), interval(Y, y)]);
+    Some(match (operator, &numbers[..]) {
+        ("<<", &[x, _]) => interval(X, [f64::NEG_INFINITY, x]),
+        (">>", &[x, _]) => interval(X, [x, f64::INFINITY]),
+        ("<<|" | "<^", &[_, y]) => interval(Y, [f64::NEG_INFINITY, y]),
+        ("|>>" | ">^", &[_, y]) => interval(Y, [y, f64::INFINITY]),
+        ("~=", &[x, y]) => rectangle([x, x], [y, y]),
+        ("<@", &[right, top, left, bottom]) => rectangle([left, right], [bottom, top]),
+        ("<@", &[x, y, radius]) => {
+            let radius = radius * (1.0 + ROUNDING);
+            rectangle([x - radius, x + radius], [y - radius, y + radius])
+        }
+        _ => return None,
+    })
+}
+
+/// The numbers of a geometric value, which is its binary form.
+fn numbers(value: &Value) -> Vec<f64> {
+    let Value::Bytea(bytes) = value else { return Vec::new() };
+    bytes.as_chunks().0.iter().map(|number| f64::from_be_bytes(*number)).collect()
+}
+
+/// No operator is true of NaN and a finite operand, so its place does not matter.
+fn coordinate(axis: u8, number: f64) -> Vec<u8> {
+    let bits = if number < 0.0 { !number.to_bits() } else { number.to_bits() | 1 << 63 };
+    [&[axis][..], &bits.to_be_bytes()].concat()
+}
+
+fn interval(axis: u8, [least, most]: [f64; 2]) -> Search {
+    let margin = |number: f64| TOLERANCE + number.abs() * ROUNDING;
+    Search::Between(coordinate(axis, least - margin(least)), coordinate(axis, most + margin(most)))
+}
+
+/// The term of the network that has the first `bits` bits of an address. `is_last`: the greatest term within that network instead.
+fn network(address: &Inet, bits: u8, is_last: bool) -> Vec<u8> {
+    let bytes = (0_u8..).zip(address.bytes()).map(|(at, byte)| {
+        let host = u8::MAX.checked_shr(bits.saturating_sub(8 * at).into()).unwrap_or(0);
+        if is_last { byte | host } else { byte & !host }
+    });
+    [address.family.max_bits()].into_iter().chain(bytes).chain([if is_last { u8::MAX } else { bits }]).collect()
+}
+
+fn of_networks(operator: &str, address: &Inet) -> Option<Search> {
+    let inner = || Search::Between(network(address, address.bits, false), network(address, address.bits, true));
+    let outer = || (0..=address.bits).map(|bits| Search::Term(network(address, bits, false)));
+    Some(match operator {
+        "=" => Search::Term(network(address, address.bits, false)),
+        "<<" | "<<=" => inner(),
+        ">>" | ">>=" => Search::Any(outer().collect()),
+        "&&" => Search::Any(outer().chain([inner()]).collect()),
+        _ => return None,
+    })
+}
