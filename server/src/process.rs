@@ -259,8 +259,7 @@ fn query_engines(settings: &NodeSettings, data_dir: &DataDir) -> anyhow::Result<
     static SPACE: OnceLock<SpillSpace> = OnceLock::new();
     let background = background::runtime(session::THREAD_STACK_BYTES).context("starting background threads")?;
     let limits = Limits { folder: Some(data_dir.spill()?), background: Some(background), ..Limits::default() };
-    let space =
-        SPACE.get_or_init(|| SpillSpace::new(settings.memory.queries(), limits.disk_bytes, limits.folder.clone()));
+    let space = SPACE.get_or_init(|| SpillSpace::new(settings.memory.queries(), limits.folder.clone()));
     Ok((columnar::Engine::new(limits), space.clone()))
 }
 

@@ -38,7 +38,7 @@ const MERGE_BYTES: usize = 10 << 20;
 /// The files and threads of an [`Engine`]. Its memory comes with each run.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// Bytes of the files of all sorts and aggregates; beyond them a statement fails with 53100.
+    /// Bytes of the files of all sorts and aggregates; a block that needs more runs by its row plan.
     pub disk_bytes: u64,
     /// Where the files are made; `None` for the system's folder of temporary files.
     pub folder: Option<PathBuf>,

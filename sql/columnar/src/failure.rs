@@ -42,7 +42,7 @@ pub fn too_wide() -> SqlError {
 /// Whether the row plan may succeed where a run has failed so. Besides the engine's limits these are the errors of expressions,
 /// because batches also hold rows that PostgreSQL would never compute.
 pub fn is_of_engine(error: &SqlError) -> bool {
-    ["0A", "21", "22", "53200", "XX000"].iter().any(|start| error.sqlstate.0.starts_with(start))
+    ["0A", "21", "22", "53100", "53200", "XX000"].iter().any(|start| error.sqlstate.0.starts_with(start))
 }
 
 #[cfg(test)]

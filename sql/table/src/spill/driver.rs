@@ -40,6 +40,14 @@ impl TemporaryFile {
         Ok(())
     }
 
+    /// The bytes that its disk has left.
+    pub(super) fn free_bytes(&self) -> io::Result<u64> {
+        match self {
+            TemporaryFile::Disk(file) => Ok(rustix::fs::fstatvfs(file).map(|disk| disk.f_bavail * disk.f_frsize)?),
+            TemporaryFile::Memory(_) => Ok(u64::MAX),
+        }
+    }
+
     pub(super) fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         match self {
             TemporaryFile::Disk(file) => file.read_exact_at(out, offset),

@@ -1,4 +1,4 @@
-//! The memory pool and the disk quota that all statements of a node share.
+//! The memory pool and the temporary files that all statements of a node share.
 
 use std::{
     path::PathBuf,
@@ -19,8 +19,10 @@ const FLOOR_BYTES: usize = 256 << 10;
 const FLOORS_IN_POOL: usize = 16;
 /// The pool of a gateway that was given no limits.
 const DEFAULT_MEMORY_BYTES: usize = 512 << 20;
-/// Its disk quota.
-const DEFAULT_DISK_BYTES: u64 = 32 << 30;
+/// Files stop growing when their disk has less left. The store shares that disk, and gives up its leaderships at half of this.
+const DISK_RESERVE_BYTES: u64 = 1 << 30;
+/// The disk is asked for its free space each time the files of a pool have got so many more bytes.
+const DISK_CHECK_BYTES: u64 = 16 << 20;
 
 /// A memory pool with temporary files. Clones share both.
 #[derive(Clone, Debug)]
@@ -39,19 +41,24 @@ struct Pool {
 
 impl Default for SpillSpace {
     fn default() -> Self {
-        SpillSpace::new(DEFAULT_MEMORY_BYTES, DEFAULT_DISK_BYTES, None)
+        SpillSpace::new(DEFAULT_MEMORY_BYTES, None)
     }
 }
 
 impl SpillSpace {
-    /// With files of up to `disk_bytes` together in `folder`; `None` is the system's folder of temporary files.
-    pub fn new(memory_bytes: usize, disk_bytes: u64, folder: Option<PathBuf>) -> Self {
-        Self::with_driver(memory_bytes, disk_bytes, FileDriver::Disk(folder))
+    /// With files in `folder`, as large as its disk allows; `None` is the system's folder of temporary files.
+    pub fn new(memory_bytes: usize, folder: Option<PathBuf>) -> Self {
+        Self::with_driver(memory_bytes, u64::MAX, FileDriver::Disk(folder))
+    }
+
+    /// With files of up to `disk_bytes` together in the system's folder, for tests of a full disk.
+    pub fn with_quota(memory_bytes: usize, disk_bytes: u64) -> Self {
+        Self::with_driver(memory_bytes, disk_bytes, FileDriver::Disk(None))
     }
 
     /// With files that are kept in memory, for the simulator and for tests.
     pub fn in_memory(memory_bytes: usize) -> Self {
-        Self::with_driver(memory_bytes, DEFAULT_DISK_BYTES, FileDriver::Memory)
+        Self::with_driver(memory_bytes, u64::MAX, FileDriver::Memory)
     }
 
     fn with_driver(memory_bytes: usize, disk_bytes: u64, driver: FileDriver) -> Self {
@@ -164,6 +171,12 @@ impl SpillFile {
     /// Appends `bytes` and returns their offset. 53100 when the disk or the quota is full.
     pub fn append(&mut self, bytes: &[u8]) -> SqlResult<u64> {
         let (pool, offset, length) = (&self.space.0, self.bytes, bytes.len() as u64);
+        let written = pool.written.fetch_add(length, Relaxed);
+        if written / DISK_CHECK_BYTES != (written + length) / DISK_CHECK_BYTES
+            && self.file.free_bytes().map_err(disk_full)? < DISK_RESERVE_BYTES + length
+        {
+            return Err(disk_full(format!("Temporary files leave {DISK_RESERVE_BYTES} bytes of their disk free.")));
+        }
         let result = match pool.on_disk.fetch_add(length, Relaxed) + length > pool.disk_bytes {
             true => Err(disk_full(format!("The temporary files of a node may have {} bytes.", pool.disk_bytes))),
             false => self.file.append(offset, bytes).map_err(disk_full),
@@ -172,7 +185,6 @@ impl SpillFile {
             pool.on_disk.fetch_sub(length, Relaxed);
             return Err(error);
         }
-        pool.written.fetch_add(length, Relaxed);
         self.bytes += length;
         Ok(offset)
     }
@@ -218,7 +230,7 @@ mod tests {
 
     #[test]
     fn files_share_the_quota_until_they_are_dropped() {
-        let space = SpillSpace::new(0, 5, None);
+        let space = SpillSpace::with_quota(0, 5);
         let (mut first, mut second, mut read) = (space.file().unwrap(), space.file().unwrap(), [0; 2]);
         first.append(b"abc").unwrap();
         assert!(second.append(b"def").is_err());
