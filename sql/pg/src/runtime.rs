@@ -15,7 +15,7 @@ use rupg_types::{ByteaOutput, DateFormat, IntervalStyle, TimeZone, Value};
 use crate::{
     Facts, Host, Names, NoHost,
     catalog::{authority::Authority, facts::VERSION, thread_types, thread_types::Retention, types},
-    compat::fifteen,
+    compat::{fifteen, lsn_output},
     functions::{
         call_scope::{CallScope, TransitionRows},
         own,
@@ -79,8 +79,8 @@ pub(crate) trait Functions {
 
 /// The remaining values of a set-returning call (PostgreSQL's value-per-call mode).
 pub(crate) trait ValueStream: Send {
-    /// Computes the next value; `None` at the end.
-    fn next(&mut self, runtime: &Runtime<'_>) -> Result<Option<Value>>;
+    /// Computes the next `most` values; fewer at the end.
+    fn next(&mut self, most: usize, runtime: &Runtime<'_>) -> Result<Vec<Value>>;
 }
 
 fn no_functions() -> Error {
@@ -224,8 +224,8 @@ impl<'a> Runtime<'a> {
 
     /// The output function, for a value that is not NULL.
     pub fn output(&self, oid: u32, value: &Value) -> Result<String> {
-        let mut text = Vec::new();
-        rupg_func::output(oid, value, self, &mut text)?;
+        let (mut text, (oid, value)) = (Vec::new(), lsn_output::printable(oid, value));
+        rupg_func::output(oid, &value, self, &mut text)?;
         String::from_utf8(text).map_err(|_| Error::internal("an output is not UTF-8"))
     }
 
@@ -304,7 +304,14 @@ impl rupg_func::Session for Runtime<'_> {
         &self.facts.database
     }
     fn schemas(&self) -> Vec<String> {
-        let of_session = self.host.authority().map(|authority| authority.schemas());
+        let of_session = self.host.authority().map(|authority| {
+            let mut schemas = authority.schemas();
+            if authority.begins_with_builtins() {
+                let temporary = schemas.iter().take_while(|schema| schema.starts_with("pg_temp_")).count();
+                schemas.insert(temporary, "pg_catalog".to_owned());
+            }
+            schemas
+        });
         of_session
             .or_else(|| self.paths.borrow().iter().flatten().next_back().cloned())
             .unwrap_or_else(|| self.facts.schemas.clone())

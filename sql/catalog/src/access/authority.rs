@@ -65,6 +65,10 @@ impl Authority for CatalogSnapshot {
         self.searched().with_builtins(self.searched().schemas().map(str::to_owned).collect())
     }
 
+    fn begins_with_builtins(&self) -> bool {
+        self.searched().begins_with_builtins
+    }
+
     fn role_names(&self) -> RoleNames {
         self.names_of_roles().clone()
     }

@@ -87,6 +87,8 @@ pub struct Searched {
     pub temporary_at: usize,
     /// How many schemas of the path come before `pg_catalog`: 0 unless the path names that.
     pub builtins_at: usize,
+    /// The path names `pg_catalog` before all other schemas, so that is the current schema.
+    pub begins_with_builtins: bool,
     /// The user.
     pub actor: Actor,
     /// The ids of the partitions whose pending detach is newer than the transaction's snapshot.
@@ -101,6 +103,7 @@ impl Default for Searched {
             temporary: "".into(),
             temporary_at: 0,
             builtins_at: 0,
+            begins_with_builtins: false,
             actor: Actor::default(),
             snapshot_partitions: Vec::new(),
         }

@@ -6,6 +6,7 @@ use pg::{
     eval::{SetCall, SetRows},
 };
 use planner::plan::{ColumnId, FunctionScan};
+use table::spill::{RecordCursor, RowStore};
 
 use crate::execution::{Demand, Execution, NodeRef, Operator};
 
@@ -35,7 +36,7 @@ impl Operator for FunctionScanState {
 /// Set-returning calls that run side by side. A call that has ended gives NULL until all have ended.
 #[derive(Default)]
 pub(super) struct RunningCalls {
-    calls: Vec<Option<SetRows>>,
+    calls: Vec<Option<CallRows>>,
     row: Vec<Value>,
 }
 
@@ -43,7 +44,7 @@ impl RunningCalls {
     pub fn start<'a>(&mut self, calls: impl Iterator<Item = &'a SetCall>, execution: &mut Execution) -> SqlResult<()> {
         self.calls.clear();
         for call in calls {
-            self.calls.push(Some(call.start(execution).map_err(|error| execution.error(error))?));
+            self.calls.push(Some(CallRows::start(call, &mut self.row, execution)?));
         }
         Ok(())
     }
@@ -56,7 +57,7 @@ impl RunningCalls {
     ) -> SqlResult<bool> {
         for (call, columns) in self.calls.iter_mut().zip(registers) {
             if let Some(rows) = call
-                && rows.next(execution, &mut self.row).map_err(|error| execution.error(error))?
+                && rows.next(&mut self.row, execution)?
             {
                 execution.assign(columns, self.row.drain(..));
             } else {
@@ -70,5 +71,37 @@ impl RunningCalls {
     /// Some call has not ended.
     pub fn is_running(&self) -> bool {
         self.calls.iter().any(Option::is_some)
+    }
+}
+
+/// The remaining rows of one call.
+enum CallRows {
+    Computed(SetRows),
+    /// The function has run to its end.
+    Stored(Box<RowStore>, RecordCursor),
+}
+
+impl CallRows {
+    /// `row` is a buffer.
+    fn start(call: &SetCall, row: &mut Vec<Value>, execution: &mut Execution) -> SqlResult<Self> {
+        let rows = call.start(execution).map_err(|error| execution.error(error))?;
+        let (must_be_stored, mut rows) = (rows.must_be_stored, CallRows::Computed(rows));
+        if !must_be_stored {
+            return Ok(rows);
+        }
+        let mut store = Box::new(RowStore::new(&execution.state.spill));
+        while rows.next(row, execution)? {
+            store.push(row.iter())?;
+        }
+        Ok(CallRows::Stored(store, RecordCursor::default()))
+    }
+
+    /// Replaces `row` by the next row; `false` at the end.
+    #[inline]
+    fn next(&mut self, row: &mut Vec<Value>, execution: &mut Execution) -> SqlResult<bool> {
+        match self {
+            CallRows::Computed(rows) => rows.next(execution, row).map_err(|error| execution.error(error)),
+            CallRows::Stored(store, cursor) => store.read(cursor, row),
+        }
     }
 }

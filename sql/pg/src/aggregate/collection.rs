@@ -5,6 +5,7 @@ use rupg_types::{Array, Range, Value, oid};
 
 use crate::{
     Runtime,
+    compat::lsn_output,
     eval::{self, function::LARGE_VALUE_BYTES},
 };
 
@@ -35,6 +36,11 @@ enum Items {
         text: String,
         types: [u32; 2],
     },
+}
+
+fn append_json(of: u32, value: &Value, is_key: bool, runtime: &Runtime<'_>, text: &mut String) -> Result<()> {
+    let (of, value) = lsn_output::printable(of, value);
+    rupg_func::json_value(of, &value, is_key, runtime, text)
 }
 
 impl Collection {
@@ -78,16 +84,16 @@ impl Collection {
             (Items::JsonArray { text, element, breaks_lines }, [value]) => {
                 let separator = if *breaks_lines && !value.is_null() { ", \n " } else { ", " };
                 text.push_str(if is_first { "[" } else { separator });
-                rupg_func::json_value(*element, value, false, runtime, text)?;
+                append_json(*element, value, false, runtime, text)?;
             }
             (Items::JsonObject { .. }, [Value::Null, _]) => {
                 return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "field name must not be null"));
             }
             (Items::JsonObject { text, types }, [key, value]) => {
                 text.push_str(if is_first { "{ " } else { ", " });
-                rupg_func::json_value(types[0], key, true, runtime, text)?;
+                append_json(types[0], key, true, runtime, text)?;
                 text.push_str(" : ");
-                rupg_func::json_value(types[1], value, false, runtime, text)?;
+                append_json(types[1], value, false, runtime, text)?;
             }
             _ => return Err(super::wrong_input()),
         }

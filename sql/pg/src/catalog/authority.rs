@@ -15,6 +15,8 @@ pub trait Authority: fmt::Debug + Send + Sync {
     fn session_user_name(&self) -> String;
     /// The schemas of the search path that the user may use, with `pg_catalog` only where that is not the first.
     fn schemas(&self) -> Vec<String>;
+    /// The search path names `pg_catalog` first. [`Authority::schemas`] leaves it out there.
+    fn begins_with_builtins(&self) -> bool;
     /// The names of all roles.
     fn role_names(&self) -> RoleNames;
     /// Checks the privileges on a relation and its columns.

@@ -314,6 +314,8 @@ fn decimal(digits: &BigInt, negative: bool, scale: usize) -> Result<Numeric> {
 const MAX_POWER_DIGITS: u64 = 20_000;
 /// `NUMERIC_MIN_SIG_DIGITS` and `NUMERIC_MAX_DISPLAY_SCALE`.
 const POWER_SCALES: (u16, u16) = (16, 1000);
+/// Further places of a power that is not exact, so that its last place is rounded once.
+const GUARD_PLACES: u16 = 8;
 
 /// `numeric ^ integer`: 15 gives as many decimal places as the base has, and 16 at least; newer versions as many digits as count.
 pub(crate) fn power(arguments: &[Value]) -> Result<Option<Value>> {
@@ -323,11 +325,16 @@ pub(crate) fn power(arguments: &[Value]) -> Result<Option<Value>> {
     let digits = shown(base).replace('.', "");
     let (Some(exponent), Ok(number)) = (exponent, digits.parse::<BigInt>()) else { return Ok(None) };
     let times = exponent.unsigned_abs();
-    // As many digits as the power has, places behind the point included.
-    if digits.len() as u64 * u64::from(times) > MAX_POWER_DIGITS || (number.is_zero() && exponent < 0) {
+    if number.is_zero() && exponent < 0 {
         return Ok(None);
     }
     let scale = u32::from(base.dscale().clamp(POWER_SCALES.0, POWER_SCALES.1));
+    // As many digits as the power has, places behind the point included.
+    if digits.len() as u64 * u64::from(times) > MAX_POWER_DIGITS {
+        // Newer versions give at least the places of the base.
+        let precise = base.round(i32::from(base.dscale().max(POWER_SCALES.0) + GUARD_PLACES))?.power(&whole)?;
+        return Ok(Some(Value::Numeric(precise.round(scale.cast_signed())?)));
+    }
     let ten = |places: u32| BigInt::from(10).pow(places);
     // The power is above ÷ below; twice that and one more, halved, is rounded away from zero.
     let (power, places) = (number.pow(times), ten(u32::from(base.dscale()) * times));

@@ -10,6 +10,7 @@ pub(crate) mod dynamic_script;
 pub mod fifteen;
 pub(crate) mod function_alias;
 pub(crate) mod group_keys;
+pub(crate) mod lsn_output;
 pub(crate) mod merged_columns;
 pub(crate) mod nested_domains;
 pub(crate) mod partition_keys;

@@ -1,4 +1,4 @@
-//! The keys of partitions. rupg has no hash function for enums, and compares bounds of `jsonb` as text.
+//! The keys of partitions. rupg has no hash function for enums, and compares `jsonb` in bounds as text.
 
 use std::cmp::Ordering;
 
@@ -6,7 +6,7 @@ use rupg_analyze::types::element;
 use rupg_common::Result;
 use rupg_func::{Call, Session, base_type};
 use rupg_pgcatalog::builtin;
-use rupg_types::{Value, oid};
+use rupg_types::{Array, Value, oid};
 
 /// The hash of a key, whose values come with their types. As in PostgreSQL, an enum has the hash of its label's oid.
 pub(crate) fn hash(mut key: Vec<(u32, Value)>) -> Result<u64> {
@@ -30,9 +30,30 @@ fn hashed_type(of: u32, value: &mut Value) -> u32 {
 /// Compares two values of bounds, for the checks of a new partition.
 pub(crate) fn compare(of: u32, left: &Value, right: &Value, session: &dyn Session) -> Result<Ordering> {
     const JSONB_CMP: u32 = 4044;
+    if let (Value::Array(left), Value::Array(right), false) = (left, right, base_type(of) == oid::OIDVECTOR) {
+        return compare_arrays(of, left, right, session);
+    }
     let Some(kernel) = (base_type(of) == oid::JSONB).then(|| rupg_func::kernel(JSONB_CMP)).flatten() else {
         return rupg_func::compare(of, left, of, right);
     };
     let call = Call { session, args: &[oid::JSONB; 2], ret: oid::INT4, variadic: false, want: None };
     Ok(kernel(&call, &[left.clone(), right.clone()])?.as_i64().cmp(&Some(0)))
+}
+
+/// The elements decide, with NULL last, and then the shape (manual, 9.19).
+fn compare_arrays(of: u32, left: &Array<Value>, right: &Array<Value>, session: &dyn Session) -> Result<Ordering> {
+    for pair in left.values.iter().zip(&right.values) {
+        let order = match pair {
+            (Some(left), Some(right)) => compare(element(base_type(of)), left, right, session)?,
+            (left, right) => left.is_none().cmp(&right.is_none()),
+        };
+        if order.is_ne() {
+            return Ok(order);
+        }
+    }
+    let shape = |array: &Array<Value>| {
+        let (lengths, starts): (Vec<_>, Vec<_>) = array.dims.iter().map(|own| (own.len, own.lower)).unzip();
+        (array.values.len(), array.dims.len(), lengths, starts)
+    };
+    Ok(shape(left).cmp(&shape(right)))
 }

@@ -345,3 +345,10 @@ fn partition_keys() {
 fn later_keywords() {
     assert!(rupg_sql::parse("CREATE TABLE t (system_user text)").is_err());
 }
+
+#[test]
+fn lsn_output() {
+    let (mut text, position) = (Vec::new(), rupg_types::Value::Int8(2));
+    with(&[], |runtime| rupg_func::output(rupg_types::oid::PG_LSN, &position, runtime, &mut text)).unwrap();
+    assert_eq!(text, b"0/00000002");
+}

@@ -6,12 +6,7 @@ use rupg_func::{Session, base_type};
 use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
 
-use super::{
-    RowEnvironment, Scalar,
-    compiler::Compiler,
-    constructor::as_element,
-    node::{Node, malformed},
-};
+use super::{RowEnvironment, Scalar, compiler::Compiler, constructor::as_element, node::Node};
 use crate::{compat::fifteen, functions::own};
 
 /// A cast between binary-compatible types. Only `integer` and the oid types differ in their [`Value`].
@@ -55,9 +50,7 @@ impl Compiler<'_> {
                     return Ok(Value::Null);
                 }
                 scope.runtime().activate();
-                let mut bytes = Vec::new();
-                rupg_func::output(from, value, scope.runtime(), &mut bytes)?;
-                let text = String::from_utf8(bytes).map_err(|_| malformed("a text that is not UTF-8"))?;
+                let text = scope.runtime().output(from, value)?;
                 match gives_text {
                     true => Ok(Value::Text(text)),
                     false => rupg_func::input(to, &text, -1, scope.runtime()).map_err(fifteen::worded),

@@ -13,7 +13,14 @@ use rupg_pgcatalog::builtin::{self, ProcRow};
 use rupg_types::{Record, Value};
 
 use super::{RowEnvironment, Scalar, container, fast_path, fast_path::FastPath};
-use crate::{Runtime, compat::fifteen, functions::own, parse::parsed::not_yet, runtime::ValueStream, tree};
+use crate::{
+    Runtime,
+    compat::{fifteen, lsn_output},
+    functions::own,
+    parse::parsed::not_yet,
+    runtime::ValueStream,
+    tree,
+};
 
 /// A result of this size is reported to the session, which may refuse the memory.
 pub(crate) const LARGE_VALUE_BYTES: usize = 1 << 20;
@@ -40,6 +47,8 @@ pub(crate) struct Function {
     pub fast_path: Option<FastPath>,
     types: Vec<u32>,
     is_variadic: bool,
+    /// See [`lsn_output::applies`].
+    may_show_lsn: bool,
     body: Body,
     /// The types and names of its OUT parameters, if it has several.
     result_row: Option<Record>,
@@ -97,7 +106,8 @@ impl Function {
         } else {
             sql_body(function, &types, runtime)?
         };
-        Ok(Function { row, result, fast_path: code.fast_path, types, is_variadic: false, body, result_row: None })
+        let (fast_path, may_show_lsn) = (code.fast_path, lsn_output::applies(row, &types));
+        Ok(Function { row, result, fast_path, types, is_variadic: false, may_show_lsn, body, result_row: None })
     }
 
     /// The function of a call, and its arguments in their declared order with the defaults.
@@ -162,6 +172,11 @@ impl Function {
     pub fn call(&self, arguments: &[Value], runtime: &Runtime<'_>) -> Result<Value> {
         match &self.body {
             _ if self.skips(arguments) => Ok(Value::Null),
+            _ if self.may_show_lsn
+                && let Some(value) = self.call_with_lsn(arguments, runtime) =>
+            {
+                value
+            }
             Body::Kernel(kernel) => {
                 let value = kernel(&self.frame(runtime), arguments).map_err(|error| self.reword(error))?;
                 reserve_copies(&value, runtime).map(|()| value)
@@ -176,6 +191,13 @@ impl Function {
             Body::Expression(body) => body.eval(&mut RowEnvironment::new(&[], arguments, runtime)),
             _ => Ok(self.call_set(arguments, runtime)?.into_iter().next().unwrap_or(Value::Null)),
         }
+    }
+
+    /// `None`, and no call, if the arguments contain no `pg_lsn`.
+    fn call_with_lsn(&self, arguments: &[Value], runtime: &Runtime<'_>) -> Option<Result<Value>> {
+        runtime.activate();
+        let (types, arguments) = lsn_output::printable_arguments(&self.types, arguments)?;
+        Some(NativeCode::of(self.row).kernel?(&Call { args: &types, ..self.frame(runtime) }, &arguments))
     }
 
     /// Calls a set-returning function. A row of several columns is a record.

@@ -1,7 +1,7 @@
 //! Set-returning functions, and functions in FROM (manual, 7.2.1.4 and 38.5.9).
 //!
-//! `generate_series` computes its values as they are read, and so does a function in SQL in a select list. Any other call
-//! gives all values at its start.
+//! `generate_series`, `string_to_table` and functions in SQL compute their values as they are read. Any other call gives all values
+//! at its start.
 
 use std::vec;
 
@@ -18,6 +18,10 @@ use crate::{
 
 /// Values of a series of timestamps or numerics that one call of its kernel computes.
 const SERIES_BATCH: usize = 64;
+/// Values that a function in FROM computes at a time. Each batch sets up the function's settings and the casts of its result.
+const FUNCTION_BATCH: usize = 256;
+/// `string_to_table`, without and with the text that stands for NULL.
+const STRING_TO_TABLE: [u32; 2] = [6160, 6161];
 
 /// A call that gives any number of rows.
 #[derive(Clone, Debug, PartialEq)]
@@ -65,21 +69,27 @@ impl SetCall {
             Program::Set(function, arguments) => {
                 let arguments =
                     arguments.iter().map(|argument| argument.eval(environment)).collect::<Result<Vec<_>>>()?;
-                if !self.is_in_from
-                    && let Some(stream) = function.stream(&arguments, environment.runtime())?
-                {
-                    Source::Stream(stream)
-                } else {
-                    Source::new(function, arguments, environment)?
+                match function.stream(&arguments, environment.runtime())? {
+                    Some(stream) => {
+                        let batch_size = if self.is_in_from { FUNCTION_BATCH } else { 1 };
+                        Source::Stream { stream: Some(stream), batch_size, batch: vec::IntoIter::default() }
+                    }
+                    None => Source::new(function, arguments, environment)?,
                 }
             }
         };
-        Ok(SetRows { source, width: self.width })
+        Ok(SetRows {
+            must_be_stored: self.is_in_from && matches!(source, Source::Stream { .. }),
+            source,
+            width: self.width,
+        })
     }
 }
 
 /// The remaining rows of a call.
 pub struct SetRows {
+    /// A user's function in FROM computes them. The caller must read and store all before it uses one.
+    pub must_be_stored: bool,
     source: Source,
     width: Option<usize>,
 }
@@ -101,9 +111,15 @@ impl SetRows {
 }
 
 enum Source {
-    Stream(Box<dyn ValueStream>),
+    /// `stream` has the values after `batch`.
+    Stream {
+        stream: Option<Box<dyn ValueStream>>,
+        batch_size: usize,
+        batch: vec::IntoIter<Value>,
+    },
     Values(vec::IntoIter<Value>),
     Elements(vec::IntoIter<Option<Value>>),
+    Fields(TextFields),
     Integers {
         next: Option<i64>,
         last: i64,
@@ -122,6 +138,13 @@ impl Source {
     fn new(function: &Function, mut arguments: Vec<Value>, environment: &dyn Environment) -> Result<Self> {
         if let (own::UNNEST, [Value::Array(array)]) = (function.row.oid, &mut arguments[..]) {
             return Ok(Source::Elements(std::mem::take(&mut array.values).into_iter()));
+        }
+        if let (true, [Value::Text(text), rest @ ..]) =
+            (STRING_TO_TABLE.contains(&function.row.oid), &mut arguments[..])
+        {
+            let [delimiter, null] = [0, 1].map(|at| rest.get(at).and_then(Value::as_str).map(str::to_owned));
+            let start = (!text.is_empty()).then_some(0);
+            return Ok(Source::Fields(TextFields { text: std::mem::take(text), delimiter, null, start }));
         }
         if sizes::is_series(function.row.oid) && !function.skips(&arguments) {
             let integer = |at: usize| arguments.get(at).map_or(Some(1), Value::as_i64);
@@ -142,9 +165,16 @@ impl Source {
 
     fn next(&mut self, environment: &dyn Environment) -> Result<Option<Value>> {
         Ok(match self {
-            Source::Stream(stream) => stream.next(environment.runtime())?,
+            Source::Stream { stream, batch_size, batch } => {
+                if let Some(mut rest) = stream.take_if(|_| batch.len() == 0) {
+                    *batch = rest.next(*batch_size, environment.runtime())?.into_iter();
+                    *stream = (batch.len() == *batch_size).then_some(rest);
+                }
+                batch.next()
+            }
             Source::Values(values) => values.next(),
             Source::Elements(elements) => elements.next().map(|element| element.unwrap_or(Value::Null)),
+            Source::Fields(fields) => fields.next(),
             Source::Integers { next, last, step, is_int4 } => {
                 let current = next.filter(|current| if *step > 0 { *current <= *last } else { *current >= *last });
                 *next = current.and_then(|current| current.checked_add(*step));
@@ -166,5 +196,36 @@ impl Source {
                 batch.next().and_then(|mut row| row.pop())
             }
         })
+    }
+}
+
+/// The remaining values of `string_to_table`.
+struct TextFields {
+    text: String,
+    /// `None`: each character is a field.
+    delimiter: Option<String>,
+    null: Option<String>,
+    /// The offset of the next field; `None` at the end.
+    start: Option<usize>,
+}
+
+impl TextFields {
+    fn next(&mut self) -> Option<Value> {
+        let rest = &self.text[self.start?..];
+        let (field, behind) = match self.delimiter.as_deref() {
+            None => {
+                let (first, behind) = rest.split_at(rest.chars().next()?.len_utf8());
+                (first, Some(behind))
+            }
+            Some(delimiter)
+                if !delimiter.is_empty()
+                    && let Some((field, behind)) = rest.split_once(delimiter) =>
+            {
+                (field, Some(behind))
+            }
+            Some(_) => (rest, None),
+        };
+        self.start = behind.map(|behind| self.text.len() - behind.len());
+        Some(if self.null.as_deref() == Some(field) { Value::Null } else { Value::text(field) })
     }
 }

@@ -4,11 +4,12 @@ use super::tokens::{Edits, Tokens};
 
 /// A reserved word.
 const SYSTEM_USER: &str = "system_user";
-/// These may name anything but a function. rupg's grammar still has the calls of the built-in `json_object`.
-const FUNCTIONS: [&str; 10] = [
+/// These may name anything but a function.
+const FUNCTIONS: [&str; 11] = [
     "json_array",
     "json_arrayagg",
     "json_exists",
+    "json_object",
     "json_objectagg",
     "json_query",
     "json_scalar",

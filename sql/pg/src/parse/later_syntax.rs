@@ -15,9 +15,7 @@ pub(crate) fn refusal(node: &Node) -> Option<Error> {
             let error = Error::new(SqlState::SYNTAX_ERROR, format!("{kind} in FROM must have an alias"));
             Some(error.with_hint(format!("For example, FROM ({keyword} ...) [AS] foo.")))
         }
-        Node::JsonIsPredicate(_) | Node::JsonObjectConstructor(_) => {
-            Some(Error::new(SqlState::SYNTAX_ERROR, "syntax error in an SQL/JSON expression"))
-        }
+        Node::JsonIsPredicate(_) => Some(Error::new(SqlState::SYNTAX_ERROR, "syntax error in an SQL/JSON expression")),
         _ => None,
     }
 }

@@ -85,10 +85,13 @@ impl Functions for UserFunctions {
         let Some(known) = known.filter(|known| known.lang == SQL && !extensions::is_native(function)) else {
             return Ok(None);
         };
+        let list = column_definitions::of_call(function, arguments);
+        let count = arguments.len() - usize::from(list.is_some());
+        let (types, arguments) = (types.get(..count).unwrap_or(types), &arguments[..count]);
         let resolved = call_types::arguments(known, types, arguments, runtime)?;
         let (types, arguments) = resolved.as_ref().map_or((types, arguments), |(types, values)| (types, values));
         let rows = in_frame(runtime, known, |frame| sql::start(frame, known, (types, gives), arguments, true))?;
-        Ok(Some(Box::new(SqlSetCall { function, types: types.to_vec(), gives, rows })))
+        Ok(Some(Box::new(SqlSetCall { function, types: types.to_vec(), gives, list, rows })))
     }
 
     fn query(&self, runtime: &Runtime<'_>, text: &str) -> Result<(Vec<u32>, Rows)> {
@@ -109,15 +112,18 @@ struct SqlSetCall {
     /// The types of the arguments.
     types: Vec<u32>,
     gives: u32,
+    /// The column definition list of a call in FROM.
+    list: Option<Vec<column_definitions::Field>>,
     rows: sql::ResultRows,
 }
 
 impl ValueStream for SqlSetCall {
-    fn next(&mut self, runtime: &Runtime<'_>) -> Result<Option<Value>> {
+    fn next(&mut self, most: usize, runtime: &Runtime<'_>) -> Result<Vec<Value>> {
         let function = definition(runtime, self.function)?;
-        let mut value = with_settings(runtime, function, || self.rows.next(runtime)).map_err(fifteen::worded)?;
-        call_types::coerce_results(value.as_mut_slice(), function, (&self.types, self.gives), None, runtime)?;
-        Ok(value)
+        let read = || std::iter::from_fn(|| self.rows.next(runtime).transpose()).take(most).collect::<Result<Vec<_>>>();
+        let mut values = with_settings(runtime, function, read).map_err(fifteen::worded)?;
+        call_types::coerce_results(&mut values, function, (&self.types, self.gives), self.list.clone(), runtime)?;
+        Ok(values)
     }
 }
 

@@ -53,12 +53,22 @@ impl Session {
                 path.push(name.clone());
             }
         }
+        let begins_with_builtins = builtins_at == Some(0);
         let (database, builtins_at) = (self.backend.database.id, builtins_at.unwrap_or(0));
         let snapshot_partitions = self.older_catalog(catalog).map_or_else(Vec::new, |older| {
             let pending = catalog.tables().filter_map(|table| table.family.detach_pending);
             pending.filter(|id| !older.is_detach_pending(*id)).collect()
         });
-        Searched { database, path: path.into(), temporary, temporary_at, builtins_at, actor, snapshot_partitions }
+        Searched {
+            database,
+            path: path.into(),
+            temporary,
+            temporary_at,
+            builtins_at,
+            begins_with_builtins,
+            actor,
+            snapshot_partitions,
+        }
     }
 
     /// The catalog at the transaction's snapshot, if that is older than `catalog`.

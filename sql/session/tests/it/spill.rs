@@ -43,6 +43,10 @@ const STATEMENTS: &[(&str, &str)] = &[
     ("SELECT count(*)::text FROM (SELECT t FROM wide UNION SELECT t FROM wide) s", "10000"),
     ("SELECT count(*)::text FROM (SELECT t FROM wide EXCEPT ALL SELECT t FROM wide WHERE g <= 12000) s", "8000"),
     ("WITH RECURSIVE r AS (TABLE wide UNION SELECT g % 5, t FROM r) SELECT count(*)::text FROM r", "29996"),
+    (
+        "CREATE FUNCTION each_wide() RETURNS SETOF text LANGUAGE sql AS 'SELECT t FROM wide'; SELECT count(*)::text FROM each_wide()",
+        "20000",
+    ),
     ("DECLARE held CURSOR WITH HOLD FOR SELECT g::text, t FROM wide; COMMIT; FETCH ABSOLUTE 19999 held", "19999"),
     ("BEGIN; DECLARE c SCROLL CURSOR FOR SELECT g::text, t FROM wide; MOVE ALL c; FETCH ABSOLUTE 2 c; COMMIT", "2"),
     ("CREATE TABLE n (g int); INSERT INTO n SELECT generate_series(1, 500) RETURNING g::text, repeat('x', 10000)", "1"),
@@ -50,7 +54,7 @@ const STATEMENTS: &[(&str, &str)] = &[
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_does_not_fit_goes_to_disk() {
-    let (local, spill) = (local(), SpillSpace::new(MEMORY_BYTES, DISK_BYTES, None));
+    let (local, spill) = (local(), SpillSpace::with_quota(MEMORY_BYTES, DISK_BYTES));
     let mut session = connect(&start(Gateway::new(GatewayConfig { spill: spill.clone(), ..config(&local) })).await);
     rows(&mut session, WIDE).await.unwrap();
     for &(sql, value) in STATEMENTS {

@@ -1,0 +1,73 @@
+//! rupg pads the second half of a `pg_lsn` with zeros, as versions after PostgreSQL 15 do.
+//!
+//! So such a value becomes a text before rupg shows it, also within an array or a row.
+
+use std::borrow::Cow;
+
+use rupg_analyze::types::element;
+use rupg_func::{base_type, is_row_type};
+use rupg_pgcatalog::builtin::{self, ProcRow};
+use rupg_types::{Value, oid};
+
+/// The function puts the text of its arguments of any type into its result, and these types may contain a `pg_lsn`.
+pub(crate) fn applies(function: &ProcRow, types: &[u32]) -> bool {
+    let is_pseudo_type = |of: &u32| builtin::type_by_oid(*of).is_some_and(|row| row.kind == b'p');
+    function.oid < rupg_catalog::FIRST_NORMAL_OID
+        && matches!(function.rettype, oid::TEXT | oid::JSON | oid::JSONB)
+        && function.argtypes.iter().any(is_pseudo_type)
+        && types.iter().any(|of| may_contain(*of))
+}
+
+fn may_contain(type_oid: u32) -> bool {
+    let of = base_type(type_oid);
+    of == oid::PG_LSN || is_row_type(of) || (element(of) != 0 && may_contain(element(of)))
+}
+
+/// A type and a value that rupg shows as PostgreSQL 15 shows this one.
+#[inline]
+pub(crate) fn printable(type_oid: u32, value: &Value) -> (u32, Cow<'_, Value>) {
+    if !contains(type_oid, value) {
+        return (type_oid, Cow::Borrowed(value));
+    }
+    let mut value = value.clone();
+    (substitute(type_oid, &mut value), Cow::Owned(value))
+}
+
+/// The same for the arguments of a call. `None` if they contain no `pg_lsn`.
+pub(crate) fn printable_arguments(types: &[u32], arguments: &[Value]) -> Option<(Vec<u32>, Vec<Value>)> {
+    let typed = || types.iter().zip(arguments);
+    let changed = typed().map(|(of, value)| printable(*of, value)).map(|(of, value)| (of, value.into_owned()));
+    typed().any(|(of, value)| contains(*of, value)).then(|| changed.unzip())
+}
+
+fn contains(type_oid: u32, value: &Value) -> bool {
+    match value {
+        Value::Int8(_) => type_oid != oid::INT8 && base_type(type_oid) == oid::PG_LSN,
+        Value::Array(array) => {
+            let of = element(base_type(type_oid));
+            may_contain(of) && array.values.iter().flatten().any(|item| contains(of, item))
+        }
+        Value::Record(row) => row.types.iter().zip(&row.values).any(|(of, field)| contains(*of, field)),
+        _ => false,
+    }
+}
+
+/// Returns the type of the changed value.
+fn substitute(type_oid: u32, value: &mut Value) -> u32 {
+    let of = base_type(type_oid);
+    match value {
+        Value::Int8(position) if of == oid::PG_LSN => {
+            *value = Value::Text(format!("{:X}/{:X}", position.cast_unsigned() >> 32, *position as u32));
+            return oid::TEXT;
+        }
+        Value::Array(array) => {
+            array.values.iter_mut().flatten().for_each(|item| _ = substitute(element(of), item));
+            if base_type(element(of)) == oid::PG_LSN {
+                return oid::TEXT_ARRAY;
+            }
+        }
+        Value::Record(row) => row.types.iter_mut().zip(&mut row.values).for_each(|(of, it)| *of = substitute(*of, it)),
+        _ => {}
+    }
+    type_oid
+}
