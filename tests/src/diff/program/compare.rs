@@ -171,6 +171,9 @@ impl Comparison {
         if outcomes[0] == WAIT && self.names_sibling_of_detached(step) {
             return Some("the parent's lock, which PostgreSQL takes only if it has not cached a partition's bound");
         }
+        if matches!(outcomes[0], WAIT | "55P03") && self.is_reader_beside_reindex(step) {
+            return Some("the locks of indexes, by which PostgreSQL's REINDEX and readers wait for each other");
+        }
         let has_release = || steps[..step].iter().any(|other| other.tree.facts().contains(&&Fact::ReleasesSavepoint));
         let has_same_answer = self.postgres.answer(step) == self.flaredb.answer(step);
         if outcomes[0] == WAIT && self.waiters(at).contains(&step) && has_same_answer && has_release() {
@@ -187,16 +190,30 @@ impl Comparison {
 
     /// Whether a step names a partition while another session's open block has detached a different one.
     fn names_sibling_of_detached(&self, step: usize) -> bool {
+        let (own, others) = (self.flaredb.steps[step].tree.facts(), self.facts_of_open_blocks(step));
+        own.contains(&&Fact::NamesPartition)
+            && others
+                .iter()
+                .any(|fact| matches!(fact, Fact::Detaches(name) if !own.contains(&&Fact::Uses(name.clone()))))
+    }
+
+    /// Of a step and the open blocks of other sessions, one side rebuilds the indexes of a table, and the other does not write it.
+    fn is_reader_beside_reindex(&self, step: usize) -> bool {
+        let (own, others) = (self.flaredb.steps[step].tree.facts(), self.facts_of_open_blocks(step));
+        [(&own, &others), (&others, &own)].into_iter().any(|(rebuilder, reader)| {
+            rebuilder.iter().any(|fact| matches!(fact, Fact::Reindexes(id) if !reader.contains(&&Fact::Writes(*id))))
+        })
+    }
+
+    /// The facts of the blocks that other sessions have open at a step.
+    fn facts_of_open_blocks(&self, step: usize) -> Vec<&Fact> {
         let steps = &self.flaredb.steps;
-        let own = steps[step].tree.facts();
         let is_open = |at: &usize| {
             let session = steps[*at].session;
             let has_ended = steps[*at..step].iter().any(|later| later.session == session && later.ends_block());
             session != steps[step].session && block_of(steps, *at).is_some() && !has_ended
         };
-        let mut others = (0..step).filter(is_open).flat_map(|at| steps[at].tree.facts());
-        own.contains(&&Fact::NamesPartition)
-            && others.any(|fact| matches!(fact, Fact::Detaches(name) if !own.contains(&&Fact::Uses(name.clone()))))
+        (0..step).filter(is_open).flat_map(|at| steps[at].tree.facts()).collect()
     }
 
     /// The BEGIN of a serializable block that fails on one server only, after another session has ended a transaction.

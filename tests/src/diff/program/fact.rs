@@ -18,6 +18,8 @@ pub enum Fact {
     Writes(TableId),
     /// TRUNCATE, or ALTER COLUMN TYPE.
     Rewrites,
+    /// REINDEX of the table.
+    Reindexes(TableId),
     /// Names a partition directly.
     NamesPartition,
     /// DETACH PARTITION of the partition with this name.

@@ -61,7 +61,7 @@ impl Generator {
         choose!(self;
             10 => vec![sql!("ALTER TABLE {} {}", name, self.several(", ", 2, || self.alter_action()))],
             3 => vec![self.create_index()],
-            1 => vec![sql!("REINDEX TABLE {}", name)],
+            1 => vec![sql!("REINDEX TABLE {}", name).with(Fact::Reindexes(table.table))],
             2 => vec![
                 sql!("TRUNCATE {}{}", self.scan(&table), self.maybe(60, || " CASCADE")).with(Fact::Rewrites),
                 self.initial_rows(name),
