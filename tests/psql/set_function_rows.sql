@@ -10,3 +10,6 @@ CREATE FUNCTION drawn(n int) RETURNS SETOF record LANGUAGE sql AS $$SELECT nextv
 SELECT a, b, nextval('s') FROM drawn(600) AS t (a bigint, b varchar(2)) LIMIT 2;
 SELECT n, count(a) FROM unnest('{0,1,256,257}'::int[]) n LEFT JOIN drawn(n) AS t (a bigint, b text) ON true GROUP BY 1 ORDER BY 1;
 SELECT * FROM drawn(1) AS t (a bigint);
+ALTER SEQUENCE s RESTART;
+-- ROWS FROM runs only those functions again that read the outer row.
+SELECT * FROM generate_series(1, 3) n, ROWS FROM (drawn(2) AS (a bigint, b text), nextval('s'), drawn(n) AS (c bigint, d text));

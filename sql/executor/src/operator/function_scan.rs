@@ -4,6 +4,7 @@ use catalog::error::SqlResult;
 use pg::{
     Value,
     eval::{SetCall, SetRows},
+    tree::{Expr, ExprKind},
 };
 use planner::plan::{ColumnId, FunctionScan};
 use table::spill::{RecordCursor, RowStore};
@@ -21,7 +22,10 @@ impl Operator for FunctionScanState {
 
     fn rescan(&mut self, node: NodeRef<FunctionScan>, execution: &mut Execution, _: Demand) -> SqlResult<()> {
         self.ordinality = 0;
-        self.calls.start(node.calls.iter().map(|(call, _)| call), execution)
+        if let [(only, _)] = &node.calls[..] {
+            return self.calls.start([only].into_iter(), execution);
+        }
+        self.calls.restart(node.calls.iter().map(|(call, _)| call), execution)
     }
 
     fn next(&mut self, node: NodeRef<FunctionScan>, execution: &mut Execution) -> SqlResult<bool> {
@@ -36,7 +40,8 @@ impl Operator for FunctionScanState {
 /// Set-returning calls that run side by side. A call that has ended gives NULL until all have ended.
 #[derive(Default)]
 pub(super) struct RunningCalls {
-    calls: Vec<Option<CallRows>>,
+    /// Each with whether it has ended.
+    calls: Vec<(CallRows, bool)>,
     row: Vec<Value>,
 }
 
@@ -44,7 +49,23 @@ impl RunningCalls {
     pub fn start<'a>(&mut self, calls: impl Iterator<Item = &'a SetCall>, execution: &mut Execution) -> SqlResult<()> {
         self.calls.clear();
         for call in calls {
-            self.calls.push(Some(CallRows::start(call, &mut self.row, execution)?));
+            self.calls.push((CallRows::start(call, false, &mut self.row, execution)?, false));
+        }
+        Ok(())
+    }
+
+    /// For ROWS FROM. As in PostgreSQL, a volatile call that reads no outer row runs once, and gives the same rows at each start.
+    fn restart<'a>(&mut self, calls: impl Iterator<Item = &'a SetCall>, execution: &mut Execution) -> SqlResult<()> {
+        let mut earlier = std::mem::take(&mut self.calls).into_iter();
+        for call in calls {
+            let reads_row = |part: &Expr| matches!(part.kind, ExprKind::Var(_) | ExprKind::SubColumn(_)).then_some(());
+            let runs_once =
+                call.expr().find(0, &mut |part, _| reads_row(part)).is_none() && pg::is_volatile(call.expr());
+            let rows = match earlier.next() {
+                Some((CallRows::Stored(store, _), _)) if runs_once => CallRows::Stored(store, RecordCursor::default()),
+                _ => CallRows::start(call, runs_once, &mut self.row, execution)?,
+            };
+            self.calls.push((rows, false));
         }
         Ok(())
     }
@@ -55,13 +76,11 @@ impl RunningCalls {
         registers: impl Iterator<Item = &'a [ColumnId]>,
         execution: &mut Execution,
     ) -> SqlResult<bool> {
-        for (call, columns) in self.calls.iter_mut().zip(registers) {
-            if let Some(rows) = call
-                && rows.next(&mut self.row, execution)?
-            {
+        for ((rows, has_ended), columns) in self.calls.iter_mut().zip(registers) {
+            if !*has_ended && rows.next(&mut self.row, execution)? {
                 execution.assign(columns, self.row.drain(..));
             } else {
-                *call = None;
+                *has_ended = true;
                 execution.set_null(columns);
             }
         }
@@ -70,7 +89,7 @@ impl RunningCalls {
 
     /// Some call has not ended.
     pub fn is_running(&self) -> bool {
-        self.calls.iter().any(Option::is_some)
+        self.calls.iter().any(|(_, has_ended)| !has_ended)
     }
 }
 
@@ -82,10 +101,10 @@ enum CallRows {
 }
 
 impl CallRows {
-    /// `row` is a buffer.
-    fn start(call: &SetCall, row: &mut Vec<Value>, execution: &mut Execution) -> SqlResult<Self> {
+    /// `stores`: whatever the function is. `row` is a buffer.
+    fn start(call: &SetCall, stores: bool, row: &mut Vec<Value>, execution: &mut Execution) -> SqlResult<Self> {
         let rows = call.start(execution).map_err(|error| execution.error(error))?;
-        let (must_be_stored, mut rows) = (rows.must_be_stored, CallRows::Computed(rows));
+        let (must_be_stored, mut rows) = (stores || rows.must_be_stored, CallRows::Computed(rows));
         if !must_be_stored {
             return Ok(rows);
         }
