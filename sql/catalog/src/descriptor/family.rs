@@ -67,12 +67,13 @@ pub struct Partition {
 
 impl Family {
     /// The rows of the table are still its rows, and in the same tables, in the later version `other`.
-    /// A new partition does not count. Nor does the end of a pending detach: it has waited for all users of that partition.
+    /// A new partition or inheritance child does not count.
+    /// Nor does the end of a pending detach: it has waited for all users of that partition.
     pub fn has_same_rows(&self, other: &Family) -> bool {
         let stays = |child: &u32| Some(*child) == self.detach_pending || other.children.contains(child);
         (&self.parents, &self.partitioned_by, &self.partition)
             == (&other.parents, &other.partitioned_by, &other.partition)
-            && (self.children == other.children || (self.partitioned_by.is_some() && self.children.iter().all(stays)))
+            && (self.children == other.children || self.children.iter().all(stays))
     }
 
     /// Statements on the table reach the same partitions or heirs in both versions.

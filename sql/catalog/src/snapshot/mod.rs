@@ -583,7 +583,7 @@ impl CatalogSnapshot {
         for id in BTreeSet::from_iter(touched) {
             let (change, is_indexed) = match (older.by_id.get(&id), self.by_id.get(&id)) {
                 (Some(old), Some(new)) if old.version != new.version => {
-                    if old.family.partitioned_by.is_some() && !old.family.has_same_children(&new.family) {
+                    if !old.family.has_same_children(&new.family) {
                         self.made_by.insert(id, ts);
                     }
                     (Change::between(old, new), new.has_index_beyond(old))
@@ -622,7 +622,7 @@ impl CatalogSnapshot {
     pub fn usable_from(&self, table: u32) -> Timestamp {
         self.histories.get(&table).map_or(Timestamp::ZERO, |history| history.changed_at)
     }
-    /// Whether a table was created after `ts`, or has got other partitions.
+    /// Whether a table was created after `ts`, or has got other partitions or inheritance children.
     pub fn is_created_since(&self, table: u32, ts: Timestamp) -> bool {
         self.made_by.get(&table).is_some_and(|made| *made > ts.max(self.known_from))
     }

@@ -144,8 +144,12 @@ impl<'a> Locks<'a> {
     }
 
     fn create_table(&mut self, create: &CreateTable) {
-        for parent in &create.parents {
-            self.catalog.relation(parent).into_iter().for_each(|parent| self.parent(parent));
+        let catalog = self.catalog;
+        for parent in create.parents.iter().filter_map(|name| catalog.relation(name).ok()) {
+            match parent.family.partitioned_by {
+                Some(_) => self.parent(parent),
+                None => self.add(parent.id, Mode::ShareUpdateExclusive),
+            }
         }
         self.referenced(&create.constraints);
     }
@@ -257,6 +261,9 @@ impl<'a> Locks<'a> {
                 AlterAction::Detach { partition, mode: DetachMode::Finalize } => {
                     self.named(partition, Mode::AccessExclusive);
                     self.defaults(table);
+                }
+                AlterAction::Inherit(parent) if let Ok(parent) = self.catalog.relation(parent) => {
+                    self.add(parent.id, Mode::ShareUpdateExclusive)
                 }
                 _ if let Some(other) = action.relative().and_then(|name| self.catalog.relation(name).ok()) => {
                     self.parent(table);
