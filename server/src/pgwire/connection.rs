@@ -128,6 +128,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         };
         match done {
             Err(Fault::Statement(error)) => {
+                self.session.fail_message(is_extended);
                 Box::pin(self.session.await_lock_release()).await;
                 self.statement_failed(is_extended, error)?;
             }

@@ -93,6 +93,43 @@ async fn bind_computes_no_row_and_a_write_has_the_snapshot_of_its_execute() {
 }
 
 #[tokio::test]
+async fn rows_have_the_time_zone_of_their_execute() {
+    let port = Port::open().await;
+    let mut session = port.session().await;
+    session.run("BEGIN; SET TimeZone = 'UTC'").await;
+    session.send(&[parse("", "SELECT to_timestamp(0)"), bind("p", "", &[], false), sync()].concat()).await;
+    session.until_ready().await;
+    session.run("SET TimeZone = 'Etc/GMT-2'").await;
+    session.send(&[execute("p", 0), sync()].concat()).await;
+    assert_eq!(session.until_ready().await[0].columns(), [Some("1970-01-01 02:00:00+02".to_owned())]);
+}
+
+#[tokio::test]
+async fn every_error_of_a_message_fails_the_transaction() {
+    let port = Port::open().await;
+    let mut session = port.session().await;
+    session.run("CREATE TABLE t (a int)").await;
+    session.send(&[parse("s", "SELECT 1"), sync()].concat()).await;
+    session.until_ready().await;
+    let insert = [parse("", "INSERT INTO t VALUES (1)"), bind("", "", &[], false), execute("", 0)].concat();
+    let faults = [
+        (parse("s", "SELECT 2"), "42P05"),
+        (bind("p", "s", &[], false).repeat(2), "42P03"),
+        (describe('X', "s"), "08P01"),
+    ];
+    for (fault, sqlstate) in faults {
+        for in_block in [false, true] {
+            session.run(if in_block { "BEGIN" } else { "" }).await;
+            session.send(&[&insert[..], &fault, &sync()].concat()).await;
+            let answer = session.until_ready().await;
+            assert_eq!(answer[answer.len() - 2].sqlstate(), sqlstate);
+            session.run("COMMIT").await;
+            assert!(session.rows("TABLE t").await.is_empty(), "{sqlstate}, in a block: {in_block}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn after_an_error_everything_up_to_sync_is_skipped() {
     let port = Port::open().await;
     let mut session = port.session().await;

@@ -24,9 +24,8 @@ use crate::{
 impl Session {
     /// Parse: prepares a statement; `""` is the unnamed one. `param_oids` may be shorter than the parameters; 0 is "find out".
     pub async fn parse(&mut self, name: &str, sql: &str, param_oids: &[u32]) -> SqlResult<()> {
-        let prepared = self.prepare(sql, param_oids);
-        let prepared = self.noting_failure(prepared)?;
-        self.keep_statement(name, prepared, None)
+        let kept = self.prepare(sql, param_oids).and_then(|prepared| self.keep_statement(name, prepared, None));
+        self.noting_failure(kept)
     }
 
     /// `said`: the PREPARE that names it.
@@ -41,6 +40,12 @@ impl Session {
         let named = (!name.is_empty()).then(|| self.named_now(said.unwrap_or(&prepared.sql), said.is_some()));
         self.statements.insert(name.to_owned(), Arc::new(Prepared { named, ..prepared }));
         Ok(())
+    }
+
+    /// Fails the open transaction for an error that the client is told, also one that the protocol itself has found in a message.
+    /// `is_extended`: the messages up to Sync are skipped.
+    pub fn fail_message(&mut self, is_extended: bool) {
+        self.fail(!is_extended);
     }
 
     /// An error of Parse, Bind or Describe fails the transaction too.
@@ -137,7 +142,11 @@ impl Session {
         result_formats: &[Format],
     ) -> SqlResult<()> {
         let bound = self.bound(statement, param_formats, params, result_formats);
-        let bound = self.noting_failure(bound)?;
+        let kept = bound.and_then(|bound| self.keep_portal(portal, bound));
+        self.noting_failure(kept)
+    }
+
+    fn keep_portal(&mut self, portal: &str, bound: Portal) -> SqlResult<()> {
         if !portal.is_empty() {
             if self.portals.contains_key(portal) {
                 return Err(SqlError::new(SqlState::DUPLICATE_CURSOR, format!("cursor \"{portal}\" already exists")));
@@ -264,6 +273,10 @@ impl Session {
             }
         } else {
             taken.resumed_rows = Some(0);
+            // Other statements may have changed the time zone or another format meanwhile.
+            if let Progress::Running(running) = &mut taken.progress {
+                running.shape = self.with_present_formats(&running.shape);
+            }
         }
         let runnable = self.transaction.check().and_then(|()| taken.check_runnable(portal));
         self.portals.insert(portal.to_owned(), taken);

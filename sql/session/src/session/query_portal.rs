@@ -137,14 +137,18 @@ impl Session {
         let (mut buffer, generation) = (RowBuffer::default(), self.settings.generation);
         self.read_rows(source, &mut most.map_or(i64::MAX, |most| most as i64), &mut buffer)?;
         if self.settings.generation != generation {
-            running.shape =
-                Arc::new(RowShape { types: running.shape.types.clone(), settings: self.settings.format.clone() });
+            running.shape = self.with_present_formats(&running.shape);
         }
         running.is_drained = source.is_at_end();
         if buffer.count > 0 {
             running.ready.push_back(self.client_rows(&source.query, buffer, &running.shape, formats)?);
         }
         Ok(())
+    }
+
+    /// The shape for the later rows of a result, which are shown by the session's present settings.
+    pub(super) fn with_present_formats(&self, shape: &RowShape) -> Arc<RowShape> {
+        Arc::new(RowShape { types: shape.types.clone(), settings: self.settings.format.clone() })
     }
 
     /// Moves over `left` rows, backward if that is negative, or until `buffer` is full. Sets `left` to the rest, or to 0 at the end.
