@@ -13,3 +13,7 @@ SELECT * FROM drawn(1) AS t (a bigint);
 ALTER SEQUENCE s RESTART;
 -- ROWS FROM runs only those functions again that read the outer row.
 SELECT * FROM generate_series(1, 3) n, ROWS FROM (drawn(2) AS (a bigint, b text), nextval('s'), drawn(n) AS (c bigint, d text));
+-- In FROM, a change of a setting of the SET clause holds for all rows of the call.
+CREATE FUNCTION tenants(n int) RETURNS SETOF text LANGUAGE sql SET app.tenant = '1' AS
+$$SELECT set_config('app.tenant', '7', true); SELECT current_setting('app.tenant') FROM generate_series(1, n)$$;
+SELECT tenant, count(*) FROM tenants(700) tenant GROUP BY 1;

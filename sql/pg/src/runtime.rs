@@ -72,6 +72,7 @@ pub(crate) trait Functions {
         function: u32,
         types: (&[u32], u32),
         arguments: &[Value],
+        is_in_from: bool,
     ) -> Result<Option<Box<dyn ValueStream>>>;
     /// The column types and the rows of a query that a built-in function runs.
     fn query(&self, runtime: &Runtime<'_>, text: &str) -> Result<(Vec<u32>, Rows)>;

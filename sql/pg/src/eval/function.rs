@@ -224,11 +224,18 @@ impl Function {
     }
 
     /// Starts a set-returning function of a user that computes its values on demand. `None`, and no call, for any other.
-    pub fn stream(&self, arguments: &[Value], runtime: &Runtime<'_>) -> Result<Option<Box<dyn ValueStream>>> {
+    pub fn stream(
+        &self,
+        arguments: &[Value],
+        is_in_from: bool,
+        runtime: &Runtime<'_>,
+    ) -> Result<Option<Box<dyn ValueStream>>> {
         match (&self.body, runtime.functions) {
             (Body::Routine(function), Some(functions)) if !self.skips(arguments) => {
                 runtime.activate();
-                functions.stream(runtime, *function, (&self.types, self.result), arguments).map_err(fifteen::worded)
+                functions
+                    .stream(runtime, *function, (&self.types, self.result), arguments, is_in_from)
+                    .map_err(fifteen::worded)
             }
             _ => Ok(None),
         }

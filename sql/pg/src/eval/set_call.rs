@@ -69,7 +69,7 @@ impl SetCall {
             Program::Set(function, arguments) => {
                 let arguments =
                     arguments.iter().map(|argument| argument.eval(environment)).collect::<Result<Vec<_>>>()?;
-                match function.stream(&arguments, environment.runtime())? {
+                match function.stream(&arguments, self.is_in_from, environment.runtime())? {
                     Some(stream) => {
                         let batch_size = if self.is_in_from { FUNCTION_BATCH } else { 1 };
                         Source::Stream { stream: Some(stream), batch_size, batch: vec::IntoIter::default() }

@@ -80,8 +80,11 @@ impl Functions for UserFunctions {
         function: u32,
         (types, gives): (&[u32], u32),
         arguments: &[Value],
+        is_in_from: bool,
     ) -> Result<Option<Box<dyn ValueStream>>> {
         let known = runtime.host().statements().and_then(|_| runtime.names()?.catalog().function(function));
+        // In FROM the SET clause holds for the whole call, and so does what the body makes of these settings.
+        let known = known.filter(|known| !is_in_from || known.config.is_empty());
         let Some(known) = known.filter(|known| known.lang == SQL && !extensions::is_native(function)) else {
             return Ok(None);
         };
