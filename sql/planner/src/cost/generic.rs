@@ -74,8 +74,15 @@ pub fn is_generic_as_good(generic: &Plan, custom: &Plan) -> bool {
             && generic.root.estimate.total <= custom.root.estimate.total + planning)
 }
 
-/// The plan calls a function of a user elsewhere than in the bounds of a scan, which are computed only when the scan starts.
+/// The plan calls a function of a user elsewhere than in the bounds of a scan that starts once.
 pub fn calls_users_for_each_row(plan: &Plan) -> bool {
+    let subplans = plan.subplans.iter().map(|subplan| (&subplan.root, &subplan.outer_columns));
+    let mut others = subplans.chain(plan.ctes.iter().map(|cte| (&cte.root, &cte.outer_columns)));
+    repeats_user_call(&plan.root, false) || others.any(|(root, outer)| repeats_user_call(root, !outer.is_empty()))
+}
+
+/// `restarts`: the node starts again for each row of another one.
+fn repeats_user_call(node: &Node, restarts: bool) -> bool {
     let calls_users = |expr: &Expr| {
         let call = expr.find(0, &mut |part, _| match &part.kind {
             ExprKind::Func(call) => pg::oids::object_of(call.oid),
@@ -83,8 +90,15 @@ pub fn calls_users_for_each_row(plan: &Plan) -> bool {
         });
         call.is_some()
     };
-    plan.nodes().into_iter().any(|node| match &*node.kind {
-        NodeKind::Scan(scan) => scan.filter.iter().any(|condition| calls_users(condition.expr())),
+    let repeats = match &*node.kind {
+        NodeKind::Scan(scan) if !restarts => scan.filter.iter().any(|condition| calls_users(condition.expr())),
         _ => node.exprs().into_iter().any(calls_users),
-    })
+    };
+    let loops = matches!(*node.kind, NodeKind::NestedLoop(_) | NodeKind::RecursiveUnion(_));
+    repeats
+        || node
+            .inputs()
+            .into_iter()
+            .enumerate()
+            .any(|(at, input)| repeats_user_call(input, restarts || (loops && at > 0)))
 }

@@ -60,7 +60,12 @@ async fn statements_that_differ_in_their_literals_share_a_plan() {
 async fn a_function_of_a_parameter_is_planned_again_only_where_it_would_run_for_each_row() {
     let (gateway, mut session) = start().await;
     let join = "PREPARE q(int) AS SELECT name FROM pet JOIN owner ON owner.id = pet.owner WHERE";
-    for (condition, expected) in [("pet.owner = decoded($1)", 0), ("pet.owner = $1 AND pet.id + 1 > decoded($1)", 5)] {
+    let conditions = [
+        ("pet.owner = decoded($1)", 0),
+        ("pet.owner = $1 AND pet.id + 1 > decoded($1)", 5),
+        ("pet.owner = $1 AND (SELECT count(*) FROM pet p WHERE p.owner = decoded($1) AND p.id >= pet.id) > 0", 5),
+    ];
+    for (condition, expected) in conditions {
         rows(&mut session, &format!("DEALLOCATE ALL; {join} {condition}")).await.unwrap();
         plans(&gateway, &mut session, "EXECUTE q(#)", 1..10).await;
         assert_eq!(plans(&gateway, &mut session, "EXECUTE q(#)", 10..15).await, expected, "{condition}");
