@@ -289,7 +289,7 @@ impl Session {
         if !portal.plan.tables.is_empty() && self.transaction.open().is_some_and(|open| open.needs_safe_snapshot()) {
             self.take_safe_snapshot().boxed().await?;
         }
-        let (mut early_snapshot, mut bound) = (None, BoundPlan::default());
+        let mut bound = BoundPlan::default();
         loop {
             let (catalog, mut entered) = self.enter(portal)?;
             if entered == Entered::Yes
@@ -314,8 +314,8 @@ impl Session {
                 }
                 Entered::Blocked(table, mode) => (table, mode),
             };
-            if !single && let Some(ts) = Box::pin(self.snapshot_before_wait()).await? {
-                early_snapshot = Some(ts);
+            if !single {
+                Box::pin(self.snapshot_before_wait()).await?;
             }
             let ask = self.ask(&portal.prepared.sql);
             Box::pin(self.wait_for_table(wanted, &ask)).await?;
@@ -324,12 +324,6 @@ impl Session {
                 self.rollback();
                 self.open(false)?;
             }
-        }
-        // Nothing was read yet, so a snapshot that cannot read the tables is replaced.
-        if let Some(ts) = early_snapshot {
-            let catalog = self.snapshot();
-            let is_newer = |id: u32| catalog.is_replaced_since(id, ts) || catalog.is_created_since(id, ts);
-            self.open(false)?.unread |= portal.plan.tables.iter().any(|(id, _)| is_newer(*id));
         }
         if let Some(named) = &portal.prepared.named {
             let is_generic = bound.plan.as_ref().is_none_or(|plan| plan.is_generic);
