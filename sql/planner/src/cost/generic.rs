@@ -94,6 +94,7 @@ fn repeats_user_call(node: &Node, restarts: bool) -> bool {
         NodeKind::Scan(scan) if !restarts => scan.filter.iter().any(|condition| calls_users(condition.expr())),
         _ => node.exprs().into_iter().any(calls_users),
     };
+    let restarts = restarts && !(matches!(*node.kind, NodeKind::Materialize(_)) && node.outer_columns.is_empty());
     let loops = matches!(*node.kind, NodeKind::NestedLoop(_) | NodeKind::RecursiveUnion(_));
     repeats
         || node
