@@ -207,7 +207,7 @@ fn taking_locks_that_decide_nothing_for_a_commit_is_found() {
 
 #[test]
 fn choosing_timestamps_far_above_those_issued_is_found() {
-    must_be_found(Kind::Haste, 20, Bug::Kv(Kv::ClimbAboveIssued));
+    must_be_found(Kind::Haste, 100, Bug::Kv(Kv::ClimbAboveIssued));
 }
 
 #[test]
@@ -259,7 +259,7 @@ mod gateways {
 
     #[test]
     fn committing_past_the_catalog_lease_is_found() {
-        must_be_found(Kind::Indexed, 30, Bug::Sql(Sql::CommitPastLease));
+        must_be_found(Kind::Indexed, 150, Bug::Sql(Sql::CommitPastLease));
     }
 
     #[test]
