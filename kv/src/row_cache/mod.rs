@@ -37,7 +37,7 @@ use raftstore::engine::WriteOp;
 use smallvec::SmallVec;
 
 pub use segment::Segment;
-use segment::{PREFETCH_KEYS, Pruning};
+use segment::{PREFETCH_KEYS, TombstonePruning};
 
 use crate::{
     codec,
@@ -145,9 +145,9 @@ impl RowCache {
         self.bytes < self.capacity() / 8 * 7
     }
 
-    fn pruning(&self, read_ts: Timestamp) -> Pruning {
+    fn pruning(&self, read_ts: Timestamp) -> TombstonePruning {
         let before = Timestamp::new(read_ts.physical_ms().saturating_sub(TOMBSTONE_LIFETIME_MS), 0);
-        Pruning { before, least_rows: self.limits.rows.div_ceil(4) }
+        TombstonePruning { before, least_rows: self.limits.rows.div_ceil(4) }
     }
 
     fn holding(&self, key: &[u8]) -> Option<&Segment> {

@@ -109,7 +109,7 @@ pub(super) fn prefetch(group: &[(&Bytes, Option<&Segment>)]) {
 
 /// Which tombstones, the entries of deleted keys, a segment gives up.
 #[derive(Clone, Copy)]
-pub(super) struct Pruning {
+pub(super) struct TombstonePruning {
     /// Only older tombstones go.
     pub before: Timestamp,
     /// Fewer tombstones are not worth it.
@@ -232,7 +232,7 @@ impl Segment {
     }
 
     /// Removes old tombstones, and raises the horizon to the newest of them.
-    pub(super) fn prune(&mut self, Pruning { before, least_rows }: Pruning) {
+    pub(super) fn prune(&mut self, TombstonePruning { before, least_rows }: TombstonePruning) {
         let tombstones = || self.rows.iter().filter(|row| row.is_tombstone_before(before));
         if tombstones().count() < least_rows {
             return;
@@ -295,7 +295,7 @@ impl Segment {
     pub(super) fn scan(
         &self,
         rest: &mut KeyRange,
-        (ts, pruning): (Timestamp, Pruning),
+        (ts, pruning): (Timestamp, TombstonePruning),
         reverse: bool,
         mut accept: impl FnMut(&[u8], &[u8]) -> bool,
     ) -> ScanStop {

@@ -21,7 +21,7 @@ use crate::{
 
 /// Misses that wait for their fills. Later ones are dropped: a key that matters is missed again.
 const MAX_QUEUED: usize = 64;
-/// The rows of one request that may cause a fill.
+/// The rows or spans of one request that may cause a fill.
 pub(super) const MISSES_OF_A_REQUEST: usize = 4;
 /// Segments that are read ahead for one miss: about a millisecond of work.
 const READ_AHEAD_SEGMENTS: usize = 32;
@@ -29,7 +29,7 @@ const READ_AHEAD_SEGMENTS: usize = 32;
 const MAX_SEGMENTS: usize = 2048;
 
 /// Keys that a read has not found in the row cache.
-struct Miss {
+struct CacheMiss {
     target: Target,
     first: Bytes,
     last: Bytes,
@@ -40,7 +40,7 @@ struct Miss {
 /// The misses of a store, oldest first.
 #[derive(Default)]
 pub(super) struct FillQueue {
-    misses: VecDeque<Miss>,
+    misses: VecDeque<CacheMiss>,
     /// A task takes them.
     has_task: bool,
 }
@@ -60,7 +60,12 @@ impl Call<'_> {
         drop(cache);
         let mut queue = caches.fills.lock();
         if queue.misses.len() < MAX_QUEUED {
-            queue.misses.push_back(Miss { target: self.target, first, last: Bytes::copy_from_slice(last), read_ts });
+            queue.misses.push_back(CacheMiss {
+                target: self.target,
+                first,
+                last: Bytes::copy_from_slice(last),
+                read_ts,
+            });
         }
         if !std::mem::replace(&mut queue.has_task, true) {
             drop(queue);
@@ -79,7 +84,7 @@ fn drain(caches: &Caches, store: &dyn RegionStore) {
     while let Some(miss) = next() {
         caches.rebalance();
         if let Some(region) = store.leased(&miss.target) {
-            let fill = Fill { caches, store, miss: &miss, region: &region.range };
+            let fill = CacheFill { caches, store, miss: &miss, region: &region.range };
             fill.read_ahead();
             fill.missed_keys();
         }
@@ -87,14 +92,14 @@ fn drain(caches: &Caches, store: &dyn RegionStore) {
 }
 
 /// The work for one miss. A fault of the engine only ends it: the reads that meet the fault report it.
-struct Fill<'a> {
+struct CacheFill<'a> {
     caches: &'a Caches,
     store: &'a dyn RegionStore,
-    miss: &'a Miss,
+    miss: &'a CacheMiss,
     region: &'a KeyRange,
 }
 
-impl Fill<'_> {
+impl CacheFill<'_> {
     /// Narrows the gap that holds the first missed key from its start, within the key's index.
     fn read_ahead(&self) -> Option<()> {
         let (cache, first) = (&self.caches.rows, &self.miss.first);
@@ -111,7 +116,7 @@ impl Fill<'_> {
     }
 
     fn missed_keys(&self) -> Option<()> {
-        let (cache, Miss { first, last, .. }) = (&self.caches.rows, self.miss);
+        let (cache, CacheMiss { first, last, .. }) = (&self.caches.rows, self.miss);
         let missed = cache.read().first_missing(first, last)?;
         let mut start = self.start_around(&missed).unwrap_or(missed);
         for _ in 0..MAX_SEGMENTS {

@@ -15,6 +15,7 @@ use raftstore::RegionSnapshot;
 
 use super::{
     Call,
+    fill::MISSES_OF_A_REQUEST,
     read::{page_reply, reply, scan_refused, seen, spec},
 };
 use crate::{
@@ -31,8 +32,6 @@ use crate::{
 const MAX_SPANS: usize = 4096;
 /// The first size of an answer's buffer: that of a few dozen index entries.
 const FIRST_BYTES: usize = 2048;
-/// Spans of one request whose misses fill the row cache.
-const FILLING_SPANS: usize = 4;
 
 /// The pages of one request while they are read.
 struct Pages {
@@ -228,7 +227,7 @@ impl Call<'_> {
         })?;
         pages.missed_spans += 1;
         let is_short = pages.rows <= SHORT_SCAN_ROWS && pages.bytes < pages.spec.max_bytes && !pages.has_large_value;
-        if pages.uses_cache && is_short && pages.missed_spans <= FILLING_SPANS {
+        if pages.uses_cache && is_short && pages.missed_spans <= MISSES_OF_A_REQUEST {
             match &end {
                 PageEnd::Done => self.cache_span(&rest.start, &rest.end, spec.read_ts),
                 PageEnd::More(border) if spec.reverse => self.cache_span(border, &rest.end, spec.read_ts),
