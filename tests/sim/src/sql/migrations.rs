@@ -38,6 +38,7 @@ const CREATE: [&str; 7] = [
         IF TG_OP = 'INSERT' THEN INSERT INTO mirror VALUES (NEW.id); ELSE DELETE FROM mirror WHERE id = OLD.id; END IF;
         RETURN NULL; END $$",
 ];
+const LOCK_LEDGER: &str = "LOCK TABLE ledger IN ACCESS SHARE MODE";
 const MIRROR_ON: &str =
     "CREATE TRIGGER reflect AFTER INSERT OR DELETE ON ledger FOR EACH ROW EXECUTE FUNCTION reflect();
     INSERT INTO mirror SELECT id FROM ledger; UPDATE switch SET is_on = 1 WHERE id = 0";
@@ -76,7 +77,8 @@ impl Connection {
         self.block(statements, async {}).await.map(|()| !self.was_warned())
     }
 
-    /// The rows of several queries in one transaction.
+    /// The rows of several queries in one transaction. An older snapshot sees a rewritten table as empty (PostgreSQL manual, 13.6),
+    /// so readers of the ledger lock it before their first query.
     async fn read_together<const N: usize>(&mut self, queries: [&str; N]) -> Result<[Vec<Vec<i64>>; N], SqlError> {
         self.query("BEGIN ISOLATION LEVEL REPEATABLE READ").await?;
         let read = async {
@@ -186,12 +188,12 @@ impl Migrations {
         let defaults =
             format!("SELECT DISTINCT {} FROM ledger", column.map_or("0".to_owned(), |number| format!("c{number}")));
         let keys = ["ledger", "parts", "mirror"].map(|table| format!("SELECT id FROM {table} ORDER BY 1"));
-        let read =
-            connection.read_together([&keys[0], &keys[1], &keys[2], "SELECT is_on FROM switch", &defaults]).await;
+        let queries = [LOCK_LEDGER, &keys[0], &keys[1], &keys[2], "SELECT is_on FROM switch", &defaults];
+        let read = connection.read_together(queries).await;
         if read.as_ref().is_err_and(|error| error.sqlstate.0.starts_with("42")) {
             world.fail(format!("a gateway misses a part of the schema: {read:?}"));
         }
-        let [ledger, parts, mirror, switch, defaults] = read?;
+        let [_, ledger, parts, mirror, switch, defaults] = read?;
         let is_on = switch == [[1]];
         if parts != ledger || (is_on && mirror != ledger) || defaults.iter().any(|row| row[0] != column.unwrap_or(0)) {
             world.fail(format!(
@@ -249,8 +251,8 @@ impl Deeds for Migrations {
         let connection = client.connection()?;
         self.compare(connection, world).await?;
         let by_tag = "SELECT id, amount::bigint FROM ledger WHERE tag >= 0 AND tag < 1000000";
-        let [rows, mut indexed] =
-            connection.read_together(["SELECT id, amount::bigint FROM ledger ORDER BY 1", by_tag]).await?;
+        let [_, rows, mut indexed] =
+            connection.read_together([LOCK_LEDGER, "SELECT id, amount::bigint FROM ledger ORDER BY 1", by_tag]).await?;
         indexed.sort();
         let (found, notes) = (BTreeMap::from_iter(rows.iter().map(|row| (row[0], row[1]))), self.0.lock());
         world.count("operations judged", notes.rows.len() as u64);
