@@ -61,6 +61,14 @@ pub enum PdError {
 pub trait Pd: Send + Sync + 'static {
     /// A timestamp after every one handed out before the call. Coalesced: callers that wait share one request.
     async fn timestamp(&self) -> Result<Timestamp, PdError>;
+    /// A timestamp that nobody else gets and that PD issued some milliseconds ago, if one is at hand.
+    fn spare_timestamp(&self) -> Option<Timestamp> {
+        None
+    }
+    /// Whether [`Pd::timestamp`] has to ask another node.
+    fn is_remote(&self) -> bool {
+        false
+    }
     /// `count` consecutive ids nobody else gets; the first of them.
     async fn alloc_ids(&self, count: u32) -> Result<u64, PdError>;
     /// The region that holds `key`, and who leads it as far as PD knows.
@@ -114,8 +122,8 @@ pub trait Clock: MonotonicClock {
 pub trait Spawn: Send + Sync + 'static {
     /// Runs `task` to its end.
     fn spawn(&self, task: BoxFuture<'static, ()>);
-    /// The same at the caller's priority, for a task that only the caller waits for.
-    fn spawn_beside(&self, task: BoxFuture<'static, ()>) {
+    /// The same for the work of a large statement or a job, on threads where leases and short requests do not wait behind it.
+    fn spawn_bulk(&self, task: BoxFuture<'static, ()>) {
         self.spawn(task);
     }
     /// Runs work that computes or reads files, where it holds up no task.

@@ -45,6 +45,8 @@
 //! - **Old versions** go once nobody can read them: below PD's safe point every store refuses reads and prewrites, then the
 //!   locks that stand there are ended, then what is hidden is deleted through the log ([`gc`]). A client says which of its
 //!   transactions is the oldest, and that holds the safe point back.
+//! - **Overload**: writes are delayed while compaction or a follower is behind (`flow_control.rs`), and a node's background work takes
+//!   turns in batches ([`jobs`]).
 //! - **A lost answer** is asked for again: every request recognises its own traces. If the outcome of a commit can't be
 //!   learnt before the deadline it is reported as unknown, never as a failure ([`client::committer`]).
 //!
@@ -60,9 +62,11 @@ mod concurrency;
 pub mod deadlock;
 pub mod driver;
 mod error;
+mod flow_control;
 pub mod gc;
 #[cfg(test)]
 mod golden;
+pub mod jobs;
 pub mod latch;
 pub mod local;
 pub mod mvcc;
@@ -86,6 +90,8 @@ pub use client::{
 };
 pub use driver::{Clock, GatewayDoor, Pd, PdError, Reply, Rpc, RpcError, ScanChunk, ScanSink, Spawn, StoreScan};
 pub use error::Error;
+pub use flow_control::Replication;
+pub use jobs::{Job, JobKind, JobScheduler};
 pub use packed::PackedRows;
 pub use proto::wire::RowLockMode;
 /// Of a monotonic clock; `sql` measures its leases and time-outs with it.

@@ -11,6 +11,8 @@ use raftstore::{
     engine::{EngineError, Observer, Snapshot, SortedRecords},
 };
 
+use crate::Replication;
+
 /// A store that holds replicas of regions.
 #[async_trait]
 pub trait RegionStore: Send + Sync + 'static {
@@ -42,6 +44,10 @@ pub trait RegionStore: Send + Sync + 'static {
     async fn propose(&self, target: &Target, batch: Batch) -> Result<(), ProposeError>;
     /// Roughly the bytes that a range takes on this store's disk.
     fn approximate_bytes(&self, range: &KeyRange) -> Result<u64, EngineError>;
+    /// How far compaction is behind the writes, 0 to 100.
+    fn compaction_debt(&self) -> u32;
+    /// `None` for a region that is not led here.
+    fn replication(&self, region: RegionId) -> Option<Replication>;
     /// Builds a file for [`Batch::ingest`].
     fn sorted_file(&self, records: &SortedRecords<'_>) -> Result<Bytes, EngineError>;
     /// All replicas as they are at some time after the call, and a view of the store taken later, which proves nothing by itself.
@@ -59,6 +65,14 @@ impl RegionStore for StoreHandle {
     }
     fn approximate_bytes(&self, range: &KeyRange) -> Result<u64, EngineError> {
         StoreHandle::approximate_bytes(self, range)
+    }
+    fn compaction_debt(&self) -> u32 {
+        StoreHandle::compaction_debt(self)
+    }
+    fn replication(&self, region: RegionId) -> Option<Replication> {
+        let ReplicaStatus { committed, progress, .. } = self.status(region)?;
+        let following = progress.iter().filter(|peer| peer.active && !peer.needs_snapshot);
+        Some(Replication { committed, replicated: following.map(|peer| peer.matched).min()? })
     }
     fn sorted_file(&self, records: &SortedRecords<'_>) -> Result<Bytes, EngineError> {
         StoreHandle::sorted_file(self, records)

@@ -51,9 +51,21 @@ struct Window {
     primaries: Vec<Bytes>,
 }
 
+/// How many of the requests a gateway has to send.
+#[derive(Clone, Copy, Default)]
+pub enum Majority {
+    /// Two thirds of all.
+    #[default]
+    TwoThirds,
+    /// A third more than any other gateway. For timestamps: a busy leader asks for those of other gateways' commits too.
+    Relative,
+}
+
 /// Counts the short requests of one region during one leadership.
 #[derive(Default)]
 pub struct Tally {
+    /// What decides the affinity.
+    pub majority: Majority,
     window: Window,
     decided: Option<(Instant, Affinity)>,
     term: Option<Term>,
@@ -79,8 +91,12 @@ impl Window {
         }
     }
 
-    fn affinity(self) -> Affinity {
-        let gateway = self.gateways.iter().find(|(_, count)| count * 3 >= self.requests * 2);
+    fn affinity(self, majority: Majority) -> Affinity {
+        let leads = |(store, count): &&(StoreId, u64)| match majority {
+            Majority::TwoThirds => count * 3 >= self.requests * 2,
+            Majority::Relative => self.gateways.iter().all(|(other, theirs)| other == store || count * 3 >= theirs * 4),
+        };
+        let gateway = self.gateways.iter().find(leads);
         let mostly_span = self.primaries.len() == PRIMARIES && self.spanning * 2 >= self.commits;
         Affinity {
             gateway_store: gateway.map_or(0, |(store, _)| store.0),
@@ -105,7 +121,7 @@ impl Tally {
             return false;
         }
         // Regions with commits are reported with every heartbeat, so new primary keys are no news.
-        let (before, affinity) = (self.current(now).map(|known| known.gateway_store), window.affinity());
+        let (before, affinity) = (self.current(now).map(|known| known.gateway_store), window.affinity(self.majority));
         let is_news = before != Some(affinity.gateway_store);
         self.decided = Some((now, affinity));
         is_news
@@ -153,6 +169,15 @@ mod tests {
         assert!(window(&mut tally, 70, &[40, 60]));
         assert_eq!(gateway(&mut tally, 73), Some(0));
         assert_eq!(tally.affinity(at(73), Term(7)), None, "another leadership begins anew");
+    }
+
+    #[test]
+    fn a_relative_majority_needs_a_clear_lead() {
+        for (counts, gateway) in [([30, 45, 15], 2), ([40, 45, 15], 0)] {
+            let mut tally = Tally { majority: Majority::Relative, ..Tally::default() };
+            assert!(window(&mut tally, 0, &counts));
+            assert_eq!(tally.affinity(at(3), Term(1)).unwrap().gateway_store, gateway);
+        }
     }
 
     #[test]

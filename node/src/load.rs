@@ -162,8 +162,12 @@ impl LoadMeter {
     /// PD has given a gateway `count` timestamps.
     pub fn count_timestamps(&self, now: Instant, gateway: StoreId, count: u32) {
         let request = affinity::Request { gateway, count: count.into(), commit: None };
-        if self.shard(PD_REGION).lock().entry(PD_REGION).or_default().tally.count(now, &request, LEAST_TIMESTAMPS_PER_S)
-        {
+        let mut shard = self.shard(PD_REGION).lock();
+        let tally = &mut shard.entry(PD_REGION).or_default().tally;
+        tally.majority = affinity::Majority::Relative;
+        let is_news = tally.count(now, &request, LEAST_TIMESTAMPS_PER_S);
+        drop(shard);
+        if is_news {
             self.news.lock().insert(PD_REGION);
         }
     }

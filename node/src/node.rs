@@ -378,8 +378,8 @@ impl Node {
         self.drivers.spawn.spawn(Box::pin(heartbeat.listen()));
         self.drivers.spawn.spawn(Box::pin(running.public_kv.eventual.clone().carry()));
         let (role, client, clock) = (running.role.clone(), running.client.clone(), self.drivers.clock.clone());
-        self.drivers.spawn.spawn(Box::pin(GcRounds { role, client, clock }.run()));
-        self.drivers.spawn.spawn(Box::pin(running.old_versions.clone().run()));
+        self.drivers.spawn.spawn_bulk(Box::pin(GcRounds { role, client, clock }.run()));
+        self.drivers.spawn.spawn_bulk(Box::pin(running.old_versions.clone().run()));
         self.drivers.spawn.spawn(Box::pin(running.door.service.clone().keep_resolving()));
         self.drivers.spawn.spawn(Box::pin(self.clone().look_around()));
     }

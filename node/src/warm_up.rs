@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use kv::{Client, Clock, Service, Spawn};
+use kv::{Client, Clock, JobKind, Service, Spawn};
 use parking_lot::Mutex;
 use proto::{Region, StoreId};
 use raftstore::Instant;
@@ -16,13 +16,12 @@ const WAIT_AT_MOST: Duration = Duration::from_secs(5);
 /// PD has ended an operator of this age.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(30);
 
-/// One node's warm-ups. They run one at a time, and take half a core at most.
+/// One node's warm-ups. Each is a background job.
 pub struct WarmUp {
     service: Service,
     client: Client,
     clock: Arc<dyn Clock>,
     spawn: Arc<dyn Spawn>,
-    turn: tokio::sync::Mutex<()>,
     /// By operator: when its warm-up began, and whether that has ended.
     ahead: Mutex<BTreeMap<u64, (Instant, bool)>>,
 }
@@ -30,7 +29,7 @@ pub struct WarmUp {
 impl WarmUp {
     /// For the blocks of `service`.
     pub fn new(service: Service, client: Client, clock: Arc<dyn Clock>, spawn: Arc<dyn Spawn>) -> Arc<Self> {
-        Arc::new(WarmUp { service, client, clock, spawn, turn: tokio::sync::Mutex::default(), ahead: Mutex::default() })
+        Arc::new(WarmUp { service, client, clock, spawn, ahead: Mutex::default() })
     }
 
     /// Whether the operator's transfer to `store` has to wait. The first call begins the warm-up.
@@ -55,7 +54,7 @@ impl WarmUp {
             return;
         }
         let (this, region) = (Arc::clone(self), Arc::clone(region));
-        self.spawn.spawn(Box::pin(async move {
+        self.spawn.spawn_bulk(Box::pin(async move {
             if let Err(error) = this.run(&region, store).await {
                 tracing::debug!(%error, "a new leader did not build its column blocks");
             }
@@ -64,12 +63,14 @@ impl WarmUp {
     }
 
     async fn run(&self, region: &Arc<Region>, store: StoreId) -> Result<(), kv::Error> {
-        let _turn = self.turn.lock().await;
-        for (range, pushdown) in self.service.blocks_in(&region.range) {
-            let begun = self.clock.now();
-            self.client.build_blocks_on(store, region, range, pushdown).await?;
-            self.clock.sleep(self.clock.now().since(begun)).await;
+        let blocks = self.service.blocks_in(&region.range);
+        let job = self.client.jobs().start(JobKind::ColumnBlocks, region.range.start.clone(), blocks.len() as u64);
+        for (range, pushdown) in blocks {
+            if let Err(error) = job.batch(self.client.build_blocks_on(store, region, range, pushdown)).await {
+                return job.end(Err(error));
+            }
+            job.advance(1);
         }
-        Ok(())
+        job.end(Ok(()))
     }
 }

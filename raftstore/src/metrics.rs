@@ -73,6 +73,7 @@ pub struct Metrics {
     pub(crate) log_regions: Histogram,
     pub(crate) log_bytes: Histogram,
     pub(crate) slow_score: IntGauge,
+    pub(crate) compaction_debt: IntGauge,
     pub(crate) disk_room: IntGauge,
     pub(crate) apply_seconds: Histogram,
     pub(crate) applied_entries: [IntCounter; 2],
@@ -123,6 +124,8 @@ impl Metrics {
             log_regions: made.histogram("log_write_regions", "Regions in one write of the Raft log.", COUNTS),
             log_bytes: made.histogram("log_write_bytes", "Bytes of entries in one write of the Raft log.", BYTES),
             slow_score: made.gauge("slow_score", "How slow the log's disk is, 0 to 100; from 50 on others lead."),
+            compaction_debt: made
+                .gauge("compaction_debt", "How far compaction is behind, 0 to 100; above 0 writes are delayed."),
             disk_room: made.gauge(
                 "disk_room",
                 "0: enough. 1: below the reserve, others lead. 2: nearly none, nothing is appended.",

@@ -27,11 +27,15 @@ use node::Node;
 use parking_lot::Mutex;
 use raftstore::engine::rocks::RocksOptions;
 use serde::Deserialize;
+use table::memory::Pressure;
 
 /// Below this the fixed needs of a node leave nothing to share.
 const LEAST_BYTES: usize = 512 << 20;
 /// Growing transactions are refused from so many eighths of the limit on. The rest is for what grows between two checks.
 const REFUSE_AT_EIGHTHS: usize = 7;
+
+/// Large statements grow in turns from so many eighths of the limit on, without the caches. The pressure is critical from the second number on.
+const PRESSURE_AT_EIGHTHS: (usize, usize) = (3, 5);
 
 /// Between two checks by [`watch`].
 const WATCH_PAUSE: Duration = Duration::from_millis(250);
@@ -116,9 +120,9 @@ impl Budget {
         self.bytes / 8 / self.nodes
     }
 
-    /// From now on growing transactions get 53200 near the limit, after `node` has dropped its column blocks and its row cache.
+    /// From now on large statements grow in turns while memory is short. They get 53200 near the limit, after `node` has dropped its column blocks and its row cache.
     pub fn enforce(self, node: &Arc<Node>) {
-        PROCESS.refuse_at.store(self.bytes / 8 * REFUSE_AT_EIGHTHS, Ordering::Relaxed);
+        PROCESS.limit.store(self.bytes, Ordering::Relaxed);
         PROCESS.nodes.lock().push(Arc::downgrade(node));
         table::memory::measure_with(&PROCESS);
     }
@@ -133,11 +137,11 @@ pub async fn watch() {
 }
 
 struct Process {
-    refuse_at: AtomicUsize,
+    limit: AtomicUsize,
     nodes: Mutex<Vec<Weak<Node>>>,
 }
 
-static PROCESS: Process = Process { refuse_at: AtomicUsize::new(usize::MAX), nodes: Mutex::new(Vec::new()) };
+static PROCESS: Process = Process { limit: AtomicUsize::new(usize::MAX), nodes: Mutex::new(Vec::new()) };
 
 /// Resident bytes of the process, without pages of files such as the binary. 0 without `/proc`.
 pub fn resident_bytes() -> usize {
@@ -146,7 +150,29 @@ pub fn resident_bytes() -> usize {
     kib.unwrap_or(0usize) << 10
 }
 
+impl Process {
+    /// So many eighths of the limit, in bytes.
+    fn eighths(&self, count: usize) -> usize {
+        self.limit.load(Ordering::Relaxed) / 8 * count
+    }
+
+    fn services(&self) -> Vec<kv::Service> {
+        self.nodes.lock().iter().filter_map(|node| node.upgrade()?.kv_service().cloned()).collect()
+    }
+}
+
 impl table::memory::Meter for Process {
+    fn pressure(&self, more: usize) -> (Pressure, usize) {
+        let caches = self.services().iter().map(|service| service.block_bytes() + service.row_cache_bytes()).sum();
+        let used = resident_bytes().saturating_sub(caches);
+        let pressure = match used.saturating_add(more) {
+            after if after >= self.eighths(PRESSURE_AT_EIGHTHS.1) => Pressure::Critical,
+            after if after >= self.eighths(PRESSURE_AT_EIGHTHS.0) => Pressure::High,
+            _ => Pressure::Low,
+        };
+        (pressure, used)
+    }
+
     #[allow(unsafe_code)]
     fn thread_bytes(&self) -> i64 {
         thread_local! {
@@ -160,7 +186,7 @@ impl table::memory::Meter for Process {
     }
 
     fn lacks(&self, more: usize) -> bool {
-        let Some(room) = self.refuse_at.load(Ordering::Relaxed).checked_sub(more) else { return true };
+        let Some(room) = self.eighths(REFUSE_AT_EIGHTHS).checked_sub(more) else { return true };
         let lacks_after_purge = || {
             purge();
             resident_bytes() > room
@@ -168,9 +194,7 @@ impl table::memory::Meter for Process {
         if resident_bytes() <= room || !lacks_after_purge() {
             return false;
         }
-        for node in self.nodes.lock().iter().filter_map(Weak::upgrade) {
-            node.kv_service().into_iter().for_each(kv::Service::drop_caches);
-        }
+        self.services().iter().for_each(kv::Service::drop_caches);
         lacks_after_purge()
     }
 }

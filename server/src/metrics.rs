@@ -62,6 +62,11 @@ fn process(look: &Look, server: &Server) {
         "Memory of the row cache.",
         server.node.kv_service().map_or(0, kv::Service::row_cache_bytes) as u64,
     );
+    look.counter(
+        "write_delay_milliseconds_total",
+        "Time by which writes were delayed because compaction or a follower was behind.",
+        server.node.kv_service().map_or(0, kv::Service::write_delay_ms),
+    );
     if let Some(subject) = server.tls.as_ref().and_then(|tls| tls.subject()) {
         look.gauge("certificate_expiry_timestamp_seconds", "When node.crt expires.", subject.expires as u64);
     }

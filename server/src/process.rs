@@ -46,6 +46,9 @@ use crate::{
 /// The node is not ready when PD has not renewed its catalog lease for so long. An election of PD's leader fits in.
 const LEASE_AGE_MAX: Duration = Duration::from_millis(4500);
 
+/// PostgreSQL's default of `superuser_reserved_connections`.
+const RESERVED_CONNECTIONS: usize = 3;
+
 /// Sessions in a transaction get this long to end by themselves when the node drains.
 const SESSION_GRACE: Duration = Duration::from_secs(5);
 
@@ -103,6 +106,7 @@ impl Server {
         };
         let door = SqlDoor::new(DoorConfig {
             max_connections: settings.max_connections,
+            reserved_connections: RESERVED_CONNECTIONS.min(settings.max_connections - 1),
             startup_deadline: lobby::DEADLINE,
             tls: sql_tls,
             tls_required: settings.security.sql_tls_required,
@@ -128,7 +132,7 @@ impl Server {
             engine,
             log,
             runner: threads.clone(),
-            rpc: Arc::new(GrpcRpc::new(channels)),
+            rpc: Arc::new(GrpcRpc::new(channels, tasks.clone())),
             frames: streams.clone(),
             clock,
             spawn: Arc::new(tasks.clone()),
@@ -157,15 +161,15 @@ impl Server {
 
     fn serve(self: Arc<Self>, ports: Ports) {
         let Ports { grpc, sql, http } = ports;
-        let (services, stopping) =
-            (Services { node: self.node.clone(), door: self.door.clone() }, self.stopping.subscribe());
-        let tls = self.tls.clone();
+        let services = Services { node: self.node.clone(), door: self.door.clone(), tasks: self.tasks.clone() };
+        let (stopping, tls) = (self.stopping.subscribe(), self.tls.clone());
         self.tasks.run("gRPC port", async move {
             if let Err(error) = server::serve(services, grpc, tls, stopping).await {
                 tracing::error!(%error, "the gRPC port is closed");
             }
         });
         self.tasks.run("SQL port", self.door.clone().serve(sql));
+        self.tasks.run("statement probe", self.door.clone().probe());
         self.tasks.run("HTTP port", http::serve(self.clone(), http));
     }
 
@@ -223,6 +227,7 @@ impl Server {
         if gateway.lease_age().is_none_or(|age| age > LEASE_AGE_MAX) {
             return Err("cut off: PD has not renewed this node's catalog lease");
         }
+        self.door.readiness()?;
         match self.node.store_handle().statuses().iter().any(|replica| replica.view.lost_quorum) {
             true => Err("no quorum: too few replicas answer for a region that this node has led"),
             false => Ok(()),
@@ -244,6 +249,7 @@ impl Server {
         self.door.drain(SESSION_GRACE).await;
         self.node.drain(LEADER_GRACE).await;
         self.stop();
+        self.tasks.end_bulk().await;
         tracing::info!(address, "the node has stopped");
     }
 
@@ -258,7 +264,9 @@ impl Server {
 fn query_engines(settings: &NodeSettings, data_dir: &DataDir) -> anyhow::Result<(columnar::Engine, SpillSpace)> {
     static SPACE: OnceLock<SpillSpace> = OnceLock::new();
     let background = background::runtime(session::THREAD_STACK_BYTES).context("starting background threads")?;
-    let limits = Limits { folder: Some(data_dir.spill()?), background: Some(background), ..Limits::default() };
+    let bulk = background::bulk_runtime(session::THREAD_STACK_BYTES).context("starting threads for bulk work")?;
+    let folder = Some(data_dir.spill()?);
+    let limits = Limits { folder, foreground: Some(bulk), background: Some(background), ..Limits::default() };
     let space = SPACE.get_or_init(|| SpillSpace::new(settings.memory.queries(), limits.folder.clone()));
     Ok((columnar::Engine::new(limits), space.clone()))
 }

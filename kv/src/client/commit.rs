@@ -27,7 +27,7 @@ use crate::{Error, Reply, error::Refusal, planted::Planted};
 
 use super::{
     COMMIT_MEMORY, Client, KnownReads, Route,
-    backoff::{Backoff, patience, patience_for},
+    backoff::{Backoff, MANY_KEYS, patience, patience_for},
     committer::{Committer, Effect, Event, Protocol, Repeat, Run, SendId},
     conflicts::commit_horizon,
     held::Proof,
@@ -66,6 +66,8 @@ pub(crate) struct CommitJob {
     /// These locks have stood after `floor` was issued, so their next owner reads above it. A commit at one above `floor` then needs no
     /// other proof: that owner sees it, or has read first and so made this timestamp impossible.
     pub(crate) only_above_floor: bool,
+    /// PD was not asked for `floor`: each leader asks before it prewrites.
+    pub(crate) leader_takes_floor: bool,
     /// Of a serializable transaction.
     pub(crate) reads: Reads,
     /// What stores had told before `floor` was taken.
@@ -132,6 +134,17 @@ impl Reads {
             tracked.end(outcome.as_ref().ok().copied());
         }
         outcome
+    }
+}
+
+impl Client {
+    /// Whether a commit of these sorted writes leaves the request to PD to their leader. That saves a round trip when the leader
+    /// is PD, and costs nothing otherwise, as long as one leader has all keys.
+    pub(super) fn leader_should_ask_pd(&self, mutations: &[Mutation]) -> bool {
+        let (Some(first), Some(last)) = (mutations.first(), mutations.last()) else { return false };
+        self.inner.pd.is_remote()
+            && mutations.len() < MANY_KEYS
+            && self.inner.regions.read().locate(&first.key).is_some_and(|route| route.region.range.contains(&last.key))
     }
 }
 
@@ -404,6 +417,7 @@ impl Job {
             snapshot_ts: self.job.reads.snapshot.0,
             validated_ts: validated.map_or(0, |ts| ts.0),
             only_above_floor: self.job.only_above_floor,
+            leader_takes_floor: self.job.leader_takes_floor,
             newest_reads: self.job.known.get(&route.store).copied(),
             ..PrewriteRequest::default()
         };
@@ -512,6 +526,12 @@ impl Job {
         response.error.map_or(Ok(None), |error| Err(unexpected(Refusal::from(error))))
     }
 
+    /// Starts what is left to do after the outcome is known.
+    fn spawn(&self, task: BoxFuture<'static, ()>) {
+        let spawn = &self.job.client.inner.spawn;
+        if self.keys.len() >= MANY_KEYS { spawn.spawn_bulk(task) } else { spawn.spawn(task) }
+    }
+
     fn roll_back(self: &Arc<Self>, runs: Vec<Run>) {
         let job = self.clone();
         let task = async move {
@@ -524,7 +544,7 @@ impl Job {
                 }
             }
         };
-        self.job.client.inner.spawn.spawn(task.boxed());
+        self.spawn(task.boxed());
     }
 
     async fn roll_back_all(&self, run: Run, deadline: Deadline) -> Result<(), Error> {
@@ -545,7 +565,7 @@ impl Job {
                 tracing::info!(start_ts = %job.job.start_ts, %error, "locks are left to be resolved");
             }
         };
-        self.job.client.inner.spawn.spawn(task.boxed());
+        self.spawn(task.boxed());
     }
 
     async fn commit_runs(&self, runs: Vec<Run>, commit_ts: Timestamp) -> Result<(), Error> {

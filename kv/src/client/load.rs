@@ -105,7 +105,7 @@ impl Client {
         work: impl Future<Output = Result<(), Error>> + Send + 'static,
     ) -> BoxFuture<'static, Result<(), Error>> {
         let (done, outcome) = oneshot::channel();
-        self.inner.spawn.spawn(work.map(|result| drop(done.send(result))).boxed());
+        self.inner.spawn.spawn_bulk(work.map(|result| drop(done.send(result))).boxed());
         outcome.map(|sent| sent.unwrap_or_else(|_| Err(Error::Unavailable("this node is stopping".into())))).boxed()
     }
 

@@ -13,6 +13,7 @@
 
 mod backoff;
 mod buffer;
+mod cleanup;
 mod commit;
 pub mod committer;
 pub(crate) mod conflicts;
@@ -51,11 +52,11 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use proto::{KeyRange, StoreId, Timestamp, keyspace, wire};
+use proto::{KeyRange, StoreId, Timestamp, wire};
 use raftstore::Instant;
 
 use crate::{
-    Clock, Error, Pd, Rpc, Spawn,
+    Clock, Error, JobScheduler, Pd, Rpc, Spawn,
     planted::{Plant, Planted},
 };
 
@@ -66,6 +67,7 @@ use keeper::Keeper;
 use near::Source;
 use region_map::RegionMap;
 
+pub(crate) use buffer::cover_up_to;
 pub use region_map::Route;
 pub use reinsert::ReinsertedKey;
 pub use round_trips::RoundTrips;
@@ -81,10 +83,6 @@ pub use txn::{CommitBound, CommitOptions, DetachedRows, Floor, LockPlace, Savepo
 /// comes later is reported as unknown. So long the record of a commit has to stay at the primary. Above the default
 /// `operation_timeout` and the grace behind it together.
 pub const COMMIT_MEMORY: Duration = Duration::from_secs(22);
-
-/// Between two regions that are asked for old locks. A region that sleeps is woken by that: with fifty a second few are
-/// awake at a time, and ten thousand take some minutes.
-const OLDER_PAUSE: Duration = Duration::from_millis(20);
 
 /// How a client behaves; the defaults suit a gateway.
 #[derive(Clone, Debug)]
@@ -164,6 +162,7 @@ struct Inner {
     newest_reads: Mutex<Arc<KnownReads>>,
     /// PD's last list of stores, and when it was asked for.
     stores: Mutex<Option<(Vec<StoreId>, Instant)>>,
+    jobs: Arc<JobScheduler>,
     config: ClientConfig,
 }
 
@@ -196,6 +195,7 @@ impl Client {
         let (regions, keeper, in_use) = (RwLock::default(), Keeper::default(), Arc::default());
         let (conflicts, recent, newest_reads, stores) = Default::default();
         let inner = Inner {
+            jobs: JobScheduler::new(Arc::clone(&clock)),
             rpc,
             pd,
             clock,
@@ -225,6 +225,13 @@ impl Client {
     pub async fn begin(&self) -> Result<Txn, Error> {
         let known = self.known_reads();
         Ok(Txn::new(self.clone(), self.timestamp().await?, known))
+    }
+
+    /// A transaction that costs no request to PD, if a spare timestamp is at hand ([`Pd::spare_timestamp`]). It is as if it had begun
+    /// some milliseconds ago, and the handle is one of [`Txn::at_fresh_snapshot`].
+    pub fn begin_with_spare_timestamp(&self) -> Option<Txn> {
+        let start_ts = self.inner.pd.spare_timestamp()?;
+        Some(Txn::new(self.clone(), start_ts, Arc::default()).at_fresh_snapshot())
     }
 
     /// A transaction whose snapshot is now. All such transactions that commit are as if each had happened at one instant between its
@@ -277,105 +284,14 @@ impl Client {
         }
     }
 
-    /// Waits until no lock in `range` needs a key of `dropped` to learn its transaction's outcome, and resolves the locks of finished and
-    /// dead transactions. No transaction with such a key may begin to commit any more. The locks of `range` are scanned once for all of `dropped`.
-    pub async fn finish_transactions(&self, dropped: &[KeyRange], range: &KeyRange) -> Result<(), Error> {
-        let sought = wire::FindLocksRequest { primaries: Some(range.into()), ..Default::default() };
-        // A lock asks its primary, and the primary of an async commit asks all its locks.
-        let is_dropped = |key: &[u8]| dropped.iter().any(|keys| keys.contains(key));
-        let needs_dropped = |lock: &wire::LockRecord| is_dropped(&lock.primary) || is_dropped(&lock.key);
-        self.finish_locks(range, sought, needs_dropped, &[], Duration::ZERO).await
-    }
-
-    /// Waits until no lock of a transaction that began before `safe_point` is left anywhere, and gets those of finished and dead
-    /// ones out of the way. `safe_point` must be durable at PD, and refused by every store that has not just taken over.
-    /// Regions that sleep without such locks sleep on.
-    pub async fn finish_older(&self, safe_point: Timestamp) -> Result<(), Error> {
-        let all = KeyRange::new(keyspace::keyspace_range(keyspace::PD_KEYSPACE).end, Bytes::new());
-        let older = wire::FindLocksRequest { started_before: safe_point.0, ..Default::default() };
-        let clear = self.sleepers_clear_of(safe_point).await?;
-        tracing::debug!(%safe_point, sleepers = clear.len(), "old locks are looked for, but for sleepers that have none");
-        self.finish_locks(&all, older, |_| true, &clear, OLDER_PAUSE).await
-    }
-
     /// The oldest timestamp that a transaction of this client reads or writes at.
     pub fn oldest_snapshot(&self) -> Option<Timestamp> {
         self.inner.in_use.oldest().filter(|_| !self.has(Planted::GcUnderReader))
     }
 
-    /// Until no lock of those that `sought` describes and `matters` accepts stands in `range`, which is looked through with pauses, but for the ranges
-    /// that are `clear` of them, in key order.
-    async fn finish_locks(
-        &self,
-        range: &KeyRange,
-        sought: wire::FindLocksRequest,
-        matters: impl Fn(&wire::LockRecord) -> bool,
-        clear: &[KeyRange],
-        pause: Duration,
-    ) -> Result<(), Error> {
-        let (mut rest, mut wait) = (range.clone(), resolver::LockWait::on_range());
-        loop {
-            match sleepers::behind(clear, &rest.start) {
-                Some(behind) if sleepers::is_beyond(&behind, range) => return Ok(()),
-                Some(behind) => rest.start = behind,
-                None => {}
-            }
-            let deadline = self.deadline();
-            let (part, reply) = self
-                .call_clipped(&rest, false, Source::Leader, deadline, |part| {
-                    let range = Some((&part).into());
-                    wire::kv_request::Body::FindLocks(wire::FindLocksRequest { range, ..sought.clone() })
-                })
-                .await?;
-            let found = match reply.response.body {
-                Some(wire::kv_response::Body::FindLocks(found)) => found,
-                _ => return Err(read::wrong_answer("find locks")),
-            };
-            if let Some(error) = found.error {
-                return Err(read::unexpected(crate::error::Refusal::from(error)));
-            }
-            // The first lock of each transaction is resolved together with those behind it.
-            let mut first_locks = BTreeMap::new();
-            for lock in found.locks.iter().filter(|lock| matters(lock)) {
-                first_locks.entry(lock.start_ts).or_insert(lock);
-            }
-            if !first_locks.is_empty() {
-                for lock in first_locks.into_values() {
-                    self.clear_lock(lock, &mut wait, self.deadline()).await?;
-                }
-                // The same part again: some of them may live on for a while.
-                continue;
-            }
-            let next = if found.resume_key.is_empty() { part.end } else { found.resume_key };
-            if sleepers::is_beyond(&next, range) {
-                return Ok(());
-            }
-            rest.start = next;
-            if !pause.is_zero() {
-                self.inner.clock.sleep(pause).await;
-            }
-        }
-    }
-
-    /// Drops every version and lock in `range`, region by region, outside of any transaction. Only for key
-    /// spaces nobody reads or writes any more (the table id of a dropped or truncated table), [`COMMIT_MEMORY`] after the last
-    /// commit there and after [`Client::finish_transactions`]. May be repeated.
-    pub async fn delete_range_unsafe(&self, range: &KeyRange) -> Result<(), Error> {
-        let deadline = self.deadline();
-        let mut key = range.start.clone();
-        loop {
-            let rest = KeyRange::new(key.clone(), range.end.clone());
-            let (part, _) = self
-                .call_clipped(&rest, false, Source::Leader, deadline, |part| {
-                    let request = wire::UnsafeDeleteRangeRequest { range: Some((&part).into()) };
-                    wire::kv_request::Body::UnsafeDeleteRange(request)
-                })
-                .await?;
-            if part.end.is_empty() || part.end == range.end {
-                return Ok(());
-            }
-            key = part.end;
-        }
+    /// The scheduler of this node's background work.
+    pub fn jobs(&self) -> &Arc<JobScheduler> {
+        &self.inner.jobs
     }
 
     /// To be taken before the timestamp that a commit may go by.

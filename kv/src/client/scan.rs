@@ -41,6 +41,8 @@ pub struct ScanOptions {
     pub fragment: Bytes,
     /// Bytes of a page, roughly; 0: the store's own measure.
     pub page_bytes: u64,
+    /// No page is fetched before it is asked for: for a background job, whose work has to be inside of its batches.
+    pub on_demand: bool,
 }
 
 /// A bounded piece of a scan's result; it may be empty though more follows.
@@ -165,15 +167,16 @@ impl Scan {
             own: self.spills.own(),
             passed: Vec::new(),
             changed_after: self.changed_after.0,
+            is_bulk: self.options.on_demand,
         }
     }
 
     fn prefetch(&mut self) {
-        if self.left == Some(0) {
+        if self.left == Some(0) || self.options.on_demand {
             return;
         }
         let (Some(rest), Some(read_ts)) = (self.rest.take(), self.snapshot.taken()) else { return };
-        let request = self.request(rest, read_ts);
+        let request = ScanRequest { is_bulk: true, ..self.request(rest, read_ts) };
         let (client, from) = (self.client.clone(), self.from);
         let (send, receive) = oneshot::channel();
         self.fetching = Some(receive);
@@ -181,7 +184,7 @@ impl Scan {
             // Nobody receives when the scan was dropped.
             let _ = send.send(fetch(&client, request, from).await);
         };
-        self.client.inner.spawn.spawn_beside(task.boxed());
+        self.client.inner.spawn.spawn_bulk(task.boxed());
     }
 
     /// The store's rows, with our own writes of the covered keys in their place.

@@ -260,7 +260,7 @@ impl Txn {
             };
             let _ = sender.send(result);
         };
-        self.inner.client.inner.spawn.spawn(task.boxed());
+        self.inner.client.inner.spawn.spawn_bulk(task.boxed());
         Ok(())
     }
 
@@ -555,7 +555,7 @@ impl Hold {
                 tracing::info!(start_ts = %self.start_ts, %error, "locks are left to be resolved");
             }
         };
-        spawn.spawn(task.boxed());
+        spawn.spawn_bulk(task.boxed());
     }
 
     /// Prolongs the primary's TTL.
@@ -626,7 +626,7 @@ impl Drop for Hold {
                 tracing::info!(start_ts = %rest.start_ts, %error, "locks are left for their TTL");
             }
         };
-        spawn.spawn(task.boxed());
+        spawn.spawn_bulk(task.boxed());
     }
 }
 

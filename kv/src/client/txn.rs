@@ -691,12 +691,15 @@ impl Txn {
             // A timestamp that a leader chooses is at most one above those that PD has issued, so that whoever begins afterwards
             // reads what was committed. Above a version that is younger than this transaction that takes a new one from PD.
             let followed = newest > start_ts;
-            let (known, floor) = match options.floor {
-                Floor::StartTs if !renewed && !followed && !reads.keeps_commit_order() => {
-                    (self.inner.known.clone(), start_ts)
-                }
-                // The commit comes behind every snapshot it has read from, too.
-                Floor::Pd | Floor::StartTs => (client.known_reads(), client.timestamp().await?),
+            // The commit comes behind every snapshot it has read from, too.
+            let needs_pd = options.floor == Floor::Pd || renewed || followed || reads.keeps_commit_order();
+            if needs_pd && reads.tracked.is_none() && proven.is_empty() && client.leader_should_ask_pd(&mutations) {
+                let job = self.commit_job(mutations, proven, reads, start_ts.max(newest), options);
+                return Box::pin(commit::run(CommitJob { leader_takes_floor: true, ..job })).await;
+            }
+            let (known, floor) = match needs_pd {
+                true => (client.known_reads(), client.timestamp().await?),
+                false => (self.inner.known.clone(), start_ts),
             };
             let fresh = (floor > start_ts && floor > newest).then_some(floor);
             let reads = Reads { fresh, newest, ..reads };
@@ -732,6 +735,7 @@ impl Txn {
             mutations,
             proven,
             only_above_floor: false,
+            leader_takes_floor: false,
             reads,
             known: self.inner.known.clone(),
             spilled: false,

@@ -167,6 +167,14 @@ pub(crate) fn apply(engine: &MemoryEngine, batch: Batch) -> Result<(), EngineErr
 
 #[async_trait]
 impl RegionStore for LocalStore {
+    fn compaction_debt(&self) -> u32 {
+        0
+    }
+
+    fn replication(&self, _: RegionId) -> Option<crate::Replication> {
+        None
+    }
+
     fn approximate_bytes(&self, range: &KeyRange) -> Result<u64, EngineError> {
         self.engine.approximate_size(&range.start, &range.end)
     }

@@ -229,8 +229,9 @@ async fn a_dropped_range_is_gone_and_its_neighbours_are_not() {
     write(&local.client, &[("a", "1"), ("c", "1"), ("e", "1"), ("n", "1"), ("z", "1")]).await;
     let dropped = KeyRange::new("c", "o");
     // The commit of what was locked may still be under way, and it needs all of its keys.
-    local.client.finish_transactions(std::slice::from_ref(&dropped), &KeyRange::default()).await.unwrap();
-    local.client.delete_range_unsafe(&dropped).await.unwrap();
+    let job = local.client.jobs().start(crate::JobKind::DroppedData, Bytes::new(), 1);
+    local.client.finish_transactions(std::slice::from_ref(&dropped), &KeyRange::default(), &job).await;
+    local.client.delete_range_unsafe(&dropped, &job).await;
     let txn = local.client.begin().await.unwrap();
     assert_eq!(scan(&txn, ScanOptions::default()).await, "a=1 z=1");
     let regions = local.client.regions(&KeyRange::new("a", "n")).await.unwrap();
@@ -310,8 +311,9 @@ async fn what_was_committed_outlives_the_range_of_its_primary() {
         assert_eq!(reply.response.region_error, None);
     }
     let dropped = KeyRange::new("a", "c");
-    local.client.finish_transactions(std::slice::from_ref(&dropped), &KeyRange::new("", "")).await.unwrap();
-    local.client.delete_range_unsafe(&dropped).await.unwrap();
+    let job = local.client.jobs().start(crate::JobKind::DroppedData, Bytes::new(), 1);
+    local.client.finish_transactions(std::slice::from_ref(&dropped), &KeyRange::new("", ""), &job).await;
+    local.client.delete_range_unsafe(&dropped, &job).await;
     let txn = local.client.begin().await.unwrap();
     assert_eq!(scan(&txn, ScanOptions::default()).await, "e=new z=new");
 }

@@ -27,6 +27,7 @@ impl Call<'_> {
         let (Some(first), Some(last)) = (run.first_key(), run.last_key()) else {
             return answer(Some(Fault::corrupt(&[], "a load has no rows").into()));
         };
+        self.throttle(request.run.len()).await;
         // A late load must not bring back what was deleted and collected since.
         let begun = self.inner.safe_point.begin_write(ts);
         let snapshot = self.snapshot().await?;

@@ -38,6 +38,7 @@ mod size;
 mod sleepers;
 mod spans;
 mod spill;
+mod throttle;
 mod tickets;
 mod turns;
 mod validate;
@@ -81,6 +82,7 @@ use pd_time::PdTime;
 pub use quiesce::Quiesced;
 use rows::Rows;
 use safe_point::SafePoint;
+use throttle::Throttle;
 use turns::Turns;
 
 /// Requests under way at once: what is beyond waits at the client, not in this store's memory.
@@ -125,6 +127,7 @@ struct Inner {
     callers: Arc<Callers>,
     in_flight: AtomicUsize,
     past: PastReads,
+    throttle: Throttle,
     plant: Plant,
 }
 
@@ -172,6 +175,7 @@ impl Service {
             callers: Arc::default(),
             in_flight: AtomicUsize::new(0),
             past: PastReads::default(),
+            throttle: Throttle::default(),
             plant: Plant::default(),
         };
         Service { inner: Arc::new(inner) }

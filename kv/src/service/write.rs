@@ -14,6 +14,7 @@ use raftstore::{ProposeError, RegionSnapshot, Target};
 
 use crate::{
     Reply,
+    client::cover_up_to,
     concurrency::{Published, Reign},
     mvcc::{Fault, Reader},
     planted::Planted,
@@ -38,8 +39,12 @@ pub(super) struct Stage {
 }
 
 impl Call<'_> {
-    pub(super) async fn prewrite(&self, request: PrewriteRequest) -> Result<Reply, RegionError> {
+    pub(super) async fn prewrite(&self, mut request: PrewriteRequest) -> Result<Reply, RegionError> {
         let answer = |response| reply(Body::Prewrite(response));
+        self.throttle(request.mutations.iter().map(|write| write.key.len() + write.value.len()).sum()).await;
+        if request.leader_takes_floor {
+            self.take_floor(&mut request).await?;
+        }
         let newest = Timestamp(request.start_ts.max(request.min_commit_ts).max(request.validated_ts));
         if let Err(refused) = self.check_timestamp(newest).await? {
             return Ok(answer(txn::prewrite_failed(refused)));
@@ -83,6 +88,14 @@ impl Call<'_> {
             }
             Err(fault) => Ok(answer(txn::prewrite_failed(fault.into()))),
         }
+    }
+
+    /// Does for a prewrite what its gateway does otherwise: takes the timestamp that the commit has to follow.
+    async fn take_floor(&self, request: &mut PrewriteRequest) -> Result<(), RegionError> {
+        request.newest_reads = self.inner.concurrency.newest().told();
+        request.min_commit_ts = self.fresh_timestamp().await?.0.max(request.min_commit_ts);
+        cover_up_to(&mut request.mutations, Timestamp(request.min_commit_ts));
+        Ok(())
     }
 
     /// Publishes a 1PC or the locks of an async commit in memory and chooses the timestamp, above every read served here

@@ -23,7 +23,7 @@ use std::{
 
 use bytes::Bytes;
 use kv::{
-    Clock, Service,
+    Clock, Job, JobKind, Service,
     gc::{Page, PageLimit, Sweep, rollbacks},
     planted::{Plant, Planted},
 };
@@ -38,8 +38,6 @@ use raftstore::{
 const PAUSE: Duration = Duration::from_secs(1);
 /// A page takes some milliseconds to read, and its deletions are one entry of the log.
 const PAGE: PageLimit = PageLimit { records: 4_096, goes: 1_024 };
-/// Behind each page: sweeps take no more than a fifth of a core, whatever there is to do.
-const PAGE_PAUSE: Duration = Duration::from_millis(20);
 
 /// What is known of a region led here since its last sweep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -128,10 +126,8 @@ impl OldVersions {
             let led = self.led();
             let ids: BTreeSet<_> = led.iter().map(|replica| replica.view.region.id).collect();
             self.swept.lock().retain(|id, _| ids.contains(id));
-            let mut all = true;
-            for replica in led.iter().filter(|replica| self.is_due(replica)) {
-                all &= self.sweep(replica).await;
-            }
+            let due = Vec::from_iter(led.iter().filter(|replica| self.is_due(replica)));
+            let all = due.is_empty() || self.sweep_all(&due).await.is_ok();
             let garbage = {
                 let swept = self.swept.lock();
                 let known = |replica: &ReplicaStatus| swept.get(&replica.view.region.id).copied();
@@ -154,35 +150,38 @@ impl OldVersions {
         swept.is_other(replica) || (safe_point > swept.safe_point && (ripe || swept.applied != replica.applied))
     }
 
-    /// Whether it was swept to its end.
-    async fn sweep(&self, replica: &ReplicaStatus) -> bool {
+    /// Sweeps regions as one job. A region that fails has its turn again, here or where it is led then.
+    async fn sweep_all(&self, replicas: &[&ReplicaStatus]) -> Result<(), String> {
+        let (job, mut outcome) =
+            (self.client.jobs().start(JobKind::OldVersions, Bytes::new(), replicas.len() as u64), Ok(()));
+        for replica in replicas {
+            match self.sweep(replica, &job).await {
+                Ok(()) => job.advance(1),
+                Err(reason) => outcome = Err(format!("{}: {reason}", replica.view.region.id)),
+            }
+        }
+        job.end(outcome)
+    }
+
+    async fn sweep(&self, replica: &ReplicaStatus, job: &Job) -> Result<(), String> {
         let region = &replica.view.region;
         let safe_point = self.service.collect_below();
         let target = Target { region: region.id, epoch: region.epoch, term: Some(replica.view.term) };
-        match self.walk(region, &target, safe_point).await {
-            Ok((next_garbage, proposals)) => {
-                self.counts.sweeps.fetch_add(1, Ordering::Relaxed);
-                // What this sweep itself has changed is known.
-                let now = self.store.status(region.id).map_or(replica.applied, |now| now.applied);
-                let own = now.0.checked_sub(replica.applied.0) == Some(proposals);
-                let applied = if own { now } else { replica.applied };
-                let swept = Swept { version: region.epoch.version, applied, safe_point, next_garbage };
-                self.swept.lock().insert(region.id, swept);
-                true
-            }
-            Err(reason) => {
-                // Its turn comes again, here or where it is led then.
-                tracing::debug!(region = region.id.0, reason, "a region was not swept to its end");
-                false
-            }
-        }
+        let (next_garbage, proposals) = self.walk(region, (&target, job), safe_point).await?;
+        self.counts.sweeps.fetch_add(1, Ordering::Relaxed);
+        // What this sweep itself has changed is known.
+        let now = self.store.status(region.id).map_or(replica.applied, |now| now.applied);
+        let own = now.0.checked_sub(replica.applied.0) == Some(proposals);
+        let applied = if own { now } else { replica.applied };
+        self.swept.lock().insert(region.id, Swept { version: region.epoch.version, applied, safe_point, next_garbage });
+        Ok(())
     }
 
     /// The next safe point at which something goes, and how many entries were proposed.
     async fn walk(
         &self,
         region: &Region,
-        target: &Target,
+        target: (&Target, &Job),
         safe_point: Timestamp,
     ) -> Result<(Option<Timestamp>, u64), String> {
         let mut sweep = Sweep::new(safe_point).markers_first(self.plant.has(Planted::GcMarkerFirst));
@@ -207,24 +206,22 @@ impl OldVersions {
     async fn pages(
         &self,
         start: &Bytes,
-        target: &Target,
+        (target, job): (&Target, &Job),
         mut page: impl FnMut(&dyn Snapshot, &[u8]) -> Result<Page, String> + Send,
     ) -> Result<u64, String> {
         let (mut from, mut proposals) = (start.clone(), 0);
         loop {
-            let Page { goes, resume } = page(&*self.engine.snapshot(), &from)?;
+            let Page { goes, resume } = job.batch(async { page(&*self.engine.snapshot(), &from) }).await?;
             // All of a page at once; one by one only where the bug is that this shows.
             let part = if self.plant.has(Planted::GcMarkerFirst) { 1 } else { goes.len().max(1) };
             for part in goes.chunks(part) {
-                self.propose(target, part).await?;
+                job.batch(self.propose(target, part)).await?;
                 proposals += 1;
-                self.clock.sleep(PAGE_PAUSE).await;
             }
             match resume {
                 Some(key) => from = key,
                 None => return Ok(proposals),
             }
-            self.clock.sleep(PAGE_PAUSE).await;
         }
     }
 

@@ -50,6 +50,11 @@ const PUBLISH_WAIT_MS: u64 = 5_000;
 /// How long a DDL may take to become known everywhere: any lease has run out long before.
 const PUBLISH_DEADLINE: Duration = Duration::from_secs(60);
 
+/// Timestamps that a request to another node takes beyond those that callers wait for.
+const SPARE_TIMESTAMPS: u32 = 32;
+/// A spare timestamp is used for so long after it was asked for: far less than any retention of old versions.
+const SPARE_LIFETIME: Duration = Duration::from_millis(50);
+
 /// Doors and clocks of a [`PdClient`].
 #[derive(Clone)]
 pub struct Doors {
@@ -108,6 +113,8 @@ enum Door {
 struct Queue {
     waiting: Vec<oneshot::Sender<Result<Timestamp, PdError>>>,
     in_flight: bool,
+    /// The unused timestamps of the last answer, and when they were asked for.
+    spare: (std::ops::Range<u64>, Instant),
 }
 
 impl PdClient {
@@ -385,16 +392,19 @@ impl PdClient {
         loop {
             let waiting = {
                 let mut queue = self.inner.timestamps.lock();
-                let count = queue.waiting.len().min(pd::tso::MAX_COUNT as usize);
+                let count = queue.waiting.len().min((pd::tso::MAX_COUNT - SPARE_TIMESTAMPS) as usize);
                 if count == 0 {
                     queue.in_flight = false;
                     return;
                 }
                 queue.waiting.drain(..count).collect::<Vec<_>>()
             };
-            let count = waiting.len() as u32;
-            let answer = match self.call(Body::Timestamp(TimestampRequest { count }), self.deadline()).await {
+            let (count, spare, asked) =
+                (waiting.len() as u32 + SPARE_TIMESTAMPS, SPARE_TIMESTAMPS, self.inner.doors.clock.now());
+            let answer = match self.call(Body::Timestamp(TimestampRequest { count, spare }), self.deadline()).await {
                 Ok(Out::Timestamp(t)) if t.count == count && t.last >= u64::from(count) => {
+                    let end = t.last.saturating_add(1);
+                    self.inner.timestamps.lock().spare = (end - u64::from(spare)..end, asked);
                     Ok(t.last - u64::from(count))
                 }
                 Ok(_) => Err(odd_answer()),
@@ -429,6 +439,15 @@ impl kv::Pd for PdClient {
             self.inner.doors.spawn.spawn(Box::pin(self.clone().fetch_timestamps()));
         }
         answer.await.unwrap_or_else(|_| Err(PdError::Unavailable("this node is stopping".into())))
+    }
+
+    fn spare_timestamp(&self) -> Option<Timestamp> {
+        let (spare, asked) = &mut self.inner.timestamps.lock().spare;
+        spare.next().filter(|_| self.inner.doors.clock.now().since(*asked) < SPARE_LIFETIME).map(Timestamp)
+    }
+
+    fn is_remote(&self) -> bool {
+        !self.inner.local.read().as_ref().is_some_and(|(_, role)| role.is_running())
     }
 
     async fn alloc_ids(&self, count: u32) -> Result<u64, PdError> {

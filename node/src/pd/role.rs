@@ -220,7 +220,7 @@ impl PdRole {
         let until = self.clock.now() + Duration::from_millis(wait_ms.min(MAX_WAIT_MS));
         let Some(service) = self.running.read().clone() else { return error(self.not_pd()) };
         if let (Some(header), Some(Body::Timestamp(asked))) = (&request.header, &request.body) {
-            self.count_timestamps(StoreId(header.caller_store), asked.count);
+            self.count_timestamps(StoreId(header.caller_store), asked.count.saturating_sub(asked.spare));
         }
         let request = match request.body {
             Some(Body::ReportWaits(report)) => return self.waits_reported(report),

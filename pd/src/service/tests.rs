@@ -127,7 +127,7 @@ async fn ask(pd: &Service, at: Now, body: Body) -> PdResponse {
 }
 
 async fn timestamp(pd: &Service, at: Now) -> Result<Timestamp, PdResponse> {
-    let response = ask(pd, at, Body::Timestamp(TimestampRequest { count: 1 })).await;
+    let response = ask(pd, at, Body::Timestamp(TimestampRequest { count: 1, spare: 0 })).await;
     match response.body {
         Some(pd_response::Body::Timestamp(t)) => Ok(Timestamp(t.last)),
         _ => Err(response),

@@ -44,7 +44,7 @@ use crate::{
     log::{LogBatch, LogEngine},
 };
 
-use slice::shorten_slices;
+use slice::{DEFAULT_SLICE_NS, SHORT_SLICE_NS, set_slice};
 
 /// Messages that go to the transport in one call, bytes; a message alone may be bigger.
 const FRAME_BYTES_ABOUT: usize = 4 << 20;
@@ -61,8 +61,14 @@ thread_local! {
 /// Declares the calling thread a worker: it mostly waits, has ordinary priority, and holds no lock while it calls a store.
 /// A worker gets short time slices, and takes turns of parked stores.
 pub fn become_worker() {
-    shorten_slices();
+    set_slice(SHORT_SLICE_NS);
     IS_WORKER.set(true);
+}
+
+/// Undoes [`become_worker`] for a thread that computes for long. The kernel may preempt it for a long time in the middle of a turn.
+pub fn cease_to_be_worker() {
+    set_slice(DEFAULT_SLICE_NS);
+    IS_WORKER.set(false);
 }
 
 /// What a store runs on.
@@ -118,7 +124,7 @@ impl RunningStore {
         let shared = Arc::new(Mutex::new(Some(store_loop)));
         let (own, is_stopping) = (shared.clone(), stopping.clone());
         let thread = std::thread::Builder::new().name("store-loop".into()).spawn(move || {
-            shorten_slices();
+            set_slice(SHORT_SLICE_NS);
             let mut held = None;
             if let Err(reason) = caught(|| run(&own, &mut held, &is_stopping)) {
                 error!(store, reason, "the store stops");

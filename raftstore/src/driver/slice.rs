@@ -5,15 +5,15 @@
 //! of its own (Linux 6.12 and later, no privilege needed) it is let in at once. Measured on two busy cores: a loop of
 //! small writes and fdatasync takes 0.15 ms a round instead of 4.0 ms.
 
-/// What the store loop asks for at a time, ns: the least the kernel takes.
-#[cfg(target_os = "linux")]
-const SLICE_NS: u64 = 100_000;
+/// The time slice of threads that mostly wait, in ns: the least that the kernel takes.
+pub(super) const SHORT_SLICE_NS: u64 = 100_000;
+/// Stands for the kernel's own time slice.
+pub(super) const DEFAULT_SLICE_NS: u64 = 0;
 
-/// Asks for short slices for the calling thread: for those that mostly wait, the store loop and an executor's workers. An
-/// older kernel refuses or ignores it: then nothing changes.
+/// Sets the time slice of the calling thread. An older kernel refuses or ignores it: then nothing changes.
 #[cfg(target_os = "linux")]
 #[allow(unsafe_code)]
-pub(super) fn shorten_slices() {
+pub(super) fn set_slice(slice_ns: u64) {
     use tracing::debug;
 
     /// `struct sched_attr` of the kernel, its first version.
@@ -39,7 +39,7 @@ pub(super) fn shorten_slices() {
         return;
     }
     attributes.size = SIZE;
-    attributes.runtime = SLICE_NS;
+    attributes.runtime = slice_ns;
     // SAFETY: the kernel reads SIZE bytes of a struct of that size and layout; 0 is the calling thread.
     let set = unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0) };
     if set != 0 {
@@ -49,4 +49,4 @@ pub(super) fn shorten_slices() {
 
 /// Other systems have no such call.
 #[cfg(not(target_os = "linux"))]
-pub(super) fn shorten_slices() {}
+pub(super) fn set_slice(_: u64) {}

@@ -1,4 +1,4 @@
-//! The thread for what takes long and nobody waits for: syncing the state, purging the log, watching the disk.
+//! The thread for what takes long and nobody waits for: syncing the state, purging the log, watching the disk and compaction.
 
 use std::{
     panic::AssertUnwindSafe,
@@ -48,6 +48,9 @@ impl Upkeep {
         let run = move || -> Result<(), String> {
             loop {
                 handle.disk_free(free_bytes());
+                let debt =
+                    engine.compaction_debt().map_err(|e| format!("reading the state's properties failed: {e}"))?;
+                handle.counters().compaction_debt.set(debt.into());
                 match orders.recv_timeout(DISK_EVERY) {
                     Ok(Order::Round) => {
                         engine.sync().map_err(|e| format!("syncing the state failed: {e}"))?;

@@ -73,6 +73,10 @@ pub trait Engine: Send + Sync + 'static {
     fn sync(&self) -> Result<(), EngineError>;
     /// Roughly how many bytes `start..end` takes on disk, all column families.
     fn approximate_size(&self, start: &[u8], end: &[u8]) -> Result<u64, EngineError>;
+    /// How far compaction is behind the writes: 0 while it keeps up, 100 where the engine begins to stall writes. May block.
+    fn compaction_debt(&self) -> Result<u32, EngineError> {
+        Ok(0)
+    }
 
     /// Folders beside the state, for the two below.
     fn files(&self) -> &dyn Files;

@@ -63,6 +63,11 @@ const DELETIONS_IN_WINDOW: usize = 8 << 10;
 /// or this part of all its records.
 const DELETIONS_PART: f64 = 0.5;
 
+/// Files in level 0 of one family from which compaction counts as behind, up to `level0_slowdown_writes_trigger`.
+const LEVEL_0_FILES: (u64, u64) = (10, 20);
+/// The same for the bytes that compaction has to rewrite, up to `soft_pending_compaction_bytes_limit`.
+const PENDING_COMPACTION_BYTES: (u64, u64) = (16 << 30, 64 << 30);
+
 /// RocksDB would at once rewrite each file that it has ingested beside a snapshot: `findings/rocksdb_ingest_rewrite.sh`.
 /// The option can only delay that, here by 30 days.
 const REWRITE_LATE: &str = "bottommost_file_compaction_delay=2592000";
@@ -258,6 +263,21 @@ impl Engine for RocksEngine {
 
     fn observer(&self) -> &ObserverSlot {
         &self.observer
+    }
+
+    fn compaction_debt(&self) -> Result<u32, EngineError> {
+        let measures = [
+            ("rocksdb.num-files-at-level0", LEVEL_0_FILES),
+            ("rocksdb.estimate-pending-compaction-bytes", PENDING_COMPACTION_BYTES),
+        ];
+        let mut debt = 0;
+        for (cf, _) in CF_NAMES {
+            for (property, (low, high)) in measures {
+                let value = self.db.property_int_value_cf(self.family(cf)?, property).map_err(io)?.unwrap_or(0);
+                debt = debt.max((value.clamp(low, high) - low) * 100 / (high - low));
+            }
+        }
+        Ok(debt as u32)
     }
 
     fn sync(&self) -> Result<(), EngineError> {

@@ -37,6 +37,14 @@ pub fn together<T>(send: impl FnOnce() -> T) -> T {
     send()
 }
 
+/// Calls `wake` when the enclosing [`together`] ends, or at once outside of one.
+pub fn wake_together(wake: &Arc<dyn Fn() + Send + Sync>) {
+    let is_put_off = LATER.with_borrow_mut(|later| later.as_mut().map(|later| later.push(wake.clone())).is_some());
+    if !is_put_off {
+        wake();
+    }
+}
+
 /// The event was not taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NotTaken {
@@ -74,11 +82,7 @@ impl Inbox {
     }
 
     fn wake(&self) {
-        let Some(waker) = self.waker.get() else { return };
-        let put_off = LATER.with_borrow_mut(|later| later.as_mut().map(|later| later.push(waker.clone())).is_some());
-        if !put_off {
-            waker();
-        }
+        self.waker.get().into_iter().for_each(wake_together);
     }
 
     /// Queues an event; completions of the store's own work are always taken.

@@ -29,7 +29,7 @@ use crate::{
     verify::Verified,
 };
 use inbox::NotTaken;
-pub use inbox::together;
+pub use inbox::{together, wake_together};
 pub use shared::Leadership;
 use shared::ReplicaShared;
 pub(crate) use shared::Shared;
@@ -352,6 +352,11 @@ impl StoreHandle {
     /// How slow the log's disk is: 0 (as it should be) to 100.
     pub fn slow_score(&self) -> u32 {
         self.shared.metrics.slow_score.get().clamp(0, 100) as u32
+    }
+
+    /// The last reading of [`Engine::compaction_debt`], 0 to 100.
+    pub fn compaction_debt(&self) -> u32 {
+        self.shared.metrics.compaction_debt.get().clamp(0, 100) as u32
     }
 
     /// For drivers: to count in.

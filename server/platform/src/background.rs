@@ -1,4 +1,7 @@
-//! Threads of low priority, on which large scans run while other sessions are busy (`columnar::engine::Limits::background`).
+//! The threads for work that takes long. Raft, leases, timestamps, cancels, probes and short statements have the main runtime to themselves.
+//!
+//! - [`bulk_runtime`]: the pages, spills and columnar operators of large statements, other nodes' large requests, and background jobs.
+//! - [`runtime`]: the same at low priority, for large scans while other sessions are busy (`columnar::engine::Limits::background`).
 //!
 //! Low priority alone leaves the scans every gap between two short statements. The sessions then find cold caches and a core that is taken.
 //! So scans also pause between pages, for a multiple of the time that their thread has waited for a core ([`pause`]).
@@ -9,8 +12,9 @@ use std::{cell::RefCell, fs::File, os::unix::fs::FileExt, sync::OnceLock, time::
 use raftstore::Instant;
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// Linux gives such a thread a thirtieth of the time of an ordinary one, while both want a core.
-const NICENESS: i32 = 15;
+/// Linux gives such a thread a sixth of the time of an ordinary one, while both want a core. With less, a thread that is preempted
+/// while it holds a lock of the store would keep that lock for longer than an election timeout on a busy machine.
+const NICENESS: i32 = 8;
 /// A pause lasts so many times as long as the thread has waited for a core.
 const PAUSE_PER_WAIT: u32 = 3;
 /// A pause lasts at most so many times as long as the thread has run. So a scan always advances.
@@ -67,27 +71,44 @@ pub fn pause(now: Instant) -> Option<Duration> {
     pause.filter(|pause| pause.as_millis() > 0)
 }
 
-/// One runtime for the process, with a thread for each core.
+static BULK: OnceLock<Runtime> = OnceLock::new();
+
+/// The process's runtime of low priority, with a thread for each core.
 pub fn runtime(stack_bytes: usize) -> std::io::Result<Handle> {
-    static RUNTIME: OnceLock<Runtime> = OnceLock::new();
-    if let Some(runtime) = RUNTIME.get() {
-        return Ok(runtime.handle().clone());
-    }
-    let mut builder = Builder::new_multi_thread();
-    builder.enable_all().thread_name("background").thread_stack_size(stack_bytes);
-    // Other systems would lower the priority of the whole process.
-    if cfg!(target_os = "linux") {
-        builder.on_thread_start(|| {
+    static BACKGROUND: OnceLock<Runtime> = OnceLock::new();
+    started(&BACKGROUND, "background", stack_bytes, || {
+        // Other systems would lower the priority of the whole process.
+        if cfg!(target_os = "linux") {
             if let Err(error) = rustix::process::nice(NICENESS) {
                 tracing::debug!(%error, "a background thread keeps its priority");
             }
             PACE.set(File::open("/proc/thread-self/schedstat").ok().map(|file| (file, Pace::default())));
-        });
+        }
+    })
+}
+
+/// The process's runtime for bulk work, with a thread for each core.
+pub fn bulk_runtime(stack_bytes: usize) -> std::io::Result<Handle> {
+    started(&BULK, "bulk", stack_bytes, raftstore::driver::cease_to_be_worker)
+}
+
+/// Where bulk work of the calling thread runs: work of low priority stays so. `None` before [`bulk_runtime`] was called.
+pub fn runtime_for_bulk() -> Option<Handle> {
+    let own = PACE.with_borrow(Option::is_some).then(Handle::try_current).and_then(Result::ok);
+    own.or_else(|| BULK.get().map(|runtime| runtime.handle().clone()))
+}
+
+fn started(runtime: &OnceLock<Runtime>, name: &str, stack_bytes: usize, on_start: fn()) -> std::io::Result<Handle> {
+    loop {
+        if let Some(runtime) = runtime.get() {
+            return Ok(runtime.handle().clone());
+        }
+        let mut builder = Builder::new_multi_thread();
+        builder.enable_all().thread_name(name).thread_stack_size(stack_bytes).on_thread_start(on_start);
+        if let Err(second) = runtime.set(builder.build()?) {
+            second.shutdown_background();
+        }
     }
-    if let Err(second) = RUNTIME.set(builder.build()?) {
-        second.shutdown_background();
-    }
-    runtime(stack_bytes)
 }
 
 #[cfg(test)]

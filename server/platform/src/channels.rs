@@ -40,12 +40,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Socket for S {}
 pub struct Channels {
     known: Mutex<HashMap<Arc<str>, Channel>>,
     tls: Option<Arc<Tls>>,
+    /// Runs the connections, whichever thread opens one. `None`: the runtime of that thread.
+    runtime: Option<tokio::runtime::Handle>,
 }
 
 impl Channels {
     /// With `tls` every connection uses mutual TLS, with the certificate that is current when the connection is made.
     pub fn new(tls: Option<Arc<Tls>>) -> Channels {
-        Channels { known: Mutex::default(), tls }
+        Channels { known: Mutex::default(), tls, runtime: tokio::runtime::Handle::try_current().ok() }
+    }
+
+    /// The same with connections of its own, whose traffic does not queue before that of `self`.
+    pub fn separate(&self) -> Channels {
+        Channels { known: Mutex::default(), tls: self.tls.clone(), runtime: self.runtime.clone() }
     }
 
     /// A connection that is not shared. `limit` bounds each call.
@@ -60,6 +67,7 @@ impl Channels {
 
     fn lazily(&self, address: &str, endpoint: Endpoint) -> Channel {
         let (address, tls) = (address.to_owned(), self.tls.clone());
+        let _runtime = self.runtime.as_ref().map(tokio::runtime::Handle::enter);
         endpoint.connect_with_connector_lazy(tower::service_fn(move |_| connect(address.clone(), tls.clone())))
     }
 

@@ -9,7 +9,7 @@ use futures::{FutureExt, future::BoxFuture};
 use raftstore::{Instant, MonotonicClock};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::runtime::Handle;
-use tokio_util::task::TaskTracker;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// CLOCK_BOOTTIME for leases, the wall clock for PD's physical part, tokio's timer for sleeps.
 #[derive(Clone, Copy, Debug, Default)]
@@ -47,47 +47,67 @@ pub fn cpu_probe() -> node::CpuProbe {
     })
 }
 
+/// The CPU time of the calling thread.
+pub fn thread_cpu_time() -> Duration {
+    let used = clock_gettime(ClockId::ThreadCPUTime);
+    Duration::new(used.tv_sec as u64, used.tv_nsec as u32)
+}
+
 /// Background tasks of this node on the tokio runtime; dropped with it.
 #[derive(Clone, Debug)]
-pub struct Tasks(TaskTracker, Handle);
+pub struct Tasks {
+    tracker: TaskTracker,
+    runtime: Handle,
+    /// Those on the process's threads for bulk work, which outlive the runtime.
+    bulk: TaskTracker,
+    bulk_ends: CancellationToken,
+}
 
 impl Default for Tasks {
     /// On the current runtime, whichever thread starts a task later. Sessions must not wait for a task of low priority.
     fn default() -> Self {
-        Tasks(TaskTracker::new(), Handle::current())
+        let (tracker, bulk, bulk_ends) = Default::default();
+        Tasks { tracker, runtime: Handle::current(), bulk, bulk_ends }
     }
 }
 
 impl Tasks {
     /// The runtime of the tasks.
     pub fn runtime(&self) -> &Handle {
-        &self.1
+        &self.runtime
     }
 
     /// Completes when [`Tasks::close`] was called and every task has ended.
     pub async fn wait(&self) {
-        self.0.wait().await;
+        self.tracker.wait().await;
     }
     /// Lets [`Tasks::wait`] complete once the last task is done.
     pub fn close(&self) {
-        self.0.close();
+        self.tracker.close();
     }
     /// How many run.
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.tracker.len() + self.bulk.len()
     }
     /// Whether none runs.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.len() == 0
     }
     /// Runs `task` to its end; a panic ends the task alone and is logged with `what`.
     pub fn run(&self, what: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        let caught = async move {
-            if let Err(panic) = AssertUnwindSafe(task).catch_unwind().await {
-                tracing::error!(task = what, panic = panic_message(&*panic), "a task panicked and was ended");
-            }
-        };
-        self.0.spawn_on(caught, &self.1);
+        self.tracker.spawn_on(caught(what, task), &self.runtime);
+    }
+    /// Drops the tasks of [`kv::Spawn::spawn_bulk`], also later ones, and completes when they are gone.
+    pub async fn end_bulk(&self) {
+        self.bulk_ends.cancel();
+        self.bulk.close();
+        self.bulk.wait().await;
+    }
+}
+
+async fn caught(what: &'static str, task: impl Future<Output = ()>) {
+    if let Err(panic) = AssertUnwindSafe(task).catch_unwind().await {
+        tracing::error!(task = what, panic = panic_message(&*panic), "a task panicked and was ended");
     }
 }
 
@@ -96,13 +116,14 @@ impl kv::Spawn for Tasks {
         self.run("background", task);
     }
 
-    fn spawn_beside(&self, task: BoxFuture<'static, ()>) {
+    fn spawn_bulk(&self, task: BoxFuture<'static, ()>) {
         // A scan comes here once for each page.
         let task = match crate::background::pause(SystemClock.now()) {
             Some(pause) => kv::Clock::sleep(&SystemClock, pause).then(|()| task).boxed(),
             None => task,
         };
-        Tasks(self.0.clone(), Handle::try_current().unwrap_or_else(|_| self.1.clone())).spawn(task);
+        let task = self.bulk_ends.clone().run_until_cancelled_owned(caught("bulk", task));
+        self.bulk.spawn_on(task, &crate::background::runtime_for_bulk().unwrap_or_else(|| self.runtime.clone()));
     }
 
     fn offload(&self, work: Box<dyn FnOnce() + Send>) {

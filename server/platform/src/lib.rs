@@ -1,7 +1,7 @@
 //! Operating-system and network facilities that a node and the command-line tools share.
 //!
 //! ```text
-//!   server ──► tools ──► platform    clock, background   real time, tasks, threads of low priority
+//!   server ──► tools ──► platform    clock, background   real time, tasks, threads for bulk work
 //!      └───────────────────▲         data_dir            the locked data directory
 //!                                    tls                 certificates and their roles
 //!                                    stubs, channels     generated gRPC code, and connections to nodes

@@ -13,13 +13,14 @@ use std::{
 use futures::FutureExt;
 use parking_lot::Mutex;
 use platform::{
-    clock::{Tasks, panic_message},
+    clock::{SystemClock, Tasks, panic_message, thread_cpu_time},
     tls::{self, Tls},
 };
+use raftstore::driver::{become_worker, cease_to_be_worker};
 use session::{
     Gateway, SqlError, SqlState,
     login::throttle::Throttle,
-    thread::{Admission, SessionThread},
+    thread::{Admission, SessionThread, ThreadControl},
 };
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -46,11 +47,24 @@ const PROTOCOL: &[u8] = b"postgresql";
 /// A client that does not read its last message holds up the end of the process for so long at most.
 const CLOSING_GRACE: Duration = Duration::from_secs(5);
 
+/// Between two probes of the way that a statement takes.
+const PROBE_PAUSE: Duration = Duration::from_secs(1);
+/// The node is not ready when no probe has succeeded for so long.
+const PROBE_AGE_MAX: Duration = Duration::from_secs(6);
+
+/// All nodes of a process share its cores.
+static ADMISSION: LazyLock<Admission> = LazyLock::new(|| {
+    let threads = ThreadControl { cpu_time: thread_cpu_time, runs_short: become_worker, runs_long: cease_to_be_worker };
+    Admission::new(Arc::new(SystemClock), threads)
+});
+
 /// What the door is told.
 #[derive(Clone, Debug)]
 pub struct DoorConfig {
     /// Sessions at most; the next gets 53300.
     pub max_connections: usize,
+    /// So many of them are for superusers only.
+    pub reserved_connections: usize,
     /// A client that has not said who it is by then is sent away. PostgreSQL's authentication_timeout is a minute, made
     /// for people who type passwords.
     pub startup_deadline: Duration,
@@ -84,6 +98,8 @@ pub struct SqlDoor {
     phase: watch::Sender<Phase>,
     tasks: Tasks,
     counters: Counters,
+    /// When a probe last got a slot and a thread.
+    probed_at: Mutex<Instant>,
 }
 
 /// Since the start.
@@ -108,6 +124,7 @@ impl SqlDoor {
             phase: watch::Sender::new(Phase::Serving),
             tasks: Tasks::default(),
             counters: Counters::default(),
+            probed_at: Mutex::new(Instant::now()),
             config,
         })
     }
@@ -122,6 +139,27 @@ impl SqlDoor {
                 _ = phase.wait_for(|p| *p != Phase::Serving) => return,
                 (stream, guest) = lobby.accept() => self.admit(stream, guest),
             }
+        }
+    }
+
+    /// Tries once a second whether a statement could start, until draining starts.
+    pub async fn probe(self: Arc<Self>) {
+        while self.phase() == Phase::Serving {
+            if SessionThread::new(&ADMISSION).probe().await.is_ok() {
+                *self.probed_at.lock() = Instant::now();
+            }
+            kv::Clock::sleep(&SystemClock, PROBE_PAUSE).await;
+        }
+    }
+
+    /// Whether a new client could connect and run a statement, or why not. Does not wait.
+    pub fn readiness(&self) -> Result<(), &'static str> {
+        if self.sessions.available_permits() <= self.config.reserved_connections {
+            return Err("full: this node has as many sessions as --max-connections allows");
+        }
+        match self.probed_at.lock().elapsed() > PROBE_AGE_MAX {
+            true => Err("overloaded: a new statement gets no thread or no CPU"),
+            false => Ok(()),
         }
     }
 
@@ -157,13 +195,10 @@ impl SqlDoor {
     }
 
     fn admit(self: &Arc<Self>, stream: TcpStream, guest: Guest) {
-        /// All nodes of a process share its cores.
-        static ADMISSION: LazyLock<Admission> =
-            LazyLock::new(|| Admission::new(Arc::new(platform::clock::SystemClock)));
         self.counters.connections.fetch_add(1, Ordering::Relaxed);
         let door = self.clone();
         self.tasks.run("sql connection", async move {
-            let mut thread = SessionThread::new(raftstore::driver::become_worker, &ADMISSION);
+            let mut thread = SessionThread::new(&ADMISSION);
             if let Err(error) = thread.run(async move { door.talk(stream, guest).await }).await {
                 tracing::debug!(%error, "connection ended");
             }
@@ -241,6 +276,12 @@ impl SqlDoor {
             caller.guest.unless_evicted(async { Ok(timeout_at(caller.deadline, identified).await) }).await?;
         let (hello, gateway) = identified.map_err(|_| startup_timeout())??;
         let _slot = self.sessions.try_acquire().map_err(|_| too_many(self.config.max_connections))?;
+        if self.sessions.available_permits() < self.config.reserved_connections
+            && !gateway.is_superuser(greeting::user(&hello)?)
+        {
+            let message = "remaining connection slots are reserved for non-replication superuser connections";
+            return Err(SqlError::new(SqlState::TOO_MANY_CONNECTIONS, message).into());
+        }
         let session = greeting::welcome(gateway, hello, wire, caller.guest.address)?;
         caller.guest.leave();
         let database = session.backend().database.id;

@@ -103,7 +103,7 @@ where
 
 #[cfg(test)]
 mod tests {
-    use proto::wire::{KvRequest, KvResponse, RequestHeader};
+    use proto::wire::{KvRequest, KvRequestBatch, KvResponse, KvResponseBatch, RequestHeader};
     use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
     use tokio_stream::wrappers::TcpListenerStream;
     use tonic::{Request, transport::Channel};
@@ -132,6 +132,14 @@ mod tests {
     #[tonic::async_trait]
     impl Kv for Teller {
         type CallStream = Answers<KvResponse>;
+        type BatchCallStream = Answers<KvResponseBatch>;
+
+        async fn batch_call(
+            &self,
+            _: Request<Streaming<KvRequestBatch>>,
+        ) -> Result<Response<Self::BatchCallStream>, Status> {
+            Err(Status::unimplemented("single calls only"))
+        }
 
         async fn call(&self, requests: Request<Streaming<KvRequest>>) -> Result<Response<Self::CallStream>, Status> {
             self.0.send("opened").unwrap();

@@ -7,6 +7,7 @@ use node::{CallError, NodeRpc};
 use platform::{
     MESSAGE_BYTES_MAX,
     channels::{Channels, reason, was_never_sent},
+    clock::Tasks,
     stubs::{founding_client::FoundingClient, kv_client::KvClient, pd_client::PdClient, raft_client::RaftClient},
 };
 use proto::wire::{
@@ -15,7 +16,10 @@ use proto::wire::{
 };
 use tonic::{Response, Status, transport::Channel};
 
-use super::call_streams::CallStreams;
+use super::{
+    batch_calls::{BatchCalls, is_short},
+    call_streams::CallStreams,
+};
 
 /// A call whose header names no deadline ends after this: longer than an election, so that what waits for one gets its answer.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -26,32 +30,30 @@ const ANSWER_GRACE: Duration = Duration::from_millis(200);
 /// Calls over [`Channels`].
 pub struct GrpcRpc {
     channels: Arc<Channels>,
-    kv: CallStreams<KvRequest, KvResponse>,
+    short_kv: BatchCalls,
+    /// Timestamps and leases do not share their connections with large messages.
+    bulk_channels: Channels,
+    bulk_kv: CallStreams<KvRequest, KvResponse>,
     pd: CallStreams<PdRequest, PdResponse>,
     heartbeats: CallStreams<HeartbeatRequest, HeartbeatResponse>,
 }
 
 impl GrpcRpc {
     /// Without a stream yet.
-    pub fn new(channels: Arc<Channels>) -> Self {
-        GrpcRpc { channels, kv: CallStreams::default(), pd: CallStreams::default(), heartbeats: CallStreams::default() }
+    pub fn new(channels: Arc<Channels>, tasks: Tasks) -> Self {
+        let (short_kv, bulk_channels) = (BatchCalls::new(channels.clone(), tasks), channels.separate());
+        let (bulk_kv, pd, heartbeats) = Default::default();
+        GrpcRpc { channels, short_kv, bulk_channels, bulk_kv, pd, heartbeats }
     }
 
     fn pd_client(&self, address: &str) -> Result<PdClient<Channel>, Status> {
-        let client = PdClient::new(self.stream_channel(address)?);
+        let client = PdClient::new(stream_channel(&self.channels, address)?);
         Ok(client.max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX))
     }
 
     fn kv_client(&self, address: &str) -> Result<KvClient<Channel>, Status> {
-        let client = KvClient::new(self.stream_channel(address)?);
+        let client = KvClient::new(stream_channel(&self.bulk_channels, address)?);
         Ok(client.max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX))
-    }
-
-    /// [`was_never_sent`] holds for the error.
-    fn stream_channel(&self, address: &str) -> Result<Channel, Status> {
-        self.channels
-            .to(&address.into())
-            .map_err(|error| Status::from_error(Box::new(tonic::ConnectError(error.into()))))
     }
 
     fn channel(&self, address: &str) -> Result<Channel, CallError> {
@@ -59,19 +61,32 @@ impl GrpcRpc {
     }
 }
 
+/// [`was_never_sent`] holds for the error.
+fn stream_channel(channels: &Channels, address: &str) -> Result<Channel, Status> {
+    channels.to(&address.into()).map_err(|error| Status::from_error(Box::new(tonic::ConnectError(error.into()))))
+}
+
+/// What the failure of a call says about its request.
+pub(super) fn call_error(address: &str, status: &Status) -> CallError {
+    let reason = format!("{address}: {}", reason(status));
+    if was_never_sent(status) { CallError::Unreachable(reason) } else { CallError::Lost(reason) }
+}
+
+async fn within<T>(
+    address: &str,
+    limit: Duration,
+    call: impl Future<Output = Result<T, CallError>>,
+) -> Result<T, CallError> {
+    let answer = tokio::time::timeout(limit, call).await;
+    answer.unwrap_or_else(|_| Err(CallError::Lost(format!("{address}: nothing within {limit:?}"))))
+}
+
 async fn ended<T>(
     address: &str,
     limit: Duration,
     call: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, CallError> {
-    match tokio::time::timeout(limit, call).await {
-        Ok(Ok(answer)) => Ok(answer),
-        Ok(Err(status)) if was_never_sent(&status) => {
-            Err(CallError::Unreachable(format!("{address}: {}", reason(&status))))
-        }
-        Ok(Err(status)) => Err(CallError::Lost(format!("{address}: {}", reason(&status)))),
-        Err(_) => Err(CallError::Lost(format!("{address}: nothing within {limit:?}"))),
-    }
+    within(address, limit, async { call.await.map_err(|status| call_error(address, &status)) }).await
 }
 
 fn limit(header: &Option<RequestHeader>) -> Duration {
@@ -101,8 +116,11 @@ impl NodeRpc for GrpcRpc {
         ended(address, limit, self.heartbeats.call(address, request, open)).await
     }
     async fn kv(&self, address: &str, request: KvRequest) -> Result<KvResponse, CallError> {
+        if is_short(&request) {
+            return within(address, limit(&request.header), self.short_kv.call(address, request)).await;
+        }
         let open = |sent| async move { self.kv_client(address)?.call(sent).await };
-        ended(address, limit(&request.header), self.kv.call(address, request, open)).await
+        Box::pin(ended(address, limit(&request.header), self.bulk_kv.call(address, request, open))).await
     }
     async fn verify(&self, address: &str, request: VerifyRequest) -> Result<VerifyResponse, CallError> {
         let mut client = RaftClient::new(self.channel(address)?).max_decoding_message_size(MESSAGE_BYTES_MAX);
@@ -119,16 +137,16 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let header = Some(RequestHeader { deadline_ms: 10, ..Default::default() });
-        let rpc = GrpcRpc::new(Arc::default());
+        let rpc = GrpcRpc::new(Arc::default(), Tasks::default());
         let answer = rpc.pd(&address, PdRequest { header, body: None }).await;
         assert!(matches!(answer, Err(CallError::Lost(_))), "{answer:?}");
     }
 
     #[tokio::test]
     async fn an_address_that_is_none_is_unreachable() {
-        let answer = GrpcRpc::new(Arc::default()).probe("no address", ProbeRequest::default()).await;
+        let answer = GrpcRpc::new(Arc::default(), Tasks::default()).probe("no address", ProbeRequest::default()).await;
         assert!(matches!(answer, Err(CallError::Unreachable(_))), "{answer:?}");
-        let answer = GrpcRpc::new(Arc::default()).kv("no address", KvRequest::default()).await;
+        let answer = GrpcRpc::new(Arc::default(), Tasks::default()).kv("no address", KvRequest::default()).await;
         assert!(matches!(answer, Err(CallError::Unreachable(_))), "{answer:?}");
     }
 }

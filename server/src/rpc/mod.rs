@@ -7,13 +7,14 @@
 //!   raftstore ─ Transport ─┘   (lazy, it reconnects)           └─ Raft service ── raftstore
 //! ```
 //!
-//! Calls to the services Kv and Pd travel on streams that stay open (`call_streams`).
+//! Calls to the services Kv and Pd travel on streams that stay open (`call_streams`); short kv calls share one (`batch_calls`).
 //! Raft's frames have a connection of their own, which the store loop writes to itself (`platform::inline`).
 //!
 //! A call to this very node never comes here: it is handed over without serialising. What is *not* done
 //! here: retries and routing. A call either brings an answer or an error that says whether it was sent.
 
 mod backup;
+mod batch_calls;
 mod call_streams;
 pub mod client;
 mod incoming;

@@ -2,6 +2,11 @@
 
 use std::sync::Arc;
 
+use futures::{
+    FutureExt,
+    channel::oneshot,
+    future::{Either, select},
+};
 use kv::{Pd as _, PdError};
 use node::Node;
 use platform::stubs::{
@@ -14,17 +19,18 @@ use proto::{
         AcceptRequest, AcceptResponse, CancelOperatorRequest, CancelOperatorResponse, CheckTablesRequest,
         CheckTablesResponse, ClusterStatusRequest, ClusterStatusResponse, Done, FindRegionRequest, FindRegionResponse,
         FindTableRequest, FindTableResponse, GetStoresRequest, GetStoresResponse, HeartbeatRequest, HeartbeatResponse,
-        KvRequest, KvResponse, OperatorsRequest, OperatorsResponse, PdRequest, PdResponse, PlanRequest, PlanResponse,
-        ProbeRequest, ProbeResponse, RaftFrame, RaftStreamClosed, ResetLoginRulesRequest, ScanRegionsRequest,
-        ScanRegionsResponse, SchedulersRequest, SchedulersResponse, SetPasswordRequest, SnapshotChunk,
-        SnapshotReceived, StoreChangeRequest, StoreChangeResponse, VerifyRegionRequest, VerifyRegionResponse,
-        VerifyRequest, VerifyResponse,
+        KvRequest, KvRequestBatch, KvResponse, KvResponseBatch, OperatorsRequest, OperatorsResponse, PdRequest,
+        PdResponse, PlanRequest, PlanResponse, ProbeRequest, ProbeResponse, RaftFrame, RaftStreamClosed, RegionError,
+        ResetLoginRulesRequest, ScanRegionsRequest, ScanRegionsResponse, SchedulersRequest, SchedulersResponse,
+        SetPasswordRequest, SnapshotChunk, SnapshotReceived, StoreChangeRequest, StoreChangeResponse,
+        VerifyRegionRequest, VerifyRegionResponse, VerifyRequest, VerifyResponse,
     },
 };
 use session::{Gateway, SqlError, SqlResult, SqlState, Verifier, catalog::name::quoted};
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
 use super::{
+    batch_calls::answer_batches,
     call_streams::{Answers, answers},
     snapshots,
 };
@@ -40,6 +46,8 @@ pub struct Services {
     pub node: Arc<Node>,
     /// Has the gateway, once SQL is served.
     pub door: Arc<SqlDoor>,
+    /// Runs the kv calls.
+    pub tasks: platform::clock::Tasks,
 }
 
 pub(super) type Answer<T> = Result<Response<T>, Status>;
@@ -47,9 +55,31 @@ pub(super) type Answer<T> = Result<Response<T>, Status>;
 #[async_trait]
 impl Kv for Services {
     type CallStream = Answers<KvResponse>;
+    type BatchCallStream = Answers<KvResponseBatch>;
 
     async fn call(&self, requests: Request<Streaming<KvRequest>>) -> Answer<Self::CallStream> {
-        Ok(answers(&self.node, requests.into_inner(), |node, request| async move { node.kv(request).await }))
+        Ok(answers(&Arc::new(self.clone()), requests.into_inner(), |services, request| {
+            let (node, (mut done, response)) = (services.node.clone(), oneshot::channel());
+            let work = async move {
+                let answer = select(done.cancellation(), Box::pin(node.kv(request))).await;
+                if let Either::Right((answer, _)) = answer {
+                    let _ = done.send(answer);
+                }
+            };
+            kv::Spawn::spawn_bulk(&services.tasks, work.boxed());
+            response.map(|response| {
+                let stopped = || RegionError::outcome_unknown("the node has stopped working on the request".to_owned());
+                response.unwrap_or_else(|_| KvResponse { region_error: Some(stopped()), ..KvResponse::default() })
+            })
+        }))
+    }
+
+    async fn batch_call(&self, batches: Request<Streaming<KvRequestBatch>>) -> Answer<Self::BatchCallStream> {
+        let node = self.node.clone();
+        Ok(Response::new(answer_batches(&self.tasks, batches.into_inner(), move |request| {
+            let node = node.clone();
+            async move { node.kv(request).await }
+        })))
     }
 }
 

@@ -20,6 +20,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 pub fn patient() -> DoorConfig {
     DoorConfig {
         max_connections: 50,
+        reserved_connections: 0,
         startup_deadline: PATIENCE,
         tls: None,
         tls_required: false,

@@ -25,6 +25,8 @@ pub enum View {
     Transactions,
     /// Statistics of statements.
     Statements,
+    /// Background work of all nodes.
+    Jobs,
     /// `pg_locks`
     PgLocks,
     /// `pg_stat_activity`
@@ -48,6 +50,7 @@ impl View {
             (FLAREDB, "locks") => View::Locks,
             (FLAREDB, "transactions") => View::Transactions,
             (FLAREDB, "statements") => View::Statements,
+            (FLAREDB, "jobs") => View::Jobs,
             ("pg_catalog", "pg_stat_progress_cluster") => View::RewriteProgress,
             ("pg_catalog", "pg_locks") => View::PgLocks,
             ("pg_catalog", "pg_stat_activity") => View::PgStatActivity,
@@ -122,6 +125,7 @@ impl View {
             View::Locks => LOCKS,
             View::Transactions => TRANSACTIONS,
             View::Statements => STATEMENTS,
+            View::Jobs => JOBS,
             _ => &[],
         }
     }
@@ -154,6 +158,23 @@ const TRANSACTIONS: &[ColumnSpec] = &[
     ("locks_held", Int8),
     ("locks_wanted", Int8),
     ("statement", Text),
+];
+
+const JOBS: &[ColumnSpec] = &[
+    ("store_id", Int8),
+    ("job_id", Int8),
+    ("kind", Text),
+    ("table_schema", Text),
+    ("table_name", Text),
+    ("state", Text),
+    ("done", Int8),
+    ("total", Int8),
+    ("unit", Text),
+    ("batches", Int8),
+    ("failures", Int8),
+    ("last_error", Text),
+    ("started", TimestampTz),
+    ("finished", TimestampTz),
 ];
 
 const STATEMENTS: &[ColumnSpec] = &[

@@ -42,13 +42,15 @@ pub struct Limits {
     pub disk_bytes: u64,
     /// Where the files are made; `None` for the system's folder of temporary files.
     pub folder: Option<PathBuf>,
+    /// Threads for the operators; `None` for the runtime on which the engine is made.
+    pub foreground: Option<Handle>,
     /// Threads of low priority, for queries that scan large tables while other sessions are busy; `None` for no such threads.
     pub background: Option<Handle>,
 }
 
 impl Default for Limits {
     fn default() -> Self {
-        Limits { disk_bytes: 32 << 30, folder: None, background: None }
+        Limits { disk_bytes: 32 << 30, folder: None, foreground: None, background: None }
     }
 }
 
@@ -62,14 +64,14 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// An engine whose operators run on the caller's tokio runtime. Panics outside of one.
-    pub fn new(Limits { disk_bytes, folder, background }: Limits) -> Self {
+    /// Panics outside of a tokio runtime, unless `foreground` names one.
+    pub fn new(Limits { disk_bytes, folder, foreground, background }: Limits) -> Self {
         let mode = folder.map_or(DiskManagerMode::OsTmpDirectory, |folder| DiskManagerMode::Directories(vec![folder]));
         let disk = DiskManagerBuilder::default().with_max_temp_directory_size(disk_bytes).with_mode(mode);
         let environment = RuntimeEnvBuilder::new().with_disk_manager_builder(disk).build_arc().map_err(from_datafusion);
         let environment =
             environment.inspect_err(|error| tracing::warn!(%error, "the columnar engine is not available"));
-        Engine { environment, foreground: Handle::current(), background }
+        Engine { environment, foreground: foreground.unwrap_or_else(Handle::current), background }
     }
 
     /// The settings, the memory and the transaction of a run. Physical plans hold their functions, so it needs no registry.

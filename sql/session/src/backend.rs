@@ -333,6 +333,7 @@ impl Backend {
         let open = activity.transaction.as_ref();
         SessionStatus {
             pid: self.pid,
+            admission_wait: self.cancel.admission_wait(),
             progress: activity.progress.clone(),
             read_only: open.is_some_and(|open| open.read_only),
             safe_snapshot_blockers: open.map_or_else(Vec::new, |open| open.blockers.clone()),

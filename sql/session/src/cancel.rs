@@ -4,17 +4,22 @@ use std::{
     pin::pin,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicI32, Ordering},
     },
     task::Poll,
+    time::Duration,
 };
 
 use catalog::error::{SqlError, SqlResult, SqlState};
 use kv::{Clock, Instant};
+use proto::wire::AdmissionWait;
 use table::memory::{self, Account};
 use tokio::sync::Notify;
 
 use crate::thread;
+
+/// How often a statement that waits for memory asks again.
+const MEMORY_POLL: Duration = Duration::from_millis(20);
 
 /// Cancels a session's running statement. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -30,8 +35,15 @@ pub(crate) struct Guard {
 }
 
 impl Guard {
-    /// Runs `work` until it ends; when it is dropped before, 57014, 57P01 or 53200.
+    /// Runs `work` until it ends; when it is dropped before, 57014, 57P01 or 53200. A large statement may wait for memory first.
     pub(crate) fn run<T, F>(&self, work: F) -> impl Future<Output = SqlResult<T>> + use<T, F>
+    where
+        F: Future<Output = SqlResult<T>>,
+    {
+        self.run_after(self.cancel.memory().is_due(0).then(|| self.await_memory(0)), work)
+    }
+
+    fn run_after<T, F>(&self, mut wait: Option<MemoryWait>, work: F) -> impl Future<Output = SqlResult<T>> + use<T, F>
     where
         F: Future<Output = SqlResult<T>>,
     {
@@ -46,6 +58,10 @@ impl Guard {
             let mut work = pin!(work);
             let work = std::future::poll_fn(|context| {
                 cancel.check()?;
+                if let Some(waiting) = &mut wait {
+                    std::task::ready!(waiting.as_mut().poll(context))?;
+                    wait = None;
+                }
                 cancel.memory().check(0)?;
                 let before = memory::thread_bytes();
                 let polled = work.as_mut().poll(context);
@@ -66,7 +82,7 @@ impl Guard {
     pub(crate) fn block_on<T>(&self, work: impl Future<Output = T>) -> SqlResult<T> {
         let mut work = pin!(work);
         // Most reads of a local leader are ready at once, and need no timer.
-        let mut interrupted = pin!(async { self.run(std::future::pending()).await });
+        let mut interrupted = pin!(async { self.run_after(None, std::future::pending()).await });
         thread::block_on(std::future::poll_fn(|context| {
             self.cancel.check()?;
             match work.as_mut().poll(context) {
@@ -77,7 +93,7 @@ impl Guard {
     }
 
     /// Fails as [`Guard::run`] does, for code on the session's thread that is about to allocate `more` bytes.
-    /// Lets other sessions compute first, if many do.
+    /// Lets other sessions compute or grow first, if many do.
     pub(crate) fn check(&self, more: usize) -> SqlResult<()> {
         self.cancel.check()?;
         if thread::is_abandoned() {
@@ -87,9 +103,41 @@ impl Guard {
             return Err(timed_out());
         }
         if thread::is_slice_over() {
+            let _wait = self.cancel.report_wait(AdmissionWait::Cpu);
             self.block_on(thread::next_slice())?;
         }
-        self.cancel.memory().check_thread(more)
+        let account = self.cancel.memory();
+        let more = more.saturating_add(account.add_thread());
+        if account.is_due(more) { self.run_blocking(self.await_memory(more)) } else { Ok(()) }
+    }
+
+    /// Blocks the session's thread for a wait that only a cancel or the timeout ends early.
+    #[cold]
+    fn run_blocking(&self, wait: MemoryWait) -> SqlResult<()> {
+        thread::block_on(self.run_after(Some(wait), std::future::ready(Ok(()))))?
+    }
+
+    /// Completes when the statement may grow on, by `more` bytes at once.
+    fn await_memory(&self, more: usize) -> MemoryWait {
+        let Guard { cancel, clock, .. } = self.clone();
+        Box::pin(async move {
+            let _wait = cancel.report_wait(AdmissionWait::Memory);
+            while !cancel.memory().request(more, clock.now().0)? {
+                clock.sleep(MEMORY_POLL).await;
+            }
+            Ok(())
+        })
+    }
+}
+
+type MemoryWait = futures::future::BoxFuture<'static, SqlResult<()>>;
+
+/// Shows a wait in `pg_stat_activity` until it is dropped.
+struct WaitReport<'a>(&'a AtomicI32);
+
+impl Drop for WaitReport<'_> {
+    fn drop(&mut self) {
+        self.0.store(AdmissionWait::None.into(), Ordering::Relaxed);
     }
 }
 
@@ -104,12 +152,22 @@ struct Shared {
     closing: AtomicBool,
     wake: Notify,
     memory: Account,
+    /// An [`AdmissionWait`].
+    admission_wait: AtomicI32,
 }
 
 impl CancelToken {
     /// The growth of the session's transaction.
     pub(crate) fn memory(&self) -> &Account {
         &self.0.memory
+    }
+    /// What admission control makes the running statement wait for, as the number of an [`AdmissionWait`].
+    pub(crate) fn admission_wait(&self) -> i32 {
+        self.0.admission_wait.load(Ordering::Relaxed)
+    }
+    fn report_wait(&self, wait: AdmissionWait) -> WaitReport<'_> {
+        self.0.admission_wait.store(wait.into(), Ordering::Relaxed);
+        WaitReport(&self.0.admission_wait)
     }
     /// Asks the running statement to end with 57014. Without one it does nothing.
     pub fn cancel(&self) {

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use kv::{Client, OnLocked, RowLock, RowLockMode, ScanOptions, Txn};
+use kv::{Client, Job, JobKind, OnLocked, RowLock, RowLockMode, ScanOptions, Txn};
 use proto::{
     KeyRange,
     keyspace::{PREFIX_LEN, SQL_KEYSPACE, index_range, keyspace_range, table_range},
@@ -140,19 +140,25 @@ fn decode(table: u32, ids: &[u8], value: &[u8]) -> SqlResult<Note> {
 
 /// Deletes what no gateway reads or writes any more, and its note. With the rows go the records that say which transactions were
 /// committed: not before `kv::COMMIT_MEMORY` has passed since the last commit there, and locks elsewhere whose primary is
-/// here are replaced by their outcome first. May be repeated.
-pub async fn delete(client: &Client, batch: &[Garbage]) -> SqlResult<()> {
-    delete_keys(client, batch).await?;
-    delete_notes(&client.begin().await?, batch).await
+/// here are replaced by their outcome first. Goes on until it has succeeded.
+pub async fn delete(client: &Client, batch: &[Garbage]) {
+    let job = delete_keys(client, batch).await;
+    while let Err(error) = job.batch(async { delete_notes(&client.begin().await?, batch).await }).await {
+        job.retry_after(error).await;
+    }
+    job.succeed();
 }
 
-async fn delete_keys(client: &Client, batch: &[Garbage]) -> SqlResult<()> {
+/// Returns the job, which the caller ends after the notes.
+async fn delete_keys(client: &Client, batch: &[Garbage]) -> Job {
     let ranges: Vec<KeyRange> = batch.iter().map(|garbage| garbage.keys()).collect();
-    client.finish_transactions(&ranges, &keyspace_range(SQL_KEYSPACE)).await?;
+    let job = client.jobs().start(JobKind::DroppedData, Bytes::new(), ranges.len() as u64);
+    client.finish_transactions(&ranges, &keyspace_range(SQL_KEYSPACE), &job).await;
     for range in &ranges {
-        client.delete_range_unsafe(range).await?;
+        client.delete_range_unsafe(range, &job).await;
+        job.advance(1);
     }
-    Ok(())
+    job
 }
 
 /// Deletes the notes and the statistics of a batch, and commits `txn`.
@@ -189,8 +195,8 @@ pub async fn take_over(client: &Client, gone: &BTreeSet<u64>) -> SqlResult<()> {
             commit(&txn).await?;
         } else if stands {
             tracing::info!(garbage = ?note.garbage, owner = note.owner, "garbage of a gateway that is gone is deleted");
-            delete_keys(client, &[note.garbage]).await?;
-            delete_notes(&txn, &[note.garbage]).await?;
+            let job = delete_keys(client, &[note.garbage]).await;
+            job.end(delete_notes(&txn, &[note.garbage]).await)?;
         } else {
             txn.rollback();
         }

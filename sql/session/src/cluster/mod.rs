@@ -8,10 +8,12 @@
 //!   flaredb.locks          a row for each row lock that is held or waited for (pg_locks has the same, in PostgreSQL's words)
 //!   flaredb.transactions   a row for each transaction that a session of any node has open (pg_stat_activity has the sessions)
 //!   flaredb.statements     a row for each kind of statement that has run, while some database has pg_stat_statements
+//!   flaredb.jobs           a row for each background job of any node that runs, or has ended lately
 //! ```
 //!
 //! Unlike the system tables of `catalog` they are not part of a catalog snapshot: their rows are fetched when a statement runs.
 
+mod jobs;
 mod locks;
 mod rows;
 mod sessions;

@@ -60,6 +60,7 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
             let all = crate::statement_statistics::fetch(client).await?;
             all.iter().for_each(|status| super::statements::statement(&mut rows, catalog, status));
         }
+        View::Jobs => super::jobs::fetch(&mut rows, client, catalog, tables).await?,
         View::CopyProgress | View::IndexProgress | View::RewriteProgress => {
             for session in client.gateways().await?.iter().flat_map(|(_, gateway)| &gateway.sessions) {
                 sessions::progress(&mut rows, catalog, session, view);

@@ -16,7 +16,7 @@ use catalog::{
 };
 use proto::{
     StoreId, Timestamp,
-    wire::{Progress, RowLockStatus, SessionState, SessionStatus},
+    wire::{AdmissionWait, Progress, RowLockStatus, SessionState, SessionStatus},
 };
 
 use super::{View, rows::number};
@@ -40,7 +40,7 @@ impl Owners {
     }
 }
 
-fn time(us: u64) -> Datum {
+pub(super) fn time(us: u64) -> Datum {
     if us == 0 { Datum::Null } else { Datum::TimestampTz(us as i64) }
 }
 
@@ -70,7 +70,11 @@ pub(super) fn activity(
             () if waiting.contains(&session.transaction) => Some(("Lock", "tuple")),
             () if waiting.contains(&session.advisory_owner) => Some(("Lock", "advisory")),
             () if !session.safe_snapshot_blockers.is_empty() => Some(("IPC", "SafeSnapshot")),
-            () => None,
+            () => match session.admission_wait() {
+                AdmissionWait::Cpu => Some(("Admission", "CPU")),
+                AdmissionWait::Memory => Some(("Admission", "Memory")),
+                AdmissionWait::None => None,
+            },
         };
         let client: Option<SocketAddr> = session.client_address.parse().ok();
         let role = catalog.roles().named(&session.user).map(|role| role.oid);

@@ -9,7 +9,7 @@
 //! The wait: nobody looks any more for the outcome of a commit among those keys. A gateway is gone when PD says so; what it
 //! commits after that is refused, so the catalog that is loaded then has all that it has changed.
 //!
-//! A gateway deletes its garbage with one task, in batches: each batch scans the locks of the whole SQL keyspace.
+//! A gateway deletes its garbage with one task, in batches: each batch is a background job, and scans the locks of the whole SQL keyspace.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -30,11 +30,11 @@ use crate::{backup_hold as hold, config::GatewayConfig, gateway::Gateway};
 /// How old garbage is when it is deleted: [`kv::COMMIT_MEMORY`], and time for clocks that run at different speeds and for
 /// requests on their way.
 const AGE: Duration = kv::COMMIT_MEMORY.saturating_add(Duration::from_secs(3));
-/// Between two attempts to delete.
+/// Between two looks for backups and snapshots that still need garbage.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 /// Between two looks for garbage of others.
 const SWEEP_PAUSE: Duration = Duration::from_secs(60);
-/// Key ranges that one scan of the locks serves. After a failure the whole batch is repeated.
+/// Key ranges that one scan of the locks serves.
 const BATCH_MAX: usize = 256;
 /// Garbage that comes within this time after the first of a batch joins that batch.
 const BATCH_WINDOW: Duration = Duration::from_secs(1);
@@ -96,10 +96,7 @@ async fn delete_queued(gateway: Weak<Gateway>, GatewayConfig { client, clock, ..
         clock.sleep(until.since(clock.now())).await;
         let Some(batch) = gateway.upgrade().map(|gateway| gateway.garbage().take(until)) else { return };
         wait_for_backups(&client, &*clock).await;
-        while let Err(error) = garbage::delete(&client, &batch).await {
-            tracing::warn!(ranges = batch.len(), %error, "garbage was not deleted yet");
-            clock.sleep(RETRY_PAUSE).await;
-        }
+        garbage::delete(&client, &batch).await;
     }
 }
 
@@ -164,7 +161,7 @@ impl Gateway {
         let config = self.config();
         let needs_worker = self.garbage().push(all, config.clock.now() + AGE);
         if needs_worker {
-            config.spawn.spawn(delete_queued(Arc::downgrade(self), config.clone()).boxed());
+            config.spawn.spawn_bulk(delete_queued(Arc::downgrade(self), config.clone()).boxed());
         }
     }
 

@@ -30,7 +30,9 @@ use catalog::{
 use futures::{FutureExt, future::BoxFuture};
 use proto::{
     KeyRange, keyspace,
-    wire::{CallBackRequest, GatewayRequest, GatewayResponse, SignalRequest, TableUse, gateway_request::Body},
+    wire::{
+        CallBackRequest, GatewayRequest, GatewayResponse, JobStatus, SignalRequest, TableUse, gateway_request::Body,
+    },
 };
 use table::write::RowIds;
 use table::{counters::Counters, statistics::Statistics};
@@ -123,11 +125,11 @@ impl Gateway {
                 return Err(SqlError::internal("the gateway was started twice"));
             }
             let (watched, backends) = (Arc::clone(&catalog), Arc::clone(&self.backends));
-            self.config.spawn.spawn(Arc::clone(&self.statistics).keep_fresh(Arc::clone(&catalog)).boxed());
+            self.config.spawn.spawn_bulk(Arc::clone(&self.statistics).keep_fresh(Arc::clone(&catalog)).boxed());
             self.config.spawn.spawn(async move { catalog.keep().await }.boxed());
             self.config.spawn.spawn(async move { watched.watch(|| backends.end_holders()).await }.boxed());
             let gateway = Arc::downgrade(self);
-            self.config.spawn.spawn(async move { garbage::sweep(gateway).await }.boxed());
+            self.config.spawn.spawn_bulk(async move { garbage::sweep(gateway).await }.boxed());
             Ok(())
         })
     }
@@ -161,6 +163,11 @@ impl Gateway {
     pub fn may_monitor(&self, user: &str) -> bool {
         let Some(catalog) = self.catalog.get().map(|catalog| catalog.current()) else { return false };
         login::admit(catalog.roles(), user).is_ok_and(|role| catalog.acts_as(role.oid, MONITOR))
+    }
+
+    /// Whether a role is a superuser, by the last catalog that this node has seen.
+    pub fn is_superuser(&self, user: &str) -> bool {
+        self.known_catalog().roles().named(user).is_some_and(|role| role.superuser)
     }
 
     /// The time since PD last renewed the catalog lease, about a second at most while all is well. `None` without a lease.
@@ -392,6 +399,11 @@ impl kv::GatewayDoor for Gateway {
             }
             Some(Body::Statements(request)) => {
                 GatewayResponse { statements: self.statements().answer(&request), ..GatewayResponse::default() }
+            }
+            Some(Body::ListJobs(_)) => {
+                let (store_id, jobs) = (self.client().local_store().unwrap_or_default().0, self.client().jobs().list());
+                let jobs = jobs.into_iter().map(|job| JobStatus { store_id, ..job }).collect();
+                GatewayResponse { jobs, ..GatewayResponse::default() }
             }
             Some(Body::Poke(_)) => {
                 self.channels.poke();

@@ -77,6 +77,14 @@ impl KeyPlan {
     pub fn locks(&self) -> bool {
         matches!(self, KeyPlan::Read(ReadPlan { lock: Some(_), .. }))
     }
+    /// It writes, and finds its rows by their primary keys alone.
+    pub fn writes_without_snapshot(&self) -> bool {
+        match self {
+            KeyPlan::Read(_) => false,
+            KeyPlan::Insert(_) => true,
+            KeyPlan::Modify(plan) => plan.selection.index.is_none() && plan.selection.filter.is_none(),
+        }
+    }
     /// It writes.
     pub fn writes(&self) -> bool {
         !matches!(self, KeyPlan::Read(_))

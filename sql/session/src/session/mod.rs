@@ -272,6 +272,7 @@ impl Session {
             TransactionStatus::Failed => SessionState::IdleInFailedTransaction,
         };
         thread::note_ready_for_query();
+        self.backend.cancel.memory().end_statement();
         self.backend.rests(state, self.gateway.now_us());
         status
     }

@@ -45,6 +45,9 @@ const STEP_RETRIES: u32 = 3;
 /// Longest pause before a retry.
 pub(super) const MAX_PAUSE: Duration = Duration::from_millis(50);
 
+/// A key plan that has sent so many rows goes on under admission control, on the session's thread.
+const LONG_SCAN_ROWS: u64 = 2048;
+
 /// Runs `work` until it ends, is cancelled, or the statement's time is up. The future does not hold the session: parts of it
 /// (streams under way) can't be shared between threads.
 pub(super) fn guarded<T, F>(session: &Session, work: F) -> impl Future<Output = SqlResult<T>> + use<T, F>
@@ -273,6 +276,9 @@ impl Session {
         if newest && let Some(running) = self.read_latest(plan, &portal.params).await? {
             return Ok(running);
         }
+        if newest && !again {
+            self.begin_without_snapshot(plan)?;
+        }
         let locking = match &plan.kind {
             // The row is read under its lock: that costs no more than to read it.
             PlanKind::Key(key_plan) if key_plan.reads_for_write() => Some(self.locking(&portal.prepared.sql)?),
@@ -281,6 +287,21 @@ impl Session {
         };
         let links = if plan.linked == Linked::No { None } else { Some(self.links(&portal.prepared.sql)?) };
         self.run_plan(plan, &portal.params, single, (locking, links)).await
+    }
+
+    /// A single write that reads nothing but the rows that it locks needs a timestamp only as its name. A spare one saves a round trip.
+    fn begin_without_snapshot(&mut self, plan: &StatementPlan) -> SqlResult<()> {
+        let is_blind = matches!(&plan.kind, PlanKind::Key(key_plan) if key_plan.writes_without_snapshot());
+        let open = self.open(false)?;
+        if is_blind
+            && plan.linked == Linked::No
+            && open.txn.is_none()
+            && !open.isolation.keeps_snapshot()
+            && let Some(txn) = self.gateway.client().begin_with_spare_timestamp()
+        {
+            self.begin_with(&txn)?;
+        }
+        Ok(())
     }
 
     /// Locks the statement's tables, and waits where another session's lock is in the way. Which partitions it locks depends on its plan.
@@ -536,6 +557,10 @@ impl Session {
     fn fetch<'a>(&'a mut self, portal: &'a mut Portal, most: Option<u64>) -> BoxFuture<'a, SqlResult<Option<Step>>> {
         Box::pin(async move {
             let Progress::Running(running) = &mut portal.progress else { return Ok(None) };
+            if running.sent >= LONG_SCAN_ROWS && matches!(running.source, Source::Range(_) | Source::Index(_)) {
+                thread::enter().await?;
+                self.guard().check(0)?;
+            }
             match &mut running.source {
                 Source::Nothing => {}
                 Source::Query(_) | Source::Cursor { .. } => {

@@ -120,6 +120,7 @@ const ROWS: &[Row] = &[
     row("lc_ctype", "C.UTF-8", Kind::Fixed, false),
     row("lc_messages", "C", Kind::Free, false),
     row("max_connections", "100", Kind::Fixed, false),
+    row("superuser_reserved_connections", "3", Kind::Fixed, false),
     row("max_prepared_transactions", "0", Kind::Fixed, false),
     row("block_size", "8192", Kind::Fixed, false),
     row("synchronize_seqscans", "on", BOOL, false),

@@ -623,7 +623,7 @@ impl Session {
         self.end_cursors(committed);
         learned::end_transaction();
         self.backend.ends();
-        self.backend.cancel.memory().reset();
+        self.backend.cancel.memory().end_transaction();
         self.backend.advisory.ends();
         self.backend.advisory.end_since(0);
         self.backend.pending.lock().take();

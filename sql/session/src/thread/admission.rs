@@ -17,9 +17,21 @@ const STALL_CHECK: Duration = MAX_HOLD.saturating_mul(2);
 /// A thread reads the clock at one of so many checks.
 const CHECKS_PER_READING: u32 = 8;
 
+/// What admission control asks of the operating system. Each function concerns the calling thread.
+#[derive(Clone, Copy)]
+pub struct ThreadControl {
+    /// The CPU time that the thread has used.
+    pub cpu_time: fn() -> Duration,
+    /// The thread runs short statements from now on, which mostly wait.
+    pub runs_short: fn(),
+    /// The thread computes for long from now on.
+    pub runs_long: fn(),
+}
+
 /// The slots of a process.
 pub struct Admission {
     clock: Arc<dyn Clock>,
+    threads: ThreadControl,
     queue: Mutex<RunQueue<oneshot::Sender<Slot>>>,
 }
 
@@ -31,9 +43,9 @@ pub(super) struct Slot {
 
 impl Admission {
     /// For all cores that the process may use.
-    pub fn new(clock: Arc<dyn Clock>) -> Self {
+    pub fn new(clock: Arc<dyn Clock>, threads: ThreadControl) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        Admission { clock, queue: Mutex::new(RunQueue::new(cores)) }
+        Admission { clock, threads, queue: Mutex::new(RunQueue::new(cores)) }
     }
 
     /// Waits for a slot.
@@ -85,9 +97,36 @@ struct Usage {
     slot: Option<(Slot, Instant)>,
     /// Of the current slice, under earlier slots.
     time: Duration,
-    /// Slices that are used up.
+    /// The thread's CPU time at the end of the first slice. A slice ends by the clock, also while the kernel runs other threads.
+    cpu_time: Option<Duration>,
+    /// Slices of CPU time since then. From 1 on the statement is long.
     slices: u8,
     checks: u32,
+}
+
+impl Usage {
+    fn of_short(admission: &'static Admission) -> Self {
+        (admission.threads.runs_short)();
+        Usage { admission, slot: None, time: Duration::ZERO, cpu_time: None, slices: 0, checks: 0 }
+    }
+
+    /// The claim to the next slot, for a thread that has none.
+    fn next_priority(&mut self) -> Priority {
+        let was_long = self.slices > 0;
+        match self.time < SLICE {
+            true if was_long => return Priority::ResumeLong,
+            true if self.time.is_zero() => return Priority::Start,
+            true => return Priority::Resume,
+            false => self.time = Duration::ZERO,
+        }
+        let now = (self.admission.threads.cpu_time)();
+        let used = now - *self.cpu_time.get_or_insert(now) + SLICE / 2;
+        self.slices = u8::try_from(used.as_micros() / SLICE.as_micros()).unwrap_or(u8::MAX);
+        if self.slices > 0 && !was_long {
+            (self.admission.threads.runs_long)();
+        }
+        if self.slices > 0 { Priority::Expired(self.slices) } else { Priority::Start }
+    }
 }
 
 thread_local! {
@@ -103,7 +142,7 @@ fn with_usage<T>(change: impl FnOnce(&mut Usage) -> T) -> Option<T> {
 pub(super) fn occupy(slot: Slot) {
     let admission = slot.admission;
     USAGE.with_borrow_mut(|usage| {
-        let usage = usage.get_or_insert(Usage { admission, slot: None, time: Duration::ZERO, slices: 0, checks: 0 });
+        let usage = usage.get_or_insert_with(|| Usage::of_short(admission));
         usage.slot = Some((slot, admission.clock.now()));
     });
 }
@@ -122,14 +161,7 @@ pub(crate) fn is_slice_over() -> bool {
 /// Gives the thread's slot up, and waits for the next one.
 pub(crate) async fn next_slice() {
     end_slice();
-    let request = with_usage(|usage| {
-        if usage.time < SLICE {
-            return (usage.admission, if usage.time.is_zero() { Priority::Start } else { Priority::Resume });
-        }
-        (usage.time, usage.slices) = (Duration::ZERO, usage.slices.saturating_add(1));
-        (usage.admission, Priority::Expired(usage.slices))
-    });
-    if let Some((admission, priority)) = request {
+    if let Some((admission, priority)) = with_usage(|usage| (usage.admission, usage.next_priority())) {
         occupy(admission.acquire(priority).await);
     }
 }
@@ -150,5 +182,8 @@ pub fn end_slice() {
 
 /// The thread's next statement starts as a short one.
 pub(super) fn reset_usage() {
-    with_usage(|usage| (usage.slot, usage.time, usage.slices, usage.checks) = (None, Duration::ZERO, 0, 0));
+    with_usage(|usage| match usage.slices {
+        0 => (usage.slot, usage.time, usage.cpu_time, usage.checks) = (None, Duration::ZERO, None, 0),
+        _ => *usage = Usage::of_short(usage.admission),
+    });
 }

@@ -23,7 +23,7 @@ use std::{
 use catalog::error::{SqlError, SqlResult, SqlState};
 use futures::{FutureExt, channel::oneshot};
 
-pub use admission::{Admission, end_slice};
+pub use admission::{Admission, ThreadControl, end_slice};
 pub(crate) use admission::{is_slice_over, next_slice};
 use run_queue::Priority;
 pub use waiter::is_dedicated;
@@ -48,16 +48,15 @@ thread_local! {
 /// Polls the futures of one session, and starts a thread for them when they need one.
 #[derive(Default)]
 pub struct SessionThread {
-    on_start: Option<fn()>,
     is_lockstep: bool,
     admission: Option<&'static Admission>,
     worker: Option<Worker>,
 }
 
 impl SessionThread {
-    /// Each new thread calls `on_start` first, and computes only when `admission` lets it.
-    pub fn new(on_start: fn(), admission: &'static Admission) -> Self {
-        SessionThread { on_start: Some(on_start), admission: Some(admission), ..SessionThread::default() }
+    /// Its threads compute only when `admission` lets them.
+    pub fn new(admission: &'static Admission) -> Self {
+        SessionThread { admission: Some(admission), ..SessionThread::default() }
     }
 
     /// Its threads run only while the task is polled, also on a tokio runtime.
@@ -73,7 +72,12 @@ impl SessionThread {
             (None, Some(admission)) => Some(admission.acquire(Priority::Start).await),
             (None, None) => None,
         };
-        Worker::start(self.on_start, slot, self.is_lockstep, predecessors)
+        Worker::start(slot, self.is_lockstep, predecessors)
+    }
+
+    /// Goes the way of a new session's first statement: waits for a slot, and starts a thread. 53000 when the system refuses one.
+    pub async fn probe(mut self) -> SqlResult<()> {
+        self.run(enter()).await
     }
 
     /// Runs a future that uses a [`crate::Session`]. Dropping the call fails the waits of the future, and then drops it.

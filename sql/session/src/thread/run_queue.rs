@@ -1,7 +1,7 @@
 //! Which of the sessions' threads run, and which one is next: a multilevel feedback queue. PURE.
 //!
 //! A thread that has waited goes first, then a new statement, then the statement that has used the fewest time slices.
-//! Statements beyond their first slice leave half of the slots free, so a short statement finds one at once.
+//! Long statements never have all slots, and mostly leave half of them free, so a short statement finds one at once.
 //! At regular intervals the longest waiter goes first instead, so nobody starves.
 
 use std::{
@@ -25,21 +25,36 @@ const MAX_COUNTED_SLICES: u8 = 8;
 pub(super) enum Priority {
     /// It has waited, and goes on with the rest of its slice.
     Resume,
-    /// It begins a statement.
+    /// The same in a long statement.
+    ResumeLong,
+    /// It begins a statement, or its statement is still short.
     Start,
-    /// Its statement has used up so many slices.
+    /// Its statement is long, and has used up so many slices.
     Expired(u8),
+}
+
+impl Priority {
+    fn is_long(self) -> bool {
+        matches!(self, Priority::ResumeLong | Priority::Expired(_))
+    }
+}
+
+/// A slot in use.
+struct Holder {
+    slot: u64,
+    since: Instant,
+    is_long: bool,
 }
 
 /// The slots, and those who wait for one.
 pub(super) struct RunQueue<W> {
     cores: usize,
-    /// The number of each slot in use, and since when; in the order of both.
-    holders: VecDeque<(u64, Instant)>,
+    /// In the order of their grants.
+    holders: VecDeque<Holder>,
     grants: u64,
     /// Each waiter with the time of its arrival. No level is empty.
     levels: BTreeMap<Priority, VecDeque<(Instant, W)>>,
-    /// When a waiter last got an extra turn, for which any slot will do.
+    /// When a waiter last got an extra turn, which does not depend on how many short statements run.
     extra_turn_at: Instant,
     /// Only every second extra turn goes to the longest waiter, because on a slow machine all turns are extra ones.
     takes_oldest: bool,
@@ -56,8 +71,8 @@ impl<W> RunQueue<W> {
 
     /// The number of a slot, if one is free and nobody as urgent waits.
     pub fn try_acquire(&mut self, priority: Priority, now: Instant) -> Option<u64> {
-        let is_first = self.levels.keys().next().is_none_or(|first| priority < *first);
-        (is_first && self.has_room(priority)).then(|| self.grant(now))
+        let is_first = self.levels.range(..=priority).all(|(urgent, _)| !self.has_room(*urgent, false));
+        (is_first && self.has_room(priority, false)).then(|| self.grant(priority, now))
     }
 
     /// Adds a waiter.
@@ -67,28 +82,24 @@ impl<W> RunQueue<W> {
 
     /// Frees a slot, unless [`MAX_HOLD`] has done so.
     pub fn release(&mut self, slot: u64) {
-        if let Ok(at) = self.holders.binary_search_by_key(&slot, |(number, _)| *number) {
+        if let Ok(at) = self.holders.binary_search_by_key(&slot, |holder| holder.slot) {
             self.holders.remove(at);
         }
     }
 
     /// The next waiter that may run, with the number of its slot.
     pub fn pop(&mut self, now: Instant) -> Option<(W, u64)> {
-        let mut priority = *self.levels.keys().next()?;
-        while self.holders.front().is_some_and(|(_, since)| now.since(*since) >= MAX_HOLD) {
-            self.holders.pop_front();
-        }
+        while self.holders.pop_front_if(|holder| now.since(holder.since) >= MAX_HOLD).is_some() {}
         // Long statements get some turns however many short ones run.
         let is_due = now.since(self.extra_turn_at) >= SLICE / self.cores as u32;
-        if !self.has_room(if is_due { Priority::Start } else { priority }) {
-            return None;
-        }
         let is_by_age = is_due && self.takes_oldest;
+        let mut eligible = self.levels.iter().filter(|(priority, _)| self.has_room(**priority, is_due));
+        let priority = match is_by_age {
+            true => *eligible.min_by_key(|(_, level)| level.front().map(|(arrival, _)| *arrival))?.0,
+            false => *eligible.next()?.0,
+        };
         if is_due {
             (self.extra_turn_at, self.takes_oldest) = (now, !is_by_age);
-        }
-        if is_by_age {
-            priority = *self.levels.iter().min_by_key(|(_, level)| level.front().map(|(arrival, _)| *arrival))?.0;
         }
         let alternates = !is_by_age && (Priority::Start..Priority::Expired(MAX_COUNTED_SLICES)).contains(&priority);
         let level = self.levels.get_mut(&priority)?;
@@ -97,17 +108,22 @@ impl<W> RunQueue<W> {
         if level.is_empty() {
             self.levels.remove(&priority);
         }
-        Some((waiter, self.grant(now)))
+        Some((waiter, self.grant(priority, now)))
     }
 
-    fn has_room(&self, priority: Priority) -> bool {
-        let slots = SLOTS_PER_CORE * self.cores;
-        self.holders.len() < if priority > Priority::Start { slots / 2 } else { slots }
+    fn has_room(&self, priority: Priority, is_extra_turn: bool) -> bool {
+        let (slots, used) = (SLOTS_PER_CORE * self.cores, self.holders.len());
+        let long = || self.holders.iter().filter(|holder| holder.is_long).count();
+        match priority {
+            Priority::Resume | Priority::Start => used < slots,
+            Priority::ResumeLong => used < slots && long() < slots * 3 / 4,
+            Priority::Expired(_) => used < slots / 2 || (is_extra_turn && used < slots && long() < slots / 2),
+        }
     }
 
-    fn grant(&mut self, now: Instant) -> u64 {
+    fn grant(&mut self, priority: Priority, now: Instant) -> u64 {
         self.grants += 1;
-        self.holders.push_back((self.grants, now));
+        self.holders.push_back(Holder { slot: self.grants, since: now, is_long: priority.is_long() });
         self.grants
     }
 }
@@ -144,6 +160,16 @@ mod tests {
         queue.push(Expired(1), 0, ZERO);
         assert_eq!(queue.pop(ZERO), None);
         assert_eq!(fill(&mut queue, Start), SLOTS_PER_CORE / 2);
+    }
+
+    #[test]
+    fn neither_waits_nor_extra_turns_give_long_statements_the_last_slots() {
+        let mut queue = RunQueue::new(1);
+        assert_eq!(fill(&mut queue, ResumeLong), SLOTS_PER_CORE - 1);
+        queue.push(ResumeLong, 0, ZERO);
+        queue.push(Expired(1), 1, ZERO);
+        assert_eq!(queue.pop(ZERO + SLICE), None);
+        assert_eq!(fill(&mut queue, Start), 1);
     }
 
     #[test]

@@ -23,7 +23,7 @@ pub(super) struct Worker {
 
 impl Worker {
     /// `None` when the system refuses a thread.
-    pub fn start(on_start: Option<fn()>, slot: Option<Slot>, is_lockstep: bool, predecessors: u32) -> Option<Self> {
+    pub fn start(slot: Option<Slot>, is_lockstep: bool, predecessors: u32) -> Option<Self> {
         let runtime = Handle::try_current().ok();
         let is_lockstep = is_lockstep || runtime.is_none();
         let waiter = Arc::new(Waiter { is_lockstep, predecessors, ..Waiter::default() });
@@ -33,7 +33,6 @@ impl Worker {
             .stack_size(THREAD_STACK_BYTES + pg::CALL_STACK_BYTES)
             .spawn(move || {
                 let _runtime = runtime.as_ref().map(Handle::enter);
-                on_start.into_iter().for_each(|on_start| on_start());
                 slot.into_iter().for_each(admission::occupy);
                 tracing::dispatcher::with_default(&subscriber, || shared.serve());
                 admission::end_slice();

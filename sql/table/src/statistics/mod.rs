@@ -32,7 +32,7 @@ use catalog::{
     types::{ColumnType, Datum, values},
 };
 use futures::FutureExt;
-use kv::{Client, Clock, Instant, Rows, Run, ScanOptions};
+use kv::{Client, Clock, Instant, Job, JobKind, Rows, Run, ScanOptions};
 use lru::LruCache;
 use parking_lot::Mutex;
 use pg::Value;
@@ -68,8 +68,6 @@ const PAGE_BYTES: u64 = 256 << 10;
 pub const NARROW_BYTES: u32 = 16;
 /// They are built for tables from this many rows on; smaller ones are scanned in milliseconds.
 pub const BLOCKS_FROM_ROWS: u64 = 50_000;
-/// An automatic analysis builds one block in this time at most. That takes about a quarter of a core.
-const BLOCK_PAUSE: Duration = Duration::from_millis(30);
 
 /// Rows of a part of a parallel scan at least: two column blocks.
 const PART_ROWS: u64 = 32_768;
@@ -216,6 +214,18 @@ fn narrow_columns(table: &Table, summary: &Summary) -> Vec<usize> {
     table.visible().filter(is_narrow).map(|(at, _)| at).collect()
 }
 
+/// The next page of a scan; with a job, as one of its batches. `units` says how much of the job's work the page is.
+async fn next_page(
+    scan: &mut kv::Scan,
+    job: Option<&Job>,
+    units: fn(&kv::Page) -> u64,
+) -> Result<Option<kv::Page>, kv::Error> {
+    let Some(job) = job else { return scan.next_page().await };
+    let page = job.batch(scan.next_page()).await?;
+    job.advance(page.as_ref().map_or(0, units));
+    Ok(page)
+}
+
 /// Lets other tasks run, also without tokio's runtime.
 async fn yield_once() {
     let mut has_yielded = false;
@@ -296,17 +306,35 @@ impl Statistics {
         }
     }
 
-    /// Reads all committed rows of a table, and stores its statistics.
+    /// Reads all committed rows of a table, and stores its statistics. An automatic analysis consists of background jobs.
     pub async fn analyze(&self, table: &Table, automatic: bool) -> SqlResult<()> {
+        let start = |kind| automatic.then(|| self.client.jobs().start(kind, table.rows().start, 0));
+        let job = start(JobKind::Statistics);
+        let sampled = self.sample(table, job.as_ref()).await;
+        let narrow = if let Some(job) = job { job.end(sampled) } else { sampled }?;
+        if narrow.is_empty() {
+            return Ok(());
+        }
+        let job = start(JobKind::ColumnBlocks);
+        let built = self.build_blocks(table, &narrow, job.as_ref()).await;
+        if let Err(error) = if let Some(job) = job { job.end(built) } else { built } {
+            tracing::debug!(table = table.name, %error, "column blocks were not built ahead");
+        }
+        Ok(())
+    }
+
+    /// Stores the statistics, and returns the columns whose blocks are built ahead.
+    async fn sample(&self, table: &Table, job: Option<&Job>) -> SqlResult<Vec<usize>> {
         self.counters.clear(Counter::Unanalysed, pg::oids::oid_of(table.id));
         let (reader, mut sampler) = (self.client.begin().await?, sample::Sampler::default());
-        let mut scan = reader.scan(ScanOptions { range: table.rows(), page_bytes: PAGE_BYTES, ..Default::default() });
-        while let Some(page) = scan.next_page().await? {
+        let options = ScanOptions { range: table.rows(), page_bytes: PAGE_BYTES, ..Default::default() };
+        let mut scan = reader.scan(ScanOptions { on_demand: job.is_some(), ..options });
+        while let Some(page) = next_page(&mut scan, job, |page| page.row_count).await? {
             page.rows.iter().for_each(|(key, value)| sampler.see(key, value));
             yield_once().await;
         }
         let (summary, sample) = sampler.finish(table)?;
-        let summary = Summary { analysed_us: self.clock.wall_us(), automatic, ..summary };
+        let summary = Summary { analysed_us: self.clock.wall_us(), automatic: job.is_some(), ..summary };
         let narrow = narrow_columns(table, &summary);
         let txn = self.client.begin().await?;
         txn.put(statistics_key(SUMMARIES, table.storage_id), record::versioned(&summary))?;
@@ -316,24 +344,14 @@ impl Statistics {
             Err(error) if !error.is_retryable() => return Err(error.into()),
             _ => self.remember(table, Some(TableStatistics::new(summary, sample))),
         }
-        if let Err(error) = self.build_blocks(table, &narrow, automatic).await {
-            tracing::debug!(table = table.name, %error, "column blocks were not built ahead");
-        }
-        Ok(())
+        Ok(narrow)
     }
 
-    async fn build_blocks(&self, table: &Table, columns: &[usize], automatic: bool) -> Result<(), kv::Error> {
-        if columns.is_empty() {
-            return Ok(());
-        }
+    async fn build_blocks(&self, table: &Table, columns: &[usize], job: Option<&Job>) -> Result<(), kv::Error> {
         let (reader, pushdown) = (self.client.begin().await?, Some(ScanSpec::encode(table, columns)));
-        let mut scan =
-            reader.scan(ScanOptions { range: table.rows(), pushdown, keys_only: true, ..Default::default() });
-        while scan.next_page().await?.is_some() {
-            if automatic {
-                self.clock.sleep(BLOCK_PAUSE).await;
-            }
-        }
+        let options = ScanOptions { range: table.rows(), pushdown, keys_only: true, ..Default::default() };
+        let mut scan = reader.scan(ScanOptions { on_demand: job.is_some(), ..options });
+        while next_page(&mut scan, job, |_| 1).await?.is_some() {}
         Ok(())
     }
 

@@ -24,6 +24,8 @@ const PURE: &[&str] = &[
     "kv/src/row_locks",
     "kv/src/deadlock",
     "kv/src/gc.rs",
+    "kv/src/flow_control.rs",
+    "sql/table/src/memory/queue.rs",
     "kv/src/client/held",
     "kv/src/client/reads.rs",
     "kv/src/space/keys.rs",

@@ -1,0 +1,132 @@
+//! Flow control: delays writes in proportion to their size while compaction or a follower is behind. PURE.
+//!
+//! RocksDB stalls the store loop once its limits are reached, and a follower beyond the log's bound needs a snapshot.
+//! Well before either, each write pays for its bytes with time, and the price grows with the square of the backlog.
+//! Small writes have a queue of their own and ignore followers, so one slow store does not slow short transactions.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
+
+use proto::{LogIndex, RegionId};
+use raftstore::Instant;
+
+/// A write of so many bytes is large.
+pub(crate) const LARGE_WRITE_BYTES: usize = 32 << 10;
+/// Bytes a second that each of the two queues passes at the highest pressure.
+const LEAST_RATE: f64 = (4 << 20) as f64;
+/// A write waits so long at most, which is half of its caller's first patience.
+const MAX_DELAY: Duration = Duration::from_millis(500);
+/// Bytes that a follower lacks when delays begin, and at the highest pressure. The log of a region keeps 64 MiB.
+const FOLLOWER_LAG_BYTES: (usize, usize) = (16 << 20, 64 << 20);
+/// Regions whose large writes are remembered. Beyond it all are forgotten.
+const MAX_REGIONS: usize = 1024;
+
+/// How far a region's log is replicated, as its leader knows.
+#[derive(Clone, Copy, Debug)]
+pub struct Replication {
+    /// A quorum has the entries up to here.
+    pub committed: LogIndex,
+    /// All peers have them up to here, apart from those that are silent or wait for a snapshot.
+    pub replicated: LogIndex,
+}
+
+/// The delays of one store.
+#[derive(Default)]
+pub(crate) struct FlowControl {
+    /// When the small writes that were admitted so far are paid for.
+    small_paid_at: Instant,
+    /// The same for large writes.
+    large_paid_at: Instant,
+    /// The large writes that some follower may lack: the commit index at their admission, and their bytes.
+    unreplicated: BTreeMap<RegionId, VecDeque<(LogIndex, usize)>>,
+}
+
+impl FlowControl {
+    /// How long a small write waits. `compaction_debt` is 0 to 100.
+    pub(crate) fn delay_small(&mut self, now: Instant, bytes: usize, compaction_debt: u32) -> Duration {
+        charge(&mut self.small_paid_at, now, bytes, f64::from(compaction_debt) / 100.0)
+    }
+
+    /// How long a large write to a region waits.
+    pub(crate) fn delay_large(
+        &mut self,
+        now: Instant,
+        bytes: usize,
+        compaction_debt: u32,
+        (region, log): (RegionId, Replication),
+    ) -> Duration {
+        if self.unreplicated.len() >= MAX_REGIONS {
+            self.unreplicated.clear();
+        }
+        let (writes, (low, high)) = (self.unreplicated.entry(region).or_default(), FOLLOWER_LAG_BYTES);
+        writes.retain(|(after, _)| *after >= log.replicated);
+        // What no quorum has yet is no follower's fault, and its writers are waiting already.
+        let committed = writes.iter().filter(|(after, _)| *after < log.committed);
+        let lag: usize = committed.map(|(_, bytes)| bytes).sum();
+        if lag > high || writes.len() > 2 * high / LARGE_WRITE_BYTES {
+            writes.pop_front();
+        }
+        writes.push_back((log.committed, bytes));
+        let pressure = (lag.clamp(low, high) - low) as f64 / (high - low) as f64;
+        charge(&mut self.large_paid_at, now, bytes, pressure.max(f64::from(compaction_debt) / 100.0))
+    }
+}
+
+/// Adds a write to a queue, and returns its delay. `pressure` is 0 to 1.
+fn charge(paid_at: &mut Instant, now: Instant, bytes: usize, pressure: f64) -> Duration {
+    if pressure == 0.0 {
+        return Duration::ZERO;
+    }
+    let price = Duration::from_secs_f64(bytes as f64 * pressure * pressure / LEAST_RATE);
+    *paid_at = ((*paid_at).max(now) + price).min(now + MAX_DELAY);
+    paid_at.since(now)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+    const REGION: RegionId = RegionId(7);
+
+    fn log(committed: u64, replicated: u64) -> (RegionId, Replication) {
+        (REGION, Replication { committed: LogIndex(committed), replicated: LogIndex(replicated) })
+    }
+
+    /// The MiB that one writer gets through in ten seconds, if a write takes 10 ms beside its delay.
+    fn throughput(compaction_debt: u32) -> u64 {
+        let (mut control, mut now, mut written) = (FlowControl::default(), Instant::default(), 0);
+        while now.0 < Duration::from_secs(10) {
+            now =
+                now + Duration::from_millis(10) + control.delay_large(now, MIB, compaction_debt, log(written, written));
+            written += 1;
+        }
+        written
+    }
+
+    #[test]
+    fn a_writer_slows_down_step_by_step_with_the_compaction_debt() {
+        assert_eq!([0, 10, 25, 50, 100].map(throughput), [1000, 800, 391, 138, 39]);
+    }
+
+    #[test]
+    fn a_lagging_follower_delays_large_writes_only_until_it_has_caught_up() {
+        let (mut control, at) = (FlowControl::default(), |index| Instant(Duration::from_secs(index)));
+        let delays = Vec::from_iter((0..200).map(|index| control.delay_large(at(index), MIB, 0, log(index, 0))));
+        assert!(delays[16].is_zero() && !delays[17].is_zero() && delays.is_sorted());
+        assert_eq!(delays[199], Duration::from_millis(250));
+        assert!(control.unreplicated[&REGION].len() < 70);
+        assert_eq!(control.delay_small(at(199), 1000, 0), Duration::ZERO);
+        assert_eq!(control.delay_large(at(200), MIB, 0, log(200, 195)), Duration::ZERO);
+    }
+
+    #[test]
+    fn writes_queue_behind_each_other_up_to_a_bound() {
+        let (mut control, now) = (FlowControl::default(), Instant::default());
+        let delays = [0; 3].map(|_| control.delay_large(now, MIB, 100, log(1, 1)));
+        assert_eq!(delays, [Duration::from_millis(250), MAX_DELAY, MAX_DELAY]);
+        assert!(control.delay_small(now, 1000, 100) < Duration::from_millis(1));
+    }
+}

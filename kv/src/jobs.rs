@@ -1,0 +1,243 @@
+//! The scheduler of a node's background work: dropped data, old versions and locks, statistics, column blocks.
+//!
+//! ```text
+//!   job a  ─ batch ─────────────────── batch ─────
+//!   job b  ────────────────  batch ───────────────      one batch at a time, in the order of arrival, with a pause behind each
+//! ```
+//!
+//! The pause is a multiple of the batch's duration. So all jobs together take a third of a core at most, and less on a busy machine.
+//! A job keeps its position between batches, and repeats only a batch that has failed.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    fmt::Display,
+    pin::pin,
+    sync::Arc,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures::future::{Either, select};
+use parking_lot::Mutex;
+pub use proto::wire::JobKind;
+use proto::wire::{JobState, JobStatus};
+use raftstore::Instant;
+
+use crate::Clock;
+
+/// A pause lasts so many times as long as the batch before it.
+const PAUSE_PER_BATCH: u32 = 2;
+/// After this time a batch goes on beside those of other jobs, so one unavailable region stops only its own job.
+const MAX_TURN: Duration = Duration::from_millis(500);
+/// Timers cannot wait less. Shorter pauses add up.
+const LEAST_PAUSE: Duration = Duration::from_millis(2);
+/// Before a batch that has failed is repeated.
+const RETRY_PAUSE: Duration = Duration::from_secs(3);
+/// Ended jobs that are remembered.
+const HISTORY: usize = 100;
+
+/// The jobs of one node.
+pub struct JobScheduler {
+    clock: Arc<dyn Clock>,
+    /// Held during a batch. Its value is the pause that is due before the next one, and from when that counts.
+    turn: tokio::sync::Mutex<(Duration, Instant)>,
+    table: Mutex<JobTable>,
+}
+
+#[derive(Default)]
+struct JobTable {
+    last_id: u64,
+    active: BTreeMap<u64, JobStatus>,
+    ended: VecDeque<JobStatus>,
+}
+
+/// A job under way. It counts as failed when it is dropped before [`Job::end`].
+pub struct Job {
+    scheduler: Arc<JobScheduler>,
+    id: u64,
+}
+
+impl JobScheduler {
+    /// Without jobs.
+    pub fn new(clock: Arc<dyn Clock>) -> Arc<Self> {
+        Arc::new(JobScheduler { clock, turn: Default::default(), table: Mutex::default() })
+    }
+
+    /// Registers a job. `key` is its first key, or empty; `total` is its work in the unit of its kind, or 0 when that is not known.
+    pub fn start(self: &Arc<Self>, kind: JobKind, key: Bytes, total: u64) -> Job {
+        let mut table = self.table.lock();
+        table.last_id += 1;
+        let (id, started_us) = (table.last_id, self.clock.wall_us());
+        table.active.insert(id, JobStatus { id, kind: kind.into(), key, total, started_us, ..JobStatus::default() });
+        Job { scheduler: Arc::clone(self), id }
+    }
+
+    /// The last 100 jobs that have ended, and then those under way. Their `store_id` is 0.
+    pub fn list(&self) -> Vec<JobStatus> {
+        let table = self.table.lock();
+        table.ended.iter().chain(table.active.values()).cloned().collect()
+    }
+}
+
+impl Job {
+    fn update(&self, change: impl FnOnce(&mut JobStatus)) {
+        self.scheduler.table.lock().active.get_mut(&self.id).map(change);
+    }
+
+    /// Runs one batch, some milliseconds of work, when its turn has come. Batches must not nest.
+    pub async fn batch<T>(&self, work: impl Future<Output = T>) -> T {
+        let clock = &self.scheduler.clock;
+        self.update(|status| status.set_state(JobState::Queued));
+        let mut turn = self.scheduler.turn.lock().await;
+        let mut pause = turn.0.saturating_sub(clock.now().since(turn.1));
+        if pause >= LEAST_PAUSE {
+            clock.sleep(std::mem::take(&mut pause)).await;
+        }
+        self.update(|status| {
+            status.set_state(JobState::Running);
+            status.batches += 1;
+        });
+        let begun = clock.now();
+        let (work, timeout) = (pin!(work), clock.sleep(MAX_TURN));
+        let outcome = select(work, timeout).await;
+        let now = clock.now();
+        *turn = (pause + now.since(begun).min(MAX_TURN) * PAUSE_PER_BATCH, now);
+        drop(turn);
+        match outcome {
+            Either::Left((output, _)) => output,
+            Either::Right((_, work)) => work.await,
+        }
+    }
+
+    /// Counts work that is done, in the unit of the job's kind.
+    pub fn advance(&self, done: u64) {
+        self.update(|status| status.done += done);
+    }
+
+    fn note_failure(&self, error: &str, state: JobState) {
+        self.update(|status| {
+            status.set_state(state);
+            (status.failures, status.last_error) = (status.failures + 1, error.to_owned());
+        });
+    }
+
+    /// Records the error of a batch, and waits until the batch may be repeated.
+    pub fn retry_after(&self, error: impl Display) -> impl Future<Output = ()> {
+        tracing::info!(job = self.id, %error, "a batch of a background job is repeated");
+        self.note_failure(&error.to_string(), JobState::Retrying);
+        self.scheduler.clock.sleep(RETRY_PAUSE)
+    }
+
+    /// Ends the job with its result, which is returned.
+    pub fn end<T, E: Display>(self, result: Result<T, E>) -> Result<T, E> {
+        match &result {
+            Ok(_) => self.succeed(),
+            Err(error) => self.note_failure(&error.to_string(), JobState::Failed),
+        }
+        result
+    }
+
+    /// Ends a job that has done all its work.
+    pub fn succeed(self) {
+        self.update(|status| status.set_state(JobState::Succeeded));
+    }
+}
+
+impl Drop for Job {
+    fn drop(&mut self) {
+        let mut table = self.scheduler.table.lock();
+        let Some(mut status) = table.active.remove(&self.id) else { return };
+        if status.state() != JobState::Succeeded {
+            status.set_state(JobState::Failed);
+        }
+        status.finished_us = self.scheduler.clock.wall_us();
+        if table.ended.len() == HISTORY {
+            table.ended.pop_front();
+        }
+        table.ended.push_back(status);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::{FutureExt, future::BoxFuture};
+
+    use super::*;
+
+    /// Its time passes only by [`ManualClock::run`].
+    #[derive(Default)]
+    struct ManualClock(Arc<Mutex<Duration>>);
+
+    impl raftstore::MonotonicClock for ManualClock {
+        fn now(&self) -> Instant {
+            Instant(*self.0.lock())
+        }
+    }
+
+    impl Clock for ManualClock {
+        fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
+            let (now, end) = (Arc::clone(&self.0), *self.0.lock() + duration);
+            let poll = move |_: &mut std::task::Context<'_>| match *now.lock() >= end {
+                true => std::task::Poll::Ready(()),
+                false => std::task::Poll::Pending,
+            };
+            std::future::poll_fn(poll).boxed()
+        }
+        fn wall_ms(&self) -> u64 {
+            self.0.lock().as_millis() as u64
+        }
+    }
+
+    impl ManualClock {
+        /// Polls a future twice in each millisecond until it ends.
+        fn run(&self, future: impl Future) {
+            let mut future = pin!(future);
+            while (0..2).all(|_| future.as_mut().now_or_never().is_none()) {
+                *self.0.lock() += Duration::from_millis(1);
+            }
+        }
+    }
+
+    /// The job and the starting time in ms of each batch, for two jobs whose batches take these times.
+    fn starts(first: [u64; 2], second: [u64; 2]) -> Vec<(u64, u64)> {
+        let (clock, starts) = (Arc::<ManualClock>::default(), Mutex::new(Vec::new()));
+        let scheduler = JobScheduler::new(clock.clone());
+        let run = async |batches: [u64; 2]| {
+            let job = scheduler.start(JobKind::Statistics, Bytes::new(), 2);
+            for ms in batches {
+                let work = async {
+                    starts.lock().push((job.id, clock.wall_ms()));
+                    clock.sleep(Duration::from_millis(ms)).await;
+                };
+                job.batch(work).await;
+            }
+        };
+        clock.run(futures::future::join(run(first), run(second)));
+        starts.into_inner()
+    }
+
+    #[test]
+    fn jobs_take_turns_and_pause_twice_as_long_as_they_work() {
+        assert_eq!(starts([10, 10], [5, 5]), [(1, 0), (2, 30), (1, 45), (2, 75)]);
+    }
+
+    #[test]
+    fn a_batch_that_hangs_stops_no_other_job() {
+        assert_eq!(starts([9000, 1], [5, 5]), [(1, 0), (2, 1500), (2, 1515), (1, 9000)]);
+    }
+
+    #[test]
+    fn the_history_tells_outcomes_and_is_bounded() {
+        let scheduler = JobScheduler::new(Arc::<ManualClock>::default());
+        let start = || scheduler.start(JobKind::OldLocks, Bytes::new(), 0);
+        (0..=HISTORY).for_each(|_| start().succeed());
+        assert!(start().end(Err::<(), _>("no quorum")).is_err());
+        drop(start());
+        let repeating = start();
+        drop(repeating.retry_after("no leader"));
+        let jobs = scheduler.list();
+        let last = Vec::from_iter(jobs[HISTORY - 3..].iter().map(|job| (job.state(), &*job.last_error)));
+        use JobState::*;
+        assert_eq!(last, [(Succeeded, ""), (Failed, "no quorum"), (Failed, ""), (Retrying, "no leader")]);
+    }
+}

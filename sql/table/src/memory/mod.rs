@@ -1,0 +1,170 @@
+//! Admission control for memory: large statements grow in turns while the process is short of it, and get 53200 at its limit.
+//!
+//! Operators and caches have shares of their own. Single values, the variables of functions and write buffers have none.
+//! An [`Account`] measures these: it adds up what threads allocate and do not free while they work for one transaction.
+//! Small transactions never ask for the process's size, so they go on.
+
+mod queue;
+
+use std::{
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use catalog::error::{SqlError, SqlResult, SqlState};
+use parking_lot::Mutex;
+
+use queue::MemoryQueue;
+pub use queue::Pressure;
+
+/// A transaction asks for the process's size whenever it has grown by so many bytes.
+const STEP_BYTES: i64 = 4 << 20;
+/// A buffer that has doubled fills its new half, and is copied at its next doubling. No check sees these three halves become resident.
+const UNSEEN_GROWTH: usize = 3;
+
+/// A statement is large, and may have to wait for memory, once it has grown by so many bytes.
+const LARGE_BYTES: i64 = 2 * STEP_BYTES;
+
+/// What the process knows of its memory.
+pub trait Meter: Send + Sync {
+    /// Bytes that this thread has allocated, less those that it has freed.
+    fn thread_bytes(&self) -> i64;
+    /// Whether `more` bytes would take the process beyond its limit, even after the caches have given their memory back.
+    fn lacks(&self, more: usize) -> bool;
+    /// The pressure after `more` bytes, and the bytes that the process uses now apart from its caches.
+    fn pressure(&self, more: usize) -> (Pressure, usize);
+}
+
+static METER: OnceLock<&'static dyn Meter> = OnceLock::new();
+static QUEUE: Mutex<MemoryQueue> = Mutex::new(MemoryQueue::new());
+
+/// Sets the meter of the process; the first one stays. Without a meter no transaction is refused.
+pub fn measure_with(meter: &'static dyn Meter) {
+    METER.get_or_init(|| meter);
+}
+
+/// See [`Meter::thread_bytes`].
+pub fn thread_bytes() -> i64 {
+    METER.get().map_or(0, |meter| meter.thread_bytes())
+}
+
+/// Runs a computation of `pg` on this thread. 53200 when the computation grows while the process has no room, 57014 once `stopped` is set.
+pub fn bounded<T>(stopped: Option<Arc<AtomicBool>>, compute: impl FnOnce() -> pg::Result<T>) -> pg::Result<T> {
+    let (account, mut known) = (Account::default(), thread_bytes());
+    let check = move |more: usize| {
+        let now = thread_bytes();
+        let grown = now - std::mem::replace(&mut known, now);
+        account.add(grown);
+        let more = more.saturating_add(if grown < STEP_BYTES { 0 } else { grown as usize * UNSEEN_GROWTH });
+        let is_stopped = stopped.as_ref().is_some_and(|stopped| stopped.load(Relaxed));
+        if is_stopped { Err(SqlError::canceled()) } else { account.check(more) }.map_err(catalog::error::outside)
+    };
+    pg::interrupt::checked(check, compute)
+}
+
+/// The growth of a session's transaction, and of its running statement. One thread uses it at a time.
+#[derive(Debug, Default)]
+pub struct Account {
+    /// Bytes of the transaction since the last look at the process.
+    unchecked: AtomicI64,
+    /// Bytes of the statement since its last request to the queue.
+    unrequested: AtomicI64,
+    /// The statement's number in the queue; 0 while the statement is small.
+    number: AtomicU64,
+}
+
+impl Account {
+    /// Adds what the transaction has allocated; negative when it has freed more.
+    pub fn add(&self, bytes: i64) {
+        // Memory that other threads allocated earns no credit. A lost update only delays the next check.
+        for growth in [&self.unchecked, &self.unrequested] {
+            growth.store((growth.load(Relaxed) + bytes).max(0), Relaxed);
+        }
+    }
+
+    /// Adds what the calling thread, which serves one session, has allocated since its last call. Returns the bytes that it may take
+    /// before the next call, beside those that it announces.
+    pub fn add_thread(&self) -> usize {
+        thread_local! {
+            static KNOWN: std::cell::Cell<i64> = const { std::cell::Cell::new(0) };
+        }
+        let now = thread_bytes();
+        let grown = now - KNOWN.replace(now);
+        self.add(grown);
+        if grown < STEP_BYTES { 0 } else { grown as usize * UNSEEN_GROWTH }
+    }
+
+    /// For code that cannot wait. 53200 when the transaction has grown by a step, or is about to take `more` bytes, and the process has no room.
+    pub fn check(&self, more: usize) -> SqlResult<()> {
+        if self.unchecked.load(Relaxed).saturating_add_unsigned(more as u64) < STEP_BYTES {
+            return Ok(());
+        }
+        self.unchecked.store(0, Relaxed);
+        if METER.get().is_some_and(|meter| meter.lacks(more)) { Err(out_of_memory()) } else { Ok(()) }
+    }
+
+    /// Whether the statement has to call [`Account::request`] before it grows on, by `more` bytes at once.
+    pub fn is_due(&self, more: usize) -> bool {
+        let exceeds = |growth: &AtomicI64, bytes| growth.load(Relaxed).saturating_add_unsigned(more as u64) >= bytes;
+        exceeds(&self.unchecked, STEP_BYTES) || exceeds(&self.unrequested, LARGE_BYTES)
+    }
+
+    /// Whether the statement may grow on. After `false` it waits some milliseconds and asks again. `now` is of a monotonic clock.
+    /// 53200 when waiting would not help.
+    pub fn request(&self, more: usize, now: Duration) -> SqlResult<bool> {
+        static NUMBERS: AtomicU64 = AtomicU64::new(1);
+        let Some(meter) = METER.get() else { return Ok(self.grant(true)) };
+        if self.number.load(Relaxed) == 0 {
+            if self.unrequested.load(Relaxed).saturating_add_unsigned(more as u64) < LARGE_BYTES && !meter.lacks(more) {
+                return Ok(self.grant(false));
+            }
+            self.number.store(NUMBERS.fetch_add(1, Relaxed), Relaxed);
+        }
+        let (number, pressure) = (self.number.load(Relaxed), meter.pressure(more));
+        if !QUEUE.lock().admits(number, pressure, now) {
+            return Ok(false);
+        }
+        if !meter.lacks(more) {
+            return Ok(self.grant(true));
+        }
+        if QUEUE.lock().waits_at_limit(number, now) { Ok(false) } else { Err(out_of_memory()) }
+    }
+
+    fn grant(&self, is_large: bool) -> bool {
+        self.unchecked.store(0, Relaxed);
+        if is_large {
+            self.unrequested.store(0, Relaxed);
+        }
+        true
+    }
+
+    /// The statement has ended, and gives up its turn.
+    pub fn end_statement(&self) {
+        self.unrequested.store(0, Relaxed);
+        if let number @ 1.. = self.number.load(Relaxed) {
+            self.number.store(0, Relaxed);
+            QUEUE.lock().leave(number);
+        }
+    }
+
+    /// The transaction has ended.
+    pub fn end_transaction(&self) {
+        self.unchecked.store(0, Relaxed);
+        self.end_statement();
+    }
+}
+
+impl Drop for Account {
+    fn drop(&mut self) {
+        self.end_statement();
+    }
+}
+
+fn out_of_memory() -> SqlError {
+    SqlError::new(SqlState::OUT_OF_MEMORY, "out of memory")
+        .with_detail("The statement needs more memory than this node has left.")
+        .with_hint("Work on fewer rows at a time, or start the node with a higher --memory.")
+}
