@@ -61,6 +61,12 @@ def run(system, workload, mode, clients, seconds, scale=1, flags=()):
     )
 
 
+def connection_seconds(system, clients):
+    """How long pgbench needs to connect so many clients."""
+    out = _run(system, "-n", "-S", "-c", str(clients), "-j", str(min(clients, 2)), "-t", "1")
+    return _number(r"initial connection time = ([\d.]+) ms", out) / 1000
+
+
 def compare(systems, table, name, wall, rounds, measure):
     """Adds a line to `table`, of the results of `measure(system)` in turns."""
     runs = {system.name: [] for system in systems}

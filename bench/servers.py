@@ -202,8 +202,8 @@ class Postgres:
 
     name = "PostgreSQL"
 
-    def __init__(self, folder, standbys=2):
-        self.folder, self.standbys = folder, range(1, standbys + 1)
+    def __init__(self, folder, standbys=2, connections=100):
+        self.folder, self.standbys, self.connections = folder, range(1, standbys + 1), connections
         self.pids = set()
 
     def __enter__(self):
@@ -218,7 +218,7 @@ class Postgres:
         self.do("initdb", "-D", primary, "-A", "trust", "-U", "postgres", "--no-sync")
         names = ", ".join(f"standby{n}" for n in self.standbys)
         with open(primary / "postgresql.conf", "a") as conf:
-            conf.write("wal_level = replica\nmax_wal_senders = 4\nmax_connections = 100\nshared_buffers = 256MB\n")
+            conf.write(f"wal_level = replica\nmax_wal_senders = 4\nmax_connections = {self.connections}\nshared_buffers = 256MB\n")
             conf.write("max_wal_size = 4GB\n")
             # With the default, eight SERIALIZABLE readers can run out of shared memory.
             conf.write("max_pred_locks_per_transaction = 1024\n")
