@@ -7,6 +7,9 @@
     clients     throughput with 512 clients ÷ the best with fewer
     queue       the rate of a job queue or a counter behind its dead rows ÷ at the start, also beside an open snapshot
     gateways    clients on all three nodes ÷ PostgreSQL with two standbys
+    tpcc        TPC-C through three nodes ÷ PostgreSQL with two standbys, and the latency of each statement
+    scale       the CPU time of a TPC-C transaction on 9 nodes ÷ on 3, and the busiest node's share of it
+    soak        TPC-C, a queue, histories, DDL, splits, moves and kill -9 together, for --minutes
 
 Prints each figure with its wall and its aim. Fails when a wall is missed.
 """
@@ -19,7 +22,7 @@ import sys
 import tempfile
 
 sys.path[0] = str(pathlib.Path(__file__).resolve().parent.parent)
-from cluster import job_queue, overload, throughput  # noqa: E402
+from cluster import job_queue, overload, soak, throughput, tpcc  # noqa: E402
 from cluster.report import Report  # noqa: E402
 
 # The function of each part, the seconds of one measurement unless --seconds says them, and what --kinds may name.
@@ -29,6 +32,9 @@ PARTS = {
     "clients": (throughput.clients, 5, throughput.KINDS),
     "queue": (job_queue.queue, 3, job_queue.KINDS),
     "gateways": (throughput.gateways, 3, throughput.KINDS),
+    "tpcc": (tpcc.tpcc, 20, ()),
+    "scale": (tpcc.scale, 20, ()),
+    "soak": (soak.soak, None, ()),
 }
 
 
@@ -56,6 +62,12 @@ def arguments():
     parser.add_argument("--snapshot", choices=["without", "with", "both"], default="both", help="queue: an open snapshot")
     parser.add_argument("--scale", type=positive, default=10, help="clients, gateways: pgbench's scale")
     parser.add_argument("--clients", type=positive, default=3, help="gateways: clients of each node")
+    parser.add_argument("--warehouses", type=positive, help="tpcc [4], scale [9], soak [2]")
+    parser.add_argument("--sessions", type=positive, help="terminals: tpcc [12], scale [18], soak [8]")
+    parser.add_argument("--shrink", type=positive, default=1, help="tpcc, scale, soak: divides TPC-C's items and customers")
+    parser.add_argument("--split", action="store_true", help="tpcc: a region for each warehouse and table, as scale and soak have")
+    parser.add_argument("--minutes", type=positive, default=60, help="soak: its duration, unless --seconds says it")
+    parser.add_argument("--seed", type=int, default=1, help="soak: of its faults and changes")
     parser.add_argument("--warm-up", type=positive, default=10, help="seconds of load in which caches fill and PD moves leaders")
     parser.add_argument("--dir", help="where data goes; must be a disk, not memory")
     options = parser.parse_args()

@@ -4,7 +4,9 @@ NAME_WIDTH = 66
 
 
 def number(value):
-    return "" if value is None else f"{value:,}" if isinstance(value, int) else f"{value:,.2f}"
+    if value is None or isinstance(value, str):
+        return value or ""
+    return f"{value:,}" if isinstance(value, int) else f"{value:,.2f}"
 
 
 class Report:
@@ -27,6 +29,12 @@ class Report:
 
     def none(self, name, count, note=""):
         self.line(name, count, note, "none", "", count > 0)
+
+    def holds(self, name, is_true, note=""):
+        self.line(name, "yes" if is_true else "no", note, "yes", "", not is_true)
+
+    def say(self, text):
+        self.details([text.strip()])
 
     def errors(self, name, errors):
         """`errors` counts by SQLSTATE and message."""

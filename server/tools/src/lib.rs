@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   ctl       ── remote ── admin gRPC ──► a node      prints through output, as a table or as JSON
-//!   workload  ── PostgreSQL wire ───────► a node      records histories, which `history` checks
+//!   workload  ── PostgreSQL wire ───────► a node      records histories, which `history` checks; runs TPC-C
 //!   cert      ── files                                makes the certificates of a cluster
 //! ```
 //!

@@ -29,5 +29,6 @@ mod sessions;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod survival;
 mod tidy;
+mod tpcc;
 mod verify;
 mod workload;

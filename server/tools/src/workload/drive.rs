@@ -10,7 +10,7 @@ use platform::clock::{SystemClock, Tasks};
 use raftstore::{Instant, MonotonicClock};
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use tokio_postgres::{Config, Error};
+use tokio_postgres::{Config, Error, Row};
 
 use super::{
     loads::Load,
@@ -19,7 +19,7 @@ use super::{
 };
 
 /// Between two tries to connect, when no server answers.
-const CONNECT_AGAIN_AFTER: Duration = Duration::from_millis(50);
+pub(super) const CONNECT_AGAIN_AFTER: Duration = Duration::from_millis(50);
 /// Servers that are all away may take so long to come back, before and after the load.
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -35,7 +35,8 @@ pub(super) struct Pace {
 /// The servers.
 pub(super) struct Drive {
     servers: Vec<Config>,
-    timeout: Duration,
+    /// What a transaction may take.
+    pub(super) timeout: Duration,
     started: Instant,
     tasks: Tasks,
 }
@@ -54,7 +55,13 @@ impl Drive {
         Ok(Drive { servers, timeout, started: SystemClock.now(), tasks: Tasks::default() })
     }
 
-    fn now(&self) -> Duration {
+    /// The servers in turn: any number names one.
+    pub(super) fn server(&self, number: usize) -> &Config {
+        &self.servers[number % self.servers.len()]
+    }
+
+    /// The time since the drive was made.
+    pub(super) fn now(&self) -> Duration {
         SystemClock.now().since(self.started)
     }
 
@@ -69,9 +76,7 @@ impl Drive {
         for statement in load.tables() {
             session.batch(&statement).await.with_context(|| statement.clone())?;
         }
-        let version: String =
-            session.ask("SELECT version()", &[]).await?.first().map_or(Ok(String::new()), |row| row.try_get(0))?;
-        if version.contains("FlareDB") {
+        if session.is_flaredb().await? {
             for statement in load.borders() {
                 session.batch(&statement).await.with_context(|| statement.clone())?;
             }
@@ -80,7 +85,7 @@ impl Drive {
     }
 
     /// A connection to any server, as soon as one answers.
-    async fn connected(&self) -> anyhow::Result<Session> {
+    pub(super) async fn connected(&self) -> anyhow::Result<Session> {
         let since = self.now();
         loop {
             let mut last = None;
@@ -98,13 +103,30 @@ impl Drive {
         }
     }
 
+    /// The one row of a query, as soon as any server gives it.
+    pub(super) async fn ask_any(&self, sql: &str) -> anyhow::Result<Row> {
+        let since = self.now();
+        loop {
+            let session = self.connected().await?;
+            let error = match tokio::time::timeout(self.timeout, session.ask_once(sql)).await {
+                Ok(Ok(row)) => return Ok(row),
+                Ok(Err(error)) => said(&error),
+                Err(_) => "no answer in time".to_owned(),
+            };
+            if self.now() - since > PATIENCE {
+                bail!("no server answers {sql}: {error}");
+            }
+            SystemClock.sleep(CONNECT_AGAIN_AFTER).await;
+        }
+    }
+
     /// A connection to one server. One that is paused takes connections and says nothing.
     async fn open(&self, server: &Config) -> Result<Session, String> {
         let opened = tokio::time::timeout(self.timeout, Session::connect(server, &self.tasks)).await;
         opened.map_err(|_| "no answer in time".to_owned())?.map_err(|error| said(&error))
     }
 
-    async fn open_at(&self, server: &Config, level: Level) -> Result<Session, String> {
+    pub(super) async fn open_at(&self, server: &Config, level: Level) -> Result<Session, String> {
         let session = self.open(server).await?;
         let set = tokio::time::timeout(self.timeout, session.usual_level(level)).await;
         set.map_err(|_| "no answer in time".to_owned())?.map_err(|error| said(&error))?;
@@ -195,7 +217,7 @@ impl Drive {
         }
     }
 
-    async fn rest(&self, pace: &Pace, chance: &mut ChaCha8Rng) {
+    pub(super) async fn rest(&self, pace: &Pace, chance: &mut ChaCha8Rng) {
         if pace.rate > 0 {
             let mean = Duration::from_secs(pace.sessions) / pace.rate.try_into().unwrap_or(u32::MAX);
             SystemClock.sleep(mean.mul_f64(chance.random_range(0.5..1.5))).await;
@@ -233,7 +255,7 @@ impl Drive {
 const SEATS_APART: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// An error in a few words: many of one kind are counted together.
-fn said(error: &Error) -> String {
+pub(super) fn said(error: &Error) -> String {
     match error.as_db_error() {
         // Numbers of rows and transactions differ from one to the next.
         Some(error) => format!("{} {}", error.code().code(), error.message().replace(|c: char| c.is_ascii_digit(), "")),

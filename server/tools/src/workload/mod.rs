@@ -7,12 +7,14 @@
 //!
 //! A load decides what a transaction does (`loads`), a session how it ended (`session`), the drive goes on with another
 //! server when one dies (`drive`). An outcome is a failure only when the server said so, or when nothing that could commit
-//! had been sent; whatever else went wrong is unknown.
+//! had been sent; whatever else went wrong is unknown. TPC-C (`tpcc`) uses the same sessions, records no history, and checks
+//! its tables instead.
 
 mod drive;
 mod loads;
 mod notes;
 mod session;
+mod tpcc;
 
 use std::{fs, path::PathBuf, time::Duration};
 
@@ -37,6 +39,9 @@ enum Verb {
     Run(RunOptions),
     /// Checks a recorded history.
     Check(CheckOptions),
+    /// A workload derived from TPC-C, with its consistency conditions.
+    #[command(subcommand)]
+    Tpcc(tpcc::Verb),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -171,6 +176,7 @@ pub fn run(options: WorkloadOptions) -> anyhow::Result<()> {
             Drive::new(&options.servers.dsns, Duration::from_secs(options.servers.timeout))?.init(load.as_ref()).await
         }),
         Verb::Run(options) => runtime()?.block_on(run_load(&options)),
+        Verb::Tpcc(verb) => runtime()?.block_on(tpcc::run(verb)),
     }
 }
 

@@ -1,8 +1,10 @@
 //! One connection, one transaction at a time, and how each ended.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, pin::pin};
 
 use anyhow::{Context, ensure};
+use bytes::Bytes;
+use futures::SinkExt;
 use history::{Level, Operation, Outcome};
 use parking_lot::Mutex;
 use platform::clock::Tasks;
@@ -81,6 +83,25 @@ impl Session {
             }
         };
         self.client.query(&statement, values).await
+    }
+
+    /// The one row of a query that is not kept as a prepared statement.
+    pub(super) async fn ask_once(&self, sql: &str) -> Result<Row, Error> {
+        self.client.query_one(sql, &[]).await
+    }
+
+    /// Whether the server takes FlareDB's own statements.
+    pub(super) async fn is_flaredb(&self) -> Result<bool, Error> {
+        Ok(self.ask_once("SELECT version()").await?.try_get::<_, &str>(0)?.contains("FlareDB"))
+    }
+
+    /// Loads lines of COPY's text format, given without their ends, in one statement. Returns how many rows the server has taken.
+    pub(super) async fn copy(&self, table: &str, lines: impl Iterator<Item = String>) -> Result<u64, Error> {
+        let mut sink = pin!(self.client.copy_in(&format!("COPY {table} FROM STDIN")).await?);
+        for line in lines {
+            sink.feed(Bytes::from(line + "\n")).await?;
+        }
+        sink.finish().await
     }
 
     pub(super) fn is_closed(&self) -> bool {

@@ -1,0 +1,144 @@
+"""The parts `tpcc` and `scale`: `flaredb workload tpcc` beside PostgreSQL, and on 3 and 9 nodes."""
+
+import collections
+import contextlib
+import json
+import os
+import statistics
+import subprocess
+import time
+
+from cluster.systems import flaredb, gateway_ports, systems
+from servers import FlareDB, cpu_seconds
+
+ITEMS, CUSTOMERS = 100_000, 3_000
+SCALE_NODES = (3, 9)
+# PD is at rest when it has had no operator for so long.
+REST_SECONDS = 5
+REST_DEADLINE_SECONDS = 300
+
+
+def workload_command(system, *words):
+    """`flaredb workload` through all nodes of a system. FLAREDB_WORKLOAD_BIN names another build than the servers' for it."""
+    binary = os.environ.get("FLAREDB_WORKLOAD_BIN") or os.environ.get("FLAREDB_BIN") or "target/fast/flaredb"
+    ports = gateway_ports(system, len(system.sql) if isinstance(system, FlareDB) else 1)
+    return [binary, "workload", *map(str, words), "--dsn", ",".join(f"127.0.0.1:{port}" for port in ports)]
+
+
+def run_verb(system, *words):
+    done = subprocess.run(workload_command(system, "tpcc", *words), capture_output=True, text=True)
+    if done.returncode != 0:
+        raise SystemExit(f"{system.name}: workload tpcc {words[0]} failed:\n{done.stdout[-1000:]}{done.stderr[-2000:]}")
+    return done.stdout
+
+
+def load(system, warehouses, options, is_split):
+    """Returns the seconds that it took."""
+    began = time.monotonic()
+    size = ["--warehouses", warehouses, "--items", ITEMS // options.shrink, "--customers", CUSTOMERS // options.shrink]
+    run_verb(system, "init", *size, *["--split"] * is_split)
+    return time.monotonic() - began
+
+
+def node_cpu_seconds(system):
+    """Of each node; of all processes together for PostgreSQL."""
+    return [cpu_seconds({process.pid}) for process in system.processes] if isinstance(system, FlareDB) else [system.cpu_seconds()]
+
+
+def measure(system, sessions, seconds, seed):
+    """The report of a run, with the CPU seconds of each node as `cpu`."""
+    before = node_cpu_seconds(system)
+    result = json.loads(run_verb(system, "run", "--sessions", sessions, "--seconds", seconds, "--seed", seed, "--output", "json"))
+    return {**result, "cpu": [now - then for now, then in zip(node_cpu_seconds(system), before)]}
+
+
+def in_turns(started, sessions, options):
+    """The reports of each system. Every round has another seed, which all systems share."""
+    runs = {system: [] for system in started}
+    for system in started:
+        measure(system, sessions, options.warm_up, 0)
+    for seed in range(1, options.rounds + 1):
+        for system in started:
+            runs[system].append(measure(system, sessions, options.seconds, seed))
+    return list(runs.values())
+
+
+def cpu_ms(runs):
+    """The median CPU time of all servers for one transaction."""
+    return statistics.median(1000 * sum(run["cpu"]) / run["completed"] for run in runs)
+
+
+def tpmc(runs):
+    return round(statistics.median(run["tpmc"] for run in runs))
+
+
+def errors(runs):
+    return sum((collections.Counter(run["errors"]) for run in runs), collections.Counter())
+
+
+def check(system, report, name):
+    began = time.monotonic()
+    done = subprocess.run(workload_command(system, "tpcc", "check"), capture_output=True, text=True)
+    report.holds(name, done.returncode == 0, f"checked in {time.monotonic() - began:.1f} s")
+    report.details(line for line in (done.stdout + done.stderr).splitlines() if not line.startswith("ok"))
+
+
+def latencies(started, results):
+    """Prints the mean, the median and the p99 of each transaction and statement: the medians of the rounds."""
+    print(f"\n  {'mean, p50, p99 in ms':<36}", *(f"{system.name:>26}" for system in started), "  p50 ÷ p50" * (len(started) > 1))
+    for section in ("transactions", "statements"):
+        rows = [[row for run in runs for row in run[section]] for runs in results]
+        for name in dict.fromkeys(row["name"] for row in rows[0]):
+            own = [[row for row in of_system if row["name"] == name] for of_system in rows]
+            figures = [[statistics.median(row[column] for row in found) for column in ("mean_ms", "p50_ms", "p99_ms")] for found in own if found]
+            ratios = (f"{figures[0][1] / peer[1]:11.1f}" for peer in figures[1:])
+            print(f"  {name:<36}", *(f"{figure:8.2f}" for of_system in figures for figure in of_system), *ratios, flush=True)
+
+
+def tpcc(options, report):
+    warehouses, sessions = options.warehouses or 4, options.sessions or 12
+    with systems(options, 3) as started:
+        report.head(f"tpcc, {warehouses} warehouses, {sessions} terminals")
+        loads = [load(system, warehouses, options, options.split) for system in started]
+        results = in_turns(started, sessions, options)
+        for name, (ours, *peers) in [("init, s", loads), ("tpmC", map(tpmc, results)), ("CPU of a transaction, ms", map(cpu_ms, results))]:
+            report.line(name, ours, "".join(f"PostgreSQL {round(peer, 2):,}" for peer in peers))
+        if not options.only:
+            report.at_least("tpmC ÷ PostgreSQL's", tpmc(results[0]) / tpmc(results[1]), 0.6, 1.0)
+        for system, runs in zip(started, results):
+            report.errors(f"{system.name}: errors", errors(runs))
+            check(system, report, f"{system.name}: the consistency conditions hold")
+        latencies(started, results)
+
+
+def wait_for_rest(cluster):
+    """The seconds until PD has nothing to do; None if that does not come."""
+    began = busy = time.monotonic()
+    while time.monotonic() - busy < REST_SECONDS:
+        if time.monotonic() - began > REST_DEADLINE_SECONDS:
+            return None
+        time.sleep(0.5)
+        if cluster.ctl("operator", "list"):
+            busy = time.monotonic()
+    return busy - began
+
+
+def scale(options, report):
+    """The tables are cut by warehouse: data that fits on one machine is too small for PD to cut it into enough regions by size."""
+    warehouses, sessions = options.warehouses or 9, options.sessions or 18
+    with contextlib.ExitStack() as stack:
+        report.head(f"scale, {warehouses} warehouses, {sessions} terminals")
+        clusters = [stack.enter_context(flaredb(options.folder / f"flaredb{nodes}", nodes)) for nodes in SCALE_NODES]
+        for nodes, cluster in zip(SCALE_NODES, clusters):
+            load(cluster, warehouses, options, is_split=True)
+            rest = wait_for_rest(cluster)
+            report.line(f"{nodes} nodes: PD is at rest after the load, s", rest, f"not within {REST_DEADLINE_SECONDS} s" * (rest is None))
+        few, many = results = in_turns(clusters, sessions, options)
+        for nodes, cluster, runs in zip(SCALE_NODES, clusters, results):
+            cpu = [sum(of_node) for of_node in zip(*(run["cpu"] for run in runs))]
+            shares = [nodes * seconds / sum(cpu) for seconds in cpu]
+            report.line(f"{nodes} nodes: CPU of a transaction, ms", cpu_ms(runs), f"{tpmc(runs):,} tpmC")
+            report.at_most(f"{nodes} nodes: the busiest node's share ÷ an even share", max(shares), 2, 1.3, " ".join(f"{s:.2f}" for s in shares))
+            report.errors(f"{nodes} nodes: errors", errors(runs))
+            check(cluster, report, f"{nodes} nodes: the consistency conditions hold")
+        report.at_most(f"CPU of a transaction on {SCALE_NODES[1]} nodes ÷ on {SCALE_NODES[0]}", cpu_ms(many) / cpu_ms(few), 1.5, 1.15)

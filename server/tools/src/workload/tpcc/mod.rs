@@ -1,0 +1,201 @@
+//! `flaredb workload tpcc`: a workload derived from TPC-C, revision 5.11. Clause numbers in these files are the specification's.
+//!
+//! ```text
+//!   init  ── schema, population ──► COPY ──► nine tables with foreign keys
+//!   run   ── terminal: input ──► transactions ──► report
+//!   check ── consistency: the twelve conditions of clause 3.3.2, in one snapshot
+//! ```
+//!
+//! Its figures are no audited results. Terminals do not wait unless they are told to, Delivery is not deferred, and the default
+//! isolation level is READ COMMITTED, at which row locks keep the consistency conditions.
+
+mod consistency;
+mod decimal;
+mod input;
+mod population;
+mod random;
+mod report;
+mod schema;
+mod terminal;
+mod transactions;
+
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use clap::{Args, Subcommand, value_parser};
+use futures::future::try_join_all;
+use parking_lot::Mutex;
+
+use self::{population::Population, report::Report, terminal::Terminal};
+use super::{
+    Isolation, SECONDS_MAX, SESSIONS_MAX, Servers,
+    drive::{Drive, Pace},
+    session::Session,
+};
+use crate::output::Output;
+
+/// Districts of a warehouse (clause 1.2.1).
+const DISTRICTS: i32 = 10;
+/// Items of the specification (clause 4.3.3.1).
+const ITEMS: i32 = 100_000;
+/// Customers of a district in the specification (clause 4.3.3.1).
+const CUSTOMERS: i32 = 3_000;
+/// About a terabyte. One session loads each table, so more would take days.
+const WAREHOUSES_MAX: i64 = 10_000;
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Verb {
+    /// Makes the tables `tpcc_…` anew and loads them.
+    Init(InitOptions),
+    /// Runs the five transactions on the tables of `init`, and reports tpmC and latencies.
+    Run(RunOptions),
+    /// Checks the consistency conditions of clause 3.3.2 in one snapshot, also while a run goes on.
+    Check(Servers),
+}
+
+#[derive(Args, Debug)]
+pub(super) struct InitOptions {
+    #[command(flatten)]
+    servers: Servers,
+    #[command(flatten)]
+    size: Size,
+    /// Of the random data.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// Cuts the tables into one region for each warehouse. Has no effect on PostgreSQL.
+    #[arg(long)]
+    split: bool,
+}
+
+/// How large the database is.
+#[derive(Args, Clone, Copy, Debug)]
+struct Size {
+    /// Warehouses, of about 100 MB each.
+    #[arg(long, default_value_t = 1, value_parser = value_parser!(i32).range(1..=WAREHOUSES_MAX))]
+    warehouses: i32,
+    /// Items, from 100 on. Fewer than the default are for tests.
+    #[arg(long, default_value_t = ITEMS, value_parser = value_parser!(i32).range(100..=i64::from(ITEMS)))]
+    items: i32,
+    /// Customers, and first orders, of each district, from 10 on. Fewer than the default are for tests.
+    #[arg(long, default_value_t = CUSTOMERS, value_parser = value_parser!(i32).range(10..=i64::from(CUSTOMERS)))]
+    customers: i32,
+}
+
+impl Size {
+    /// The first orders of a district that are loaded as delivered: 2,100 of 3,000.
+    fn delivered_orders(self) -> i32 {
+        self.customers * 7 / 10
+    }
+
+    /// How many last names there are. Each district has all of them: 1,000 for 3,000 customers.
+    fn last_names(self) -> i32 {
+        self.customers / 3
+    }
+
+    /// The size that `init` has recorded as its last step.
+    async fn read(session: &Session) -> anyhow::Result<Size> {
+        const ADVICE: &str = "run `flaredb workload tpcc init` to its end first";
+        let rows = session.ask("SELECT warehouses, items, customers FROM tpcc_size", &[]).await.context(ADVICE)?;
+        let row = rows.first().context(ADVICE)?;
+        let size = Size { warehouses: row.try_get(0)?, items: row.try_get(1)?, customers: row.try_get(2)? };
+        let is_valid = (1..=WAREHOUSES_MAX).contains(&size.warehouses.into())
+            && (1..=ITEMS).contains(&size.items)
+            && (3..=CUSTOMERS).contains(&size.customers);
+        ensure!(is_valid, "tpcc_size holds {size:?}, which is out of range: {ADVICE}");
+        Ok(size)
+    }
+}
+
+#[derive(Args, Debug)]
+pub(super) struct RunOptions {
+    #[command(flatten)]
+    servers: Servers,
+    /// Terminals. They take the servers in turn, and their home warehouses too.
+    #[arg(long, default_value_t = 16, value_parser = value_parser!(u64).range(1..=SESSIONS_MAX))]
+    sessions: u64,
+    /// For how long.
+    #[arg(long, default_value_t = 30, value_parser = value_parser!(u64).range(1..=SECONDS_MAX))]
+    seconds: u64,
+    /// The level of the transactions.
+    #[arg(long, default_value = "read-committed")]
+    isolation: Isolation,
+    /// Transactions a second of all terminals together, at most; 0: as many as there can be.
+    #[arg(long, default_value_t = 0)]
+    rate: u64,
+    /// Terminals wait for the keying and think times of clause 5.2.5.7, about 21 s for each transaction.
+    #[arg(long, conflicts_with = "rate")]
+    think_times: bool,
+    /// Of the choices that the terminals make.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// Also reports the latency of each statement. JSON always has it.
+    #[arg(long)]
+    statements: bool,
+    /// For people or for programs.
+    #[arg(long, value_enum, default_value_t)]
+    output: Output,
+}
+
+/// Runs a verb. A broken consistency condition, a lost order and a statement that can never succeed are errors.
+pub(super) async fn run(verb: Verb) -> anyhow::Result<()> {
+    let drive = |servers: &Servers| Drive::new(&servers.dsns, Duration::from_secs(servers.timeout));
+    match verb {
+        Verb::Init(options) => init(&drive(&options.servers)?.connected().await?, &options).await,
+        Verb::Run(options) => run_terminals(&drive(&options.servers)?, &options).await,
+        Verb::Check(servers) => consistency::check(&drive(&servers)?.connected().await?).await,
+    }
+}
+
+/// Indexes and foreign keys are added after the rows, as pgbench and pg_restore do it.
+async fn init(session: &Session, options: &InitOptions) -> anyhow::Result<()> {
+    let execute = async |statement: &str| session.batch(statement).await.with_context(|| statement.to_owned());
+    let Size { warehouses, items, customers } = options.size;
+    let now: String = session.ask_once("SELECT localtimestamp::text").await?.try_get(0)?;
+    let population = Population { size: options.size, seed: options.seed, now: &now };
+    let names = schema::TABLES.map(|table| table.name).join(", ");
+    execute(&format!("DROP TABLE IF EXISTS tpcc_size, {names}")).await?;
+    for table in &schema::TABLES {
+        execute(&format!("CREATE TABLE {} ({})", table.name, table.columns)).await?;
+        let rows = session.copy(table.name, (table.rows)(population)).await;
+        println!("{}: {} rows", table.name, rows.with_context(|| format!("loading {}", table.name))?);
+    }
+    for statement in schema::INDEXES.into_iter().chain(schema::FOREIGN_KEYS) {
+        execute(statement).await?;
+    }
+    if options.split && session.is_flaredb().await? {
+        for statement in schema::splits(warehouses) {
+            execute(&statement).await?;
+        }
+    }
+    for table in &schema::TABLES {
+        execute(&format!("ANALYZE {}", table.name)).await?;
+    }
+    execute("CREATE TABLE tpcc_size (warehouses int NOT NULL, items int NOT NULL, customers int NOT NULL)").await?;
+    execute(&format!("INSERT INTO tpcc_size VALUES ({warehouses}, {items}, {customers})")).await
+}
+
+async fn run_terminals(drive: &Drive, options: &RunOptions) -> anyhow::Result<()> {
+    let size = Size::read(&drive.connected().await?).await?;
+    let orders_before = order_ids(drive).await?;
+    let pace = Pace { sessions: options.sessions, seconds: options.seconds, rate: options.rate, seed: options.seed };
+    let began = drive.now();
+    let report = Mutex::new(Report::new(began));
+    let until = began + Duration::from_secs(options.seconds);
+    let terminals =
+        (0..options.sessions).map(|seat| Terminal::new(drive, &report, options, until, seat).run(size, &pace));
+    try_join_all(terminals).await?;
+    let report = report.into_inner();
+    print!("{}", report.render(drive.now(), options.output, options.statements));
+    ensure!(report.completed_total() > 0, "no transaction was completed");
+    // Transactions with an unknown outcome, and those of other runs, can only add orders.
+    let (acknowledged, found) = (report.committed_orders(), order_ids(drive).await? - orders_before);
+    let is_kept = u64::try_from(found).is_ok_and(|found| found >= acknowledged);
+    ensure!(is_kept, "orders are lost: {acknowledged} were acknowledged, and the districts count {found} new ones");
+    Ok(())
+}
+
+/// The sum of the districts' next order ids, which each new order raises by one.
+async fn order_ids(drive: &Drive) -> anyhow::Result<i64> {
+    let sum = drive.ask_any("SELECT sum(d_next_o_id) FROM tpcc_district").await?;
+    sum.try_get(0).context("tpcc_district has no rows")
+}

@@ -1,0 +1,181 @@
+//! The initial rows of clause 4.3.3.1, as lines of COPY's text format in the order of their keys.
+
+use rand::seq::SliceRandom;
+
+use super::{
+    DISTRICTS, Size,
+    decimal::Cents,
+    random::{LOADED_LAST_NAME, Random, last_name},
+};
+
+const NULL: &str = "\\N";
+/// What each customer has paid. The sums of districts and warehouses follow from it.
+const FIRST_PAYMENT: Cents = Cents(1_000);
+
+/// Lines without their ends.
+pub(super) type Rows<'a> = Box<dyn Iterator<Item = String> + 'a>;
+
+/// The random streams of a seed: one for each table, and one for what two tables must agree on.
+#[derive(Clone, Copy)]
+enum Stream {
+    Items,
+    Warehouses,
+    Stock,
+    Districts,
+    Customers,
+    History,
+    Orders,
+    OrderLines,
+    LineCounts,
+}
+
+/// What determines the rows.
+#[derive(Clone, Copy)]
+pub(super) struct Population<'a> {
+    pub(super) size: Size,
+    pub(super) seed: u64,
+    /// The value of all dates.
+    pub(super) now: &'a str,
+}
+
+impl Population<'_> {
+    fn random(self, stream: Stream) -> Random {
+        Random::new(self.seed, stream as u64)
+    }
+
+    /// What the customers of so many districts have paid.
+    fn payments(self, districts: i32) -> Cents {
+        Cents(FIRST_PAYMENT.0 * (districts * self.size.customers) as u64)
+    }
+}
+
+/// Warehouse and district.
+fn district_keys(size: Size) -> impl Iterator<Item = (i32, i32)> {
+    (1..=size.warehouses).flat_map(|w| (1..=DISTRICTS).map(move |d| (w, d)))
+}
+
+/// Warehouse, district and customer. A district begins with as many orders as customers, so these are their keys too.
+fn customer_keys(size: Size) -> impl Iterator<Item = (i32, i32, i32)> {
+    district_keys(size).flat_map(move |(w, d)| (1..=size.customers).map(move |id| (w, d, id)))
+}
+
+/// Warehouse, district, order, and how many lines the order has.
+fn order_keys(population: Population<'_>) -> impl Iterator<Item = (i32, i32, i32, i32)> + use<> {
+    let mut random = population.random(Stream::LineCounts);
+    customer_keys(population.size).map(move |(w, d, id)| (w, d, id, random.uniform(5..=15)))
+}
+
+/// A rate of up to `most` ten-thousandths.
+fn rate(random: &mut Random, most: i32) -> String {
+    format!("0.{:04}", random.uniform(0..=most))
+}
+
+/// Name, address and tax of a warehouse or a district.
+fn site(random: &mut Random) -> String {
+    format!("{}\t{}\t{}", random.text(6..=10), random.address(), rate(random, 2_000))
+}
+
+pub(super) fn items(population: Population<'_>) -> Rows<'_> {
+    let mut random = population.random(Stream::Items);
+    Box::new((1..=population.size.items).map(move |id| {
+        let (image, name, price) = (random.uniform(1..=10_000), random.text(14..=24), random.uniform(100..=10_000));
+        format!("{id}\t{image}\t{name}\t{}\t{}", Cents(price as u64), random.goods_data())
+    }))
+}
+
+pub(super) fn warehouses(population: Population<'_>) -> Rows<'_> {
+    let (mut random, paid) = (population.random(Stream::Warehouses), population.payments(DISTRICTS));
+    Box::new((1..=population.size.warehouses).map(move |w| format!("{w}\t{}\t{paid}", site(&mut random))))
+}
+
+pub(super) fn stock(population: Population<'_>) -> Rows<'_> {
+    let (mut random, size) = (population.random(Stream::Stock), population.size);
+    let keys = (1..=size.warehouses).flat_map(move |w| (1..=size.items).map(move |item| (w, item)));
+    Box::new(keys.map(move |(w, item)| {
+        let districts = [(); DISTRICTS as usize].map(|()| random.text(24..=24)).join("\t");
+        format!("{w}\t{item}\t{}\t{districts}\t0\t0\t0\t{}", random.uniform(10..=100), random.goods_data())
+    }))
+}
+
+pub(super) fn districts(population: Population<'_>) -> Rows<'_> {
+    let (mut random, paid) = (population.random(Stream::Districts), population.payments(1));
+    let next_order = population.size.customers + 1;
+    Box::new(
+        district_keys(population.size)
+            .map(move |(w, d)| format!("{w}\t{d}\t{}\t{paid}\t{next_order}", site(&mut random))),
+    )
+}
+
+pub(super) fn customers(population: Population<'_>) -> Rows<'_> {
+    let (mut random, names, now) = (population.random(Stream::Customers), population.size.last_names(), population.now);
+    Box::new(customer_keys(population.size).map(move |(w, d, id)| {
+        let last = last_name(if id <= names { id - 1 } else { random.nurand(LOADED_LAST_NAME, 0..=names - 1) });
+        let person = format!("{}\tOE\t{last}\t{}\t{}", random.text(8..=16), random.address(), random.digits(16));
+        let credit = if random.percent(10) { "BC" } else { "GC" };
+        let account = format!("{credit}\t50000.00\t{}\t-{FIRST_PAYMENT}\t{FIRST_PAYMENT}", rate(&mut random, 5_000));
+        format!("{w}\t{d}\t{id}\t{person}\t{now}\t{account}\t1\t0\t{}", random.text(300..=500))
+    }))
+}
+
+pub(super) fn history(population: Population<'_>) -> Rows<'_> {
+    let (mut random, now) = (population.random(Stream::History), population.now);
+    let row = move |(w, d, id)| format!("{w}\t{d}\t{id}\t{w}\t{d}\t{now}\t{FIRST_PAYMENT}\t{}", random.text(12..=24));
+    Box::new(customer_keys(population.size).map(row))
+}
+
+pub(super) fn orders(population: Population<'_>) -> Rows<'_> {
+    let (mut random, size, now) = (population.random(Stream::Orders), population.size, population.now);
+    let mut customers: Vec<_> = (1..=size.customers).collect();
+    Box::new(order_keys(population).map(move |(w, d, id, lines)| {
+        if id == 1 {
+            customers.shuffle(&mut random.0);
+        }
+        let carrier = if id <= size.delivered_orders() { random.uniform(1..=10).to_string() } else { NULL.to_owned() };
+        format!("{w}\t{d}\t{id}\t{}\t{now}\t{carrier}\t{lines}\t1", customers[id as usize - 1])
+    }))
+}
+
+pub(super) fn new_orders(population: Population<'_>) -> Rows<'_> {
+    let undelivered = customer_keys(population.size).filter(move |(_, _, id)| *id > population.size.delivered_orders());
+    Box::new(undelivered.map(|(w, d, id)| format!("{w}\t{d}\t{id}")))
+}
+
+pub(super) fn order_lines(population: Population<'_>) -> Rows<'_> {
+    let (mut random, size) = (population.random(Stream::OrderLines), population.size);
+    let keys = order_keys(population).flat_map(|(w, d, id, lines)| (1..=lines).map(move |number| (w, d, id, number)));
+    Box::new(keys.map(move |(w, d, id, number)| {
+        let (delivered, amount) = match id <= size.delivered_orders() {
+            true => (population.now, Cents(0)),
+            false => (NULL, Cents(random.uniform(1..=999_999) as u64)),
+        };
+        let (item, info) = (random.uniform(1..=size.items), random.text(24..=24));
+        format!("{w}\t{d}\t{id}\t{number}\t{item}\t{w}\t{delivered}\t5\t{amount}\t{info}")
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::{
+        super::{CUSTOMERS, ITEMS},
+        *,
+    };
+
+    #[test]
+    fn a_district_of_the_full_size_has_the_numbers_of_the_specification() {
+        let size = Size { warehouses: 1, items: ITEMS, customers: CUSTOMERS };
+        let population = Population { size, seed: 1, now: "today" };
+        let column = |rows: Rows<'_>, at: usize| -> Vec<String> {
+            rows.take(3_000).map(|row| row.split('\t').nth(at).unwrap().to_owned()).collect()
+        };
+        assert!(warehouses(population).all(|row| row.ends_with("\t300000.00")));
+        assert!(districts(population).all(|row| row.ends_with("\t30000.00\t3001")));
+        assert_eq!(new_orders(population).count(), 9_000);
+        assert_eq!(new_orders(population).next().unwrap(), "1\t1\t2101");
+        assert_eq!(BTreeSet::from_iter(column(customers(population), 5)).len(), 1_000, "last names");
+        assert_eq!(BTreeSet::from_iter(column(orders(population), 3)).len(), 3_000, "each customer has an order");
+        let brands = column(items(population), 4).iter().filter(|data| data.contains("ORIGINAL")).count();
+        assert!((240..360).contains(&brands), "{brands} brand items");
+    }
+}

@@ -1,0 +1,112 @@
+//! The random values of clauses 2.1.6 and 4.3.2.
+
+use std::ops::RangeInclusive;
+
+use rand::{Rng, RngCore, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+
+const ALPHANUMERIC: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
+const LETTERS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ";
+const DIGITS: &[u8] = b"0123456789";
+const SYLLABLES: [&str; 10] = ["BAR", "OUGHT", "ABLE", "PRI", "PRES", "ESE", "ANTI", "CALLY", "ATION", "EING"];
+/// Marks a tenth of the items and of the stock as brand goods.
+const ORIGINAL: &str = "ORIGINAL";
+
+/// The parameters of NURand for one field.
+#[derive(Clone, Copy)]
+pub(super) struct Skew {
+    a: i32,
+    c: i32,
+}
+
+/// Last names of the population.
+pub(super) const LOADED_LAST_NAME: Skew = Skew { a: 255, c: 100 };
+/// Last names of a run. Clause 2.1.6.1 wants its C 65 to 119 away from that of the population, but neither 96 nor 112.
+pub(super) const LAST_NAME: Skew = Skew { a: 255, c: 180 };
+pub(super) const CUSTOMER_ID: Skew = Skew { a: 1_023, c: 417 };
+pub(super) const ITEM_ID: Skew = Skew { a: 8_191, c: 2_903 };
+
+/// One stream of random values.
+pub(super) struct Random(pub(super) ChaCha8Rng);
+
+impl Random {
+    /// The streams of one seed are independent of each other.
+    pub(super) fn new(seed: u64, stream: u64) -> Random {
+        let mut generator = ChaCha8Rng::seed_from_u64(seed);
+        generator.set_stream(stream);
+        Random(generator)
+    }
+
+    pub(super) fn uniform(&mut self, range: RangeInclusive<i32>) -> i32 {
+        self.0.random_range(range)
+    }
+
+    /// True in so many cases of a hundred.
+    pub(super) fn percent(&mut self, percent: u32) -> bool {
+        self.0.random_ratio(percent, 100)
+    }
+
+    /// The non-uniform random number of clause 2.1.6.
+    pub(super) fn nurand(&mut self, skew: Skew, range: RangeInclusive<i32>) -> i32 {
+        let (low, high) = (*range.start(), *range.end());
+        ((self.uniform(0..=skew.a) | self.uniform(range)) + skew.c) % (high - low + 1) + low
+    }
+
+    fn characters(&mut self, alphabet: &[u8], length: i32) -> String {
+        let mut bytes = vec![0; length as usize];
+        self.0.fill_bytes(&mut bytes);
+        bytes.into_iter().map(|byte| char::from(alphabet[usize::from(byte) % alphabet.len()])).collect()
+    }
+
+    /// Letters and digits, of a random length (clause 4.3.2.2).
+    pub(super) fn text(&mut self, length: RangeInclusive<i32>) -> String {
+        let length = self.uniform(length);
+        self.characters(ALPHANUMERIC, length)
+    }
+
+    pub(super) fn digits(&mut self, length: i32) -> String {
+        self.characters(DIGITS, length)
+    }
+
+    /// Two streets, city, state and zip code (clause 4.3.2.7), separated by tabs.
+    pub(super) fn address(&mut self) -> String {
+        let lines = [(); 3].map(|()| self.text(10..=20)).join("\t");
+        format!("{lines}\t{}\t{}11111", self.characters(LETTERS, 2), self.digits(4))
+    }
+
+    /// The column `i_data` or `s_data`.
+    pub(super) fn goods_data(&mut self) -> String {
+        let mut data = self.text(26..=50);
+        if self.percent(10) {
+            let at = self.0.random_range(0..=data.len() - ORIGINAL.len());
+            data.replace_range(at..at + ORIGINAL.len(), ORIGINAL);
+        }
+        data
+    }
+}
+
+/// The last name of a number from 0 to 999: a syllable for each digit (clause 4.3.2.3).
+pub(super) fn last_name(number: i32) -> String {
+    [100, 10, 1].map(|place| SYLLABLES[(number / place % 10) as usize]).concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_last_name_has_a_syllable_for_each_digit() {
+        assert_eq!(last_name(371), "PRICALLYOUGHT");
+        assert_eq!(last_name(40), "BARPRESBAR");
+    }
+
+    #[test]
+    fn nurand_prefers_numbers_whose_low_bits_are_set() {
+        let mut random = Random::new(1, 0);
+        let mut counts = [0; 1_000];
+        (0..20_000).for_each(|_| counts[random.nurand(LAST_NAME, 0..=999) as usize] += 1);
+        // Each of the eight low bits is set in three cases of four, so 255 comes up in about 0.75^8 / 4 of the cases.
+        assert!((400..630).contains(&counts[255 + LAST_NAME.c as usize]), "{counts:?}");
+        assert!(counts[256 + LAST_NAME.c as usize] < 5, "{counts:?}");
+    }
+}

@@ -1,0 +1,155 @@
+//! A terminal: it enters one transaction after the other, retries those that failed, and goes on with the next server when one dies.
+
+use std::time::Duration;
+
+use anyhow::bail;
+use history::Outcome;
+use kv::Clock;
+use parking_lot::Mutex;
+use platform::clock::SystemClock;
+use rand::Rng;
+use tokio::time::timeout;
+
+use super::{
+    super::{
+        drive::{CONNECT_AGAIN_AFTER, Drive, Pace, said},
+        session::{Attempt, Session},
+    },
+    RunOptions, Size,
+    input::{Input, InputGenerator},
+    report::Report,
+    transactions::{Completion, Failure, Transaction},
+};
+
+/// Classes of SQLSTATEs that no fault of a node or a network explains, so that a retry would only hide them: a missing feature, bad
+/// data, a violated constraint, a wrong statement.
+const PERMANENT: [&str; 4] = ["0A", "22", "23", "42"];
+/// The class of serialization failures and deadlocks, which are retried at once.
+const CONFLICT: &str = "40";
+/// A think time is at most so many times its mean (clause 5.2.5.4).
+const THINK_TIME_MAX: f64 = 10.0;
+
+/// How one attempt at a transaction ended.
+enum AttemptEnd {
+    Complete(Completion),
+    /// Certainly nothing was committed.
+    Retry,
+    /// The answer to COMMIT was lost. A retry could enter the transaction twice.
+    Unknown,
+}
+
+pub(super) struct Terminal<'a> {
+    drive: &'a Drive,
+    report: &'a Mutex<Report>,
+    options: &'a RunOptions,
+    /// The end of the run, on the drive's clock.
+    until: Duration,
+    seat: u64,
+    /// Counts up with each change of the server.
+    server: usize,
+    session: Option<Session>,
+}
+
+impl<'a> Terminal<'a> {
+    pub(super) fn new(
+        drive: &'a Drive,
+        report: &'a Mutex<Report>,
+        options: &'a RunOptions,
+        until: Duration,
+        seat: u64,
+    ) -> Terminal<'a> {
+        Terminal { drive, report, options, until, seat, server: seat as usize, session: None }
+    }
+
+    /// Works until the end of the run. Fails on a wrong answer or a permanent error.
+    pub(super) async fn run(mut self, size: Size, pace: &Pace) -> anyhow::Result<()> {
+        let mut inputs = InputGenerator::new(size, pace.seed, self.seat);
+        while self.drive.now() < self.until {
+            let input = inputs.draw();
+            let (keying, mean_thinking) = input.kind().wait_seconds();
+            if self.options.think_times {
+                self.wait(keying).await;
+            }
+            self.enter(inputs.warehouse, &input).await?;
+            if self.options.think_times {
+                let exponential = -inputs.random.0.random::<f64>().ln();
+                self.wait(mean_thinking * exponential.clamp(0.0, THINK_TIME_MAX)).await;
+            }
+            self.drive.rest(pace, &mut inputs.random.0).await;
+        }
+        Ok(())
+    }
+
+    /// Waits for so many seconds, or until the end of the run.
+    async fn wait(&self, seconds: f64) {
+        SystemClock.sleep(Duration::from_secs_f64(seconds).min(self.until.saturating_sub(self.drive.now()))).await;
+    }
+
+    /// Tries until the transaction has an outcome. Its latency includes all attempts.
+    async fn enter(&mut self, warehouse: i32, input: &Input) -> anyhow::Result<()> {
+        let began = self.drive.now();
+        while self.drive.now() < self.until {
+            let Some(session) = self.take_session().await else { continue };
+            match self.attempt(session, warehouse, input).await? {
+                AttemptEnd::Complete(completion) => {
+                    self.report.lock().transaction(input.kind(), completion, began, self.drive.now());
+                    break;
+                }
+                AttemptEnd::Retry => self.report.lock().retries += 1,
+                AttemptEnd::Unknown => {
+                    self.report.lock().unknown += 1;
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The open session or a new one; `None` after a failure to connect.
+    async fn take_session(&mut self) -> Option<Session> {
+        if self.session.is_some() {
+            return self.session.take();
+        }
+        let opened = self.drive.open_at(self.drive.server(self.server), self.options.isolation.level()).await;
+        if let Err(error) = &opened {
+            self.report.lock().error(format!("connecting: {error}"));
+            self.server += 1;
+            SystemClock.sleep(CONNECT_AGAIN_AFTER).await;
+        }
+        opened.ok()
+    }
+
+    /// Keeps the session if it is still of use, and else turns to the next server.
+    async fn attempt(&mut self, session: Session, warehouse: i32, input: &Input) -> anyhow::Result<AttemptEnd> {
+        let (drive, report) = (self.drive, self.report);
+        let mut transaction = Transaction { attempt: Attempt::new(&session), drive, report, warehouse };
+        let error = match timeout(drive.timeout, transaction.run(input)).await {
+            Ok(Ok(completion)) => {
+                self.session = Some(session);
+                return Ok(AttemptEnd::Complete(completion));
+            }
+            Ok(Err(Failure::WrongAnswer(what))) => bail!("{}: {what}", input.kind().name()),
+            Ok(Err(Failure::Server(error))) => Some(error),
+            Err(_) => None,
+        };
+        let outcome = transaction.attempt.outcome(error.as_ref());
+        let refusal = error.as_ref().and_then(|error| error.as_db_error());
+        let is_of = |class: &str| refusal.is_some_and(|refusal| refusal.code().code().starts_with(class));
+        if let Some(refusal) = refusal.filter(|_| PERMANENT.into_iter().any(is_of)) {
+            bail!("{}: {} {refusal}", input.kind().name(), refusal.code().code());
+        }
+        report.lock().error(error.as_ref().map_or_else(|| "no answer in time".to_owned(), said));
+        let is_retried = outcome == Outcome::Fail;
+        if is_retried
+            && is_of(CONFLICT)
+            && matches!(timeout(drive.timeout, session.batch("ROLLBACK")).await, Ok(Ok(())))
+        {
+            self.session = Some(session);
+        } else {
+            drop(session);
+            self.server += 1;
+            SystemClock.sleep(CONNECT_AGAIN_AFTER).await;
+        }
+        Ok(if is_retried { AttemptEnd::Retry } else { AttemptEnd::Unknown })
+    }
+}
