@@ -27,7 +27,7 @@ from cluster.report import Report  # noqa: E402
 
 # The function of each part, the seconds of one measurement unless --seconds says them, and what --kinds may name.
 PARTS = {
-    "overload": (overload.overload, 15, overload.KINDS),
+    "overload": (overload.overload, 30, overload.KINDS),
     "truncates": (overload.truncates, 60, ()),
     "clients": (throughput.clients, 5, throughput.KINDS),
     "queue": (job_queue.queue, 3, job_queue.KINDS),

@@ -37,9 +37,10 @@ class JobQueue:
 
     def age(self, session, table, jobs):
         """Leaves `jobs` finished jobs in front of the backlog."""
-        for first in range(1, jobs + 1, BATCH):
-            last = min(first + BATCH - 1, jobs)
+        batches = [(first, min(first + BATCH - 1, jobs)) for first in range(1, jobs + 1, BATCH)]
+        for first, last in batches:
             session.execute(f"INSERT INTO {table} (id, body) SELECT id, md5(id::text) FROM generate_series({first}, {last}) id")
+        for first, last in batches:
             session.execute(self.finish(table, f"id BETWEEN {first} AND {last}"))
         session.execute(f"SELECT setval('{table}_id_seq', {jobs + 1})")
         session.execute(f"INSERT INTO {table} (body) SELECT md5(n::text) FROM generate_series(1, {BACKLOG}) n")
