@@ -8,8 +8,8 @@ use futures::future::BoxFuture;
 use proto::{
     KeyRange, StoreId, Timestamp,
     wire::{
-        CatalogLeaseResponse, GatewayRequest, GatewayResponse, KvRequest, KvResponse, OperatorStatus, RegionStatus,
-        SafePointGrant, StoreStatus,
+        CatalogLeaseResponse, GatewayRequest, GatewayResponse, KvRequest, KvResponse, OperatorStatus, PlacementRules,
+        RegionStatus, SafePointGrant, StoreStatus,
     },
 };
 use raftstore::MonotonicClock;
@@ -73,6 +73,8 @@ pub trait Pd: Send + Sync + 'static {
     async fn operators(&self, finished: bool) -> Result<Vec<OperatorStatus>, PdError>;
     /// Has the regions that hold `keys` cut there: the operators that do it; none when all of them are borders already.
     async fn split_at(&self, keys: Vec<Bytes>) -> Result<Vec<u64>, PdError>;
+    /// Makes the rules durable, unless PD has those of the same catalog version or of a newer one.
+    async fn set_placement_rules(&self, rules: PlacementRules) -> Result<(), PdError>;
     /// One operator, as long as PD remembers it.
     async fn operator(&self, id: u64) -> Result<Option<OperatorStatus>, PdError>;
     /// All waits for row locks on this node's store: the deadlocks whose victim waits there. Not tried for long: who waits

@@ -24,7 +24,7 @@ use proto::{
 
 pub use region_view::{CAUGHT_UP_ENTRIES, Load, Progress, RegionView};
 
-use crate::{Now, rules::DOWN_AFTER_MS, tso::ClockWitness};
+use crate::{Now, placement_rules::PlacementRules, rules::DOWN_AFTER_MS, tso::ClockWitness};
 
 /// Silent for longer than this: disconnected. Several heartbeats (1 s) may get lost before.
 pub const DISCONNECTED_AFTER_MS: u64 = 5_000;
@@ -60,6 +60,14 @@ struct Report {
 struct StoreView {
     record: wire::Store,
     report: Option<Report>,
+}
+
+/// The regions that one store leads.
+#[derive(Clone, Debug, Default)]
+struct Leaderships {
+    regions: BTreeSet<RegionId>,
+    /// The sum of their loads.
+    load: Load,
 }
 
 /// What became of a report.
@@ -113,6 +121,20 @@ impl Cpu {
     }
 }
 
+/// The stores' wall clocks, relative to PD's monotonic clock.
+#[derive(Clone, Copy, Debug)]
+pub struct StoreClocks {
+    median_offset_ms: Option<i64>,
+}
+
+impl StoreClocks {
+    /// The lower median of all that reported, if they are a majority.
+    pub fn witness(self, now: Now) -> ClockWitness {
+        let median = self.median_offset_ms.map(|offset| now.monotonic_ms.saturating_add_signed(offset));
+        median.map_or(ClockWitness::Unknown, ClockWitness::Median)
+    }
+}
+
 /// The core.
 #[derive(Clone, Debug)]
 pub struct Cluster {
@@ -125,8 +147,11 @@ pub struct Cluster {
     /// When a region's borders were last seen to change, if this PD saw it.
     reshaped_ms: BTreeMap<RegionId, u64>,
     by_start: BTreeMap<Bytes, RegionId>,
+    /// What each store leads. A store's report then costs no look at the regions of the others.
+    by_leader: BTreeMap<StoreId, Leaderships>,
+    placement_rules: PlacementRules,
     /// The lower median of the stores' wall clocks, less PD's monotonic clock; once a majority has reported. All clocks
-    /// run on alike, so it holds until the next report. Asked for with every timestamp, hence kept.
+    /// run on alike, so it holds until the next report.
     median_offset_ms: Option<i64>,
     /// Grows whenever a region looks different to planners.
     revision: u64,
@@ -142,6 +167,8 @@ impl Default for Cluster {
             regions: BTreeMap::new(),
             reshaped_ms: BTreeMap::new(),
             by_start: BTreeMap::new(),
+            by_leader: BTreeMap::new(),
+            placement_rules: PlacementRules::default(),
             median_offset_ms: None,
             revision: 0,
         }
@@ -165,6 +192,16 @@ impl Cluster {
     pub fn with_patience(mut self, down_after_ms: u64) -> Self {
         self.down_after_ms = down_after_ms.max(DISCONNECTED_AFTER_MS);
         self
+    }
+
+    /// The placement policies of all keys.
+    pub fn placement_rules(&self) -> &PlacementRules {
+        &self.placement_rules
+    }
+    /// Replaces them.
+    pub fn set_placement_rules(&mut self, rules: PlacementRules) {
+        self.placement_rules = rules;
+        self.revision += 1;
     }
 
     /// Adds or replaces a store's durable record.
@@ -242,8 +279,10 @@ impl Cluster {
 
     /// A full report of `store`: whatever else it was thought to lead, it does not.
     pub fn retain_led(&mut self, store: StoreId, led: &BTreeSet<RegionId>) {
-        for (id, view) in &mut self.regions {
-            if view.leader.is_some_and(|l| l.store == store) && !led.contains(id) {
+        let Some(known) = self.by_leader.get_mut(&store) else { return };
+        for id in known.regions.extract_if(.., |id| !led.contains(id)) {
+            if let Some(view) = self.regions.get_mut(&id) {
+                known.load = known.load.minus(&view.load);
                 view.leader = None;
                 self.revision += 1;
             }
@@ -296,11 +335,20 @@ impl Cluster {
 
     fn insert(&mut self, view: RegionView) {
         self.by_start.insert(view.region.range.start.clone(), view.region.id);
+        if let Some(leader) = view.leader {
+            let led = self.by_leader.entry(leader.store).or_default();
+            led.regions.insert(view.region.id);
+            led.load = led.load.plus(&view.load);
+        }
         self.regions.insert(view.region.id, view);
     }
     fn remove(&mut self, id: RegionId) {
         if let Some(view) = self.regions.remove(&id) {
             self.by_start.remove(&view.region.range.start);
+            if let Some(led) = view.leader.and_then(|leader| self.by_leader.get_mut(&leader.store)) {
+                led.regions.remove(&id);
+                led.load = led.load.minus(&view.load);
+            }
         }
     }
 
@@ -358,21 +406,15 @@ impl Cluster {
 
     /// All stores as `ctl store list` and routing see them.
     pub fn store_statuses(&self, now: Now) -> Vec<StoreStatus> {
-        let (mut led, mut load) = (BTreeMap::<StoreId, u64>::new(), BTreeMap::<StoreId, Load>::new());
-        for view in self.regions.values() {
-            let Some(leader) = view.leader else { continue };
-            *led.entry(leader.store).or_default() += 1;
-            let sum = load.entry(leader.store).or_default();
-            *sum = sum.plus(&view.load);
-        }
         let status = |(&id, view): (&StoreId, &StoreView)| {
             let mut store = view.record.clone();
             store.state = self.state(now, view) as i32;
             let report = view.report.as_ref();
+            let led = self.by_leader.get(&id).filter(|led| !led.regions.is_empty());
             StoreStatus {
                 store: Some(store),
                 regions: report.map_or(0, |r| r.regions),
-                leaders: led.get(&id).copied().unwrap_or(0),
+                leaders: led.map_or(0, |led| led.regions.len() as u64),
                 capacity_bytes: report.map_or(0, |r| r.capacity_bytes),
                 available_bytes: report.map_or(0, |r| r.available_bytes),
                 silent_ms: self.silent_ms(now, view),
@@ -382,7 +424,7 @@ impl Cluster {
                 stopping: report.is_some_and(|r| r.stopping),
                 snapshots: report.and_then(|r| r.snapshots),
                 room: report.map_or(0, |r| r.room as i32),
-                load: load.get(&id).map(Into::into),
+                load: led.map(|led| (&led.load).into()),
             }
         };
         self.stores.iter().map(status).collect()
@@ -429,6 +471,11 @@ impl Cluster {
     /// All regions, by id.
     pub fn views(&self) -> impl Iterator<Item = &RegionView> {
         self.regions.values()
+    }
+
+    /// The regions that a store leads, by id.
+    pub fn led_by(&self, store: StoreId) -> impl Iterator<Item = &RegionView> {
+        self.by_leader.get(&store).into_iter().flat_map(|led| &led.regions).filter_map(|id| self.regions.get(id))
     }
 
     /// The region that begins where this one ends.
@@ -479,10 +526,9 @@ impl Cluster {
         !self.by_start.is_empty() && next.is_none()
     }
 
-    /// What the stores' clocks say: the lower median of all that reported, if they are a majority.
-    pub fn clock_witness(&self, now: Now) -> ClockWitness {
-        let median = self.median_offset_ms.map(|offset| now.monotonic_ms.saturating_add_signed(offset));
-        median.map_or(ClockWitness::Unknown, ClockWitness::Median)
+    /// What the stores' clocks say.
+    pub fn clocks(&self) -> StoreClocks {
+        StoreClocks { median_offset_ms: self.median_offset_ms }
     }
 
     fn median_offset(&self) -> Option<i64> {

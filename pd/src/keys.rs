@@ -10,6 +10,7 @@
 //! kind 4  id store id  a store: wire::Store
 //! kind 5  id 0         what people have set: wire::PdSettings
 //! kind 6  id 0         the GC safe point: u64 BE, a timestamp; older snapshots are refused
+//! kind 7  id 0         the placement rules: wire::PlacementRules
 //! ```
 //!
 //! All keys have one length, so none is a prefix of another.
@@ -25,6 +26,7 @@ const KIND_CATALOG: u32 = 3;
 const KIND_STORE: u32 = 4;
 const KIND_SETTINGS: u32 = 5;
 const KIND_SAFE_POINT: u32 = 6;
+const KIND_PLACEMENT_RULES: u32 = 7;
 
 fn key(kind: u32, id: u64) -> Bytes {
     let mut key = BytesMut::with_capacity(LEN);
@@ -57,6 +59,10 @@ pub fn settings() -> Bytes {
 /// The GC safe point.
 pub fn safe_point() -> Bytes {
     key(KIND_SAFE_POINT, 0)
+}
+/// The placement rules.
+pub fn placement_rules() -> Bytes {
+    key(KIND_PLACEMENT_RULES, 0)
 }
 /// Everything PD keeps.
 pub fn all() -> KeyRange {

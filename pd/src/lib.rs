@@ -14,7 +14,7 @@
 //!
 //! The cores are pure: time comes in as [`Now`], what must be durable goes out as a value that
 //! [`Service`] writes before it answers. Only few things are durable: the stores, the upper bound of
-//! handed-out timestamps, the next ids, the published catalog version, the GC safe point, the switched-off schedulers. Everything else is
+//! handed-out timestamps, the next ids, the published catalog version, the GC safe point, the switched-off schedulers, the placement rules. Everything else is
 //! rebuilt from what stores and gateways report to a new PD at once.
 //!
 //! # Placement
@@ -33,6 +33,7 @@
 //! region and the [`scheduler`]s over all; [`operator`] takes a plan through its steps, and judges by the region itself
 //! whether one is done. A new PD knows nothing of its predecessor's operators and plans anew from what it sees, but
 //! not before the stores have reported to it.
+//! [`placement_rules`] say for each key how many replicas it has and which stores may hold and lead them; every plan obeys them.
 //!
 //! Why two PDs at the same instant do no harm: an answer leaves only after region 1's leadership was
 //! confirmed *behind* the work ([`MetaStore::confirm`]), and every durable change is fenced by the term. So an
@@ -51,6 +52,7 @@ pub mod keys;
 pub mod meta;
 pub mod operator;
 pub mod placement;
+pub mod placement_rules;
 pub mod planner;
 pub mod rules;
 pub mod safe_point;
@@ -58,6 +60,7 @@ pub mod scheduler;
 pub mod service;
 pub mod survey;
 pub mod tso;
+pub mod violations;
 
 pub use catalog_lease::CatalogLeases;
 pub use cluster::Cluster;

@@ -5,39 +5,65 @@ use proto::StoreId;
 use crate::{
     cluster::RegionView,
     operator::{Kind, Plan, Step, safety},
+    rules::LABEL_LEVELS,
     survey::{Site, Survey},
 };
 
-/// How crowded a set of stores is: for each label, the widest first, how many pairs share its value. Less is better,
-/// compared from the left: two replicas in one zone are worse than any number in one rack each of different zones.
-pub fn crowding(survey: &Survey<'_>, stores: &[StoreId]) -> Vec<usize> {
-    let sites: Vec<_> = stores.iter().filter_map(|s| survey.site(*s)).collect();
-    let levels = survey.rules.spread_over.len();
-    let share = |level: usize, a: &Site, b: &Site| a.labels[level].is_some() && a.labels[level] == b.labels[level];
-    let pairs = |level: usize| {
-        let with_later = |(i, a): (usize, &&Site)| sites[i + 1..].iter().filter(|b| share(level, a, b)).count();
-        sites.iter().enumerate().map(with_later).sum()
-    };
-    (0..levels).map(pairs).collect()
+/// For each label, the widest first, how many pairs of stores share its value. Less is better, compared from the left: two
+/// replicas in one zone are worse than any number in one rack each of different zones.
+pub type Crowding = [usize; LABEL_LEVELS];
+
+/// The crowding of a set of stores.
+pub fn crowding(survey: &Survey<'_>, stores: impl IntoIterator<Item = StoreId>) -> Crowding {
+    crowding_of(&Vec::from_iter(stores.into_iter().filter_map(|store| survey.site(store))))
 }
 
-/// The best store for one more replica beside those on `kept`, none of `taken`: the least crowding one, then the lightest.
-pub fn best_store(survey: &Survey<'_>, kept: &[StoreId], taken: &[StoreId]) -> Option<StoreId> {
-    let limit = survey.rules.limits.arriving_per_store;
-    let fits = |s: &&Site| s.takes_replicas() && s.arriving < limit && !taken.contains(&s.store);
-    let price = |s: &&Site| (crowding(survey, &[kept, &[s.store]].concat()), s.weight, s.replicas, s.store);
+fn crowding_of(sites: &[&Site]) -> Crowding {
+    let add = |sum: Crowding, more: Crowding| std::array::from_fn(|level| sum[level] + more[level]);
+    (0..sites.len()).map(|at| added_crowding(&sites[..at], sites[at])).fold(Crowding::default(), add)
+}
+
+/// The pairs that `new` forms with `others`.
+fn added_crowding(others: &[&Site], new: &Site) -> Crowding {
+    let sharing = |level: usize| others.iter().filter(|other| other.labels[level] == new.labels[level]).count();
+    std::array::from_fn(|level| new.labels[level].map_or(0, |_| sharing(level)))
+}
+
+/// The crowding of `replicas` of the sites, each chosen as far from the earlier ones as can be.
+pub fn least_crowding(mut open: Vec<&Site>, replicas: usize) -> Crowding {
+    let mut chosen = Vec::new();
+    while chosen.len() < replicas
+        && let Some(at) = (0..open.len()).min_by_key(|at| added_crowding(&chosen, open[*at]))
+    {
+        chosen.push(open.swap_remove(at));
+    }
+    crowding_of(&chosen)
+}
+
+/// The best allowed store for one more replica of the region beside those on `kept`, none of `taken`: a preferred one if none
+/// is kept, then the least crowding one, then the lightest.
+pub fn best_store(survey: &Survey<'_>, view: &RegionView, kept: &[StoreId], taken: &[StoreId]) -> Option<StoreId> {
+    let eligibility = survey.eligibility(view);
+    let has_preferred = eligibility.prefers_any(kept);
+    let kept = Vec::from_iter(kept.iter().filter_map(|store| survey.site(*store)));
+    let fits = |s: &&Site| survey.may_arrive(s) && eligibility.allows(s.store) && !taken.contains(&s.store);
+    let price = |s: &&Site| {
+        let lacks_preferred = !has_preferred && !eligibility.prefers(s.store);
+        (lacks_preferred, added_crowding(&kept, s), s.weight, s.replicas, s.store)
+    };
     survey.sites().filter(fits).min_by_key(price).map(|s| s.store)
 }
 
-/// Who should lead when `leaving` may not: a live voter that has caught up, on the store that leads least.
+/// Who should lead when `leaving` may not: a live voter that has caught up, on a preferred store, or else an allowed one, that
+/// leads least.
 pub fn best_leader(survey: &Survey<'_>, view: &RegionView, leaving: &[StoreId]) -> Option<StoreId> {
-    let live = |store| survey.is_live(store);
+    let (live, eligibility) = (|store| survey.is_live(store), survey.eligibility(view));
     let fits = |store: &StoreId| survey.site(*store).is_some_and(Site::takes_leaders) && !leaving.contains(store);
     view.voters()
         .filter(|p| view.is_caught_up(p) && safety::is_live(view, p, &live))
         .map(|p| p.store)
         .filter(fits)
-        .min_by_key(|s| (survey.site(*s).map(|s| s.leaders), *s))
+        .min_by_key(|s| (!eligibility.prefers(*s), !eligibility.allows(*s), survey.site(*s).map(|s| s.leaders), *s))
 }
 
 /// The steps from a region's peers to those on other stores: learners first, the leadership off those that leave, then all
@@ -45,11 +71,13 @@ pub fn best_leader(survey: &Survey<'_>, view: &RegionView, leaving: &[StoreId]) 
 pub fn replace(survey: &Survey<'_>, view: &RegionView, arriving: &[StoreId], leaving: &[StoreId]) -> Option<Vec<Step>> {
     let mut steps: Vec<_> = arriving.iter().map(|&store| Step::AddLearner { store, peer: proto::PeerId(0) }).collect();
     if view.leader.is_some_and(|l| leaving.contains(&l.store)) {
-        match best_leader(survey, view, leaving) {
+        let eligibility = survey.eligibility(view);
+        let preferred = arriving.iter().copied().find(|store| eligibility.prefers(*store));
+        match best_leader(survey, view, leaving).filter(|to| eligibility.prefers(*to) || preferred.is_none()) {
             Some(to) => steps.push(Step::TransferLeader { to }),
-            // A lone replica: the new one must vote before it can lead.
+            // A lone replica, or the only preferred one: the new one must vote before it can lead.
             None => {
-                let to = *arriving.first()?;
+                let to = preferred.or(arriving.first().copied())?;
                 steps.push(Step::Joint { promote: arriving.to_vec(), demote: vec![] });
                 steps.push(Step::TransferLeader { to });
             }

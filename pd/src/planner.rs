@@ -2,12 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use proto::wire::{self, StoreState};
+use proto::{
+    RegionId,
+    wire::{self, StoreState},
+};
 
 use crate::{
     Cluster, Now,
     checker::{CHECKERS, URGENT},
-    cluster::Cpu,
+    cluster::{Cpu, RegionView},
     operator::{Kind, Plan},
     rules::Rules,
     scheduler::SCHEDULERS,
@@ -40,38 +43,65 @@ impl Sight {
     }
 }
 
+/// The plans of a round so far.
+struct Round<'a> {
+    /// Counts them as done.
+    survey: Survey<'a>,
+    plans: Vec<Plan>,
+    /// The regions that they change.
+    busy: BTreeSet<RegionId>,
+}
+
+impl Round<'_> {
+    fn is_full(&self) -> bool {
+        self.survey.operators.running().len() + self.plans.len() >= self.survey.rules.limits.operators
+    }
+
+    /// Takes a plan, unless the round is full or another plan has one of its regions.
+    fn offer(&mut self, plan: Plan) {
+        let regions = || plan.neighbour().into_iter().chain([plan.region]);
+        if !self.is_full() && !regions().any(|region| self.busy.contains(&region)) {
+            self.busy.extend(regions());
+            self.survey.count(&plan);
+            self.plans.push(plan);
+        }
+    }
+}
+
 /// What should be done now, the urgent first. Nothing before the stores have reported.
 pub fn plan(survey: &Survey<'_>) -> Vec<Plan> {
-    let mut plans: Vec<Plan> = Vec::new();
-    let mut survey = survey.clone();
-    let running = survey.operators.running().len();
     if !survey.cluster.has_settled(survey.now) {
-        return plans;
+        return Vec::new();
     }
-    let cluster = survey.cluster;
-    let busy = |plans: &[Plan], region| plans.iter().any(|p| p.region == region || p.neighbour() == Some(region));
-    for view in cluster.views() {
-        // A repair may take a region from an improvement.
-        let held = survey.operators.of_region(view.id()).map(|op| op.plan.kind);
-        if view.leader.is_none() || view.term.0 == 0 || held >= Some(Kind::Repair) || busy(&plans, view.id()) {
-            continue;
+    let mut round = Round { survey: survey.clone(), plans: Vec::new(), busy: BTreeSet::new() };
+    for view in survey.cluster.views() {
+        if round.is_full() {
+            break;
         }
-        let checkers = if held.is_some() { URGENT } else { CHECKERS };
-        let found = checkers.iter().find_map(|check| check(&survey, view));
-        let Some(plan) = found.filter(|p| held.is_none_or(|held| p.kind > held)) else { continue };
-        let clash = plan.neighbour().is_some_and(|n| busy(&plans, n));
-        if !clash && survey.has_room(&plan) && running + plans.len() < survey.rules.limits.operators {
-            survey.count(&plan);
-            plans.push(plan);
+        if let Some(plan) = check(&round.survey, view) {
+            round.offer(plan);
         }
     }
     for scheduler in SCHEDULERS.iter().filter(|s| survey.rules.has(s)) {
-        for plan in (scheduler.plan)(&survey) {
-            if !busy(&plans, plan.region) && running + plans.len() < survey.rules.limits.operators {
-                survey.count(&plan);
-                plans.push(plan);
-            }
+        if !round.is_full() {
+            (scheduler.plan)(&round.survey).into_iter().for_each(|plan| round.offer(plan));
         }
     }
-    plans
+    round.plans
+}
+
+/// The first finding of the checkers in a region, if it fits the limits.
+fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
+    // A repair may take a region from an improvement.
+    let held = survey.operators.of_region(view.id()).map(|op| op.plan.kind);
+    if view.leader.is_none() || view.term.0 == 0 || held >= Some(Kind::Repair) {
+        return None;
+    }
+    let checkers = if held.is_some() { URGENT } else { CHECKERS };
+    // An improvement that keeps failing must not hide the findings behind it.
+    let counts = |plan: &Plan| {
+        plan.kind > Kind::Improve || !survey.has_room(plan) || !survey.operators.is_cooling(survey.now, plan)
+    };
+    let plan = checkers.iter().filter_map(|check| check(survey, view)).find(counts)?;
+    (held.is_none_or(|held| plan.kind > held) && survey.has_room(&plan)).then_some(plan)
 }

@@ -4,13 +4,16 @@ use std::collections::BTreeSet;
 
 use crate::scheduler;
 
+/// The labels that a store can have: region, zone, rack, host.
+pub const LABEL_LEVELS: usize = 4;
+
 /// The rules of a cluster. Every node is started with the same ones: any may become PD.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Rules {
-    /// Voters of a region, when there are stores enough.
+    /// Voters of a region, when there are stores enough and its placement policy names no number.
     pub replicas: usize,
     /// Labels of stores, the widest first, over whose values a region's replicas are spread.
-    pub spread_over: Vec<String>,
+    pub spread_over: [String; LABEL_LEVELS],
     /// A store that is silent for longer than this is down for good: its replicas are made anew elsewhere.
     pub down_after_ms: u64,
     /// A region above is split.
@@ -79,7 +82,7 @@ impl Default for GcRules {
 pub struct Limits {
     /// New replicas on their way to one store: each is a snapshot to receive and to ingest.
     pub arriving_per_store: usize,
-    /// Replicas on their way away from one store: each may be a snapshot it makes.
+    /// Replicas on their way away from one store that is not down: each may be a snapshot it makes.
     pub leaving_per_store: usize,
     /// Leaderships on their way to or from one store: each is a moment without a lease.
     pub leaders_per_store: usize,
@@ -110,7 +113,7 @@ impl Default for Rules {
     fn default() -> Self {
         Rules {
             replicas: 3,
-            spread_over: ["region", "zone", "rack", "host"].map(String::from).into(),
+            spread_over: ["region", "zone", "rack", "host"].map(String::from),
             down_after_ms: DOWN_AFTER_MS,
             split_bytes: SPLIT_BYTES,
             split_load: SPLIT_LOAD,

@@ -9,6 +9,7 @@ mod admin;
 mod catalog;
 mod heartbeat;
 mod operators;
+mod placement;
 mod safe_point;
 mod stores;
 mod timestamps;
@@ -32,11 +33,13 @@ use proto::{
 };
 use tokio::sync::watch;
 
+use self::timestamps::Oracle;
 use crate::{
     CatalogLeases, Cluster, Gateways, MetaError, MetaStore, MetaWrite, Now, Operators, Rules, SafePoint, Tso,
     ids::{self, NextIds, Sequence},
     keys,
     planner::Sight,
+    violations,
 };
 
 /// What a term of PD starts from.
@@ -102,10 +105,9 @@ pub struct Counts {
     pub timestamps: u64,
 }
 
-/// The cores, always locked together and never across a wait.
+/// The cores but that of timestamps, always locked together and never across a wait.
 struct State {
     cluster: Cluster,
-    tso: Tso,
     ids: NextIds,
     catalog: CatalogLeases,
     /// What leads to the published catalog version, if its publisher has sent that.
@@ -127,6 +129,8 @@ pub struct Service {
     settings: Settings,
     meta: Arc<dyn MetaStore>,
     state: Mutex<State>,
+    /// May be locked while `state` is, never the other way round.
+    oracle: Mutex<Oracle>,
     /// One durable change at a time, so that what is written never goes backward.
     writer: tokio::sync::Mutex<()>,
     /// A write's outcome was lost: what is durable must be read anew.
@@ -148,10 +152,10 @@ impl Service {
         let ids = NextIds::restore(callers, cluster_ids, largest_founded_id(&settings));
         let mut rules = settings.rules.clone();
         rules.disabled.extend(operators::disabled_schedulers(&durable)?);
-        let cluster = Cluster::new(now, stores, settings.founded.clone());
+        let mut cluster = Cluster::new(now, stores, settings.founded.clone());
+        cluster.set_placement_rules(placement::load(&durable)?);
         let state = State {
             cluster: cluster.with_patience(rules.down_after_ms),
-            tso: Tso::restore(bound),
             ids,
             catalog: CatalogLeases::restore(published, bound),
             catalog_change: None,
@@ -173,6 +177,7 @@ impl Service {
         Ok(Service {
             settings,
             meta,
+            oracle: Mutex::new(Oracle { tso: Tso::restore(bound), clocks: state.cluster.clocks() }),
             state: Mutex::new(state),
             writer: tokio::sync::Mutex::new(()),
             failed: AtomicBool::new(false),
@@ -202,7 +207,7 @@ impl Service {
         let state = self.state.lock();
         let mut running = BTreeMap::new();
         state.operators.running().for_each(|op| *running.entry(op.plan.rule).or_default() += 1);
-        let (timestamp_requests, timestamps) = state.tso.served();
+        let (timestamp_requests, timestamps) = self.oracle.lock().tso.served();
         let operators_ended = state.operators.ended_by_rule().clone();
         Counts { operators_running: running, operators_ended, timestamp_requests, timestamps }
     }
@@ -243,7 +248,11 @@ impl Service {
             Body::ScanRegions(r) => {
                 let range: KeyRange = r.range.clone().unwrap_or_default().into();
                 let state = self.state.lock();
-                let regions = state.cluster.regions(&range, r.limit as usize).into_iter().map(Into::into).collect();
+                let status = |view| wire::RegionStatus {
+                    placement: Some(Box::new(violations::placement_of(view, &state.cluster, &state.rules, now))),
+                    ..view.into()
+                };
+                let regions = state.cluster.regions(&range, r.limit as usize).into_iter().map(status).collect();
                 Out::ScanRegions(ScanRegionsResponse { regions })
             }
             Body::GetStores(_) => Out::GetStores(GetStoresResponse { stores: self.stores(now) }),
@@ -260,6 +269,7 @@ impl Service {
             Body::SafePoint(r) => Out::SafePoint(self.safe_point_reported(now, StoreId(r.store_id), None)),
             Body::GatewayAlive(r) => Out::GatewayAlive(self.gateway_alive(now, r.gateway_id)),
             Body::LiveGateways(_) => Out::LiveGateways(self.live_gateways(now).await?),
+            Body::SetPlacementRules(r) => Out::SetPlacementRules(self.set_placement_rules(r).await?),
             Body::ReportWaits(_) => return Err(Failure::Refused("PD's role answers reports of waits".into())),
             Body::CatalogLease(_) | Body::CatalogPublish(_) => unreachable!("calls that wait go their own way"),
         })
@@ -310,7 +320,7 @@ impl Service {
             regions: state.cluster.region_count() as u64,
             regions_without_leader: state.cluster.without_leader(now) as u64,
             ready: state.cluster.is_ready(now),
-            last_timestamp: state.tso.last().0,
+            last_timestamp: self.oracle.lock().tso.last().0,
             ..ClusterStatusResponse::default()
         }
     }

@@ -3,15 +3,19 @@
 //! A scheduler that looked at the bare picture would move too much: a move takes seconds, and until it is seen the full
 //! store still looks full.
 
-use std::collections::BTreeMap;
+mod eligibility;
 
-use proto::{Region, RegionId, StoreId, wire::StoreState};
+use std::{collections::BTreeMap, sync::Arc};
+
+pub use eligibility::Eligibility;
+use proto::{Region, RegionId, StoreId, placement::PlacementPolicy, wire::StoreState};
 
 use crate::{
     Cluster, Now,
     cluster::{Cpu, RegionView},
     operator::{Operators, Plan},
-    rules::Rules,
+    placement,
+    rules::{LABEL_LEVELS, Rules},
     scheduler::colocate_leader,
 };
 
@@ -39,8 +43,8 @@ pub struct Site {
     pub stopping: bool,
     /// How busy its process is.
     pub cpu: Cpu,
-    /// Values of the labels that replicas are spread over; `None` where it has none.
-    pub labels: Vec<Option<String>>,
+    /// Values of the labels that replicas are spread over, as numbers; `None` where it has none.
+    pub labels: [Option<u32>; LABEL_LEVELS],
     /// Replicas on it.
     pub replicas: u64,
     /// Their bytes, empty regions counted with what they cost.
@@ -80,6 +84,8 @@ pub struct Survey<'a> {
     /// When.
     pub now: Now,
     sites: BTreeMap<StoreId, Site>,
+    /// By policy id.
+    eligibilities: Arc<[Eligibility]>,
     /// Border changes under way.
     pub borders: usize,
 }
@@ -97,6 +103,11 @@ pub fn weight(view: &RegionView) -> u64 {
 impl<'a> Survey<'a> {
     /// Looks at everything once.
     pub fn new(cluster: &'a Cluster, operators: &'a Operators, rules: &'a Rules, now: Now) -> Self {
+        let mut numbers = BTreeMap::new();
+        let mut number_of = |value: &'a String| {
+            let next = numbers.len() as u32;
+            *numbers.entry(value).or_insert(next)
+        };
         let mut sites: BTreeMap<_, _> = cluster
             .store_looks(now)
             .map(|look| {
@@ -108,7 +119,7 @@ impl<'a> Survey<'a> {
                     slow: look.slow,
                     stopping: look.stopping,
                     cpu: look.cpu,
-                    labels: rules.spread_over.iter().map(|l| look.record.labels.get(l).cloned()).collect(),
+                    labels: rules.spread_over.each_ref().map(|key| look.record.labels.get(key).map(&mut number_of)),
                     replicas: 0,
                     weight: 0,
                     leaders: 0,
@@ -132,7 +143,14 @@ impl<'a> Survey<'a> {
                 site.load += view.load_at(now).score();
             }
         }
-        let mut survey = Survey { cluster, operators, rules, now, sites, borders: 0 };
+        let eligibility = |policy| {
+            let mut eligibility = Eligibility::new(policy, cluster, rules);
+            let open = sites.values().filter(|site| site.takes_replicas() && eligibility.allows(site.store));
+            eligibility.least_crowding = placement::least_crowding(open.collect(), eligibility.replicas);
+            eligibility
+        };
+        let eligibilities = cluster.placement_rules().policies().iter().map(eligibility).collect();
+        let mut survey = Survey { cluster, operators, rules, now, sites, eligibilities, borders: 0 };
         operators.running().for_each(|op| survey.count(&op.plan));
         survey
     }
@@ -186,16 +204,46 @@ impl<'a> Survey<'a> {
     pub fn is_live(&self, store: StoreId) -> bool {
         self.sites.get(&store).is_some_and(|s| s.live)
     }
+    /// The placement policy of the region's first key.
+    pub fn policy(&self, view: &RegionView) -> &'a PlacementPolicy {
+        let rules = self.cluster.placement_rules();
+        &rules.policies()[rules.policy_at(&view.region.range.start)]
+    }
+    /// The stores that this policy admits.
+    pub fn eligibility(&self, view: &RegionView) -> &Eligibility {
+        &self.eligibilities[self.cluster.placement_rules().policy_at(&view.region.range.start)]
+    }
+    /// Whether the region's keys have different placement policies.
+    pub fn spans_policies(&self, view: &RegionView) -> bool {
+        self.cluster.placement_rules().borders_in(&view.region.range).next().is_some()
+    }
+    /// Whether a scheduler may make `store` the region's leader: it is preferred, or no preferred voter can lead.
+    pub fn may_lead(&self, view: &RegionView, store: StoreId) -> bool {
+        let eligibility = self.eligibility(view);
+        let can_lead = |store| eligibility.prefers(store) && self.site(store).is_some_and(Site::takes_leaders);
+        eligibility.prefers(store) || !view.voters().any(|peer| can_lead(peer.store))
+    }
+    /// Whether one more replica may come to the store now.
+    pub fn may_arrive(&self, site: &Site) -> bool {
+        site.takes_replicas() && site.arriving < self.rules.limits.arriving_per_store
+    }
+    /// Whether one more replica may leave the store now. A store that is down has no work with that, so all others repair its loss at once.
+    pub fn may_leave(&self, store: StoreId) -> bool {
+        self.site(store)
+            .is_none_or(|site| site.state == StoreState::Down || site.leaving < self.rules.limits.leaving_per_store)
+    }
     /// Whether nobody has the region, and it was reported.
     pub fn is_free(&self, view: &RegionView) -> bool {
         view.leader.is_some() && view.term.0 > 0 && !self.operators.holds(view.id())
     }
     /// Whether an improvement may touch the region: nobody has it, and nothing about it is to be mended.
     pub fn is_movable(&self, view: &RegionView) -> bool {
+        let eligibility = self.eligibility(view);
         self.is_free(view)
+            && !self.spans_policies(view)
             && view.is_settled()
             && view.id() != proto::PD_REGION
-            && view.region.peers.iter().all(|p| self.is_live(p.store))
+            && view.region.peers.iter().all(|p| self.is_live(p.store) && eligibility.allows(p.store))
     }
     /// The store that should lead the region by its affinity: that of its gateway, or else the one that leads most of its commits' primary keys.
     pub fn home(&self, view: &RegionView) -> Option<StoreId> {
@@ -216,7 +264,7 @@ impl<'a> Survey<'a> {
             true => home.cpu != Cpu::Overloaded,
             false => home.cpu == Cpu::Spare && home.takes_leaders() && view.is_on(home.store),
         };
-        holds && !self.rules.disabled.contains(colocate_leader::RULE)
+        holds && self.may_lead(view, home.store) && !self.rules.disabled.contains(colocate_leader::RULE)
     }
     /// Whether one more plan fits the limits.
     pub fn has_room(&self, plan: &Plan) -> bool {
@@ -226,7 +274,7 @@ impl<'a> Survey<'a> {
             |store: Option<StoreId>| store.and_then(site).is_none_or(|s| s.leaders_moving < limits.leaders_per_store);
         let from = self.cluster.region(plan.region).and_then(|v| v.leader).map(|l| l.store);
         plan.arrivals().all(|s| site(s).is_some_and(|s| s.arriving < limits.arriving_per_store))
-            && plan.departures().all(|s| site(s).is_none_or(|s| s.leaving < limits.leaving_per_store))
+            && plan.departures().all(|store| self.may_leave(store))
             && (plan.new_leader().is_none() || (leaders(plan.new_leader()) && leaders(from)))
             && (!plan.changes_borders() || self.borders < limits.borders)
     }

@@ -21,6 +21,7 @@
 //! | **TSO** | PD's timestamp oracle; [`Timestamp`] |
 //! | **Gateway** | the SQL side of a node: sessions and the catalog cache |
 //! | **Operator, step** | PD's plan for a region |
+//! | **Placement policy, rule** | the number of replicas, the allowed stores and the preferred leaders; a policy with its key ranges |
 //! | **Affinity** | the gateway that sends most of a region's short requests, or the regions that it commits with; its leader goes there |
 //! | **Merge: source, target** | one region taken over by its neighbour; the target keeps its id |
 //! | **Mark** | an entry at which every replica hashes its state, so that replicas can be compared |
@@ -43,6 +44,7 @@ pub mod batch;
 pub mod error;
 pub mod id;
 pub mod keyspace;
+pub mod placement;
 pub mod region;
 pub mod timestamp;
 

@@ -180,6 +180,8 @@ pub struct Cluster {
     founders: usize,
     dir: tempfile::TempDir,
     extra_args: Vec<String>,
+    /// The zones of the first nodes.
+    zones: Vec<String>,
     power: bool,
     certs: Option<String>,
 }
@@ -193,7 +195,29 @@ impl Cluster {
     /// The same, with more arguments to each `flaredb start`; with `power` its power can fail.
     pub fn launch_with(nodes: usize, extra_args: &[&str], power: bool) -> Cluster {
         let extra_args = extra_args.iter().map(|&a| a.into()).collect();
-        Self::found(Cluster { nodes: vec![], founders: nodes, dir: folder(), extra_args, power, certs: None })
+        Self::found(Cluster {
+            nodes: vec![],
+            founders: nodes,
+            dir: folder(),
+            extra_args,
+            zones: vec![],
+            power,
+            certs: None,
+        })
+    }
+
+    /// Starts a process in each of the zones, and waits for none of them.
+    pub fn launch_in_zones(zones: &[&str]) -> Cluster {
+        let (founders, zones) = (zones.len(), zones.iter().map(|&zone| zone.into()).collect());
+        Self::found(Cluster {
+            nodes: vec![],
+            founders,
+            dir: folder(),
+            extra_args: vec![],
+            zones,
+            power: false,
+            certs: None,
+        })
     }
 
     /// A cluster with TLS on all ports, which serves and has no password yet. Its certificates are `node` and `client.admin`.
@@ -211,6 +235,7 @@ impl Cluster {
             founders: nodes,
             dir,
             extra_args: vec![],
+            zones: vec![],
             power: false,
             certs: Some(certs),
         });
@@ -290,6 +315,7 @@ impl Cluster {
             .args(["--join", &join.join(",")])
             .args(node.certs.as_ref().map_or(vec!["--insecure"], |dir| vec!["--certs-dir", dir]))
             .args(&self.extra_args)
+            .args(self.zones.get(index).map(|zone| format!("--labels=zone={zone}")))
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("log file"))
             .stderr(log);

@@ -380,6 +380,11 @@ impl Pd for LocalPd {
         }
     }
 
+    /// The regions of a local store have one replica, and it stays.
+    async fn set_placement_rules(&self, _rules: proto::wire::PlacementRules) -> Result<(), PdError> {
+        Ok(())
+    }
+
     async fn operator(&self, _id: u64) -> Result<Option<OperatorStatus>, PdError> {
         Ok(None)
     }

@@ -532,6 +532,13 @@ impl kv::Pd for PdClient {
         }
     }
 
+    async fn set_placement_rules(&self, rules: wire::PlacementRules) -> Result<(), PdError> {
+        match self.call(Body::SetPlacementRules(rules), self.deadline()).await? {
+            Out::SetPlacementRules(_) => Ok(()),
+            _ => Err(odd_answer()),
+        }
+    }
+
     async fn publish_catalog(&self, version: u64, entry: Bytes) -> Result<(), PdError> {
         let deadline = self.inner.doors.clock.now() + PUBLISH_DEADLINE;
         loop {

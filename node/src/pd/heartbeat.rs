@@ -442,6 +442,7 @@ pub fn region_status(replica: &ReplicaStatus, sizes: &Sizes, load: &LoadMeter, n
         load: if leads { load.load(now, view.region.id) } else { None },
         approximate_keys: size.keys,
         affinity: if leads { load.affinity(now, view.region.id, view.term) } else { None },
+        placement: None,
     }
 }
 

@@ -1,4 +1,5 @@
 //! Two neighbours that are small and idle become one. Never over a table's border: it will be wanted again.
+//! Never across two placement policies.
 
 use proto::{KeyRange, PD_REGION, StoreId, keyspace};
 
@@ -14,6 +15,9 @@ const IDLE_PART: u64 = 100;
 
 /// See the module. The region is the left one of the two; the smaller of them ends.
 pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
+    if view.approximate_bytes >= survey.rules.merge_bytes {
+        return None;
+    }
     let right = survey.cluster.right_of(view)?;
     if !may_merge(view, right) || is_table_border(&right.region.range) {
         return None;
@@ -22,8 +26,8 @@ pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
     let idle =
         view.load_at(survey.now).score() + right.load_at(survey.now).score() <= survey.rules.split_load / IDLE_PART;
     let old = |v: &RegionView| survey.cluster.shaped_for_ms(survey.now, v.id()) >= survey.rules.merge_after_ms;
-    let free = survey.is_movable(view) && survey.is_movable(right);
-    if !(small && idle && free && old(view) && old(right)) {
+    let free = || survey.is_movable(view) && survey.is_movable(right) && survey.policy(view) == survey.policy(right);
+    if !(small && idle && old(view) && old(right) && free()) {
         return None;
     }
     let (source, target) = if view.approximate_bytes < right.approximate_bytes { (view, right) } else { (right, view) };

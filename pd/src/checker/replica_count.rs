@@ -1,4 +1,4 @@
-//! As many voters as the rules say, as far as there are stores, and an odd number: two voters survive less than one.
+//! As many voters as the placement policy says, as far as there are stores, and an odd number: two voters survive less than one.
 
 use proto::wire::StoreState;
 
@@ -12,12 +12,15 @@ use crate::{
 
 /// How many voters the region should have.
 pub fn wanted(survey: &Survey<'_>, view: &RegionView) -> usize {
-    // Stores that have one already count while they live, whatever their disk says.
+    // Stores that have one already count while they live, whatever their disk and their labels say.
+    let eligibility = survey.eligibility(view);
     let may = |s: &crate::survey::Site| {
-        s.takes_replicas() || (view.is_on(s.store) && !is_lost(survey, s.store) && s.state != StoreState::Draining)
+        (s.takes_replicas() && eligibility.allows(s.store))
+            || (view.is_on(s.store) && !is_lost(survey, s.store) && s.state != StoreState::Draining)
     };
-    let possible = survey.sites().filter(|s| may(s)).count();
-    let most = survey.rules.replicas.min(possible).max(1);
+    let own = view.region.peers.iter().filter_map(|peer| survey.site(peer.store));
+    let others = survey.sites().filter(|s| !view.is_on(s.store));
+    let most = own.chain(others).filter(|s| may(s)).take(eligibility.replicas).count().max(1);
     most - usize::from(most % 2 == 0)
 }
 
@@ -36,7 +39,7 @@ fn too_few(survey: &Survey<'_>, view: &RegionView, missing: usize) -> Option<Pla
     let learners: Vec<_> = view.learners().map(|p| p.store).collect();
     let (mut kept, mut arriving) = (here.clone(), Vec::new());
     for _ in learners.len()..missing {
-        let to = placement::best_store(survey, &kept, &kept)?;
+        let to = placement::best_store(survey, view, &kept, &kept)?;
         kept.push(to);
         arriving.push(to);
     }
@@ -51,12 +54,13 @@ fn too_few(survey: &Survey<'_>, view: &RegionView, missing: usize) -> Option<Pla
     Some(plan(view, Kind::Repair, "replica-count", steps, reason))
 }
 
-/// One too many goes: from the most crowded place, then the heaviest store. Stores that leave anyway are the affair of
+/// One too many goes: one that is not allowed, never the last preferred one, from the most crowded place, then the heaviest store.
+/// Stores that leave anyway are the affair of
 /// their own checker, which never lowers the count.
 fn too_many(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
-    let wanted = wanted(survey, view);
+    let (wanted, eligibility) = (wanted(survey, view), survey.eligibility(view));
     // A region on two of three stores of which one is full would lose its second copy for nothing.
-    if wanted < survey.rules.replicas {
+    if wanted < eligibility.replicas {
         return None;
     }
     let stores: Vec<_> = view.voters().map(|p| p.store).collect();
@@ -64,7 +68,16 @@ fn too_many(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
     let leads = |store| view.is_led_by(store);
     let surplus = stores.iter().copied().min_by_key(|&s| {
         let weight = survey.site(s).map_or(u64::MAX, |site| site.weight);
-        (survey.is_live(s), crowding(survey, &without(s)), leads(s), std::cmp::Reverse(weight), s)
+        let is_last_preferred = eligibility.prefers(s) && !eligibility.prefers_any(&without(s));
+        (
+            survey.is_live(s),
+            eligibility.allows(s),
+            is_last_preferred,
+            crowding(survey, without(s)),
+            leads(s),
+            std::cmp::Reverse(weight),
+            s,
+        )
     })?;
     let steps = placement::replace(survey, view, &[], &[surplus])?;
     let reason = format!("{} voters, {wanted} are enough", stores.len());

@@ -33,7 +33,7 @@ pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
         let steps = vec![Step::Joint { promote, demote }, Step::Remove { store: lost.store }];
         return repair(steps, format!("{} is down; the learner on {} takes its place", lost.store, learner.store));
     }
-    let to = placement::best_store(survey, &kept, &stores)?;
+    let to = placement::best_store(survey, view, &kept, &stores)?;
     let steps = placement::replace(survey, view, &[to], &[lost.store])?;
     let (left, all) = (kept.len(), stores.len());
     repair(steps, format!("{} is down; {left} of {all} replicas are left, {to} is to have one", lost.store))

@@ -16,7 +16,7 @@ pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
     let from = view.region.peers.iter().find(|p| leaves(p.store))?.store;
     let stores = Survey::stores_of(&view.region);
     let kept: Vec<_> = stores.iter().copied().filter(|s| !leaves(*s)).collect();
-    let to = placement::best_store(survey, &kept, &stores)?;
+    let to = placement::best_store(survey, view, &kept, &stores)?;
     let steps = placement::replace(survey, view, &[to], &[from])?;
     let left = survey.site(from).map_or(0, |s| s.replicas);
     let reason = format!("{from} is to be left, it has {left} replicas; {to} takes this one");

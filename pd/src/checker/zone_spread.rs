@@ -3,8 +3,8 @@
 use crate::{
     cluster::RegionView,
     operator::{Kind, Plan},
-    placement::{self, crowding, plan},
-    survey::Survey,
+    placement::{self, Crowding, crowding, plan},
+    survey::{Site, Survey},
 };
 
 /// See the module.
@@ -13,14 +13,19 @@ pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
         return None;
     }
     let stores = Survey::stores_of(&view.region);
-    let now = crowding(survey, &stores);
-    if now.iter().all(|pairs| *pairs == 0) {
+    let (now, eligibility) = (crowding(survey, stores.iter().copied()), survey.eligibility(view));
+    // With fewer zones than replicas every region is crowded. The search for a better store is spared where there is none.
+    let is_usual = || {
+        stores.len() == eligibility.replicas && stores.iter().all(|s| survey.site(*s).is_some_and(Site::takes_replicas))
+    };
+    if now == Crowding::default() || (now <= eligibility.least_crowding && is_usual()) {
         return None;
     }
     let moves = stores.iter().filter_map(|&from| {
         let kept: Vec<_> = stores.iter().copied().filter(|s| *s != from).collect();
-        let to = placement::best_store(survey, &kept, &stores)?;
-        let after = crowding(survey, &[&kept[..], &[to]].concat());
+        let to = placement::best_store(survey, view, &kept, &stores)
+            .filter(|to| eligibility.permits_move(&stores, from, *to))?;
+        let after = crowding(survey, kept.into_iter().chain([to]));
         // Rather not the leader's replica.
         (after < now).then_some((after, view.is_led_by(from), from, to))
     });

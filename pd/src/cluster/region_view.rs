@@ -51,6 +51,15 @@ impl Load {
         let requests = |count: u64, bytes: u64| count.max(bytes / BYTES_A_REQUEST);
         requests(self.reads, self.read_bytes).saturating_add(requests(self.writes, self.write_bytes).saturating_mul(4))
     }
+    /// Without a part of it.
+    pub fn minus(&self, part: &Load) -> Load {
+        Load {
+            reads: self.reads.saturating_sub(part.reads),
+            writes: self.writes.saturating_sub(part.writes),
+            read_bytes: self.read_bytes.saturating_sub(part.read_bytes),
+            write_bytes: self.write_bytes.saturating_sub(part.write_bytes),
+        }
+    }
     /// Both together.
     pub fn plus(&self, other: &Load) -> Load {
         Load {
@@ -246,6 +255,7 @@ impl From<&RegionView> for RegionStatus {
             load: (v.load != Load::default()).then(|| (&v.load).into()),
             approximate_keys: v.approximate_keys,
             affinity: v.affinity.clone(),
+            placement: None,
         }
     }
 }

@@ -240,7 +240,7 @@ impl Runner for ClusterScript {
             "regions" => self.listing(),
             "stores" => self.stores(),
             "ready" => if self.cluster.is_ready(self.now) { "yes" } else { "no" }.into(),
-            "clock" => match self.cluster.clock_witness(self.now) {
+            "clock" => match self.cluster.clocks().witness(self.now) {
                 ClockWitness::Median(ms) => ms.to_string(),
                 ClockWitness::Unknown => "unknown".into(),
             },

@@ -5,6 +5,9 @@
 //! silent ID                                                                  reports no more
 //! region ID START..END on=1,2,3 [leader=1] [learners=4] [joint=3:4] [bytes=N] [load=N] [as=PEER] [lags=4] [dead=3] [epoch=C/V]
 //!        [gateway=STORE] [primaries=KEY,…]                                   its affinity
+//! policy START..END [replicas=N] [constraints=LABELS] [leader-preference=LABELS]     one more placement rule
+//! no-policies                             no placement rules
+//! violations                              where each region is, and what breaks its policy
 //! at MS                                   that much later; all but silent stores report again
 //! plan                                    what would be planned now
 //! round                                   plans, admits, and says what
@@ -20,6 +23,7 @@ use std::{collections::BTreeSet, error::Error, fmt::Write};
 use goldenscript::{Command, Context, Runner};
 use proto::{
     Epoch, LogIndex, Peer, PeerId, PeerRole, Region, RegionId, StoreId, Term,
+    placement::RULES_FORMAT,
     wire::{self, OperatorState, StoreState, StoreStatus},
 };
 
@@ -28,7 +32,7 @@ use crate::{
     Cluster, Now, Operators, Rules, Survey,
     cluster::{Load, Progress, RegionView},
     operator::{Kind, OperatorId, Plan, Step},
-    placement, planner,
+    placement, planner, violations,
 };
 
 /// What a leader has committed; who lags has a tenth.
@@ -42,6 +46,7 @@ pub(super) struct PlanScript {
     silent: BTreeSet<u64>,
     disks: Vec<(u64, [u64; 2], [bool; 3])>,
     next_id: u64,
+    placement_rules: Vec<wire::PlacementRule>,
 }
 
 impl Default for PlanScript {
@@ -54,6 +59,7 @@ impl Default for PlanScript {
             silent: BTreeSet::new(),
             disks: Vec::new(),
             next_id: 1_000,
+            placement_rules: Vec::new(),
         }
     }
 }
@@ -98,6 +104,15 @@ impl PlanScript {
         plan.give_ids(self.next_id, peers);
         self.next_id += u64::from(plan.wants_ids(peers));
         self.operators.admit(self.now, plan, &self.cluster).map_err(|e| e.to_string())
+    }
+
+    fn round(&mut self) -> Output {
+        let plans = self.plans();
+        let said = plans.iter().map(say).collect();
+        for plan in plans {
+            self.admit(plan)?;
+        }
+        Ok(said)
     }
 
     /// Carries out the next step of every operator whose store is there, and tells PD.
@@ -253,6 +268,35 @@ impl PlanScript {
         Ok(String::new())
     }
 
+    fn policy(&mut self, args: &mut goldenscript::ArgumentConsumer<'_>) -> Output {
+        let range = key_range(args.next_pos().ok_or("a range")?)?;
+        let policy = wire::PlacementPolicy {
+            replicas: number(args, "replicas")?.unwrap_or(0),
+            constraints: args.take_key("constraints").unwrap_or_default().into(),
+            leader_preference: args.take_key("leader-preference").unwrap_or_default().into(),
+        };
+        let rule = wire::PlacementRule { policy: Some(policy), ranges: vec![(&range).into()] };
+        self.set_placement_rules([&self.placement_rules[..], &[rule]].concat())
+    }
+
+    fn set_placement_rules(&mut self, rules: Vec<wire::PlacementRule>) -> Output {
+        let message = wire::PlacementRules { format: RULES_FORMAT, rules, ..wire::PlacementRules::default() };
+        self.cluster.set_placement_rules((&message).try_into()?);
+        self.placement_rules = message.rules;
+        Ok(String::new())
+    }
+
+    fn violations(&self) -> String {
+        let line = |view: &RegionView| {
+            let mark = |store| if view.is_led_by(store) { "*" } else { "" };
+            let stores = Vec::from_iter(view.voters().map(|peer| format!("{}{}", peer.store, mark(peer.store))));
+            let found = violations::placement_of(view, &self.cluster, &self.rules, self.now).violations;
+            let verdict = if found.is_empty() { "in place".into() } else { found.join("; ") };
+            format!("{} on {}: {verdict}\n", view.id(), stores.join(" "))
+        };
+        self.cluster.views().map(line).collect()
+    }
+
     fn by_hand(&mut self, args: &mut goldenscript::ArgumentConsumer<'_>) -> Output {
         let what = args.next_pos().ok_or("what")?.to_string();
         let region = RegionId(args.next_pos().ok_or("a region")?.parse()?);
@@ -366,15 +410,11 @@ impl Runner for PlanScript {
                 String::new()
             }
             "region" => self.region(&mut args)?,
+            "policy" => self.policy(&mut args)?,
+            "no-policies" => self.set_placement_rules(Vec::new())?,
+            "violations" => self.violations(),
             "plan" => self.plans().iter().map(say).collect(),
-            "round" => {
-                let plans = self.plans();
-                let said = plans.iter().map(say).collect();
-                for plan in plans {
-                    self.admit(plan)?;
-                }
-                said
-            }
+            "round" => self.round()?,
             "do" => self.carry_out(),
             "settle" => self.settle(),
             "spread" => self.spread(),

@@ -84,7 +84,8 @@ impl Operators {
         }
     }
 
-    fn is_cooling(&self, now: Now, plan: &Plan) -> bool {
+    /// Whether the plan's rule has failed on its region so lately that the plan would be refused.
+    pub fn is_cooling(&self, now: Now, plan: &Plan) -> bool {
         let pause = if plan.kind == Kind::Repair { COOL_DOWN_MS / 6 } else { COOL_DOWN_MS };
         self.finished.iter().rev().take_while(|f| now.monotonic_ms.saturating_sub(f.at_ms) < pause).any(|f| {
             let unlucky = matches!(f.outcome, Outcome::TimedOut(_) | Outcome::Failed(_));

@@ -1,9 +1,10 @@
 //! Leaderships move from stores that lead many regions to stores that lead few, the idle regions first; a busy one never to
 //! a store that has more to do already. A region that its affinity binds to a store stays (`colocate_leader`).
+//! No leader leaves the stores that its placement policy prefers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use proto::StoreId;
+use proto::{RegionId, StoreId};
 
 use crate::{
     cluster::RegionView,
@@ -15,30 +16,35 @@ use crate::{
 
 const RULE: &str = "balance-leader";
 
-/// What each store leads and may hand over, the idle last.
-type Led<'a> = BTreeMap<StoreId, Vec<&'a RegionView>>;
+/// The regions that one store may hand over, by the store that could take them; the idle last.
+type Transfers<'a> = BTreeMap<StoreId, Vec<&'a RegionView>>;
 
 /// See the module.
 pub fn plan(survey: &Survey<'_>) -> Vec<Plan> {
     let (mut survey, mut plans) = (survey.clone(), Vec::new());
-    // A round looks at all regions once, however many it moves.
-    if sites(&survey).last().zip(sites(&survey).first()).is_none_or(|(most, least)| least.leaders + 2 > most.leaders) {
-        return plans;
-    }
-    let mut led = Led::new();
-    for view in survey.cluster.views().filter(|v| survey.is_movable(v) && !survey.is_bound(v)) {
-        if let Some(leader) = view.leader {
-            led.entry(leader.store).or_default().push(view);
-        }
-    }
-    let now = survey.now;
-    led.values_mut()
-        .for_each(|views| views.sort_unstable_by_key(|v| std::cmp::Reverse((v.load_at(now).score(), v.id()))));
-    while let Some(plan) = one(&survey, &mut led) {
+    // A round looks at a store's regions once, however many it moves.
+    let (mut transfers, mut taken) = (BTreeMap::new(), BTreeSet::new());
+    while let Some(plan) = one(&survey, &mut transfers, &taken) {
         survey.count(&plan);
+        taken.insert(plan.region);
         plans.push(plan);
     }
     plans
+}
+
+fn transfers_of<'a>(survey: &Survey<'a>, from: StoreId) -> Transfers<'a> {
+    let mut transfers = Transfers::new();
+    for view in survey.cluster.led_by(from) {
+        let followers = view.voters().map(|peer| peer.store).filter(|to| *to != from);
+        let mut heirs = followers.filter(|to| survey.may_lead(view, *to)).peekable();
+        if heirs.peek().is_some() && survey.is_movable(view) && !survey.is_bound(view) {
+            heirs.for_each(|to| transfers.entry(to).or_default().push(view));
+        }
+    }
+    for views in transfers.values_mut() {
+        views.sort_unstable_by_key(|v| std::cmp::Reverse((v.load_at(survey.now).score(), v.id())));
+    }
+    transfers
 }
 
 /// Those that have room for one more change, by what they lead.
@@ -49,18 +55,21 @@ fn sites<'a>(survey: &'a Survey<'_>) -> Vec<&'a Site> {
     sites
 }
 
-fn one(survey: &Survey<'_>, led: &mut Led<'_>) -> Option<Plan> {
+fn one<'a>(
+    survey: &Survey<'a>,
+    transfers: &mut BTreeMap<StoreId, Transfers<'a>>,
+    taken: &BTreeSet<RegionId>,
+) -> Option<Plan> {
     let sites = sites(survey);
     for from in sites.iter().rev() {
-        let Some(views) = led.get_mut(&from.store) else { continue };
         // One more there and one less here must not turn the two around.
         for to in sites.iter().take_while(|to| to.leaders + 2 <= from.leaders) {
-            let follows = |v: &RegionView| v.region.peer_on(to.store).is_some_and(|p| v.is_caught_up(&p));
+            let own = transfers.entry(from.store).or_insert_with(|| transfers_of(survey, from.store));
+            let Some(views) = own.get(&to.store) else { continue };
             // What hot-region would bring back stays.
             let stays = |load: u64| hot_region::evens_out(load, to.load + load, from.load.saturating_sub(load));
-            let goes = |v: &&RegionView| follows(v) && !stays(v.load_at(survey.now).score());
-            let Some(at) = views.iter().rposition(goes) else { continue };
-            let view = views.remove(at);
+            let goes = |v: &&&RegionView| !taken.contains(&v.id()) && !stays(v.load_at(survey.now).score());
+            let Some(view) = views.iter().rfind(goes) else { continue };
             let reason = format!(
                 "{} leads {} regions, {} leads {}; after: {} and {}",
                 from.store,

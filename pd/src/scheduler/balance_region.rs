@@ -3,7 +3,12 @@
 //! Weight is bytes, and an empty region weighs something too, so that a cluster without data is spread as well.
 //! A move is made only when the two stores are still in the same order after it, or equal: nothing ever moves back.
 
-use proto::StoreId;
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
+
+use proto::{RegionId, StoreId};
 
 use crate::{
     cluster::RegionView,
@@ -13,71 +18,115 @@ use crate::{
 };
 
 const RULE: &str = "balance-region";
+/// Regions that a round tries for all pairs of stores together, about. Labels and policies can keep stores uneven for good, and
+/// every round would try all regions of each store for each lighter store.
+const TRIES_A_ROUND: usize = 200_000;
+/// Regions that a round tries for one pair of stores, at least.
+const TRIES_A_PAIR_MIN: usize = 16;
+
+/// The movable regions on each store.
+type Replicas<'a> = BTreeMap<StoreId, Vec<&'a RegionView>>;
+
+/// The state of one round.
+struct Balance<'a> {
+    survey: Survey<'a>,
+    replicas: Replicas<'a>,
+    taken: BTreeSet<RegionId>,
+    /// Stores for whose replicas this round has found no place.
+    exhausted: BTreeSet<StoreId>,
+}
 
 /// See the module.
 pub fn plan(survey: &Survey<'_>) -> Vec<Plan> {
-    let (mut survey, mut plans, mut taken) = (survey.clone(), Vec::new(), Vec::new());
-    let views: Vec<_> = survey.cluster.views().filter(|v| survey.is_movable(v)).collect();
-    while let Some(plan) = one(&survey, &views, &taken) {
-        survey.count(&plan);
-        taken.push(plan.region);
+    let (sites, mut plans) = (sites(survey), Vec::new());
+    let lightest = sites.iter().find(|site| survey.may_arrive(site)).map_or(u64::MAX, |site| site.weight);
+    let heavy = sites.iter().filter(|site| site.weight.saturating_sub(lightest) >= 2 * EMPTY_REGION_BYTES);
+    let replicas = replicas_of(survey, heavy.map(|site| site.store));
+    let mut balance = Balance { survey: survey.clone(), replicas, taken: BTreeSet::new(), exhausted: BTreeSet::new() };
+    while let Some(plan) = balance.next_move() {
+        balance.survey.count(&plan);
+        balance.taken.insert(plan.region);
         plans.push(plan);
     }
     plans
 }
 
-fn one(survey: &Survey<'_>, views: &[&RegionView], taken: &[proto::RegionId]) -> Option<Plan> {
-    let limits = &survey.rules.limits;
+/// The stores that give or take replicas, the lightest first.
+fn sites<'a>(survey: &'a Survey<'_>) -> Vec<&'a Site> {
     let mut sites: Vec<&Site> = survey.sites().filter(|s| s.takes_replicas() || s.live && s.full).collect();
     sites.sort_by_key(|s| (s.weight, s.store));
-    let targets = || sites.iter().filter(|s| s.takes_replicas() && s.arriving < limits.arriving_per_store);
-    for from in sites.iter().rev().filter(|s| s.leaving < limits.leaving_per_store) {
-        for to in targets() {
-            if from.weight <= to.weight {
-                break;
-            }
-            let gap = from.weight - to.weight;
-            // Not even an empty one fits: no need to look at all of them.
-            if gap < 2 * EMPTY_REGION_BYTES {
-                break;
-            }
-            let fits = |v: &&&RegionView| {
-                !taken.contains(&v.id()) && weight(v) * 2 <= gap && may_move(survey, v, from.store, to.store)
-            };
-            // Followers first: a leader's replica costs a transfer more. Then the heaviest, for fewer moves.
-            let best = views
-                .iter()
-                .filter(fits)
-                .min_by_key(|v| (v.is_led_by(from.store), std::cmp::Reverse(weight(v)), v.id()));
-            let Some(view) = best else { continue };
-            let steps = placement::replace(survey, view, &[to.store], &[from.store])?;
-            let score = |weight: u64| format!("{}M", weight >> 20);
-            let reason = format!(
-                "{} has {} replicas ({}), {} has {} ({}); after: {} and {}",
-                from.store,
-                from.replicas,
-                score(from.weight),
-                to.store,
-                to.replicas,
-                score(to.weight),
-                score(from.weight - weight(view)),
-                score(to.weight + weight(view)),
-            );
-            let plan = make(view, Kind::Improve, RULE, steps, reason);
-            if survey.has_room(&plan) {
-                return Some(plan);
-            }
-        }
-    }
-    None
+    sites
 }
 
-/// From here to there, and not closer together than before.
+fn replicas_of<'a>(survey: &Survey<'a>, stores: impl Iterator<Item = StoreId>) -> Replicas<'a> {
+    let mut replicas = Replicas::from_iter(stores.map(|store| (store, Vec::new())));
+    if replicas.is_empty() {
+        return replicas;
+    }
+    for view in survey.cluster.views().filter(|view| survey.is_movable(view)) {
+        for peer in &view.region.peers {
+            replicas.entry(peer.store).and_modify(|views| views.push(view));
+        }
+    }
+    replicas
+}
+
+impl<'a> Balance<'a> {
+    fn next_move(&mut self) -> Option<Plan> {
+        let survey = &self.survey;
+        let sites = sites(survey);
+        let tries = (TRIES_A_ROUND / sites.len().pow(2).max(1)).max(TRIES_A_PAIR_MIN);
+        for from in sites.iter().rev().filter(|site| survey.may_leave(site.store)) {
+            if self.exhausted.contains(&from.store) {
+                continue;
+            }
+            // A smaller gap has no room even for an empty region.
+            let lighter = sites.iter().take_while(|to| to.weight + 2 * EMPTY_REGION_BYTES <= from.weight);
+            let plans = lighter.filter(|to| survey.may_arrive(to)).map(|to| self.best_move(from, to, tries));
+            match plans.flatten().find(|plan| survey.has_room(plan)) {
+                Some(plan) => return Some(plan),
+                None => self.exhausted.insert(from.store),
+            };
+        }
+        None
+    }
+
+    /// The best move among `tries` replicas. Of a store with more, each round and each target tries others.
+    fn best_move(&self, from: &Site, to: &Site, tries: usize) -> Option<Plan> {
+        let (survey, views) = (&self.survey, self.replicas.get(&from.store)?);
+        let turn = (survey.now.monotonic_ms / 1_000).wrapping_add(to.store.0) as usize;
+        let sample: &[&'a RegionView] = views.chunks(tries).nth(turn % views.len().div_ceil(tries).max(1))?;
+        let fits = |view: &&&RegionView| {
+            weight(view) * 2 <= from.weight - to.weight
+                && !self.taken.contains(&view.id())
+                && may_move(survey, view, from.store, to.store)
+        };
+        // Followers first: a leader's replica costs a transfer more. Then the heaviest, for fewer moves.
+        let view = sample.iter().filter(fits).min_by_key(|v| (v.is_led_by(from.store), Reverse(weight(v)), v.id()))?;
+        let steps = placement::replace(survey, view, &[to.store], &[from.store])?;
+        let score = |weight: u64| format!("{}M", weight >> 20);
+        let reason = format!(
+            "{} has {} replicas ({}), {} has {} ({}); after: {} and {}",
+            from.store,
+            from.replicas,
+            score(from.weight),
+            to.store,
+            to.replicas,
+            score(to.weight),
+            score(from.weight - weight(view)),
+            score(to.weight + weight(view)),
+        );
+        Some(make(view, Kind::Improve, RULE, steps, reason))
+    }
+}
+
+/// From here to there within the placement policy, and not closer together than before.
 fn may_move(survey: &Survey<'_>, view: &RegionView, from: StoreId, to: StoreId) -> bool {
-    if !view.is_on(from) || view.is_on(to) {
+    if view.is_on(to) {
         return false;
     }
     let stores = Survey::stores_of(&view.region);
-    let after: Vec<_> = stores.iter().map(|s| if *s == from { to } else { *s }).collect();
-    crowding(survey, &after) <= crowding(survey, &stores)
+    let after = stores.iter().map(|store| if *store == from { to } else { *store });
+    survey.eligibility(view).permits_move(&stores, from, to)
+        && crowding(survey, after) <= crowding(survey, stores.iter().copied())
 }

@@ -2,6 +2,7 @@
 //!
 //! A request to the gateway's own store needs no message, and commits on one store share their log syncs.
 //! PD's own region follows the gateway that takes the timestamps. [`Survey::home`] names the store.
+//! A leader preference comes before an affinity.
 
 use proto::PD_REGION;
 
@@ -18,7 +19,8 @@ pub const RULE: &str = "colocate-leader";
 /// See the module.
 pub fn plan(survey: &Survey<'_>) -> Vec<Plan> {
     let (mut survey, mut plans) = (survey.clone(), Vec::new());
-    let (users, pd): (Vec<_>, Vec<_>) = survey.cluster.views().partition(|view| view.id() != PD_REGION);
+    let (users, pd): (Vec<_>, Vec<_>) =
+        survey.cluster.views().filter(|view| view.affinity.is_some()).partition(|view| view.id() != PD_REGION);
     for view in users {
         if let Some(plan) = survey.is_movable(view).then(|| homewards(&survey, view)).flatten() {
             survey.count(&plan);

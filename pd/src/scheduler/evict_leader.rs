@@ -13,10 +13,9 @@ const RULE: &str = "evict-leader";
 /// See the module.
 pub fn plan(survey: &Survey<'_>) -> Vec<Plan> {
     let (mut survey, mut plans) = (survey.clone(), Vec::new());
-    let views: Vec<_> = survey.cluster.views().filter(|v| survey.is_free(v) && !v.is_joint()).collect();
-    for view in views {
+    for view in survey.cluster.views() {
         let Some(site) = view.leader.and_then(|l| survey.site(l.store)) else { continue };
-        let Some(why) = must_leave(site) else { continue };
+        let Some(why) = must_leave(site).filter(|_| survey.is_free(view) && !view.is_joint()) else { continue };
         let (from, left) = (site.store, site.leaders);
         let Some(to) = best_leader(&survey, view, &[from]) else { continue };
         let reason = format!("{from} {why} and leads {left} regions; {to} takes this one");

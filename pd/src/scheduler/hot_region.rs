@@ -18,9 +18,8 @@ const MOVES: usize = 2;
 pub fn plan(survey: &Survey<'_>) -> Vec<Plan> {
     let (mut survey, mut plans, mut taken) = (survey.clone(), Vec::<Plan>::new(), Vec::new());
     let under_way = survey.operators.running().filter(|op| op.plan.rule == RULE).count();
-    let views: Vec<_> = survey.cluster.views().filter(|v| survey.is_movable(v) && !survey.is_bound(v)).collect();
     while plans.len() + under_way < MOVES
-        && let Some(plan) = one(&survey, &views, &taken)
+        && let Some(plan) = one(&survey, &taken)
     {
         survey.count(&plan);
         taken.push(plan.region);
@@ -36,15 +35,17 @@ pub(super) fn evens_out(load: u64, from: u64, to: u64) -> bool {
     from >= BUSY_FROM && load > 0 && load * 8 >= gap && load * 2 <= gap
 }
 
-fn one(survey: &Survey<'_>, views: &[&RegionView], taken: &[proto::RegionId]) -> Option<Plan> {
+fn one(survey: &Survey<'_>, taken: &[proto::RegionId]) -> Option<Plan> {
     let mut sites: Vec<&Site> = survey.sites().filter(|s| s.takes_leaders()).collect();
     sites.sort_by_key(|s| (s.load, s.store));
     let from = sites.last().filter(|s| s.load >= BUSY_FROM)?;
+    let led = survey.cluster.led_by(from.store).filter(|v| !taken.contains(&v.id()));
+    let views = Vec::from_iter(led.filter(|v| survey.is_movable(v) && !survey.is_bound(v)));
     for to in sites.iter().take_while(|to| to.load < from.load) {
         let fits = |v: &&&RegionView| {
             let load = v.load_at(survey.now).score();
             let follows = v.region.peer_on(to.store).is_some_and(|p| v.is_caught_up(&p));
-            v.is_led_by(from.store) && follows && !taken.contains(&v.id()) && evens_out(load, from.load, to.load)
+            follows && evens_out(load, from.load, to.load) && survey.may_lead(v, to.store)
         };
         let Some(view) = views.iter().filter(fits).max_by_key(|v| (v.load_at(survey.now).score(), v.id())) else {
             continue;

@@ -1,6 +1,8 @@
 //! What people ask for: plans for regions, states of stores. Refused with the reason, or admitted; asking again for what
 //! is so already is no error.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use proto::{
     Epoch, PD_REGION, RegionId, StoreId,
@@ -18,7 +20,7 @@ use crate::{
     cluster::RegionView,
     operator::{Kind, Plan, SplitBy, Step},
     placement,
-    survey::Survey,
+    survey::{Site, Survey},
 };
 
 /// Keys of one split; each becomes a region and an election.
@@ -160,15 +162,21 @@ fn changed_store(state: &State, now: Now, id: StoreId, change: StoreChange) -> R
 /// Draining moves replicas: there must be stores for them.
 fn room_without(state: &State, now: Now, id: StoreId) -> Result<(), String> {
     let survey = Survey::new(&state.cluster, &state.operators, &state.rules, now);
-    let rest = survey.sites().filter(|s| s.store != id && s.takes_replicas()).count();
-    let here = state.cluster.views().filter(|v| v.is_on(id));
-    let most = here.map(|v| v.region.peers.len().min(state.rules.replicas)).max().unwrap_or(0);
-    match rest < most {
-        true => {
-            Err(format!("{rest} stores would be left for regions of {most} replicas (those that are up and have room)"))
+    let mut left = BTreeMap::new();
+    for view in state.cluster.views().filter(|v| v.is_on(id)) {
+        let eligibility = survey.eligibility(view);
+        let takes = |s: &&Site| s.store != id && s.takes_replicas() && eligibility.allows(s.store);
+        let rest = *left.entry(survey.policy(view)).or_insert_with(|| survey.sites().filter(takes).count());
+        let most = view.region.peers.len().min(eligibility.replicas);
+        if rest < most {
+            let constraints = &survey.policy(view).constraints;
+            let matching = if constraints.is_empty() { String::new() } else { format!(", and match {constraints}") };
+            return Err(format!(
+                "{rest} stores would be left for regions of {most} replicas (those that are up and have room{matching})"
+            ));
         }
-        false => Ok(()),
     }
+    Ok(())
 }
 
 fn region<'a>(survey: &Survey<'a>, id: u64) -> Result<&'a RegionView, String> {
@@ -228,6 +236,10 @@ fn merge(survey: &Survey<'_>, request: &MergeRegionRequest) -> Plans {
     if !merge_regions::may_merge(source, target) {
         return Err("the two belong to different keyspaces".into());
     }
+    if survey.policy(source) != survey.policy(target) || survey.spans_policies(source) || survey.spans_policies(target)
+    {
+        return Err("the two have different placement policies".into());
+    }
     for view in [source, target] {
         if view.is_joint() || view.learners().next().is_some() {
             return Err(format!("region {} is in the middle of a membership change", view.id().0));
@@ -255,6 +267,10 @@ fn move_peer(survey: &Survey<'_>, request: &MovePeerRequest) -> Plans {
         let state = site.state.as_str_name().trim_start_matches("STORE_STATE_").to_lowercase();
         let full = if site.full { ", and its disk is nearly full" } else { "" };
         return Err(format!("store {} is {state}{full}: it takes no replicas", to.0));
+    }
+    if !survey.eligibility(view).allows(to) {
+        let constraints = &survey.policy(view).constraints;
+        return Err(format!("store {} is outside the constraints of region {}: {constraints}", to.0, view.id().0));
     }
     if view.is_joint() {
         return Err(format!("region {} is in the middle of a membership change", view.id().0));

@@ -133,6 +133,7 @@ impl Service {
         let Some(status) = &request.store else { return };
         let store = StoreId(status.store.as_ref().map_or(0, |s| s.id));
         state.cluster.observe_store(now, status, request.wall_ms);
+        self.oracle.lock().clocks = state.cluster.clocks();
         if request.full {
             let id = |r: &proto::wire::RegionStatus| RegionId(r.region.as_ref().map_or(0, |r| r.id));
             let led = request.regions.iter().map(id).collect();

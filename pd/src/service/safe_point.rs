@@ -18,7 +18,7 @@ impl Service {
         report: Option<&wire::SafePointReport>,
     ) -> wire::SafePointGrant {
         let mut state = self.state.lock();
-        let at = state.tso.last();
+        let at = self.oracle.lock().tso.last();
         if let Some(report) = report {
             let report = Report {
                 oldest: proto::Timestamp(report.oldest_snapshot),
@@ -43,7 +43,7 @@ impl Service {
         let next = {
             let state = self.state.lock();
             let stores = state.cluster.member_ids();
-            state.safe_point.next(now.monotonic_ms, state.tso.last(), &stores)
+            state.safe_point.next(now.monotonic_ms, self.oracle.lock().tso.last(), &stores)
         };
         if let Some(next) = next {
             self.write(vec![(keys::safe_point(), Some(keys::encode_u64(next.0)))]).await?;

@@ -370,3 +370,31 @@ async fn ids_of_a_split_are_durable_before_anybody_learns_them() {
     let Some(wire::region_step::Kind::Split(step)) = &steps[0].kind else { panic!("{steps:?}") };
     assert!(Some(step.ids[0].region_id) > used);
 }
+
+#[tokio::test]
+async fn the_newest_placement_rules_are_durable() {
+    let rules = |catalog_version, replicas| {
+        let default_policy = Some(wire::PlacementPolicy { replicas, ..Default::default() });
+        let format = proto::placement::RULES_FORMAT;
+        Body::SetPlacementRules(wire::PlacementRules { format, catalog_version, default_policy, rules: vec![] })
+    };
+    let replicas = |pd: &Service| pd.state.lock().cluster.placement_rules().policies()[0].replicas;
+    let region = Arc::new(Region1::default());
+    let pd = lead(&region, 5, now(0)).await;
+    admin(&pd, now(0), rules(7, 5)).await.expect("taken");
+    let new = lead(&region, 6, now(0)).await;
+    admin(&new, now(0), rules(6, 3)).await.expect("late rules are no error");
+    assert_eq!(replicas(&new), Some(5));
+    admin(&new, now(0), Body::SetPlacementRules(wire::PlacementRules::default())).await.expect_err("no format");
+    admin(&new, now(0), rules(8, 3)).await.expect("taken");
+    assert_eq!(replicas(&new), Some(3));
+}
+
+#[tokio::test]
+async fn timestamps_do_not_wait_for_the_picture() {
+    let pd = lead(&Arc::new(Region1::default()), 5, now(0)).await;
+    report_all(&pd, now(0)).await;
+    assert!(pd.timestamps(now(0), 1).await.is_ok(), "the window is extended");
+    let _planning = pd.state.lock();
+    assert!(pd.try_timestamps(now(1), 1).is_some());
+}

@@ -4,9 +4,24 @@ use proto::{Timestamp, wire::TimestampResponse};
 
 use super::{Failure, Service};
 use crate::{
-    MetaError, Now, keys,
+    MetaError, Now, Tso,
+    cluster::StoreClocks,
+    keys,
     tso::{MAX_COUNT, Shortage},
 };
+
+/// All that a timestamp needs. It has a lock of its own, so that no transaction waits for a round of planning.
+pub(super) struct Oracle {
+    pub tso: Tso,
+    /// A copy of the picture's, as of the last heartbeat.
+    pub clocks: StoreClocks,
+}
+
+impl Oracle {
+    fn allocate(&mut self, now: Now, count: u32) -> Result<Timestamp, Shortage> {
+        self.tso.allocate(now.wall_ms, self.clocks.witness(now), count)
+    }
+}
 
 impl Service {
     /// `count` timestamps without waiting: only while the window lasts and the lease holds. `None`: use [`Service::call`].
@@ -14,11 +29,7 @@ impl Service {
         if !(1..=MAX_COUNT).contains(&count) || self.has_failed() {
             return None;
         }
-        let last = {
-            let mut state = self.state.lock();
-            let witness = state.cluster.clock_witness(now);
-            state.tso.allocate(now.wall_ms, witness, count).ok()?
-        };
+        let last = self.oracle.lock().allocate(now, count).ok()?;
         // Behind the allocation: at this instant nobody else can have handed out a later one.
         self.meta.holds_lease().then_some(last)
     }
@@ -34,13 +45,9 @@ impl Service {
     /// Allocates, extending the window when it must. Not confirmed yet.
     pub(super) async fn allocate(&self, now: Now, count: u32) -> Result<Timestamp, Failure> {
         loop {
-            let shortage = {
-                let mut state = self.state.lock();
-                let witness = state.cluster.clock_witness(now);
-                match state.tso.allocate(now.wall_ms, witness, count) {
-                    Ok(last) => return Ok(last),
-                    Err(shortage) => shortage,
-                }
+            let shortage = match self.oracle.lock().allocate(now, count) {
+                Ok(last) => return Ok(last),
+                Err(shortage) => shortage,
             };
             match shortage {
                 Shortage::ClocksUnknown => {
@@ -56,9 +63,8 @@ impl Service {
     /// [`crate::tso::REFRESH_BELOW_MS`].
     pub async fn tick(&self, now: Now) -> Result<(), MetaError> {
         let wanted = {
-            let mut state = self.state.lock();
-            let witness = state.cluster.clock_witness(now);
-            state.tso.refresh(now.wall_ms, witness)
+            let Oracle { tso, clocks } = &mut *self.oracle.lock();
+            tso.refresh(now.wall_ms, clocks.witness(now))
         };
         match wanted {
             Some(bound_ms) => self.extend(bound_ms).await,
@@ -68,13 +74,13 @@ impl Service {
 
     async fn extend(&self, bound_ms: u64) -> Result<(), MetaError> {
         let _writer = self.writer.lock().await;
-        if self.state.lock().tso.bound_ms() >= bound_ms {
+        if self.oracle.lock().tso.bound_ms() >= bound_ms {
             return Ok(());
         }
         if self.persists_window() {
             self.write(vec![(keys::window(), Some(keys::encode_u64(bound_ms)))]).await?;
         }
-        self.state.lock().tso.extended(bound_ms);
+        self.oracle.lock().tso.extended(bound_ms);
         Ok(())
     }
 

@@ -15,6 +15,8 @@ pub enum View {
     Regions,
     /// A row a replica.
     RegionPeers,
+    /// A row a placement policy in force.
+    Placement,
     /// A row a store.
     Stores,
     /// What PD is doing.
@@ -43,6 +45,7 @@ impl View {
         Some(match (schema, name) {
             (FLAREDB, "regions") => View::Regions,
             (FLAREDB, "region_peers") => View::RegionPeers,
+            (FLAREDB, "placement") => View::Placement,
             (FLAREDB, "stores") => View::Stores,
             (FLAREDB, "operators") => View::Operators,
             (FLAREDB, "locks") => View::Locks,
@@ -60,28 +63,8 @@ impl View {
     /// Columns of one of `flaredb`.
     pub fn columns(self) -> &'static [ColumnSpec] {
         match self {
-            View::Regions => &[
-                ("region_id", Int8),
-                ("start_key", Text),
-                ("end_key", Text),
-                ("table_schema", Text),
-                ("table_name", Text),
-                ("table_names", Text),
-                ("index_name", Text),
-                ("start_pretty", Text),
-                ("end_pretty", Text),
-                ("conf_version", Int8),
-                ("version", Int8),
-                ("leader_store", Int8),
-                ("term", Int8),
-                ("applied_index", Int8),
-                ("committed_index", Int8),
-                ("approximate_bytes", Int8),
-                ("approximate_rows", Int8),
-                ("reads_per_s", Int8),
-                ("writes_per_s", Int8),
-                ("operator_id", Int8),
-            ],
+            View::Regions => REGIONS,
+            View::Placement => PLACEMENT,
             View::RegionPeers => &[
                 ("region_id", Int8),
                 ("peer_id", Int8),
@@ -126,6 +109,44 @@ impl View {
         }
     }
 }
+
+/// Of `flaredb.regions`.
+const REGIONS: &[ColumnSpec] = &[
+    ("region_id", Int8),
+    ("start_key", Text),
+    ("end_key", Text),
+    ("table_schema", Text),
+    ("table_name", Text),
+    ("table_names", Text),
+    ("index_name", Text),
+    ("start_pretty", Text),
+    ("end_pretty", Text),
+    ("conf_version", Int8),
+    ("version", Int8),
+    ("leader_store", Int8),
+    ("term", Int8),
+    ("applied_index", Int8),
+    ("committed_index", Int8),
+    ("approximate_bytes", Int8),
+    ("approximate_rows", Int8),
+    ("reads_per_s", Int8),
+    ("writes_per_s", Int8),
+    ("operator_id", Int8),
+    ("replicas", Int4),
+    ("constraints", Text),
+    ("leader_preference", Text),
+    ("violations", Text),
+];
+
+/// Of `flaredb.placement`.
+const PLACEMENT: &[ColumnSpec] = &[
+    ("scope", Text),
+    ("table_schema", Text),
+    ("table_name", Text),
+    ("replicas", Int4),
+    ("constraints", Text),
+    ("leader_preference", Text),
+];
 
 /// Of `flaredb.locks`.
 const LOCKS: &[ColumnSpec] = &[

@@ -17,6 +17,7 @@
 //! | [`entity`] | one view of every kind of object and of its parts, by [`Address`] |
 //! | [`dependency`] | what each of them needs: `pg_depend`, and all that a DROP takes with it |
 //! | [`access`] | their owners and privileges |
+//! | [`placement`] | where the replicas and leaders of tables belong |
 //! | [`names`] | the objects that a statement can name, as the crate `pg` wants them |
 //! | [`system`] | `pg_catalog` as rows of a snapshot |
 //! | [`types`], [`error`] | the values that columns hold, and errors with their SQLSTATE |
@@ -47,6 +48,7 @@ pub mod name;
 pub mod names;
 pub mod object;
 pub mod oids;
+pub mod placement;
 pub mod planted;
 pub mod protection;
 pub mod record;

@@ -147,7 +147,7 @@ impl fmt::Debug for Role {
 pub struct Roles {
     /// Counts changes, from 1; 0 is what every cluster begins with.
     pub version: u64,
-    /// Known to the nodes of the cluster and to nobody else; empty until the first change.
+    /// Known to the nodes of the cluster and to nobody else; empty until the first change of a role.
     pub secret: Bytes,
     /// The newest oid that a role has had.
     pub last_oid: u32,
@@ -163,6 +163,8 @@ pub struct Roles {
     pub database_limits: BTreeMap<u32, i32>,
     /// COMMENT ON DATABASE, by database id.
     pub database_comments: BTreeMap<u32, String>,
+    /// The cluster's [placement parameters](crate::placement), by name.
+    pub placement: BTreeMap<String, String>,
 }
 
 impl Default for Roles {
@@ -192,6 +194,7 @@ impl Default for Roles {
             login_rules: None,
             database_limits: BTreeMap::new(),
             database_comments: BTreeMap::new(),
+            placement: BTreeMap::new(),
         }
     }
 }
@@ -308,6 +311,8 @@ struct RolesRecord {
     database_limits: BTreeMap<u32, i32>,
     #[prost(btree_map = "uint32, string", tag = "9")]
     database_comments: BTreeMap<u32, String>,
+    #[prost(btree_map = "string, string", tag = "10")]
+    placement: BTreeMap<String, String>,
 }
 
 impl fmt::Debug for RolesRecord {
@@ -328,6 +333,7 @@ pub fn encode(roles: &Roles) -> Bytes {
         login_rules,
         database_limits,
         database_comments,
+        placement,
     } = roles.clone();
     versioned(&RolesRecord {
         version,
@@ -339,6 +345,7 @@ pub fn encode(roles: &Roles) -> Bytes {
         login_rules,
         database_limits,
         database_comments,
+        placement,
     })
 }
 
@@ -354,8 +361,20 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Roles> {
         login_rules,
         database_limits,
         database_comments,
+        placement,
     } = record_of(bytes)?;
-    Ok(Roles { version, secret, last_oid, all, memberships, defaults, login_rules, database_limits, database_comments })
+    Ok(Roles {
+        version,
+        secret,
+        last_oid,
+        all,
+        memberships,
+        defaults,
+        login_rules,
+        database_limits,
+        database_comments,
+        placement,
+    })
 }
 
 #[cfg(test)]

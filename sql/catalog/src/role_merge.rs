@@ -21,6 +21,8 @@ pub(crate) fn merge(base: &Roles, ours: &Roles, theirs: &Roles) -> Option<Roles>
         login_rules: merge_values(sides.map(|side| side.login_rules.clone()))?,
         database_limits: merge_maps(sides.map(|side| &side.database_limits))?,
         database_comments: merge_maps(sides.map(|side| &side.database_comments))?,
+        // As a whole: each side has checked its parameters together.
+        placement: merge_values(sides.map(|side| side.placement.clone()))?,
     };
     let admits_superuser = |roles: &Roles| roles.login_rules.is_some() || roles.let_somebody_in();
     (is_consistent(&merged) && (admits_superuser(&merged) || !admits_superuser(theirs))).then_some(merged)

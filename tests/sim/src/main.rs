@@ -14,7 +14,7 @@ const USAGE: &str = "usage: flaredb-sim --seed N | --seeds A..B   [--kind NAME] 
   --repeat N     only each Nth seed twice, to see that its trace repeats
   --kind NAME    one of stores, register, bank, moving, space, guard, append, appendsnapshot, appendcommitted, haste, past,
                  large, blocks; with SQL in the build (feature sql) sqlregister, sqlbank, schema, family, advisory, indexed, seats,
-                 migrations, warehouse";
+                 migrations, warehouse, placement";
 
 struct Arguments {
     seeds: std::ops::Range<u64>,

@@ -12,7 +12,9 @@ use futures::future::BoxFuture;
 use history::Level;
 
 #[cfg(feature = "sql")]
-use crate::sql::{self, AdvisoryLocks, Family, Gateways, Indexed, Migrations, Schema, Seats, Sessions, Warehouse};
+use crate::sql::{
+    self, AdvisoryLocks, Family, Gateways, Indexed, Migrations, Placement, Schema, Seats, Sessions, Warehouse,
+};
 use crate::{
     changes::{
         Changes, {self},
@@ -117,6 +119,9 @@ pub enum Kind {
     /// Gateways, joins, triggers, spills and re-checks of the executor.
     #[cfg(feature = "sql")]
     Warehouse,
+    /// Gateways in three zones, whose PD follows placement policies that change.
+    #[cfg(feature = "sql")]
+    Placement,
 }
 
 /// All that this build has.
@@ -152,6 +157,8 @@ pub const KINDS: &[Kind] = &[
     Kind::Migrations,
     #[cfg(feature = "sql")]
     Kind::Warehouse,
+    #[cfg(feature = "sql")]
+    Kind::Placement,
 ];
 
 impl Kind {
@@ -166,9 +173,13 @@ impl Kind {
             Kind::Haste => (faults::DELAYS.to_vec(), TORMENT),
             Kind::Moving => ([faults::USUAL, &[Fault::Exile]].concat(), TORMENT * 2),
             #[cfg(feature = "sql")]
-            Kind::SqlRegister | Kind::SqlBank | Kind::Schema | Kind::Family | Kind::Seats | Kind::Migrations => {
-                ([faults::USUAL, &[Fault::Exile]].concat(), LONG_TORMENT)
-            }
+            Kind::SqlRegister
+            | Kind::SqlBank
+            | Kind::Schema
+            | Kind::Family
+            | Kind::Seats
+            | Kind::Migrations
+            | Kind::Placement => ([faults::USUAL, &[Fault::Exile]].concat(), LONG_TORMENT),
             #[cfg(feature = "sql")]
             Kind::Warehouse => (faults::USUAL.to_vec(), TORMENT),
             #[cfg(feature = "sql")]
@@ -180,7 +191,22 @@ impl Kind {
 
     /// Nodes of its cluster.
     fn nodes(self) -> usize {
-        if self == Kind::Moving { MOVING_NODES } else { NODES }
+        match self {
+            Kind::Moving => MOVING_NODES,
+            #[cfg(feature = "sql")]
+            Kind::Placement => sql::ZONES.len(),
+            _ => NODES,
+        }
+    }
+
+    /// How long a run may take beside its faults.
+    fn patience(self) -> Duration {
+        match self {
+            // Its verdict waits twice for PD.
+            #[cfg(feature = "sql")]
+            Kind::Placement => SETTLE * 8,
+            _ => SETTLE * 3,
+        }
     }
 }
 
@@ -273,6 +299,11 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
                 Nodes::cluster_with(world.clone(), NODES, settings.clone(), Gateways::Patient, sql::long_memory());
             perform(kind, world.clone(), gateways, sql::checked::<Sessions<Indexed>>())
         }
+        #[cfg(feature = "sql")]
+        Kind::Placement => {
+            let gateways = Nodes::cluster_with(world.clone(), kind.nodes(), settings.clone(), Gateways::Zoned, hasty());
+            perform(kind, world.clone(), gateways, sql::checked::<Sessions<Placement>>())
+        }
     }
 }
 
@@ -283,8 +314,8 @@ fn perform<S: Software>(
     workload: Arc<dyn Workload<S::Client>>,
 ) -> Report {
     let (done, torment) = (Arc::new(AtomicBool::new(false)), kind.torment());
-    let limit = torment.1 + SETTLE * 3;
-    let (nodes, pd_changes, last_blow) = (kind.nodes(), kind == Kind::Moving, kind == Kind::Stores);
+    let limit = torment.1 + kind.patience();
+    let (nodes, pd_changes, last_blow) = (kind.nodes(), kind.nodes() > NODES, kind == Kind::Stores);
     let play = Play { world: world.clone(), cluster: cluster.clone(), workload, torment, nodes, pd_changes, last_blow };
     let noted = done.clone();
     world.spawn(Owner::Harness, async move {

@@ -18,6 +18,7 @@ mod observed;
 mod past;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod placement;
+mod placement_rules;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod public_kv;
 mod recovery;

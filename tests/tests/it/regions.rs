@@ -1,7 +1,35 @@
 //! Regions cut by SQL, on a real process, as `flaredb.regions` and EXPLAIN show them afterwards.
 
-use tests::cluster::Cluster;
+use tests::cluster::{Cluster, rows};
 use tokio_postgres::{Client, SimpleQueryMessage};
+
+#[tokio::test]
+async fn secondary_indexes_are_split() {
+    let cluster = Cluster::start_ready(1).await;
+    let client = cluster.nodes()[0].connect().await.expect("the cluster is ready");
+    for sql in [
+        "CREATE TABLE t (city text, age int, tags int[], code int UNIQUE)",
+        "INSERT INTO t SELECT chr(97 + n % 26), n % 90, ARRAY[n], n FROM generate_series(1, 300) n",
+        "CREATE INDEX t_city ON t (city, age DESC); CREATE INDEX t_upper ON t (upper(city)); CREATE INDEX t_tags ON t USING gin (tags)",
+        "ALTER INDEX t_city SPLIT AT VALUES ('k'), ('p', 40)",
+        "ALTER INDEX t_code_key SPLIT INTO 3 BETWEEN 0 AND 299",
+        "ALTER INDEX t_upper SPLIT AT VALUES ('M')",
+    ] {
+        rows(&client, sql).await;
+    }
+    let starts =
+        |index| format!("SELECT start_pretty FROM flaredb.regions WHERE index_name = '{index}' ORDER BY start_key");
+    assert!(rows(&client, &starts("t_city")).await.ends_with("('k')\n('p', 40)"));
+    assert_eq!(rows(&client, &starts("t_code_key")).await, "start of t\n(100)\n(200)");
+    assert_eq!(rows(&client, &starts("t_upper")).await.lines().count(), 1);
+    rows(&client, "SET enable_seqscan = off").await;
+    let counts = "SELECT (SELECT count(*) FROM t WHERE city >= 'b'), (SELECT count(*) FROM t WHERE upper(city) >= 'B')";
+    assert_eq!(rows(&client, counts).await, "289|289");
+    refused(&client, "INSERT INTO t (code) VALUES (200)", "23505").await;
+    refused(&client, "ALTER INDEX t_city SPLIT AT VALUES ('a', 1, 2)", "42601").await;
+    refused(&client, "ALTER INDEX t_city SPLIT INTO 2", "0A000").await;
+    refused(&client, "ALTER INDEX t_tags SPLIT AT VALUES ('{1}')", "0A000").await;
+}
 
 async fn refused(client: &Client, sql: &str, sqlstate: &str) {
     let error = client.batch_execute(sql).await.expect_err(sql);

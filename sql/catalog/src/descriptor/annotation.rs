@@ -31,6 +31,8 @@ pub enum Topic {
     Origin = 10,
     /// Of a column: the storage id of the last copy that converted its values. Rows from before that copy do not fit the column.
     Conversion = 11,
+    /// Of the table: a placement parameter. The part is its position in [`crate::placement::PARAMETERS`].
+    Placement = 12,
 }
 
 /// The part that means the table itself. Any other part is the id of a column, an index or a check. Ids are never used again.

@@ -160,6 +160,12 @@ static SYSTEM: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
 fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescriptor) {
     let (namespace, persistence) = (oids::schema_of(snapshot, &table.schema), persistence(&table.schema, Some(table)));
     let partitioned = table.family.partitioned_by.is_some();
+    let placement = table.placement_parameters().map(|(name, value)| match value.contains(',') {
+        true => format!("\"{name}={value}\""),
+        false => format!("{name}={value}"),
+    });
+    let options =
+        Vec::from_iter(table.annotations(Topic::Parameters, WHOLE).map(str::to_owned).chain(placement)).join(",");
     push_relation(
         rows,
         &Relation {
@@ -180,7 +186,7 @@ fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
             row_security: table.row_security,
             family: Some(&table.family),
             persistence,
-            options: table.annotation(Topic::Parameters, WHOLE),
+            options: Some(&*options).filter(|all| !all.is_empty()),
         },
     );
     let identity =

@@ -132,6 +132,13 @@ pub enum RoleStatement {
     },
     /// ALTER SYSTEM SET hba: the text of the login rules. `None`: the default rules.
     LoginRules(Option<String>),
+    /// ALTER SYSTEM SET of another setting than hba.
+    SystemSetting {
+        /// The setting, in lower case.
+        name: String,
+        /// `None`: RESET.
+        value: Option<String>,
+    },
     /// DROP ROLE.
     Drop {
         /// The roles, in the order of the text.
@@ -197,7 +204,8 @@ impl RoleStatement {
             }
             Node::AlterSystemStmt(alter) => match alter.setstmt.as_deref().map(Assignment::of).transpose()? {
                 Some(Assignment { name: Some(name), value }) if name == "hba" => RoleStatement::LoginRules(value),
-                _ => return Err(missing("ALTER SYSTEM for another setting than hba")),
+                Some(Assignment { name: Some(name), value }) => RoleStatement::SystemSetting { name, value },
+                _ => return Err(missing("ALTER SYSTEM RESET ALL")),
             },
             Node::AlterDatabaseSetStmt(alter) => {
                 let Some(set) = &alter.setstmt else { return Ok(None) };

@@ -1,7 +1,9 @@
 //! The schema `flaredb`: the cluster as tables, as PD knows it when the statement runs.
 //!
 //! ```text
-//!   flaredb.regions        a row a region: borders (decoded too), table and index, leader, size, load, what PD does with it
+//!   flaredb.regions        a row a region: borders (decoded too), table and index, leader, size, load, what PD does with it,
+//!                          its placement policy and what breaks it
+//!   flaredb.placement      the placement policies of the cluster, of the system tables, and of tables that set or inherit one
 //!   flaredb.region_peers   a row a replica: store, role, how far behind
 //!   flaredb.stores         a row a store
 //!   flaredb.operators      what PD is doing, and has done lately

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use catalog::{
     CatalogSnapshot, Table,
     error::SqlError,
+    placement::DEFAULT_REPLICAS,
     system::{
         PG_CATALOG,
         table::{SystemTable, text, truth},
@@ -13,9 +14,9 @@ use catalog::{
 };
 use proto::{
     KeyRange, keyspace,
-    wire::{OperatorState, PeerRole, RegionStatus, StoreState},
+    wire::{OperatorState, PeerRole, PlacementPolicy, RegionPlacement, RegionStatus, StoreState},
 };
-use table::codec::key_text::{index_of, shown_border};
+use table::codec::key_text::{index_name, shown_border};
 
 use super::{
     View, locks,
@@ -54,6 +55,7 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
             }
         }
         View::RegionPeers => all_regions(pd).await?.iter().for_each(|status| peers(&mut rows, status)),
+        View::Placement => placement(&mut rows, catalog, pd).await?,
         View::Stores => stores(&mut rows, pd).await?,
         View::Operators => operators(&mut rows, pd).await?,
         View::Statements => {
@@ -136,8 +138,9 @@ fn region(rows: &mut SystemTable, status: &RegionStatus, tables: &[Table], busy:
     let mut here: Vec<_> = tables.iter().filter(inside).collect();
     here.sort_by_key(|t| t.storage_id);
     let names: Vec<_> = here.into_iter().map(|t| t.shown_name()).collect();
+    let RegionPlacement { policy, violations } = status.placement.as_deref().cloned().unwrap_or_default();
     let index = table.filter(|_| range.start_key.len() >= keyspace::PREFIX_LEN).and_then(|t| {
-        let secondary = index_of(t, &range.start_key).map(|index| index.name.clone());
+        let secondary = index_name(t, &range.start_key).map(str::to_owned);
         secondary.or_else(|| t.primary_key.clone())
     });
     rows.push(&[
@@ -161,7 +164,44 @@ fn region(rows: &mut SystemTable, status: &RegionStatus, tables: &[Table], busy:
         ("reads_per_s", number(load.reads_per_s)),
         ("writes_per_s", number(load.writes_per_s)),
         ("operator_id", optional(busy.get(&region.id).copied())),
+        ("violations", text_or_null(&violations.join("; "))),
     ]);
+    rows.amend(&policy_columns(&policy.unwrap_or_default()));
+}
+
+fn text_or_null(value: &str) -> Datum {
+    if value.is_empty() { Datum::Null } else { text(value) }
+}
+
+fn policy_columns(policy: &PlacementPolicy) -> [(&'static str, Datum); 3] {
+    let replicas = if policy.replicas == 0 { DEFAULT_REPLICAS } else { policy.replicas };
+    [
+        ("replicas", Datum::Int4(i32::try_from(replicas).unwrap_or(i32::MAX))),
+        ("constraints", text_or_null(&policy.constraints)),
+        ("leader_preference", text_or_null(&policy.leader_preference)),
+    ]
+}
+
+async fn placement(rows: &mut SystemTable, catalog: &CatalogSnapshot, pd: &dyn kv::Pd) -> Result<(), SqlError> {
+    let mut push = |scope: &str, table: Option<&Table>, policy: &PlacementPolicy| {
+        rows.push(&[
+            ("scope", text(scope)),
+            ("table_schema", table.map_or(Datum::Null, |table| text(&table.schema))),
+            ("table_name", table.map_or(Datum::Null, |table| text(&table.name))),
+        ]);
+        rows.amend(&policy_columns(policy));
+    };
+    let default = catalog.default_policy()?;
+    push("cluster", None, &(&default).into());
+    // The policy of the system tables depends on the tables of all databases. PD's own region has it too.
+    let first = pd.regions(&KeyRange::default(), 1).await?.pop();
+    push("system", None, &first.and_then(|status| status.placement?.policy).unwrap_or_default());
+    for table in catalog.tables() {
+        if let Some(policy) = catalog.policy_of(table.id, &default)? {
+            push("table", Some(table), &(&policy).into());
+        }
+    }
+    Ok(())
 }
 
 fn peers(rows: &mut SystemTable, status: &RegionStatus) {

@@ -1,14 +1,15 @@
-//! Keys at which a table's regions are cut. PURE.
+//! Keys at which the regions of a table or an index are cut. PURE.
 
 use bytes::Bytes;
 use catalog::{
     ColumnDescriptor, TableDescriptor,
+    descriptor::Entries,
     error::{SqlError, SqlResult, SqlState},
     types::{Datum, PgType},
 };
-use proto::keyspace;
+use proto::{KeyRange, keyspace};
 use sqlparser::ast::Expr;
-use table::codec::table::TableCodec;
+use table::codec::{IndexCodec, TableCodec};
 
 use crate::{
     scalar::{Compiler, Env, StatementInputs},
@@ -26,24 +27,75 @@ pub struct Keys {
     pub remark: Option<&'static str>,
 }
 
-/// The keys that a clause names. 22023 for what can't be spread so, 22004 for NULL, 42804 and its kin for values of other types.
-pub fn keys(table: &TableDescriptor, borders: &Borders, env: &Env<'_>) -> SqlResult<Keys> {
+/// The index whose keys are cut.
+struct SplitIndex {
+    /// Its key columns; those of a special index are named by their expressions.
+    columns: Vec<ColumnDescriptor>,
+    encoding: Encoding,
+    /// SPLIT INTO also cuts at its ends, so that the regions hold nothing else.
+    range: KeyRange,
+}
+
+enum Encoding {
+    Rows(TableCodec),
+    Entries(IndexCodec),
+}
+
+impl SplitIndex {
+    /// The secondary index of that name, or else the primary key.
+    fn of(table: &TableDescriptor, name: Option<&str>) -> SqlResult<SplitIndex> {
+        let secondary = |columns, codec: IndexCodec| {
+            let range = codec.form().range();
+            codec.check().map(|()| SplitIndex { columns, range, encoding: Encoding::Entries(codec) })
+        };
+        if let Some(index) = table.indexes.iter().find(|index| Some(&*index.name) == name) {
+            let columns = index.columns.iter().map(|column| table.columns[column.at].clone());
+            return secondary(columns.collect(), IndexCodec::new(table, index));
+        }
+        if let Some(index) = table.special_indexes.iter().find(|index| Some(&*index.name) == name) {
+            if index.entries != Entries::Values {
+                return Err(SqlError::unsupported(format!("SPLIT of a {} index", index.method())).with_hint(
+                    "Its entries are not ordered by the values of its keys. PD splits it by size and load.",
+                ));
+            }
+            let codec = IndexCodec::special(table, index);
+            let keys = index.keys.iter().enumerate();
+            let columns = keys
+                .map(|(at, key)| ColumnDescriptor::new(0, &key.expr, codec.key_type(at).unwrap_or(key.column_type)));
+            return secondary(columns.collect(), codec);
+        }
+        if table.primary_key.is_none() {
+            return Err(invalid(format!("table \"{}\" has no primary key to split by", table.name))
+                .with_hint("Its hidden row ids grow: there is nothing to spread before there are rows."));
+        }
+        Ok(SplitIndex {
+            columns: table.key.iter().map(|at| table.columns[*at].clone()).collect(),
+            encoding: Encoding::Rows(TableCodec::new(table)),
+            range: keyspace::table_range(keyspace::SQL_KEYSPACE, table.storage_id),
+        })
+    }
+
+    /// The beginning of the keys with these values in the first columns.
+    fn key_of(&self, values: Vec<Datum>) -> SqlResult<Bytes> {
+        match &self.encoding {
+            Encoding::Rows(codec) => codec.key_of(&values),
+            Encoding::Entries(codec) => codec.prefix_of(values),
+        }
+    }
+}
+
+/// The keys that a clause names, in the table's `index` or else in its primary key. 22023 for what can't be spread so, 22004 for NULL,
+/// 42804 and its kin for values of other types, 0A000 for an index without ordered entries.
+pub fn keys(table: &TableDescriptor, index: Option<&str>, borders: &Borders, env: &Env<'_>) -> SqlResult<Keys> {
+    let index = SplitIndex::of(table, index)?;
     match borders {
-        Borders::Values(rows) => at_values(table, rows, env),
-        Borders::Into { regions, between } => into_regions(table, *regions, between.as_deref(), env),
+        Borders::Values(rows) => at_values(&index, rows, env),
+        Borders::Into { regions, between } => into_regions(&index, *regions, between.as_deref(), env),
     }
 }
 
 fn invalid(message: impl Into<String>) -> SqlError {
     SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
-}
-
-fn key_columns(table: &TableDescriptor) -> SqlResult<Vec<&ColumnDescriptor>> {
-    if table.primary_key.is_none() {
-        return Err(invalid(format!("table \"{}\" has no primary key to split by", table.name))
-            .with_hint("Its hidden row ids grow: there is nothing to spread before there are rows."));
-    }
-    Ok(table.key.iter().map(|at| &table.columns[*at]).collect())
 }
 
 fn value(expr: &Expr, column: &ColumnDescriptor, env: &Env<'_>) -> SqlResult<Datum> {
@@ -58,33 +110,28 @@ fn value(expr: &Expr, column: &ColumnDescriptor, env: &Env<'_>) -> SqlResult<Dat
     }
 }
 
-fn at_values(table: &TableDescriptor, rows: &[Vec<Expr>], env: &Env<'_>) -> SqlResult<Keys> {
+fn at_values(index: &SplitIndex, rows: &[Vec<Expr>], env: &Env<'_>) -> SqlResult<Keys> {
     if rows.len() >= REGIONS_AT_MOST {
         return Err(invalid(format!("{} borders, at most {} at a time", rows.len(), REGIONS_AT_MOST - 1)));
     }
-    let (columns, codec) = (key_columns(table)?, TableCodec::new(table));
+    let columns = &index.columns;
     let key = |row: &Vec<Expr>| {
         if row.len() > columns.len() {
             let (values, columns) = (row.len(), columns.len());
             return Err(SqlError::syntax(format!("a border of {values} values for a key of {columns} columns")));
         }
-        let values = row.iter().zip(&columns).map(|(expr, column)| value(expr, column, env));
-        codec.key_of(&values.collect::<SqlResult<Vec<_>>>()?)
+        let values = row.iter().zip(columns).map(|(expr, column)| value(expr, column, env));
+        index.key_of(values.collect::<SqlResult<_>>()?)
     };
     Ok(Keys { keys: rows.iter().map(key).collect::<SqlResult<_>>()?, remark: None })
 }
 
-fn into_regions(
-    table: &TableDescriptor,
-    regions: u64,
-    between: Option<&(Expr, Expr)>,
-    env: &Env<'_>,
-) -> SqlResult<Keys> {
+fn into_regions(index: &SplitIndex, regions: u64, between: Option<&(Expr, Expr)>, env: &Env<'_>) -> SqlResult<Keys> {
     let count = usize::try_from(regions).unwrap_or(usize::MAX);
     if !(1..=REGIONS_AT_MOST).contains(&count) {
         return Err(invalid(format!("{regions} regions: 1 to {REGIONS_AT_MOST} can be made at a time")));
     }
-    let first = key_columns(table)?[0];
+    let first = &index.columns[0];
     let spread = Spread::of(first)?;
     let (low, high) = match between {
         Some((low, high)) => {
@@ -99,13 +146,10 @@ fn into_regions(
     if values < regions {
         return Err(invalid(format!("there are no {regions} values of \"{}\" between the two", first.name)));
     }
-    let codec = TableCodec::new(table);
     let step = |n: u128| low + values / regions * n + values % regions * n / regions;
-    let inner = (1..regions).map(|n| codec.key_of(&[spread.datum(step(n))]));
+    let inner = (1..regions).map(|n| index.key_of(vec![spread.datum(step(n))]));
     let mut keys = inner.collect::<SqlResult<Vec<_>>>()?;
-    // So that the regions hold the table and nothing else.
-    let whole = keyspace::table_range(keyspace::SQL_KEYSPACE, table.storage_id);
-    keys.extend([whole.start, whole.end]);
+    keys.extend([index.range.start.clone(), index.range.end.clone()]);
     let remark = (between.is_none() && spread != Spread::Uuid).then_some(
         "the regions share all values of the key's type: SPLIT INTO n BETWEEN low AND high spreads those that are used",
     );
@@ -185,7 +229,7 @@ mod tests {
         let Target::Create(create) = &split.target else { panic!("{sql}") };
         let table = create_table::described(create, &catalog::CatalogSnapshot::default())?;
         let settings = FormatSettings::default();
-        let found = keys(&table, &split.borders, &Env { row: &[], params: &[], now_us: 0, settings: &settings })?;
+        let found = keys(&table, None, &split.borders, &Env { row: &[], params: &[], now_us: 0, settings: &settings })?;
         let codec = TableCodec::new(&table);
         let inner = found.keys.iter().filter(|key| key.len() > keyspace::PREFIX_LEN);
         let values = inner.map(|key| codec.decode_key(key).map(|row| row[0].clone()));

@@ -35,10 +35,17 @@ fn invalid(message: String) -> SqlError {
     SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
 }
 
-/// Sets and resets storage parameters of the table or of an index. 22023 for an unknown parameter.
+/// Sets and resets storage parameters of the table or of an index, among them those of [placement](catalog::placement).
+/// 22023 for an unknown parameter or an invalid value.
 pub fn set_parameters(table: &mut TableDescriptor, part: u32, said: &[Parameter]) -> SqlResult<()> {
-    let all =
-        with_parameters(table.annotations(Topic::Parameters, part).map(str::to_owned).collect(), said, part == WHOLE)?;
+    let mut hints = Vec::new();
+    for (name, value) in said {
+        if !(part == WHOLE && table.set_placement(name, value.as_deref())?) {
+            hints.push((name.clone(), value.clone()));
+        }
+    }
+    let known = table.annotations(Topic::Parameters, part).map(str::to_owned).collect();
+    let all = with_parameters(known, &hints, part == WHOLE)?;
     table.annotate(Topic::Parameters, part, (!all.is_empty()).then(|| all.join(",")));
     Ok(())
 }

@@ -47,6 +47,7 @@ pub mod materialized;
 pub mod membership;
 pub mod object;
 pub mod owner;
+pub mod placement;
 pub mod policy;
 pub mod primary_key;
 pub mod reindex;

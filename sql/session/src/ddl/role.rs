@@ -10,6 +10,7 @@ use catalog::{
         roles::{missing, resolve},
     },
     error::{Severity, SqlError, SqlResult, SqlState},
+    placement,
     role::{LAST_SYSTEM_OID, POSTGRES_OID, SettingDefault},
     types::{Datum, FormatSettings, PgType, Text, text},
 };
@@ -83,6 +84,9 @@ pub async fn run(
             roles.login_rules.clone_from(text);
             "ALTER SYSTEM"
         }
+        RoleStatement::SystemSetting { name, value } => {
+            return set_placement(pending, name, value.as_deref()).map(|()| ("ALTER SYSTEM", notices));
+        }
         RoleStatement::Drop { roles: names, if_exists } => {
             names.iter().try_for_each(|name| drop_role(&catalog, &mut roles, (name, *if_exists), &mut notices))?;
             "DROP ROLE"
@@ -93,6 +97,25 @@ pub async fn run(
         put(pending, roles);
     }
     Ok((tag, notices))
+}
+
+/// Sets or resets a placement parameter of the cluster. 0A000 for another setting, 42501 for others than superusers.
+fn set_placement(pending: &mut Pending, name: &str, value: Option<&str>) -> SqlResult<()> {
+    if !placement::PARAMETERS.contains(&name) {
+        let hint = format!("ALTER SYSTEM sets hba, {}.", placement::PARAMETERS.join(", "));
+        return Err(SqlError::unsupported(format!("ALTER SYSTEM for \"{name}\"")).with_hint(hint));
+    }
+    refuse(&pending.catalog, &[(true, &format!("permission denied to set parameter \"{name}\""))])?;
+    let mut roles = (**pending.catalog.roles()).clone();
+    match value {
+        Some(value) => roles.placement.insert(name.to_owned(), placement::canonical(name, value)?),
+        None => roles.placement.remove(name),
+    };
+    // No role changes, so no random secret is drawn: runs of the simulator repeat.
+    if roles.placement != pending.catalog.roles().placement {
+        pending.put_roles(roles);
+    }
+    Ok(())
 }
 
 /// Under the default login rules: 55000 for a change that locks all superusers out, and a notice for the first and the last password.

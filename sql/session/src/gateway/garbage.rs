@@ -200,6 +200,9 @@ pub(crate) async fn sweep(gateway: Weak<Gateway>) {
         drop(this);
         clock.sleep(SWEEP_PAUSE).await;
         let Some(this) = gateway.upgrade() else { return };
+        if let Err(error) = this.reconcile_placement().await {
+            tracing::warn!(%error, "PD may lack the newest placement rules");
+        }
         if let Err(error) = this.sweep_garbage().await {
             tracing::warn!(%error, "garbage of gateways that are gone was not deleted yet");
         }

@@ -1,6 +1,7 @@
 //! The SQL side of a node: what its sessions share.
 
 mod garbage;
+mod placement;
 mod seen_catalogs;
 pub(crate) mod split;
 mod upgrade;
@@ -321,7 +322,7 @@ impl Gateway {
     /// says that it was not confirmed in time.
     pub(crate) async fn publish(&self, Version { number: version, entry }: Version) -> SqlResult<()> {
         let clock = &self.config.clock;
-        let deadline = clock.now() + PUBLISH_PATIENCE;
+        let (deadline, before) = (clock.now() + PUBLISH_PATIENCE, self.known_catalog());
         loop {
             match self.config.pd.publish_catalog(version, entry.clone()).await {
                 Ok(()) => break,
@@ -335,6 +336,7 @@ impl Gateway {
         if let Some(catalog) = self.catalog.get() {
             catalog.reached(version).await;
         }
+        self.announce_placement(&before).boxed().await;
         Ok(())
     }
 

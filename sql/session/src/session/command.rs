@@ -572,6 +572,7 @@ impl Session {
         owner::settle(&before, &mut pending)?;
         foreign_key::settle(&before, &mut pending)?;
         comment::settle(&before, &mut pending);
+        crate::ddl::placement::check(&self.gateway, &before, &pending, self.backend.database.id).boxed().await?;
         let ddl = if let SchemaStatement::Ddl(ddl, _) = statement { Some(ddl) } else { None };
         self.check_tables_not_in_use(ddl, (&*before, &pending), tag).boxed().await?;
         if !self.lock_protections(&pending, tag).boxed().await? {

@@ -51,7 +51,7 @@ impl Session {
     async fn create_split(&mut self, create: &CreateTable, split: &SplitStatement) -> SqlResult<Running> {
         // What is wrong with the clause is said before anything is made.
         let described = create_table::described(create, &self.snapshot())?;
-        self.env_and(|env| borders::keys(&described, &split.borders, env))?;
+        self.env_and(|env| borders::keys(&described, None, &split.borders, env))?;
         let is_there = |session: &Session| {
             let known = session.snapshot().table(&described.schema, &described.name).cloned();
             known.map(|table: Table| table.id)
@@ -84,14 +84,10 @@ impl Session {
         }
     }
 
-    /// Of a primary key; 0A000 for a secondary index.
     fn table_of_index(&mut self, name: &ObjectName, if_exists: bool) -> SqlResult<Option<Table>> {
         let name = relation_name(name)?;
         let snapshot = self.snapshot();
         match snapshot.table_of_index(name.schema.as_deref(), &name.name) {
-            Some(table) if table.primary_key.as_ref() != Some(&name.name) => {
-                Err(SqlError::unsupported("ALTER INDEX … SPLIT of a secondary index"))
-            }
             Some(table) => Ok(Some(Arc::clone(table))),
             None if if_exists => Ok(self.skipped(&name.name)),
             None => {
@@ -113,7 +109,11 @@ impl Session {
     }
 
     fn borders(&mut self, table: &Table, split: &SplitStatement) -> SqlResult<Vec<Bytes>> {
-        let found = self.env_and(|env| borders::keys(table, &split.borders, env))?;
+        let index = match &split.target {
+            Target::Index { name, .. } => Some(relation_name(name)?.name),
+            Target::Table { .. } | Target::Create(_) => None,
+        };
+        let found = self.env_and(|env| borders::keys(table, index.as_deref(), &split.borders, env))?;
         if let Some(remark) = found.remark {
             self.notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, remark));
         }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   ALTER TABLE [IF EXISTS] t  SPLIT AT VALUES (1), (2, 'x')          beginnings of the primary key
-//!   ALTER INDEX [IF EXISTS] t_pkey SPLIT AT VALUES (1)                a primary key's; no secondary index yet
+//!   ALTER INDEX [IF EXISTS] i  SPLIT AT VALUES (1)                    beginnings of the index's key
 //!   ALTER TABLE t              SPLIT INTO 8 [REGIONS] [BETWEEN 0 AND 999999]
 //!   CREATE TABLE t (…) …       SPLIT …                                the same clauses
 //! ```
@@ -44,7 +44,7 @@ pub enum Target {
         /// A missing one is no error.
         if_exists: bool,
     },
-    /// The table that an index belongs to.
+    /// An index.
     Index {
         /// The index's name.
         name: ObjectName,

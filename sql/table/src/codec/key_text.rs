@@ -20,11 +20,28 @@ pub fn shown_range(table: &TableDescriptor, form: &KeyForm, range: &KeyRange) ->
 
 /// A border of a region that lies in a table: the values of its rows' keys, or of an index's.
 pub fn shown_border(table: &TableDescriptor, key: &[u8]) -> String {
+    // The values of a special index may be sort keys or terms, which have no text.
+    if let Some((_, _, id, values)) = split_prefix(key)
+        && table.special_indexes.iter().any(|index| index.id == id)
+    {
+        return format!("({})", hex(values));
+    }
     shown_key(
         table,
         &index_of(table, key).map_or_else(|| KeyForm::primary(table), |i| KeyForm::secondary(table, i)),
         key,
     )
+}
+
+fn hex(bytes: &[u8]) -> String {
+    format!("0x{}", bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>())
+}
+
+/// The name of the secondary index, plain or special, that a key is of.
+pub fn index_name<'a>(table: &'a TableDescriptor, key: &[u8]) -> Option<&'a str> {
+    let (_, _, id, _) = split_prefix(key)?;
+    let special = || table.special_indexes.iter().find(|index| index.id == id).map(|index| index.name.as_str());
+    index_of(table, key).map(|index| index.name.as_str()).or_else(special)
 }
 
 /// The secondary index that a key is of.
@@ -49,7 +66,7 @@ pub fn shown_key(table: &TableDescriptor, form: &KeyForm, key: &[u8]) -> String 
         match key::decode(&mut rest, *column) {
             Ok(datum) => parts.push(shown_datum(&datum, column_type)),
             Err(_) => {
-                parts.push(format!("0x{}", whole.iter().map(|byte| format!("{byte:02x}")).collect::<String>()));
+                parts.push(hex(whole));
                 break;
             }
         }

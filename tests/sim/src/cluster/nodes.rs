@@ -54,6 +54,10 @@ pub trait Tenant: Send + Sync + 'static {
     fn client_config(&self, _: &mut dyn rand::RngCore) -> kv::ClientConfig {
         kv::ClientConfig::default()
     }
+    /// The zone that a node is labelled with.
+    fn zone(&self, _: NodeIndex) -> Option<&'static str> {
+        None
+    }
     /// Ends when it serves on a node that has started.
     fn move_in(&self, floor: Floor) -> BoxFuture<'static, Result<Self::Client, String>>;
 }
@@ -130,7 +134,7 @@ impl<T: Tenant> Nodes<T> {
             address: address(index),
             sql_address: String::new(),
             http_address: String::new(),
-            labels: Default::default(),
+            labels: cluster.software.tenant.zone(index).map(|zone| ("zone".into(), zone.into())).into_iter().collect(),
             join: (0..cluster.machines.len()).map(address).collect(),
             user_regions: USER_REGIONS,
             fresh_uuid: rng.random(),

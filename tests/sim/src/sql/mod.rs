@@ -18,6 +18,7 @@ mod family;
 mod indexed;
 mod integrity;
 mod migrations;
+mod placement;
 mod registers;
 mod schema;
 mod seats;
@@ -42,6 +43,7 @@ pub use family::Family;
 pub use indexed::{Indexed, long_memory};
 pub use integrity::checked;
 pub use migrations::Migrations;
+pub use placement::{Placement, ZONES};
 pub use schema::Schema;
 pub use seats::Seats;
 pub use sessions::{Deeds, Sessions};
@@ -49,7 +51,7 @@ pub use warehouse::Warehouse;
 
 use crate::{
     cluster::nodes::{Floor, Tenant},
-    runtime::NodeSpawn,
+    runtime::{NodeIndex, NodeSpawn},
 };
 
 /// Pause between two attempts of a gateway to start.
@@ -81,6 +83,8 @@ pub enum Gateways {
     Mixed,
     /// All wait as long as they do by default.
     Patient,
+    /// The same on nodes in [`ZONES`].
+    Zoned,
 }
 
 impl Tenant for Gateways {
@@ -92,6 +96,10 @@ impl Tenant for Gateways {
             true => kv::ClientConfig { operation_timeout: IMPATIENT, outcome_grace: IMPATIENT_GRACE, ..patient },
             false => patient,
         }
+    }
+
+    fn zone(&self, node: NodeIndex) -> Option<&'static str> {
+        ZONES.get(node).copied().filter(|_| *self == Gateways::Zoned)
     }
 
     fn move_in(&self, floor: Floor) -> BoxFuture<'static, Result<SqlClient, String>> {

@@ -421,3 +421,21 @@ fn money_stays_while_regions_split_and_move() {
     ];
     suite_of(Kind::Moving, (seeds() * 2 / 5).max(1), &wanted);
 }
+
+#[cfg(feature = "sql")]
+#[test]
+fn regions_end_where_their_policies_say() {
+    let wanted = [
+        "crashes",
+        "memberships changed by PD",
+        "leaders moved by PD",
+        "splits by PD",
+        "policies of tables set",
+        "policies of the cluster set",
+        "policies rolled back",
+        "policies left unpublished",
+        "placed tables truncated",
+        "placed rows added",
+    ];
+    suite_of(Kind::Placement, (seeds() * 2 / 5).max(1), &wanted);
+}

@@ -29,7 +29,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("tools", &["proto", "raftstore", "kv", "pd", "node", "history", "platform"]),
     ("server", &["proto", "raftstore", "kv", "pd", "node", "table", "columnar", "session", "platform", "tools"]),
     ("scripts", &["server", "tests"]),
-    ("sim", &["proto", "raftstore", "kv", "pd", "node", "table", "session", "history"]),
+    ("sim", &["proto", "raftstore", "kv", "pd", "node", "catalog", "table", "session", "history"]),
     ("tests", &["proto", "raftstore", "kv", "pd", "node", "history", "platform", "sim"]),
 ];
 

@@ -1,0 +1,25 @@
+//! A replica on a store that its policy does not allow moves. It stays while no allowed store can take it.
+
+use crate::{
+    cluster::RegionView,
+    operator::{Kind, Plan},
+    placement::{self, plan},
+    survey::Survey,
+};
+
+/// See the module.
+pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
+    let eligibility = survey.eligibility(view);
+    // The leader goes last: by then an allowed store can take over.
+    let misplaced = view.voters().map(|peer| peer.store).filter(|store| !eligibility.allows(*store));
+    let from = misplaced.min_by_key(|store| (survey.is_live(*store), view.is_led_by(*store)))?;
+    if !survey.may_leave(from) {
+        return None;
+    }
+    let stores = Survey::stores_of(&view.region);
+    let kept = Vec::from_iter(stores.iter().copied().filter(|store| eligibility.allows(*store)));
+    let to = placement::best_store(survey, view, &kept, &stores)?;
+    let steps = placement::replace(survey, view, &[to], &[from])?;
+    let reason = format!("{from} is outside {}; {to} takes its replica", survey.policy(view).constraints);
+    Some(plan(view, Kind::Repair, "constraints", steps, reason))
+}

@@ -1,0 +1,37 @@
+//! A leader outside its policy's leader preference hands over. A region without a replica on a preferred store gets one first.
+
+use proto::StoreId;
+
+use crate::{
+    cluster::RegionView,
+    operator::{Kind, Plan, Step},
+    placement::{self, crowding, plan},
+    survey::{Site, Survey},
+};
+
+const RULE: &str = "leader-preference";
+
+/// See the module.
+pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
+    let (eligibility, leader) = (survey.eligibility(view), view.leader?.store);
+    if eligibility.prefers(leader) {
+        return None;
+    }
+    let (stores, preference) = (Survey::stores_of(&view.region), &survey.policy(view).leader_preference);
+    if eligibility.prefers_any(&stores) {
+        let to = placement::best_leader(survey, view, &[]).filter(|to| eligibility.prefers(*to))?;
+        let reason = format!("{leader} is outside {preference}");
+        // An improvement: it waits for the row locks of transactions.
+        return Some(plan(view, Kind::Improve, RULE, vec![Step::TransferLeader { to }], reason));
+    }
+    if !view.is_settled() {
+        return None;
+    }
+    let fits = |site: &&Site| eligibility.prefers(site.store) && site.takes_leaders() && survey.may_arrive(site);
+    let to = survey.sites().filter(fits).min_by_key(|site| (site.weight, site.store))?.store;
+    let replaced = |from: StoreId| stores.iter().map(move |store| if *store == from { to } else { *store });
+    let price = |from: &StoreId| (crowding(survey, replaced(*from)), view.is_led_by(*from), *from);
+    let from = stores.iter().copied().min_by_key(price)?;
+    let steps = placement::replace(survey, view, &[to], &[from])?;
+    Some(plan(view, Kind::Improve, RULE, steps, format!("no replica is in {preference}")))
+}

@@ -1,0 +1,24 @@
+//! A region whose keys have different placement policies is split where the policy changes.
+
+use proto::PD_REGION;
+
+use crate::{
+    cluster::RegionView,
+    operator::{Kind, Plan, SplitBy, Step},
+    placement::plan,
+    survey::Survey,
+};
+
+/// Keys of one split: each is an election.
+const KEYS_MAX: usize = 64;
+
+/// See the module.
+pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
+    let borders = survey.cluster.placement_rules().borders_in(&view.region.range);
+    let keys = Vec::from_iter(borders.take(KEYS_MAX).cloned());
+    if keys.is_empty() || view.id() == PD_REGION {
+        return None;
+    }
+    let reason = format!("the placement policy changes at {} of its keys", keys.len());
+    Some(plan(view, Kind::Repair, "rule-border", vec![Step::Split { by: SplitBy::Keys(keys), ids: vec![] }], reason))
+}

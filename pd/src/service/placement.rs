@@ -1,0 +1,41 @@
+//! Placement rules: gateways send them, and the newest are durable.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use prost::Message;
+use proto::{
+    placement::RULES_BYTES_MAX,
+    wire::{self, SetPlacementRulesResponse},
+};
+
+use super::{Failure, Service};
+use crate::{MetaError, keys, placement_rules::PlacementRules};
+
+/// The rules among what is durable.
+pub(super) fn load(durable: &BTreeMap<Bytes, Bytes>) -> Result<PlacementRules, MetaError> {
+    let key = keys::placement_rules();
+    let Some(value) = durable.get(&key) else { return Ok(PlacementRules::default()) };
+    let corrupt = |reason: String| MetaError::Corrupt { key: key.clone(), reason };
+    let message = wire::PlacementRules::decode(value.clone()).map_err(|error| corrupt(error.to_string()))?;
+    PlacementRules::try_from(&message).map_err(|error| corrupt(error.to_string()))
+}
+
+impl Service {
+    /// Replaces the rules, unless those in force are of the same catalog version or of a newer one.
+    pub(super) async fn set_placement_rules(
+        &self,
+        message: &wire::PlacementRules,
+    ) -> Result<SetPlacementRulesResponse, Failure> {
+        if message.encoded_len() > RULES_BYTES_MAX {
+            return Err(Failure::Refused(format!("the placement rules are larger than {RULES_BYTES_MAX} bytes")));
+        }
+        let rules = PlacementRules::try_from(message).map_err(|error| Failure::Refused(error.to_string()))?;
+        let _writer = self.writer.lock().await;
+        if self.state.lock().cluster.placement_rules().catalog_version < rules.catalog_version {
+            self.write(vec![(keys::placement_rules(), Some(message.encode_to_vec().into()))]).await?;
+            self.state.lock().cluster.set_placement_rules(rules);
+        }
+        Ok(SetPlacementRulesResponse {})
+    }
+}

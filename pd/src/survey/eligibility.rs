@@ -1,0 +1,55 @@
+//! A placement policy applied to the stores of one survey.
+
+use proto::{StoreId, placement::PlacementPolicy};
+
+use crate::{Cluster, Rules, placement::Crowding};
+
+/// The stores that one policy admits.
+#[derive(Clone, Debug)]
+pub struct Eligibility {
+    /// The voters of a region, when there are stores enough.
+    pub replicas: usize,
+    /// The crowding of the best spread that stores with room offer.
+    pub least_crowding: Crowding,
+    /// The stores that match the constraints, sorted. `None`: all.
+    allowed: Option<Vec<StoreId>>,
+    /// Those of them that match the leader preference, sorted. `None`: there is no preference.
+    preferred: Option<Vec<StoreId>>,
+}
+
+impl Eligibility {
+    pub(super) fn new(policy: &PlacementPolicy, cluster: &Cluster, rules: &Rules) -> Self {
+        let allowed = || {
+            let stores = cluster.store_ids().filter_map(|id| cluster.store(id));
+            stores.filter(|store| policy.constraints.matches(&store.labels))
+        };
+        let preferred = allowed().filter(|store| policy.leader_preference.matches(&store.labels));
+        Eligibility {
+            replicas: policy.replicas.map_or(rules.replicas, |replicas| replicas as usize),
+            least_crowding: Crowding::default(),
+            allowed: (!policy.constraints.is_empty()).then(|| allowed().map(|store| StoreId(store.id)).collect()),
+            preferred: (!policy.leader_preference.is_empty()).then(|| preferred.map(|s| StoreId(s.id)).collect()),
+        }
+    }
+
+    /// Whether the store may hold a replica.
+    pub fn allows(&self, store: StoreId) -> bool {
+        self.allowed.as_ref().is_none_or(|stores| stores.binary_search(&store).is_ok())
+    }
+
+    /// Whether the store should lead. Without a preference every store is preferred.
+    pub fn prefers(&self, store: StoreId) -> bool {
+        self.preferred.as_ref().is_none_or(|stores| stores.binary_search(&store).is_ok())
+    }
+
+    /// Whether one of the stores should lead.
+    pub fn prefers_any(&self, stores: &[StoreId]) -> bool {
+        stores.iter().any(|store| self.prefers(*store))
+    }
+
+    /// Whether a replica of a region on `stores` may move: to an allowed store, and not away from the last preferred one.
+    pub fn permits_move(&self, stores: &[StoreId], from: StoreId, to: StoreId) -> bool {
+        let keeps_preferred = || stores.iter().any(|store| *store != from && self.prefers(*store));
+        self.allows(to) && (self.prefers(to) || !self.prefers(from) || keeps_preferred())
+    }
+}

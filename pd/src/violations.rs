@@ -1,0 +1,50 @@
+//! How a region differs from its placement policy, for people.
+
+use proto::{
+    PeerRole, StoreId,
+    placement::LabelSelector,
+    wire::{RegionPlacement, StoreState},
+};
+
+use crate::{Cluster, Now, Rules, cluster::RegionView};
+
+/// The policy of the region's first key, with the number of replicas filled in, and all that breaks it.
+pub fn placement_of(view: &RegionView, cluster: &Cluster, rules: &Rules, now: Now) -> RegionPlacement {
+    let (placement_rules, range) = (cluster.placement_rules(), &view.region.range);
+    let policy = &placement_rules.policies()[placement_rules.policy_at(&range.start)];
+    let replicas = policy.replicas.map_or_else(|| default_replicas(cluster, rules), |replicas| replicas as usize);
+    let is_outside = |selector: &LabelSelector, store: StoreId| {
+        cluster.store(store).is_some_and(|store| !selector.matches(&store.labels))
+    };
+    let is_lost = |store| matches!(cluster.store_state(now, store), None | Some(StoreState::Down));
+    let voters = view.region.peers.iter().filter(|peer| matches!(peer.role, PeerRole::Voter | PeerRole::IncomingVoter));
+    let voters = voters.filter(|peer| !is_lost(peer.store)).count();
+
+    let mut violations = Vec::new();
+    if view.term.0 == 0 {
+        violations.push("not reported to this PD yet".to_owned());
+    }
+    if placement_rules.borders_in(range).next().is_some() {
+        violations.push("its keys have different policies".to_owned());
+    }
+    if voters != replicas {
+        violations.push(format!("{voters} of {replicas} replicas"));
+    }
+    for peer in view.region.peers.iter().filter(|peer| is_outside(&policy.constraints, peer.store)) {
+        violations.push(format!("replica on store {} is outside the constraints", peer.store.0));
+    }
+    if let Some(leader) = view.leader.filter(|leader| is_outside(&policy.leader_preference, leader.store)) {
+        violations.push(format!("leader on store {} is outside the leader preference", leader.store.0));
+    }
+    RegionPlacement {
+        policy: Some(proto::wire::PlacementPolicy { replicas: replicas as u32, ..policy.into() }),
+        violations,
+    }
+}
+
+/// The voters of a region whose policy names no number: PD's default, or the largest odd number that there are stores for.
+fn default_replicas(cluster: &Cluster, rules: &Rules) -> usize {
+    let is_member = |id: &StoreId| cluster.store(*id).is_some_and(|store| store.state() != StoreState::Removed);
+    let members = cluster.store_ids().filter(is_member).take(rules.replicas).count();
+    (members.max(1) - 1) | 1
+}

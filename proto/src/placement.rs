@@ -1,0 +1,122 @@
+//! Placement policies: how many replicas a key range has, on which stores, and where its leaders are.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    fmt,
+    str::FromStr,
+};
+
+use crate::{Malformed, wire};
+
+/// The format of [`wire::PlacementRules`] that this version writes and reads.
+pub const RULES_FORMAT: u32 = 1;
+/// The largest encoded [`wire::PlacementRules`], in bytes. PD keeps them in one record; a table takes about 22 bytes.
+pub const RULES_BYTES_MAX: usize = 1 << 20;
+
+/// A condition on the labels of a store, written `zone=a,zone=b,rack=7`.
+///
+/// A store matches if it has one of the listed values for each listed key. Every store matches the empty selector.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LabelSelector(BTreeMap<String, BTreeSet<String>>);
+
+impl LabelSelector {
+    /// Whether it names no label.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether a store with these labels matches.
+    pub fn matches(&self, labels: &HashMap<String, String>) -> bool {
+        self.0.iter().all(|(key, values)| labels.get(key).is_some_and(|value| values.contains(value)))
+    }
+
+    /// Its keys and values, sorted.
+    pub fn labels(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().flat_map(|(key, values)| values.iter().map(move |value| (key.as_str(), value.as_str())))
+    }
+}
+
+impl FromStr for LabelSelector {
+    type Err = Malformed;
+
+    fn from_str(text: &str) -> Result<Self, Malformed> {
+        let mut selector = LabelSelector::default();
+        if text.trim().is_empty() {
+            return Ok(selector);
+        }
+        let is_word = |word: &str| {
+            !word.is_empty() && word.chars().all(|letter| letter.is_alphanumeric() || "-_.:/".contains(letter))
+        };
+        for label in text.split(',') {
+            let pair = label.split_once('=').map(|(key, value)| (key.trim(), value.trim()));
+            let (key, value) = pair
+                .filter(|(key, value)| is_word(key) && is_word(value))
+                .ok_or(Malformed("a label selector that is no list of key=value"))?;
+            selector.0.entry(key.to_owned()).or_default().insert(value.to_owned());
+        }
+        Ok(selector)
+    }
+}
+
+impl fmt::Display for LabelSelector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&Vec::from_iter(self.labels().map(|(key, value)| format!("{key}={value}"))).join(","))
+    }
+}
+
+/// Where the replicas and the leader of a region belong. The default leaves all choices to PD.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PlacementPolicy {
+    /// The number of voters. `None`: PD's default, or fewer in a cluster with fewer stores.
+    pub replicas: Option<u32>,
+    /// The stores that may hold replicas.
+    pub constraints: LabelSelector,
+    /// The stores that lead, as long as one of them can.
+    pub leader_preference: LabelSelector,
+}
+
+impl From<&PlacementPolicy> for wire::PlacementPolicy {
+    fn from(policy: &PlacementPolicy) -> Self {
+        wire::PlacementPolicy {
+            replicas: policy.replicas.unwrap_or(0),
+            constraints: policy.constraints.to_string(),
+            leader_preference: policy.leader_preference.to_string(),
+        }
+    }
+}
+
+impl TryFrom<&wire::PlacementPolicy> for PlacementPolicy {
+    type Error = Malformed;
+
+    fn try_from(policy: &wire::PlacementPolicy) -> Result<Self, Malformed> {
+        Ok(PlacementPolicy {
+            replicas: Some(policy.replicas).filter(|replicas| *replicas != 0),
+            constraints: policy.constraints.parse()?,
+            leader_preference: policy.leader_preference.parse()?,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_of_one_key_are_alternatives_and_all_keys_must_match() {
+        let selector: LabelSelector = " zone=b, rack = 7,zone=a".parse().unwrap();
+        assert_eq!(selector.to_string(), "rack=7,zone=a,zone=b");
+        let matches = |labels: &[(&str, &str)]| {
+            selector.matches(&labels.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect())
+        };
+        assert!(matches(&[("zone", "a"), ("rack", "7")]) && matches(&[("zone", "b"), ("rack", "7"), ("host", "x")]));
+        assert!(!matches(&[("zone", "a")]) && !matches(&[("zone", "c"), ("rack", "7")]));
+        assert!("".parse::<LabelSelector>().unwrap().matches(&HashMap::new()));
+    }
+
+    #[test]
+    fn other_texts_are_refused() {
+        for text in ["zone", "zone=", "=a", "zone=a,", "zone=a=b", "zone=a b", "zone=\"a\""] {
+            assert!(text.parse::<LabelSelector>().is_err(), "{text}");
+        }
+    }
+}

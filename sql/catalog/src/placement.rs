@@ -1,0 +1,131 @@
+//! Placement parameters of tables and of the cluster, and the rules for PD that follow from them. PURE.
+//!
+//! A table takes each parameter that it does not set from the partitioned table above it, and at last from the cluster.
+//! The catalog is the only source of the rules: they commit and roll back with their DDL, and follow a table to a new storage id.
+
+use std::collections::BTreeMap;
+
+use proto::{
+    KeyRange,
+    keyspace::{FIRST_USER_TABLE, SQL_KEYSPACE, table_prefix, table_range},
+    placement::{LabelSelector, PlacementPolicy, RULES_FORMAT},
+    wire,
+};
+
+use crate::{
+    CatalogSnapshot, TableDescriptor,
+    annotation::Topic,
+    error::{SqlError, SqlResult, SqlState},
+};
+
+/// The names of the parameters. A position is the part of the table's [`Topic::Placement`] annotation.
+pub const PARAMETERS: [&str; 3] = ["replicas", "constraints", "leader_preference"];
+/// The replicas of a region for which nobody has set a number.
+pub const DEFAULT_REPLICAS: u32 = 3;
+
+/// Sets one parameter of a policy, and returns the value's canonical text. 22023 for an invalid name or value.
+pub fn assign(policy: &mut PlacementPolicy, name: &str, value: &str) -> SqlResult<String> {
+    let invalid = |detail: &str| {
+        let message = format!("invalid value for parameter \"{name}\": \"{value}\"");
+        SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message).with_detail(detail.to_owned())
+    };
+    let select = |selector: &mut LabelSelector| {
+        *selector = value.parse().map_err(|_| invalid("Valid values are lists of labels, such as zone=a,zone=b."))?;
+        Ok(selector.to_string())
+    };
+    match name {
+        "replicas" => {
+            let replicas = value.trim().parse().ok().filter(|replicas| matches!(replicas, 3 | 5));
+            let replicas = replicas.ok_or_else(|| invalid("Valid values are 3 and 5."))?;
+            Ok(policy.replicas.insert(replicas).to_string())
+        }
+        "constraints" => select(&mut policy.constraints),
+        "leader_preference" => select(&mut policy.leader_preference),
+        _ => Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("unrecognized parameter \"{name}\""))),
+    }
+}
+
+/// The canonical text of a parameter's value. 22023 for an invalid name or value.
+pub fn canonical(name: &str, value: &str) -> SqlResult<String> {
+    assign(&mut PlacementPolicy::default(), name, value)
+}
+
+impl TableDescriptor {
+    /// The placement parameters that the table itself sets, with their values.
+    pub fn placement_parameters(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        (0..).zip(PARAMETERS).filter_map(|(part, name)| Some((name, self.annotation(Topic::Placement, part)?)))
+    }
+
+    /// Whether the table itself sets a placement parameter.
+    pub fn has_placement(&self) -> bool {
+        self.placement_parameters().next().is_some()
+    }
+
+    /// Sets or resets a placement parameter. `false`: the name is none. 22023 for an invalid value.
+    pub fn set_placement(&mut self, name: &str, value: Option<&str>) -> SqlResult<bool> {
+        let Some((part, _)) = (0..).zip(PARAMETERS).find(|(_, known)| *known == name) else { return Ok(false) };
+        self.annotate(Topic::Placement, part, value.map(|value| canonical(name, value)).transpose()?);
+        Ok(true)
+    }
+}
+
+impl CatalogSnapshot {
+    /// Whether the cluster or a table sets a placement parameter.
+    pub fn has_placement(&self) -> bool {
+        !self.roles().placement.is_empty() || self.tables().any(|table| table.has_placement())
+    }
+
+    /// The cluster's policy. 22023 for a stored value that this version does not know.
+    pub fn default_policy(&self) -> SqlResult<PlacementPolicy> {
+        let mut policy = PlacementPolicy::default();
+        self.roles().placement.iter().try_for_each(|(name, value)| assign(&mut policy, name, value).map(drop))?;
+        Ok(policy)
+    }
+
+    /// A table's policy under the cluster's `default`. `None` if neither it nor a table above it sets a parameter.
+    /// 22023 for a stored value that this version does not know.
+    pub fn policy_of(&self, table: u32, default: &PlacementPolicy) -> SqlResult<Option<PlacementPolicy>> {
+        let setters = Vec::from_iter(self.upwards(table).filter(|table| table.has_placement()));
+        if setters.is_empty() {
+            return Ok(None);
+        }
+        let mut policy = default.clone();
+        for (name, value) in setters.iter().rev().flat_map(|table| table.placement_parameters()) {
+            assign(&mut policy, name, value)?;
+        }
+        Ok(Some(policy))
+    }
+
+    /// The rules for PD; the first is that of PD's keys and the system tables. 22023 for a stored value that this version does not know.
+    pub fn placement_rules(&self) -> SqlResult<wire::PlacementRules> {
+        let default = self.default_policy()?;
+        let mut ranges = BTreeMap::<PlacementPolicy, Vec<wire::KeyRange>>::new();
+        for table in self.tables() {
+            if let Some(policy) = self.policy_of(table.id, &default)? {
+                // A partitioned table has no rows.
+                let keys = table.family.partitioned_by.is_none().then(|| table_range(SQL_KEYSPACE, table.storage_id));
+                ranges.entry(policy).or_default().extend(keys.as_ref().map(Into::into));
+            }
+        }
+        let system = system_policy(&default, ranges.keys());
+        let system_keys = KeyRange::new("", table_prefix(SQL_KEYSPACE, FIRST_USER_TABLE));
+        let all = [(system, vec![(&system_keys).into()])].into_iter().chain(ranges);
+        let rules = all.map(|(policy, ranges)| wire::PlacementRule { policy: Some((&policy).into()), ranges });
+        Ok(wire::PlacementRules {
+            format: RULES_FORMAT,
+            catalog_version: self.version,
+            default_policy: Some((&default).into()),
+            rules: rules.collect(),
+        })
+    }
+}
+
+/// The policy of PD's keys and the system tables: the cluster's, with as many replicas as any table has. No table can be read
+/// without them.
+pub fn system_policy<'a>(
+    default: &PlacementPolicy,
+    tables: impl Iterator<Item = &'a PlacementPolicy>,
+) -> PlacementPolicy {
+    let most = tables.filter_map(|policy| policy.replicas).filter(|replicas| *replicas > DEFAULT_REPLICAS).max();
+    PlacementPolicy { replicas: most.max(default.replicas), ..default.clone() }
+}

@@ -1,0 +1,229 @@
+//! Tables and a cluster whose placement policies change under writes. At the end every region is where its policy says.
+//!
+//! ```text
+//!   placed0, placed1 (id)     rows are only added; placed2 is also truncated
+//!   intent (subject, policy)  the policy of each table and of the cluster, written in the transaction of the DDL that sets it
+//! ```
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use catalog::{changes::Changes, store};
+use parking_lot::Mutex;
+use proto::{
+    KeyRange,
+    keyspace::{FIRST_USER_TABLE, SQL_KEYSPACE, table_prefix},
+    wire::{PeerRole, RegionStatus},
+};
+use rand::Rng;
+use session::SqlError;
+
+use super::{Connection, Deeds, SqlClient, connection::is_unknown};
+use crate::{
+    runtime::{Owner, World},
+    workload::Seat,
+};
+
+/// The zone of each node.
+pub const ZONES: [&str; 6] = ["a", "a", "b", "b", "c", "c"];
+/// The subjects of `intent` are the tables, and then the cluster.
+const TABLES: usize = 3;
+const CLUSTER: usize = TABLES;
+/// PD leaves a region alone for a minute after a failed transfer, and gateways send unpublished rules once a minute.
+const CONVERGE: Duration = Duration::from_secs(150);
+
+/// A policy: replicas, allowed zones (none: all) and the leaders' zone.
+#[derive(Clone, Copy, Debug)]
+struct Policy(usize, &'static [&'static str], Option<&'static str>);
+
+/// The first stands for RESET.
+const POLICIES: [Policy; 6] = [
+    Policy(3, &[], None),
+    Policy(5, &[], None),
+    Policy(3, &[], Some("c")),
+    Policy(5, &["a", "b", "c"], Some("a")),
+    Policy(3, &["a", "b"], Some("b")),
+    Policy(3, &["b", "c"], None),
+];
+/// So many of [`POLICIES`] allow all zones. As the cluster's, they leave the system tables stores enough for five replicas.
+const CLUSTER_POLICIES: usize = 4;
+
+impl Policy {
+    fn parameters(self) -> [(&'static str, String); 3] {
+        let labels = |zones: &[&str]| Vec::from_iter(zones.iter().map(|zone| format!("zone={zone}"))).join(",");
+        [
+            ("replicas", self.0.to_string()),
+            ("constraints", labels(self.1)),
+            ("leader_preference", labels(self.2.as_slice())),
+        ]
+    }
+
+    /// Whether a region is placed so. `zones` are by store id.
+    fn holds(self, status: &RegionStatus, zones: &BTreeMap<u64, String>) -> bool {
+        let Policy(replicas, allowed, preferred) = self;
+        let peers = status.region.as_ref().map(|region| &region.peers[..]).unwrap_or_default();
+        let used = BTreeSet::from_iter(peers.iter().map(|peer| zones[&peer.store_id].as_str()));
+        let is_spread = if allowed.is_empty() { used.len() == 3 } else { used.iter().eq(allowed) };
+        let is_led = status.leader.is_some_and(|leader| preferred.is_none_or(|zone| zones[&leader.store_id] == zone));
+        peers.len() == replicas && peers.iter().all(|peer| peer.role() == PeerRole::Voter) && is_spread && is_led
+    }
+}
+
+/// The workload's.
+#[derive(Default)]
+pub struct Placement {
+    /// The acknowledged rows of the tables that are never truncated.
+    acknowledged: Mutex<BTreeSet<(usize, i64)>>,
+    /// Each running deed holds a clone.
+    running: Arc<()>,
+}
+
+/// The statements that give a subject the policy at this position.
+fn statements(subject: usize, policy: usize) -> Vec<String> {
+    let alter = |(name, value): (&str, String)| match (subject, policy) {
+        (CLUSTER, 0) => format!("ALTER SYSTEM RESET {name}"),
+        (CLUSTER, _) => format!("ALTER SYSTEM SET {name} = '{value}'"),
+        (_, 0) => format!("ALTER TABLE placed{subject} RESET ({name})"),
+        _ => format!("ALTER TABLE placed{subject} SET ({name} = '{value}')"),
+    };
+    let intent = format!("UPDATE intent SET policy = {policy} WHERE subject = {subject}");
+    // The preference goes first and comes last, so that no statement leaves it outside the constraints.
+    let no_preference = alter(("leader_preference", String::new()));
+    ["BEGIN".to_owned(), intent, no_preference].into_iter().chain(POLICIES[policy].parameters().map(alter)).collect()
+}
+
+impl Connection {
+    async fn place(&mut self, subject: usize, policy: usize, commits: bool) -> Result<&'static str, SqlError> {
+        for statement in statements(subject, policy) {
+            if let Err(error) = self.query(&statement).await {
+                self.give_up().await;
+                return Err(error);
+            }
+        }
+        if !commits {
+            self.give_up().await;
+            return Ok("policies rolled back");
+        }
+        self.commit().await?;
+        Ok(if subject == CLUSTER { "policies of the cluster set" } else { "policies of tables set" })
+    }
+}
+
+/// The first region that breaks its intended policy. `cluster` takes the place of the cluster's intent.
+async fn misplaced(client: &mut SqlClient, cluster: Option<usize>) -> Result<Option<String>, SqlError> {
+    let intents = client.connection()?.query("SELECT policy FROM intent ORDER BY subject").await?.rows;
+    let intents = Vec::from_iter(intents.iter().map(|row| row[0] as usize));
+    let default = POLICIES[cluster.unwrap_or(intents[CLUSTER])];
+    let mut expected = vec![(client.gateway().table_range("intent")?, default)];
+    for (table, intent) in intents[..TABLES].iter().enumerate() {
+        let policy = if *intent == 0 { default } else { POLICIES[*intent] };
+        expected.push((client.gateway().table_range(&format!("placed{table}"))?, policy));
+    }
+    let most = expected.iter().map(|(_, policy)| policy.0).max().unwrap_or_default();
+    expected
+        .push((KeyRange::new("", table_prefix(SQL_KEYSPACE, FIRST_USER_TABLE)), Policy(most, default.1, default.2)));
+
+    let pd = client.kv().pd();
+    let stores = pd.stores().await?.into_iter().filter_map(|status| status.store);
+    let zones = BTreeMap::from_iter(stores.map(|store| (store.id, store.labels["zone"].clone())));
+    for (range, policy) in expected {
+        let regions = pd.regions(&range, 0).await?;
+        let is_reported =
+            |status: &RegionStatus| status.placement.as_ref().is_none_or(|own| !own.violations.is_empty());
+        if regions.is_empty() || regions.iter().any(|status| !policy.holds(status, &zones) || is_reported(status)) {
+            return Ok(Some(format!("{range:?} is not placed as {policy:?}: {regions:?}")));
+        }
+    }
+    Ok(None)
+}
+
+/// Commits a policy of the cluster and does not publish it, as a gateway does that dies right after COMMIT.
+async fn commit_unpublished(client: &mut SqlClient, policy: Policy) -> Result<(), SqlError> {
+    let txn = client.kv().begin().await?;
+    let catalog = store::load(&txn).await?;
+    let mut roles = (**catalog.roles()).clone();
+    roles.version += 1;
+    roles.placement = policy.parameters().into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
+    let changes = Changes { roles: Some(Arc::new(roles)), ..Changes::default() };
+    store::write((client.kv(), &txn), client.gateway().id(), &catalog, &changes, None).await?;
+    txn.commit(kv::CommitOptions::default()).await?;
+    Ok(())
+}
+
+impl Placement {
+    /// Waits until no deed runs and all regions are in place.
+    async fn converge(&self, client: &mut SqlClient, world: &World, cluster: Option<usize>) -> Result<(), String> {
+        let deadline = world.now() + CONVERGE;
+        loop {
+            let is_quiet = Arc::strong_count(&self.running) == 1;
+            let reason = match misplaced(client, cluster).await {
+                Ok(None) if is_quiet => return Ok(()),
+                Ok(reason) => reason.unwrap_or("a session does not end".into()),
+                Err(error) => error.to_string(),
+            };
+            if world.now() > deadline {
+                return Err(reason);
+            }
+            world.sleep(Owner::Harness, Duration::from_secs(2)).await;
+        }
+    }
+}
+
+impl Deeds for Placement {
+    const PAUSE_MAX: Duration = Duration::from_millis(1500);
+
+    async fn prepare(&self, client: &mut SqlClient) -> Result<(), SqlError> {
+        let connection = client.connection()?;
+        connection.query("CREATE TABLE IF NOT EXISTS intent (subject bigint PRIMARY KEY, policy bigint)").await?;
+        for table in 0..TABLES {
+            connection.query(&format!("CREATE TABLE IF NOT EXISTS placed{table} (id bigint PRIMARY KEY)")).await?;
+        }
+        let intents = format!("INSERT INTO intent SELECT generate_series(0, {CLUSTER}), 0 ON CONFLICT DO NOTHING");
+        connection.query(&intents).await.map(drop)
+    }
+
+    async fn perform(&self, client: &mut SqlClient, seat: &mut Seat) -> Result<&'static str, SqlError> {
+        let _running = Arc::clone(&self.running);
+        let (connection, rng) = (client.connection()?, &mut seat.rng);
+        let (table, commits) = (rng.random_range(0..TABLES), rng.random_bool(0.7));
+        match rng.random_range(0..60) {
+            0 => connection.place(CLUSTER, rng.random_range(0..CLUSTER_POLICIES), commits).await,
+            1..4 => connection.place(table, rng.random_range(0..POLICIES.len()), commits).await,
+            4 => connection.query("TRUNCATE placed2").await.map(|_| "placed tables truncated"),
+            _ => {
+                let id = rng.random_range(0..i64::MAX);
+                connection.query(&format!("INSERT INTO placed{table} VALUES ({id})")).await?;
+                self.acknowledged.lock().extend((table < 2).then_some((table, id)));
+                Ok("placed rows added")
+            }
+        }
+    }
+
+    fn refusal(error: &SqlError) -> &'static str {
+        if is_unknown(error) { "commits of unknown outcome" } else { "placements and rows refused" }
+    }
+
+    async fn judge(&self, client: &mut SqlClient, world: &World) -> Result<Result<(), String>, SqlError> {
+        if let Err(reason) = self.converge(client, world, None).await {
+            return Ok(Err(reason));
+        }
+        let mut lost = self.acknowledged.lock().clone();
+        for table in 0..TABLES {
+            for row in client.connection()?.query(&format!("SELECT id FROM placed{table}")).await?.rows {
+                lost.remove(&(table, row[0]));
+            }
+        }
+        if !lost.is_empty() {
+            return Ok(Err(format!("acknowledged rows are lost: {lost:?}")));
+        }
+        let intent =
+            client.connection()?.query(&format!("SELECT policy FROM intent WHERE subject = {CLUSTER}")).await?;
+        let other = (intent.rows[0][0] as usize + 1) % CLUSTER_POLICIES;
+        commit_unpublished(client, POLICIES[other]).await?;
+        world.count("policies left unpublished", 1);
+        Ok(self.converge(client, world, Some(other)).await)
+    }
+}
