@@ -1,0 +1,284 @@
+//! PD's pure core before a large cluster whose stores do at once what they are told: `./dev scale [STORES [REGIONS]]`.
+//!
+//! Each phase disturbs the cluster, and then PD plans once a simulated second until it finds nothing to do.
+//! The times are those of PD's core alone.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use pd::{Cluster, Now, Operators, Rules, Survey, placement_rules::PlacementRules, planner, violations};
+use proto::{
+    KeyRange, RegionId, StoreId, Term,
+    placement::RULES_FORMAT,
+    wire::{self, PeerRole, RegionStatus, peer_change_step::Kind as Change, region_step::Kind as Step},
+};
+
+/// Stores are in so many zones, in turn.
+const ZONES: u64 = 3;
+/// A phase that takes more rounds has not come to rest.
+const ROUNDS_MAX: u64 = 3_000;
+const DOWN_AFTER_MS: u64 = 10_000;
+
+#[allow(clippy::disallowed_methods, reason = "a benchmark measures real time")]
+fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration) {
+    let started = Instant::now();
+    (work(), started.elapsed())
+}
+
+/// The first key of the region at this position.
+fn key(position: u64) -> Bytes {
+    Bytes::copy_from_slice(&position.to_be_bytes())
+}
+
+/// PD's cores, and the stores as they really are.
+struct Model {
+    cluster: Cluster,
+    operators: Operators,
+    rules: Rules,
+    now: Now,
+    live: BTreeSet<u64>,
+    regions: BTreeMap<u64, RegionStatus>,
+    next_id: u64,
+}
+
+/// What a phase took.
+struct Phase {
+    operators: usize,
+    /// Of each round of planning, sorted.
+    rounds: Vec<Duration>,
+}
+
+impl Model {
+    /// `stores` evenly filled stores; PD has heard of no region yet.
+    fn new(stores: u64, regions: u64) -> Model {
+        let mut model = Model {
+            cluster: Cluster::default().with_patience(DOWN_AFTER_MS),
+            operators: Operators::new(Term(1)),
+            rules: Rules::default(),
+            now: Now::default(),
+            live: BTreeSet::new(),
+            regions: BTreeMap::new(),
+            next_id: 10 * (regions + 2),
+        };
+        (1..=stores).for_each(|store| model.join(store));
+        for at in 0..regions {
+            let (id, turn) = (at + 2, at / ZONES);
+            let store = |zone: u64| {
+                let count = (stores - zone).div_ceil(ZONES);
+                1 + zone + ZONES * ((turn + at % ZONES * 7 + zone * (turn / count)) % count)
+            };
+            let peers = Vec::from_iter((0..ZONES).map(|zone| wire::Peer {
+                id: id * 10 + zone,
+                store_id: store(zone),
+                role: 0,
+            }));
+            let leader = Some(peers[(at % ZONES) as usize]);
+            let (range, epoch) = (KeyRange::new(key(at), key(at + 1)), wire::RegionEpoch { conf_ver: 1, version: 1 });
+            let region = Some(wire::Region { id, range: Some((&range).into()), epoch: Some(epoch), peers });
+            model.regions.insert(
+                id,
+                RegionStatus { region, leader, term: 1, approximate_bytes: 64 << 20, ..Default::default() },
+            );
+        }
+        model
+    }
+
+    fn join(&mut self, id: u64) {
+        let labels = [("zone", (id - 1) % ZONES), ("host", id)].map(|(key, value)| (key.to_owned(), value.to_string()));
+        self.cluster.put_store(wire::Store { id, labels: labels.into(), ..Default::default() });
+        self.live.insert(id);
+    }
+
+    /// Stops a store for good. Its followers take over.
+    fn kill(&mut self, store: u64) {
+        self.live.remove(&store);
+        self.now.monotonic_ms += DOWN_AFTER_MS;
+        for status in self.regions.values_mut().filter(|status| status.leader.is_some_and(|l| l.store_id == store)) {
+            status.leader = status.region.iter().flat_map(|r| &r.peers).copied().find(|peer| peer.store_id != store);
+            status.term += 1;
+        }
+        self.report_all();
+    }
+
+    fn status(&self, id: u64) -> RegionStatus {
+        let status = &self.regions[&id];
+        let progress = |peer: &wire::Peer| wire::PeerProgress {
+            peer_id: peer.id,
+            active: self.live.contains(&peer.store_id),
+            ..Default::default()
+        };
+        RegionStatus { progress: status.region.iter().flat_map(|r| &r.peers).map(progress).collect(), ..status.clone() }
+    }
+
+    /// Every store sends a full report and asks for the list of stores. Returns PD's time for all of them.
+    fn report_all(&mut self) -> Duration {
+        let mut reports = BTreeMap::<u64, BTreeMap<RegionId, RegionStatus>>::new();
+        for (id, status) in &self.regions {
+            let store = status.leader.map_or(0, |leader| leader.store_id);
+            reports.entry(store).or_default().insert(RegionId(*id), self.status(*id));
+        }
+        let observe = || {
+            for (store, led) in reports {
+                self.cluster.retain_led(StoreId(store), &led.keys().copied().collect());
+                led.into_values().for_each(|status| _ = self.cluster.observe_region(self.now, status));
+                std::hint::black_box(self.cluster.store_statuses(self.now));
+            }
+        };
+        timed(observe).1
+    }
+
+    /// Gives every hundredth run of regions five replicas, and every other hundredth two zones and a preferred one.
+    fn set_rules(&mut self) {
+        let run = self.regions.len() as u64 / 100;
+        let rule = |first: u64, replicas, constraints: &str, leader_preference: &str| wire::PlacementRule {
+            policy: Some(wire::PlacementPolicy {
+                replicas,
+                constraints: constraints.into(),
+                leader_preference: leader_preference.into(),
+            }),
+            ranges: Vec::from_iter(
+                [first, first + 50].map(|at| (&KeyRange::new(key(at * run), key((at + 1) * run))).into()),
+            ),
+        };
+        let rules = vec![rule(10, 5, "", ""), rule(20, 3, "zone=0,zone=1", "zone=1")];
+        let rules = wire::PlacementRules { format: RULES_FORMAT, rules, ..Default::default() };
+        self.cluster.set_placement_rules(PlacementRules::try_from(&rules).expect("the rules are valid"));
+    }
+
+    fn carry_out(&mut self, step: wire::RegionStep) {
+        let status = self.regions.get_mut(&step.region_id).expect("regions neither split nor merge");
+        let region = status.region.as_mut().expect("a report has its region");
+        match step.kind {
+            Some(Step::TransferLeader(transfer)) => {
+                status.leader = region.peers.iter().copied().find(|peer| peer.store_id == transfer.to_store);
+                status.term += 1;
+            }
+            Some(Step::ChangePeers(step)) => {
+                region.epoch.iter_mut().for_each(|epoch| epoch.conf_ver += 1);
+                for change in step.changes.into_iter().filter_map(|change| change.kind) {
+                    let mut set =
+                        |id, role| region.peers.iter_mut().filter(|p| p.id == id).for_each(|p| p.set_role(role));
+                    match change {
+                        Change::Promote(id) => set(id, PeerRole::Voter),
+                        Change::Demote(id) => set(id, PeerRole::Learner),
+                        Change::AddLearner(peer) => region.peers.push(peer),
+                        Change::Remove(id) => region.peers.retain(|peer| peer.id != id),
+                    }
+                }
+            }
+            other => panic!("regions neither split nor merge: {other:?}"),
+        }
+        self.cluster.observe_region(self.now, self.status(step.region_id));
+    }
+
+    /// One second: heartbeats, a round of planning, and all steps. Returns the number of plans and the round's time.
+    fn round(&mut self) -> (usize, Duration) {
+        self.now.monotonic_ms += 1_000;
+        for &id in &self.live {
+            let status =
+                wire::StoreStatus { store: Some(wire::Store { id, ..Default::default() }), ..Default::default() };
+            self.cluster.observe_store(self.now, &status, 0);
+        }
+        let (plans, took) =
+            timed(|| planner::plan(&Survey::new(&self.cluster, &self.operators, &self.rules, self.now)));
+        let count = plans.len();
+        for mut plan in plans {
+            plan.give_ids(self.next_id, 0);
+            self.next_id += u64::from(plan.wants_ids(0));
+            self.operators.admit(self.now, plan, &self.cluster).expect("the plans of a round agree");
+        }
+        while self.operators.running().len() > 0 {
+            let steps =
+                self.live.iter().flat_map(|store| self.operators.steps_for(self.now, StoreId(*store), &self.cluster));
+            let steps = Vec::from_iter(steps);
+            assert!(!steps.is_empty(), "operators are stuck: {:?}", self.operators.running().next());
+            steps.into_iter().for_each(|step| self.carry_out(step));
+            self.operators.advance(self.now, &self.cluster);
+        }
+        (count, took)
+    }
+
+    /// Plans until nothing is left to do. Panics if that takes too long, or leaves a region that breaks its policy.
+    fn settle(&mut self) -> Phase {
+        let mut phase = Phase { operators: 0, rounds: Vec::new() };
+        loop {
+            let (plans, took) = self.round();
+            phase.operators += plans;
+            phase.rounds.push(took);
+            if plans == 0 {
+                break;
+            }
+            assert!((phase.rounds.len() as u64) < ROUNDS_MAX, "PD does not come to rest");
+        }
+        for view in self.cluster.views() {
+            let placement = violations::placement_of(view, &self.cluster, &self.rules, self.now);
+            assert!(placement.violations.is_empty(), "{}: {placement:?}", view.id());
+        }
+        phase.rounds.sort_unstable();
+        phase
+    }
+
+    /// The fewest and the most replicas on a live store of one zone, for the zone in which they differ most.
+    fn unevenness(&self) -> (u64, u64) {
+        let survey = Survey::new(&self.cluster, &self.operators, &self.rules, self.now);
+        let of_zone = |zone: u64| {
+            let counts = || survey.sites().filter(|s| s.live && (s.store.0 - 1) % ZONES == zone).map(|s| s.replicas);
+            (counts().min().unwrap_or(0), counts().max().unwrap_or(0))
+        };
+        (0..ZONES).map(of_zone).max_by_key(|(least, most)| most - least).unwrap_or_default()
+    }
+}
+
+/// Runs all phases, and hands each to `ended` with its name.
+fn run(model: &mut Model, mut ended: impl FnMut(&str, &Model, Phase)) {
+    let stores = model.live.len() as u64;
+    let mut phase = |name: &str, disturb: &dyn Fn(&mut Model)| {
+        disturb(model);
+        let phase = model.settle();
+        ended(name, model, phase);
+    };
+    phase("founded", &|_| {});
+    phase("at rest", &|_| {});
+    phase("a store is lost", &|model| model.kill(1));
+    phase("three stores join", &|model| (1..=ZONES).for_each(|more| model.join(stores + more)));
+    phase("4 % of the regions get rules", &Model::set_rules);
+    phase("at rest under rules", &|_| {});
+}
+
+fn main() -> Result<(), String> {
+    let argument = |at: usize, default: u64, least: u64| match std::env::args().nth(at).map(|text| text.parse()) {
+        None => Ok(default),
+        Some(Ok(number)) if number >= least => Ok(number),
+        Some(_) => Err("usage: ./dev scale [STORES [REGIONS]], with 9 stores and 100 regions at least".to_owned()),
+    };
+    let (stores, regions) = (argument(1, 100, 9)?, argument(2, 100_000, 100)?);
+    let mut model = Model::new(stores, regions);
+    println!("{stores} stores, {regions} regions");
+    println!("first reports of all stores: {:.0?}; later full reports: {:.0?}", model.report_all(), model.report_all());
+    run(&mut model, |name, model, Phase { operators, rounds }| {
+        let (median, longest, (least, most)) = (rounds[rounds.len() / 2], rounds[rounds.len() - 1], model.unevenness());
+        println!(
+            "{name}: {operators} operators in {} rounds of {median:.0?}, the longest {longest:.0?}; {least} to {most} replicas a store",
+            rounds.len()
+        );
+    });
+    Ok(())
+}
+
+#[test]
+fn a_cluster_comes_to_rest_even_and_within_its_rules() {
+    let mut model = Model::new(20, 2_000);
+    model.report_all();
+    run(&mut model, |name, model, phase| {
+        let (least, most) = model.unevenness();
+        assert!(most - least <= 2, "{name}: {least} to {most} replicas");
+        assert_eq!(phase.operators == 0, name.starts_with("at rest"), "{name}: {} operators", phase.operators);
+        // A store holds 300 replicas, and four arrive in a round.
+        // All stores of its zone share the repair of a lost one.
+        let most_rounds = if name == "a store is lost" { 40 } else { 150 };
+        assert!(phase.rounds.len() < most_rounds, "{name}: {} rounds", phase.rounds.len());
+    });
+}
