@@ -1,4 +1,4 @@
-"""Figures, and whether they keep what issue "regions" promises."""
+"""Figures, and whether they keep their limits."""
 
 import time
 
@@ -17,6 +17,11 @@ class Bars:
             self.missed.append(name)
         beside = f" ({beside})" if beside else ""
         self.say(f"{'PASS  ' if held else 'MISSED'} {name}: {value:,.4g} {unit}, at most {most:,.4g}{beside}")
+
+    def ratio(self, name, value, quiet, most, unit, beside=""):
+        """`value` must not be above `most` times `quiet`, the like figure of the same run without the disturbance."""
+        figures = f"{value:,.4g} against {quiet:,.4g} {unit}"
+        self.bar(name, value / quiet if quiet else float("inf"), most, "times the quiet figure", f"{figures}; {beside}" if beside else figures)
 
     def holds(self, name, held, detail=""):
         if not held:

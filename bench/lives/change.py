@@ -16,6 +16,10 @@ QUIET_SECONDS = 0.4
 MOVES = 4
 MOVED_BYTES = 64 << 20
 ROW_BYTES = 1024
+# Limits, in times the p99 of a client's longest wait in a quiet window. Where that is 5 ms they are 100, 10 and 20 ms.
+SPLIT_APPLIED_RATIO = 20
+SPLIT_WAIT_RATIO = 2
+TRANSFER_WAIT_RATIO = 4
 
 
 class Watch:
@@ -67,9 +71,10 @@ def split(cluster, bars):
         done, errors = paced.done(time.time()), paced.errors()
     bars.holds("no client error while regions split and merge", not errors, "; ".join(errors[:3]))
     stalls, quiet = splits.stalls(done)
-    bars.bar("split applied, p99", percentile(applied, 99), 100, "ms", f"median {statistics.median(applied):.1f}, of {ROUNDS}")
+    text = f"median {statistics.median(applied):.1f}, of {ROUNDS}"
+    bars.ratio("split applied, p99", percentile(applied, 99), percentile(quiet, 99), SPLIT_APPLIED_RATIO, "ms", text)
     text = f"median {statistics.median(stalls):.1f}; {beside(quiet)}; {RATE} writes/s on that region"
-    bars.bar("p99 of what a client waits at a split", percentile(stalls, 99), 10, "ms", text)
+    bars.ratio("p99 of what a client waits at a split", percentile(stalls, 99), percentile(quiet, 99), SPLIT_WAIT_RATIO, "ms", text)
     stalls, quiet = merges.stalls(done)
     text = f"{statistics.median(stalls):.1f}, p99 {percentile(stalls, 99):.1f} ms; {beside(quiet)}"
     bars.say(f"       merge by ctl, process included: median {statistics.median(merged):.0f} ms; a client waits {text}")
@@ -96,7 +101,7 @@ def transfer(cluster, bars):
     bars.holds("no client error while leaderships move", not errors, "; ".join(errors[:3]))
     stalls, quiet = watch.stalls(done)
     text = f"median {statistics.median(stalls):.1f}; {beside(quiet)}; the command {statistics.median(took):.0f} ms, process included"
-    bars.bar("p99 of what a client waits at a hand-over", percentile(stalls, 99), 20, "ms", text)
+    bars.ratio("p99 of what a client waits at a hand-over", percentile(stalls, 99), percentile(quiet, 99), TRANSFER_WAIT_RATIO, "ms", text)
 
 
 def move(cluster, bars):

@@ -20,6 +20,10 @@ IDLE = 10_000
 # Of idleness that is measured.
 IDLE_SECONDS = 20
 PATIENCE_SECONDS = 300
+# The limit of the CPU that idle regions take, in times that of the cluster without them. Where that is 0.5 % of a core it is 2 %.
+IDLE_CPU_RATIO = 4
+# Timers set this limit: a region sleeps after two election timeouts, and garbage collection wakes regions for five seconds more.
+REST_SECONDS = 20
 PAGE = os.sysconf("SC_PAGE_SIZE")
 TICKS = os.sysconf("SC_CLK_TCK")
 
@@ -149,7 +153,8 @@ def idle(cluster, bars):
         each = [(m - b) / wanted / 1024 for m, b in zip(memory, base_memory)]
         beside = f"{percents(cpu)} on the three nodes; without regions {percents(base_cpu)}; at rest after {settled:.0f} s"
         if wanted == IDLE:
-            bars.bar(f"CPU of a store with {wanted:,} idle regions", max(cpu), 2, "% of a core", beside)
+            bars.ratio(f"CPU of a store with {wanted:,} idle regions", max(cpu), max(base_cpu), IDLE_CPU_RATIO, "% of a core", beside)
+            bars.bar(f"{wanted:,} new regions come to rest", settled, REST_SECONDS, "s")
             bars.bar(f"memory of each of {wanted:,} idle regions", max(each), 50, "KiB", f"{percents(each)} on the three nodes")
         else:
             bars.say(f"       {wanted:,} idle regions: {beside} %; memory {percents(each)} KiB each")

@@ -85,6 +85,9 @@ pub const COMMIT_MEMORY: Duration = Duration::from_secs(22);
 /// Between two regions that are asked for old locks. A region that sleeps is woken by that: with fifty a second few are
 /// awake at a time, and ten thousand take some minutes.
 const OLDER_PAUSE: Duration = Duration::from_millis(20);
+/// After so many of those regions (five seconds) the stores are asked again which regions sleep. Otherwise all that have
+/// fallen asleep or were split off since would be woken, one by one.
+const OLDER_LEG: usize = 256;
 
 /// How a client behaves; the defaults suit a gateway.
 #[derive(Clone, Debug)]
@@ -284,7 +287,7 @@ impl Client {
         // A lock asks its primary, and the primary of an async commit asks all its locks.
         let is_dropped = |key: &[u8]| dropped.iter().any(|keys| keys.contains(key));
         let needs_dropped = |lock: &wire::LockRecord| is_dropped(&lock.primary) || is_dropped(&lock.key);
-        self.finish_locks(range, sought, needs_dropped, &[], Duration::ZERO).await
+        self.finish_locks(range, sought, needs_dropped, &[], (Duration::ZERO, usize::MAX)).await.map(drop)
     }
 
     /// Waits until no lock of a transaction that began before `safe_point` is left anywhere, and gets those of finished and dead
@@ -293,9 +296,13 @@ impl Client {
     pub async fn finish_older(&self, safe_point: Timestamp) -> Result<(), Error> {
         let all = KeyRange::new(keyspace::keyspace_range(keyspace::PD_KEYSPACE).end, Bytes::new());
         let older = wire::FindLocksRequest { started_before: safe_point.0, ..Default::default() };
-        let clear = self.sleepers_clear_of(safe_point).await?;
-        tracing::debug!(%safe_point, sleepers = clear.len(), "old locks are looked for, but for sleepers that have none");
-        self.finish_locks(&all, older, |_| true, &clear, OLDER_PAUSE).await
+        let mut rest = Some(all);
+        while let Some(range) = rest {
+            let clear = self.sleepers_clear_of(safe_point).await?;
+            tracing::debug!(%safe_point, sleepers = clear.len(), "old locks are looked for, but for sleepers that have none");
+            rest = self.finish_locks(&range, older.clone(), |_| true, &clear, (OLDER_PAUSE, OLDER_LEG)).await?;
+        }
+        Ok(())
     }
 
     /// The oldest timestamp that a transaction of this client reads or writes at.
@@ -304,19 +311,19 @@ impl Client {
     }
 
     /// Until no lock of those that `sought` describes and `matters` accepts stands in `range`, which is looked through with pauses, but for the ranges
-    /// that are `clear` of them, in key order.
+    /// that are `clear` of them, in key order. Stops after `parts` parts, and then returns the rest of the range.
     async fn finish_locks(
         &self,
         range: &KeyRange,
         sought: wire::FindLocksRequest,
         matters: impl Fn(&wire::LockRecord) -> bool,
         clear: &[KeyRange],
-        pause: Duration,
-    ) -> Result<(), Error> {
+        (pause, mut parts): (Duration, usize),
+    ) -> Result<Option<KeyRange>, Error> {
         let (mut rest, mut wait) = (range.clone(), resolver::LockWait::on_range());
-        loop {
+        while parts > 0 {
             match sleepers::behind(clear, &rest.start) {
-                Some(behind) if sleepers::is_beyond(&behind, range) => return Ok(()),
+                Some(behind) if sleepers::is_beyond(&behind, range) => return Ok(None),
                 Some(behind) => rest.start = behind,
                 None => {}
             }
@@ -348,13 +355,14 @@ impl Client {
             }
             let next = if found.resume_key.is_empty() { part.end } else { found.resume_key };
             if sleepers::is_beyond(&next, range) {
-                return Ok(());
+                return Ok(None);
             }
-            rest.start = next;
+            (rest.start, parts) = (next, parts - 1);
             if !pause.is_zero() {
                 self.inner.clock.sleep(pause).await;
             }
         }
+        Ok(Some(rest))
     }
 
     /// Drops every version and lock in `range`, region by region, outside of any transaction. Only for key
