@@ -21,6 +21,10 @@ use crate::{Error, Job, JobKind, error::Refusal};
 /// awake at a time, and ten thousand take some minutes.
 const OLDER_PAUSE: Duration = Duration::from_millis(20);
 
+/// After so many of those regions (five seconds) the stores are asked again which regions sleep. Otherwise all that have
+/// fallen asleep or were split off since would be woken, one by one.
+const PAGES_PER_SLEEPER_LIST: usize = 256;
+
 /// A pass over the locks of a range.
 struct LockScan<F> {
     /// What is not known to be free of such locks yet.
@@ -58,23 +62,31 @@ impl Client {
 
     /// Waits until no lock of a transaction that began before `safe_point` is left anywhere, and gets those of finished and dead
     /// ones out of the way. `safe_point` must be durable at PD, and refused by every store that has not just taken over.
-    /// Regions that sleep without such locks sleep on. Fails when PD does not list the stores.
-    pub async fn finish_older(&self, safe_point: Timestamp) -> Result<(), Error> {
+    /// Regions that sleep without such locks sleep on.
+    pub async fn finish_older(&self, safe_point: Timestamp) {
         let all = KeyRange::new(keyspace::keyspace_range(keyspace::PD_KEYSPACE).end, Bytes::new());
         let older = FindLocksRequest { started_before: safe_point.0, ..Default::default() };
-        let clear = self.sleepers_clear_of(safe_point).await?;
-        tracing::debug!(%safe_point, sleepers = clear.len(), "old locks are looked for, but for sleepers that have none");
         let job = self.jobs().start(JobKind::OldLocks, Bytes::new(), 0);
         let mut scan = LockScan::new(all, older, |_: &LockRecord| true);
-        while sleepers::behind(&clear, &scan.rest.start).is_none_or(|behind| scan.move_to(behind)) {
-            let has_more = self.finish_page(&mut scan, &job).await;
-            job.advance(1);
-            if !has_more {
-                break;
+        'pass: loop {
+            let clear = match self.sleepers_clear_of(safe_point).await {
+                Ok(clear) => clear,
+                Err(error) => {
+                    job.retry_after(error).await;
+                    continue;
+                }
+            };
+            tracing::debug!(%safe_point, sleepers = clear.len(), "old locks are looked for, but for sleepers that have none");
+            for _ in 0..PAGES_PER_SLEEPER_LIST {
+                let has_awake = sleepers::behind(&clear, &scan.rest.start).is_none_or(|behind| scan.move_to(behind));
+                if !has_awake || !self.finish_page(&mut scan, &job).await {
+                    break 'pass;
+                }
+                job.advance(1);
+                self.inner.clock.sleep(OLDER_PAUSE).await;
             }
-            self.inner.clock.sleep(OLDER_PAUSE).await;
         }
-        job.end(Ok(()))
+        job.succeed();
     }
 
     /// Ends the locks of the scan's next page. Returns whether another page follows.

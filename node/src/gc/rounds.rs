@@ -45,13 +45,6 @@ impl Rounds {
     /// Ends all locks of transactions that began below; whether none is left.
     async fn end_locks(&self, safe_point: Timestamp) -> bool {
         let ending = std::pin::pin!(self.client.finish_older(safe_point));
-        match select(ending, self.clock.sleep(PATIENCE)).await {
-            Either::Left((Ok(()), _)) => true,
-            Either::Left((Err(error), _)) => {
-                tracing::info!(%safe_point, %error, "locks below the GC safe point could not be ended yet");
-                false
-            }
-            Either::Right(_) => false,
-        }
+        matches!(select(ending, self.clock.sleep(PATIENCE)).await, Either::Left(_))
     }
 }
