@@ -53,6 +53,9 @@ const MISSES_FOR_A_FILL: u64 = 32;
 /// A read prunes only tombstones that are so much older than itself: the statements that run beside it can still use the segment.
 const TOMBSTONE_LIFETIME_MS: u64 = 1000;
 
+/// Segments beyond a gap in which a scan looks for pruned tombstones.
+const SEGMENTS_AHEAD: usize = 4;
+
 /// Bounds of a store's row cache.
 #[derive(Clone, Copy, Debug)]
 pub struct RowCacheLimits {
@@ -194,6 +197,19 @@ impl RowCache {
     ) -> ScanStop {
         let segment = if reverse { self.reaching(&rest.end) } else { self.holding(&rest.start) };
         segment.map_or(ScanStop::Gap, |segment| segment.scan(rest, (ts, self.pruning(ts)), reverse, accept))
+    }
+
+    /// After [`ScanStop::Gap`]: a key inside of `rest` at which the scan should come back from the row store, because the cache has
+    /// pruned tombstones there.
+    pub fn end_of_gap(&self, rest: &KeyRange, ts: Timestamp, reverse: bool) -> Option<Bytes> {
+        let inside = |(_, segment): (&Start, &Segment)| {
+            segment.first_pruned(ts, reverse).filter(|key| **key > rest.start && rest.contains(key)).cloned()
+        };
+        if !reverse {
+            return self.segments.range::<[u8], _>(from(&rest.start)).take(SEGMENTS_AHEAD).find_map(inside);
+        }
+        let upper = if rest.end.is_empty() { Bound::Unbounded } else { Bound::Excluded(&rest.end[..]) };
+        self.segments.range::<[u8], _>((Bound::Unbounded, upper)).rev().take(SEGMENTS_AHEAD).find_map(inside)
     }
 
     /// Removes the tombstones that are old for a read at `read_ts` from the segment that holds `key`, if it has many.

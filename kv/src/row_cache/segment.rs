@@ -128,6 +128,8 @@ pub struct Segment {
     records: Vec<u8>,
     /// The newest deletion whose tombstone was pruned; zero before the first. An older read cannot use the segment.
     horizon: Timestamp,
+    /// The lowest and the highest key whose tombstone was pruned.
+    pruned: Option<Box<(Bytes, Bytes)>>,
     was_used: AtomicBool,
 }
 
@@ -192,7 +194,7 @@ impl Segment {
         range.end = rest.unwrap_or(range.end);
         rows.retain(|row| range.contains(row.key(&records)));
         let (heads, horizon, was_used) = (Vec::new(), Timestamp::ZERO, true.into());
-        let mut segment = Segment { range, rows, heads, shared: 0, records, horizon, was_used };
+        let mut segment = Segment { range, rows, heads, shared: 0, records, horizon, pruned: None, was_used };
         segment.records.shrink_to_fit();
         segment.abbreviate();
         locks.iter().for_each(|lock| segment.lock(&lock.key));
@@ -219,6 +221,7 @@ impl Segment {
     pub(super) fn truncate(&mut self, end: &[u8]) {
         self.rows.truncate(self.find(end).unwrap_or_else(|at| at));
         self.range.end = Bytes::copy_from_slice(end);
+        self.pruned.take_if(|pruned| *pruned.1 >= *end);
         self.repack(|_| 0);
         self.abbreviate();
     }
@@ -237,10 +240,24 @@ impl Segment {
         if tombstones().count() < least_rows {
             return;
         }
+        let key_of = |row: &Row| Bytes::copy_from_slice(row.key(&self.records));
+        let keys = tombstones().next().map(key_of).zip(tombstones().next_back().map(key_of));
         self.horizon = tombstones().map(|row| row.commit_ts).fold(self.horizon, Timestamp::max);
+        self.note_pruned(keys);
         self.rows.retain(|row| !row.is_tombstone_before(before));
         self.repack(|_| 0);
         self.abbreviate();
+    }
+
+    fn note_pruned(&mut self, keys: Option<(Bytes, Bytes)>) {
+        let all = self.pruned.take().map(|known| *known).into_iter().chain(keys);
+        self.pruned = all.reduce(|(a, b), (c, d)| (a.min(c), b.max(d))).map(Box::new);
+    }
+
+    /// The first pruned key in the direction of a scan at `ts`, if that scan can use the segment.
+    pub(super) fn first_pruned(&self, ts: Timestamp, reverse: bool) -> Option<&Bytes> {
+        let (lowest, highest) = self.pruned.as_deref().filter(|_| ts >= self.horizon)?;
+        Some(if reverse { highest } else { lowest })
     }
 
     /// Whether it has no row and ends where `next` begins.
@@ -251,6 +268,7 @@ impl Segment {
     /// Takes over the range of a segment for which [`Segment::is_empty_before`] holds.
     pub(super) fn absorb(&mut self, empty: Segment) {
         (self.range.start, self.horizon) = (empty.range.start, self.horizon.max(empty.horizon));
+        self.note_pruned(empty.pruned.map(|keys| *keys));
         self.abbreviate();
     }
 

@@ -168,4 +168,13 @@ fn finished_jobs_shrink_to_one_segment_that_older_reads_do_not_use() {
     }
     assert_eq!((found, cache.segments.len()), (vec![key(last).to_vec()], 1));
     assert_eq!(cache.scan(&mut queue.clone(), at(4), false, |_, _| true), ScanStop::Gap);
+    let all = KeyRange::default();
+    assert_eq!(cache.scan(&mut all.clone(), at(9), false, |_, _| true), ScanStop::Gap);
+    assert_eq!(
+        cache.end_of_gap(&all, at(9), false),
+        Some(key(0)),
+        "a scan leaves the row store before the finished jobs"
+    );
+    assert_eq!(cache.end_of_gap(&all, at(9), true), Some(key(last - 1)));
+    assert_eq!((cache.end_of_gap(&all, at(4), false), cache.end_of_gap(&queue, at(9), false)), (None, None));
 }

@@ -205,7 +205,10 @@ impl Call<'_> {
                 }
                 (_, _) if pages.is_full() => continue,
                 (_, None) => return Ok(None),
-                (ScanStop::Gap, Some(snapshot)) => return self.scan_row_store(rest, pages, snapshot).map(Some),
+                (ScanStop::Gap, Some(snapshot)) => match self.scan_gap(rest, pages, snapshot)? {
+                    None => continue,
+                    end => return Ok(end),
+                },
                 (ScanStop::Unknown(key), Some(snapshot)) => (key, snapshot),
             };
             match self.reader(snapshot).read(&key, read_ts, &pages.seen)? {
@@ -215,6 +218,28 @@ impl Call<'_> {
             *pages.position(rest) = if reverse { key } else { codec::behind_versions(&key).into() };
         }
         Ok(Some(PageEnd::Done))
+    }
+
+    /// Reads from the row store where the cache has a gap. `None`: `rest` has shrunk by the gap, and the cache goes on.
+    fn scan_gap(
+        &self,
+        rest: &mut KeyRange,
+        pages: &mut Pages,
+        snapshot: &RegionSnapshot,
+    ) -> Result<Option<PageEnd>, Fault> {
+        let ScanSpec { read_ts, reverse, .. } = pages.spec;
+        let border = pages.uses_cache.then(|| self.inner.caches.rows.read().end_of_gap(rest, read_ts, reverse));
+        let Some(border) = border.flatten() else { return self.scan_row_store(rest, pages, snapshot).map(Some) };
+        let gap = match reverse {
+            true => KeyRange::new(border.clone(), rest.end.clone()),
+            false => KeyRange::new(rest.start.clone(), border.clone()),
+        };
+        let end = self.scan_row_store(&gap, pages, snapshot)?;
+        if !matches!(end, PageEnd::Done) {
+            return Ok(Some(end));
+        }
+        *pages.position(rest) = border;
+        Ok(None)
     }
 
     /// The rest of a page from the row store. A short page fills the row cache.

@@ -15,6 +15,7 @@ mod membership;
 mod memory;
 mod metrics;
 mod observed;
+mod overload;
 mod past;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod placement;

@@ -10,8 +10,8 @@ use catalog::{
 };
 use pg::CastContext;
 use sqlparser::ast::{
-    BinaryOperator, CastKind, DataType, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, UnaryOperator,
-    Value,
+    BinaryOperator, CaseWhen, CastKind, DataType, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident,
+    UnaryOperator, Value,
 };
 
 use super::{Env, Function, Scalar};
@@ -176,8 +176,32 @@ impl<'a> Compiler<'a> {
                 self.cast(expr, to)
             }
             Expr::Function(function) => self.function(function),
+            // Constant folding leaves out the errors of branches that are never taken: the executor knows which.
+            Expr::Case { operand: None, conditions, else_result: Some(otherwise), .. } => {
+                self.case(conditions, otherwise).map_err(|_| Refusal::Unknown)
+            }
             _ => Err(Refusal::Unknown),
         }
+    }
+
+    /// CASE WHEN whose branches all have one type, so that no rule has to choose a common one.
+    fn case(&mut self, conditions: &[CaseWhen], otherwise: &Expr) -> Compiled {
+        let mut branches = Vec::with_capacity(conditions.len());
+        for CaseWhen { condition, result } in conditions {
+            let condition = self.operand(condition)?;
+            branches.push((*self.condition(condition)?, self.operand(result)?));
+        }
+        let Typed { mut scalar, column_type } = self.operand(otherwise)?;
+        let is_uniform = branches.iter().all(|(_, result)| result.column_type == column_type);
+        if !is_uniform || column_type.pg_type == PgType::Unknown || branches.len() > MAX_DEPTH - self.depth {
+            return Err(Refusal::Unknown);
+        }
+        for (condition, result) in branches.into_iter().rev() {
+            scalar = Scalar::Case(Box::new([condition, result.scalar, scalar]));
+        }
+        // PostgreSQL computes an operator over parameters at planning, and so raises its error in any branch.
+        let has_constant_call = scalar.any(&mut |part| matches!(part, Scalar::Call(..)) && part.is_constant());
+        if has_constant_call || self.draws.is_some() { Err(Refusal::Unknown) } else { Ok(typed(scalar, column_type)) }
     }
 
     /// IS NULL gives a parameter no type.

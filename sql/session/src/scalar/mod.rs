@@ -5,7 +5,7 @@
 //!                          └── function: `pg` chooses and computes each operator and cast
 //! ```
 //!
-//! The compiler admits literals, parameters, columns, arithmetic, comparisons, AND, OR, NOT, IS NULL, casts and CURRENT_TIMESTAMP.
+//! The compiler admits literals, parameters, columns, arithmetic, comparisons, AND, OR, NOT, IS NULL, CASE WHEN, casts and CURRENT_TIMESTAMP.
 //! It refuses other expressions, and the statement goes to the executor.
 
 mod compile;
@@ -50,6 +50,8 @@ pub enum Scalar {
     Not(Box<Scalar>),
     /// IS NULL
     IsNull(Box<Scalar>),
+    /// CASE WHEN: a condition, the value where it is true, and the value elsewhere.
+    Case(Box<[Scalar; 3]>),
     /// What else PostgreSQL has.
     General(Arc<Expression>),
 }
@@ -97,6 +99,7 @@ impl Scalar {
             Scalar::Or(left, right) => connect(left, right, true, env)?,
             Scalar::Not(input) => input.truth(env)?.map_or(Datum::Null, |truth| Datum::Bool(!truth)),
             Scalar::IsNull(input) => Datum::Bool(input.eval(env)?.is_null()),
+            Scalar::Case(parts) => parts[if parts[0].truth(env)? == Some(true) { 1 } else { 2 }].eval(env)?,
             Scalar::General(expression) if env.settings.now_us == env.now_us => {
                 expression.eval(env.row, env.settings)?
             }
@@ -118,6 +121,7 @@ impl Scalar {
         test(self)
             || match self {
                 Scalar::Call(_, arguments) => arguments.iter().any(|argument| argument.any(test)),
+                Scalar::Case(parts) => parts.iter().any(|part| part.any(test)),
                 Scalar::Fit(input, _) | Scalar::Not(input) | Scalar::IsNull(input) => input.any(test),
                 Scalar::And(left, right) | Scalar::Or(left, right) => left.any(test) || right.any(test),
                 Scalar::Literal(_)
