@@ -298,6 +298,11 @@ impl Cluster {
         self.dir.path()
     }
 
+    /// Gives a node of [`Cluster::launch_in_zones`] another zone for its next start.
+    pub fn set_zone(&mut self, index: usize, zone: &str) {
+        self.zones[index] = zone.into();
+    }
+
     /// Starts the process of a node that does not run.
     pub fn start(&mut self, index: usize) {
         let join: Vec<_> = self.nodes[..self.founders].iter().map(Node::address).collect();

@@ -47,10 +47,7 @@ mod write;
 use std::{
     future::Future,
     pin::pin,
-    sync::{
-        Arc, OnceLock,
-        atomic::{AtomicUsize, Ordering},
-    },
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
@@ -85,8 +82,6 @@ use safe_point::SafePoint;
 use throttle::Throttle;
 use turns::Turns;
 
-/// Requests under way at once: what is beyond waits at the client, not in this store's memory.
-const MAX_IN_FLIGHT: usize = 10_000;
 /// Before a client that found the store full should come back.
 const BUSY_BACKOFF_MS: u64 = 20;
 /// How long a request waits here for a leader or for a merge's end: several times what either takes when all is well. A
@@ -125,7 +120,6 @@ struct Inner {
     rows: Arc<Rows>,
     concurrency: Arc<Concurrency>,
     callers: Arc<Callers>,
-    in_flight: AtomicUsize,
     past: PastReads,
     throttle: Throttle,
     plant: Plant,
@@ -173,7 +167,6 @@ impl Service {
             rows,
             concurrency: Arc::default(),
             callers: Arc::default(),
-            in_flight: AtomicUsize::new(0),
             past: PastReads::default(),
             throttle: Throttle::default(),
             plant: Plant::default(),
@@ -259,8 +252,8 @@ impl Service {
     /// Answers one request. The future may be dropped at any time; a write may then have been carried out or not.
     pub async fn call(&self, request: KvRequest) -> Reply {
         let header = request.header.unwrap_or_default();
-        let answer = match self.inner.admit() {
-            Some(_admitted) => match request.body {
+        let answer = match self.inner.throttle.admit() {
+            Some(_permit) => match request.body {
                 Some(body) => self.inner.answer(&header, body).await,
                 None => Err(RegionError { kind: None, message: "a request without a body".into() }),
             },
@@ -273,22 +266,7 @@ impl Service {
     }
 }
 
-/// One of the `MAX_IN_FLIGHT` places.
-struct Admitted<'a>(&'a AtomicUsize);
-
-impl Drop for Admitted<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
 impl Inner {
-    fn admit(&self) -> Option<Admitted<'_>> {
-        let before = self.in_flight.fetch_add(1, Ordering::Relaxed);
-        let admitted = Admitted(&self.in_flight);
-        (before < MAX_IN_FLIGHT).then_some(admitted)
-    }
-
     async fn answer(&self, header: &RequestHeader, body: Body) -> Result<Reply, RegionError> {
         let limit = match header.deadline_ms {
             0 => DEFAULT_DEADLINE,

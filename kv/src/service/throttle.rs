@@ -1,7 +1,7 @@
-//! Makes writes wait before they take their latches: the driver of `flow_control.rs`.
+//! Bounds the load of a store: counts the requests under way, and makes writes wait as `flow_control.rs` says.
 
 use std::{
-    sync::atomic::{AtomicU64, Ordering},
+    sync::atomic::{AtomicU64, AtomicUsize, Ordering},
     time::Duration,
 };
 
@@ -10,14 +10,35 @@ use parking_lot::Mutex;
 use super::{Call, Service};
 use crate::flow_control::{FlowControl, LARGE_WRITE_BYTES};
 
+/// Requests under way at once: what is beyond waits at the client, not in this store's memory.
+const MAX_IN_FLIGHT: usize = 10_000;
 /// Timers cannot wait less. A shorter delay stays in its queue, and a later write pays it.
 const LEAST_DELAY: Duration = Duration::from_millis(1);
 
-/// The flow control of a store, and what it has cost.
+/// The requests under way on a store, and its flow control.
 #[derive(Default)]
 pub(super) struct Throttle {
     control: Mutex<FlowControl>,
     delayed_ms: AtomicU64,
+    in_flight: AtomicUsize,
+}
+
+/// One of the `MAX_IN_FLIGHT` places.
+pub(super) struct RequestPermit<'a>(&'a AtomicUsize);
+
+impl Drop for RequestPermit<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl Throttle {
+    /// `None` when too many requests are under way.
+    pub(super) fn admit(&self) -> Option<RequestPermit<'_>> {
+        let before = self.in_flight.fetch_add(1, Ordering::Relaxed);
+        let permit = RequestPermit(&self.in_flight);
+        (before < MAX_IN_FLIGHT).then_some(permit)
+    }
 }
 
 impl Service {

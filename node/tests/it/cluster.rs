@@ -60,6 +60,29 @@ async fn three_nodes_found_a_cluster_and_serve_transactions_over_its_regions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_commit_with_a_spare_timestamp_follows_all_that_pd_has_issued() {
+    let hosts = three(&Net::default()).await;
+    ready(&hosts[0]).await;
+    write(&hosts[0], 0, "the leaders know their reads").await.expect("commits");
+    let mut rows = 1..;
+    for _ in 0..10 {
+        wait_for("a node that is not PD has a spare timestamp", async || {
+            let Some(pd) = pd_of(&hosts) else { return false };
+            let (client, row) = (hosts[(pd + 1) % 3].node.client(), rows.next().expect("endless"));
+            let before = client.timestamp().await.expect("PD answers");
+            let Some(txn) = client.begin_with_spare_timestamp() else { return false };
+            let issued = hosts[pd].node.client().timestamp().await.expect("PD answers");
+            assert!(before < txn.start_ts() && txn.start_ts() < issued);
+            txn.put(key(100, row), Bytes::from_static(b"one")).expect("it is open");
+            let options = CommitOptions { floor: kv::Floor::StartTs, max_commit_ts: None };
+            assert!(txn.commit(options).await.expect("commits") > issued);
+            true
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn timestamps_grow_over_every_node_and_over_the_loss_of_pd() {
     let net = Net::default();
     let mut hosts = three(&net).await;

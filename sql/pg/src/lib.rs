@@ -101,7 +101,7 @@ pub use query::{
     statement::{Column, RowCheck, Rows, Statement},
     system,
 };
-pub use routine::{CALL_STACK_BYTES, user_function_calls};
+pub use routine::{CALL_STACK_BYTES, clear_function_cache, user_function_calls};
 pub use routine::{
     triggers,
     triggers::{DeferrableTrigger, Event, Operation, Timing, Trigger},

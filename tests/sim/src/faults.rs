@@ -87,6 +87,8 @@ pub enum Fault {
     /// A node stands still or is cut off for so long that changes of the schema no longer wait for its gateway, and have been made
     /// before it is back.
     Absence,
+    /// A node runs for a tenth of the time, in short bursts, as on a machine whose cores are taken.
+    Starvation,
 }
 
 /// What every cluster must stand.
@@ -136,6 +138,13 @@ pub const ABSENCES: &[Fault] = &[
     Fault::ClockJump,
 ];
 
+/// Nodes that are short of CPU; and a few faults besides.
+#[cfg(feature = "sql")]
+pub const OVERLOAD: &[Fault] =
+    &[Fault::Starvation, Fault::Starvation, Fault::Starvation, Fault::SlowDisk, Fault::Crash];
+
+/// A starved node stands still for up to this at a time: from a few time slices to most of an election timeout.
+const STARVED_PAUSE_MAX: Duration = Duration::from_millis(800);
 /// Quiet time between two faults: shorter than an election, up to long enough for calm work.
 const QUIET_MIN: Duration = Duration::from_millis(50);
 const QUIET_MAX: Duration = Duration::from_millis(1500);
@@ -243,6 +252,7 @@ impl Nemesis {
                 self.world.pause(node, lasts);
                 self.wait(lasts).await;
             }
+            Fault::Starvation => self.starve(node, lasts * 4).await,
             Fault::Exile => self.exile(node, EXILE_MIN..EXILE_MAX).await,
             Fault::LongExile => self.exile(node, EXILE_MAX..LONG_EXILE_MAX).await,
             Fault::Absence => self.absence(node).await,
@@ -288,6 +298,16 @@ impl Nemesis {
         }
         self.wait(lasts).await;
         self.network.heal();
+    }
+
+    async fn starve(&mut self, node: NodeIndex, lasts: Duration) {
+        self.world.count("starvations", 1);
+        let (until, longest) = (self.world.now() + lasts, self.rng.random_range(LASTS_MIN..STARVED_PAUSE_MAX));
+        while self.world.now() < until {
+            let pause = self.rng.random_range(longest / 2..longest);
+            self.world.pause(node, pause);
+            self.wait(pause + pause / 9).await;
+        }
     }
 
     async fn exile(&mut self, node: NodeIndex, lasts: std::ops::Range<Duration>) {

@@ -122,6 +122,9 @@ pub enum Kind {
     /// Gateways in three zones, whose PD follows placement policies that change.
     #[cfg(feature = "sql")]
     Placement,
+    /// [`Kind::SqlRegister`] on nodes that are short of CPU.
+    #[cfg(feature = "sql")]
+    Starved,
 }
 
 /// All that this build has.
@@ -159,6 +162,8 @@ pub const KINDS: &[Kind] = &[
     Kind::Warehouse,
     #[cfg(feature = "sql")]
     Kind::Placement,
+    #[cfg(feature = "sql")]
+    Kind::Starved,
 ];
 
 impl Kind {
@@ -182,6 +187,8 @@ impl Kind {
             | Kind::Placement => ([faults::USUAL, &[Fault::Exile]].concat(), LONG_TORMENT),
             #[cfg(feature = "sql")]
             Kind::Warehouse => (faults::USUAL.to_vec(), TORMENT),
+            #[cfg(feature = "sql")]
+            Kind::Starved => (faults::OVERLOAD.to_vec(), TORMENT),
             #[cfg(feature = "sql")]
             Kind::Advisory => ([faults::USUAL, &[Fault::LongExile; 3]].concat(), LONG_TORMENT),
             #[cfg(feature = "sql")]
@@ -275,7 +282,7 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
             perform(kind, world.clone(), nodes, Arc::new(Bank::default()))
         }
         #[cfg(feature = "sql")]
-        Kind::SqlRegister => perform(kind, world.clone(), gateways(&world), sql::checked::<Register>()),
+        Kind::SqlRegister | Kind::Starved => perform(kind, world.clone(), gateways(&world), sql::checked::<Register>()),
         #[cfg(feature = "sql")]
         Kind::SqlBank => perform(kind, world.clone(), gateways(&world), sql::checked::<Bank>()),
         #[cfg(feature = "sql")]

@@ -37,6 +37,18 @@ async fn a_statement_that_wants_too_much_gets_53200() {
 }
 
 #[tokio::test]
+async fn a_session_does_not_keep_the_constants_of_its_do_blocks() {
+    let cluster = Cluster::launch_with(1, &["--memory", "512MiB"], false);
+    cluster.wait_ready().await;
+    let node = &cluster.nodes()[0];
+    let client = node.connect().await.unwrap();
+    for length in 9_000_000..9_000_030 {
+        rows(&client, &format!("DO $$ DECLARE a text; BEGIN a := repeat('x', {length}); END $$")).await;
+    }
+    assert!(mib(node, "RssAnon:") <= 300, "{} MiB", mib(node, "RssAnon:"));
+}
+
+#[tokio::test]
 async fn rows_beyond_the_memory_stream_or_spill() {
     let cluster = Cluster::launch_with(1, &["--memory", "512MiB"], false);
     cluster.wait_ready().await;

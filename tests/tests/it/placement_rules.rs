@@ -168,3 +168,25 @@ async fn impossible_rules_are_refused(client: &Client) {
         assert_eq!(refusal(client, sql).await, "42501", "{sql}");
     }
 }
+
+#[tokio::test]
+async fn policies_whose_zone_is_gone_can_be_mended_step_by_step() {
+    let (mut cluster, client) = start(&["a"]).await;
+    rows(&client, "ALTER SYSTEM SET constraints = 'zone=a'; ALTER SYSTEM SET leader_preference = 'zone=a'").await;
+    rows(&client, "CREATE TABLE t (id int) WITH (leader_preference = 'zone=a')").await;
+    cluster.kill(0);
+    cluster.set_zone(0, "b");
+    cluster.start(0);
+    cluster.wait_ready().await;
+    let client = cluster.nodes()[0].connect().await.expect("the cluster is ready");
+    wait::until("PD knows the new zone", MOVE_LIMIT, || async {
+        ensure!(rows(&client, "SELECT labels FROM flaredb.stores").await == "zone=b");
+        Ok(())
+    })
+    .await;
+    assert_eq!(refusal(&client, "ALTER SYSTEM SET constraints = 'zone=x'").await, "22023");
+    rows(&client, "ALTER TABLE t SET (leader_preference = 'zone=b')").await;
+    rows(&client, "ALTER SYSTEM RESET leader_preference").await;
+    rows(&client, "ALTER SYSTEM SET constraints = 'zone=b'").await;
+    placed(&client, "r.table_name = 't'", "b|b").await;
+}

@@ -41,7 +41,8 @@ thread_local! {
     static GENERATION: Cell<u64> = const { Cell::new(0) };
 }
 
-pub(super) fn clear() {
+/// Drops the compiled functions and analysed statements of the calling thread. Calls under way keep theirs.
+pub fn clear_function_cache() {
     drop(RECENT.take());
 }
 

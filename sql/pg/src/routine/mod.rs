@@ -18,6 +18,7 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_plpgsql::TriggerCall;
 use rupg_types::Value;
 
+pub use cache::clear_function_cache;
 pub use stack::{CALL_STACK_BYTES, user_function_calls};
 
 use self::{frame::Frame, plpgsql::Interpreter, stack::StackGuard};

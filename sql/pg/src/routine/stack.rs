@@ -53,7 +53,7 @@ impl Drop for StackGuard {
         CALLS.set(self.outer);
         if !self.has_returned {
             // The interpreter's call stacks are part of the cache.
-            super::cache::clear();
+            super::cache::clear_function_cache();
         }
     }
 }

@@ -16,7 +16,8 @@ use crate::gateway::Gateway;
 
 /// Checks what a statement has changed since `before`. 22023 for a policy that the stores cannot satisfy, 54000 for too many rules.
 ///
-/// A table that only inherits its policy is not checked: CREATE TABLE works while stores are missing.
+/// A table that only inherits its policy is not checked: CREATE TABLE works while stores are missing. Of a policy that could not be
+/// satisfied before, only the changed parameters are checked, so it can be mended one parameter at a time.
 pub async fn check(gateway: &Gateway, before: &CatalogSnapshot, pending: &Pending, database: u32) -> SqlResult<()> {
     let is_new_default = before.roles().placement != pending.catalog.roles().placement;
     let changed = pending.tables_since(before).filter(|table| is_placed_anew(before, table));
@@ -25,25 +26,32 @@ pub async fn check(gateway: &Gateway, before: &CatalogSnapshot, pending: &Pendin
     if changed.is_empty() && !is_new_default {
         return Ok(());
     }
-    let all = pending.changes.stored(database).applied_to(&gateway.known_catalog());
+    let committed = gateway.known_catalog();
+    let all = pending.changes.stored(database).applied_to(&committed);
     if all.placement_rules()?.encoded_len() > RULES_BYTES_MAX {
         let message = format!("the placement rules of all tables would take more than {RULES_BYTES_MAX} bytes");
         return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
     }
-    let default = all.default_policy()?;
-    let mut policies = Vec::from_iter(is_new_default.then(|| ("the cluster".to_owned(), default.clone())));
+    let (old_default, default) = (before.default_policy()?, all.default_policy()?);
+    // Whose policy, what it was, and what it becomes.
+    let mut policies =
+        Vec::from_iter(is_new_default.then(|| ("the cluster".to_owned(), old_default.clone(), default.clone())));
     let tables = if is_new_default { all.tables().filter(|table| table.has_placement()).collect() } else { changed };
     for table in tables {
-        policies.extend(all.policy_of(table.id, &default)?.map(|policy| (format!("table \"{}\"", table.name), policy)));
+        let earlier = if before.by_id(table.id).is_some() { before } else { &*committed };
+        let old = earlier.policy_of(table.id, &old_default)?.unwrap_or_else(|| old_default.clone());
+        policies.extend(all.policy_of(table.id, &default)?.map(|new| (format!("table \"{}\"", table.name), old, new)));
     }
-    let system = system_policy(&default, policies.iter().map(|(_, policy)| policy));
+    let system = system_policy(&default, policies.iter().map(|(_, _, new)| new));
     if system != default {
-        policies.push(("the system tables, which have as many replicas as any table".to_owned(), system));
+        let old = system_policy(&old_default, policies.iter().map(|(_, old, _)| old));
+        policies.push(("the system tables, which have as many replicas as any table".to_owned(), old, system));
     }
     let stores = gateway.config().pd.stores().await?.into_iter().filter_map(|status| status.store);
     let stays = |store: &Store| !matches!(store.state(), StoreState::Down | StoreState::Draining | StoreState::Removed);
     let stores = Vec::from_iter(stores.filter(stays));
-    let Some((subject, reason)) = policies.iter().find_map(|(name, policy)| Some((name, obstacle(policy, &stores)?)))
+    let Some((subject, reason)) =
+        policies.iter().find_map(|(name, old, new)| Some((name, new_obstacle(old, new, &stores)?)))
     else {
         return Ok(());
     };
@@ -56,6 +64,22 @@ fn is_placed_anew(before: &CatalogSnapshot, table: &Table) -> bool {
     before.by_id(table.id).is_none_or(|old| {
         old.family.parents != table.family.parents || !old.placement_parameters().eq(table.placement_parameters())
     })
+}
+
+/// Why the stores cannot satisfy the change of a policy.
+fn new_obstacle(old: &PlacementPolicy, new: &PlacementPolicy, stores: &[Store]) -> Option<String> {
+    fn if_changed<T: PartialEq + Clone + Default>(old: &T, new: &T) -> T {
+        if old == new { T::default() } else { new.clone() }
+    }
+    if obstacle(old, stores).is_none() {
+        return obstacle(new, stores);
+    }
+    let changed = PlacementPolicy {
+        replicas: if_changed(&old.replicas, &new.replicas),
+        constraints: if_changed(&old.constraints, &new.constraints),
+        leader_preference: if_changed(&old.leader_preference, &new.leader_preference),
+    };
+    obstacle(&changed, stores)
 }
 
 /// Why the stores cannot satisfy a policy.

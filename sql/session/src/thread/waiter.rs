@@ -14,6 +14,7 @@ use std::{
 use catalog::error::{SqlError, SqlResult};
 use futures::{future::BoxFuture, task::AtomicWaker};
 use parking_lot::{Condvar, Mutex};
+use table::memory::thread_bytes;
 
 use super::admission::{end_slice, reset_usage};
 
@@ -27,6 +28,10 @@ const MAX_DOUBLINGS: u32 = 6;
 /// The time for a thread that holds compiled functions.
 const IDLE_TIMEOUT_WITH_FUNCTIONS: Duration = Duration::from_secs(60);
 
+/// A thread that has grown by so many bytes drops its compiled functions between two statements. Their cache counts entries and not
+/// bytes, and one folded constant may have megabytes.
+const MAX_GROWTH_BYTES: i64 = 32 << 20;
+
 /// A future with its output sent elsewhere.
 pub(super) type Job = BoxFuture<'static, ()>;
 
@@ -35,6 +40,8 @@ thread_local! {
     static CURRENT: OnceCell<(Arc<Waiter>, Waker)> = const { OnceCell::new() };
     /// ReadyForQuery messages since the session last needed this thread.
     static UNUSED_ROUNDS: Cell<u32> = const { Cell::new(0) };
+    /// The least that the thread has held at a ReadyForQuery since it last dropped its compiled functions, in bytes.
+    static LEAST_BYTES: Cell<i64> = const { Cell::new(0) };
 }
 
 /// Where a job is.
@@ -187,5 +194,12 @@ pub(super) fn retain_thread() -> bool {
 /// No statement runs, so the session may leave its thread.
 pub(crate) fn note_ready_for_query() {
     reset_usage();
+    if is_dedicated() {
+        let is_bloated = thread_bytes() - LEAST_BYTES.get() > MAX_GROWTH_BYTES;
+        if is_bloated {
+            pg::clear_function_cache();
+        }
+        LEAST_BYTES.set(if is_bloated { thread_bytes() } else { thread_bytes().min(LEAST_BYTES.get()) });
+    }
     UNUSED_ROUNDS.set(UNUSED_ROUNDS.get().saturating_add(1));
 }

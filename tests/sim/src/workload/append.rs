@@ -59,6 +59,8 @@ struct Notes {
     /// Which list is in use at each place, and how many appends were tried.
     lists: [(u64, u64); LISTS],
     transactions: Vec<Transaction>,
+    /// The highest timestamp of the commits that were acknowledged.
+    newest_commit: proto::Timestamp,
 }
 
 impl Append {
@@ -98,13 +100,23 @@ impl Append {
         (list, notes.next_value)
     }
 
-    async fn transaction(&self, client: &Client, seat: &mut Seat, session: u64) -> Result<(), Error> {
-        let invoked_ns = nanos(&seat.world);
-        let read_only = seat.rng.random_bool(0.2);
+    /// Begins a transaction, whose snapshot must have every commit that was acknowledged before, whatever keys it will read.
+    async fn begin(&self, client: &Client, world: &World) -> Result<Txn, Error> {
+        let acknowledged = self.notes.lock().newest_commit;
         let txn = match self.level {
             Level::Strict | Level::Serializable => client.begin_serializable().await?,
             Level::RepeatableRead | Level::ReadCommitted => client.begin().await?,
         };
+        if txn.start_ts() < acknowledged {
+            world.fail(format!("a transaction begins at {}, after a commit at {acknowledged}", txn.start_ts()));
+        }
+        Ok(txn)
+    }
+
+    async fn transaction(&self, client: &Client, seat: &mut Seat, session: u64) -> Result<(), Error> {
+        let invoked_ns = nanos(&seat.world);
+        let read_only = seat.rng.random_bool(0.2);
+        let txn = self.begin(client, &seat.world).await?;
         let mut operations = Vec::new();
         for _ in 0..seat.rng.random_range(OPERATIONS) {
             let append = !read_only && seat.rng.random_bool(0.5);
@@ -147,8 +159,10 @@ impl Append {
             notes.transactions.push(Transaction { session, invoked_ns, returned_ns: invoked_ns, outcome, operations });
             notes.transactions.len() - 1
         };
-        let result = txn.commit(CommitOptions { floor, ..CommitOptions::default() }).await.map(|_| ());
-        let noted = &mut self.notes.lock().transactions[at];
+        let result = txn.commit(CommitOptions { floor, ..CommitOptions::default() }).await;
+        let mut notes = self.notes.lock();
+        let result = result.map(|commit_ts| notes.newest_commit = notes.newest_commit.max(commit_ts));
+        let noted = &mut notes.transactions[at];
         noted.returned_ns = nanos(&seat.world);
         noted.outcome = match &result {
             Ok(()) => Outcome::Ok,
@@ -166,7 +180,7 @@ impl Append {
         let (list, value) = self.pick_at(at + TABLES as usize, true);
         for again in [false, true] {
             let begun = (session, nanos(&seat.world));
-            let txn = client.begin_serializable().await?;
+            let txn = self.begin(client, &seat.world).await?;
             let mut operations = Vec::new();
             match again {
                 false => {

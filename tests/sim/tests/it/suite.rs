@@ -263,6 +263,12 @@ fn registers_in_sql_are_linearizable() {
 
 #[cfg(feature = "sql")]
 #[test]
+fn registers_in_sql_are_linearizable_on_starved_nodes() {
+    suite_of(Kind::Starved, seeds(), &["starvations", "slow syncs", "crashes", "registers read", "registers written"]);
+}
+
+#[cfg(feature = "sql")]
+#[test]
 fn money_is_neither_made_nor_lost_in_sql() {
     // Its regions stay whole.
     let faults = FAULTS.iter().copied().filter(|fault| !["splits", "merges"].contains(fault));
