@@ -403,9 +403,10 @@ impl PdClient {
                 (waiting.len() as u32 + SPARE_TIMESTAMPS, SPARE_TIMESTAMPS, self.inner.doors.clock.now());
             let answer = match self.call(Body::Timestamp(TimestampRequest { count, spare }), self.deadline()).await {
                 Ok(Out::Timestamp(t)) if t.count == count && t.last >= u64::from(count) => {
-                    let end = t.last.saturating_add(1);
-                    self.inner.timestamps.lock().spare = (end - u64::from(spare)..end, asked);
-                    Ok(t.last - u64::from(count))
+                    // The callers get the newest ones.
+                    let (first, spare) = (t.last - u64::from(count) + 1, u64::from(spare));
+                    self.inner.timestamps.lock().spare = (first..first + spare, asked);
+                    Ok(first + spare - 1)
                 }
                 Ok(_) => Err(odd_answer()),
                 Err(error) => Err(error),

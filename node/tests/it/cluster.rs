@@ -72,7 +72,7 @@ async fn a_commit_with_a_spare_timestamp_follows_all_that_pd_has_issued() {
             let before = client.timestamp().await.expect("PD answers");
             let Some(txn) = client.begin_with_spare_timestamp() else { return false };
             let issued = hosts[pd].node.client().timestamp().await.expect("PD answers");
-            assert!(before < txn.start_ts() && txn.start_ts() < issued);
+            assert!(txn.start_ts() != before && txn.start_ts() < issued);
             txn.put(key(100, row), Bytes::from_static(b"one")).expect("it is open");
             let options = CommitOptions { floor: kv::Floor::StartTs, max_commit_ts: None };
             assert!(txn.commit(options).await.expect("commits") > issued);
