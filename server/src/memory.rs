@@ -27,7 +27,7 @@ use node::Node;
 use parking_lot::Mutex;
 use raftstore::engine::rocks::RocksOptions;
 use serde::Deserialize;
-use table::memory::Pressure;
+use table::memory::MemoryPressure;
 
 /// Below this the fixed needs of a node leave nothing to share.
 const LEAST_BYTES: usize = 512 << 20;
@@ -162,13 +162,13 @@ impl Process {
 }
 
 impl table::memory::Meter for Process {
-    fn pressure(&self, more: usize) -> (Pressure, usize) {
+    fn pressure(&self, more: usize) -> (MemoryPressure, usize) {
         let caches = self.services().iter().map(|service| service.block_bytes() + service.row_cache_bytes()).sum();
         let used = resident_bytes().saturating_sub(caches);
         let pressure = match used.saturating_add(more) {
-            after if after >= self.eighths(PRESSURE_AT_EIGHTHS.1) => Pressure::Critical,
-            after if after >= self.eighths(PRESSURE_AT_EIGHTHS.0) => Pressure::High,
-            _ => Pressure::Low,
+            after if after >= self.eighths(PRESSURE_AT_EIGHTHS.1) => MemoryPressure::Critical,
+            after if after >= self.eighths(PRESSURE_AT_EIGHTHS.0) => MemoryPressure::High,
+            _ => MemoryPressure::Low,
         };
         (pressure, used)
     }

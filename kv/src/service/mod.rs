@@ -79,7 +79,7 @@ use pd_time::PdTime;
 pub use quiesce::Quiesced;
 use rows::Rows;
 use safe_point::SafePoint;
-use throttle::Throttle;
+use throttle::WriteThrottle;
 use turns::Turns;
 
 /// Before a client that found the store full should come back.
@@ -121,7 +121,7 @@ struct Inner {
     concurrency: Arc<Concurrency>,
     callers: Arc<Callers>,
     past: PastReads,
-    throttle: Throttle,
+    throttle: WriteThrottle,
     plant: Plant,
 }
 
@@ -168,7 +168,7 @@ impl Service {
             concurrency: Arc::default(),
             callers: Arc::default(),
             past: PastReads::default(),
-            throttle: Throttle::default(),
+            throttle: WriteThrottle::default(),
             plant: Plant::default(),
         };
         Service { inner: Arc::new(inner) }

@@ -17,7 +17,7 @@ const LEAST_DELAY: Duration = Duration::from_millis(1);
 
 /// The requests under way on a store, and its flow control.
 #[derive(Default)]
-pub(super) struct Throttle {
+pub(super) struct WriteThrottle {
     control: Mutex<FlowControl>,
     delayed_ms: AtomicU64,
     in_flight: AtomicUsize,
@@ -32,7 +32,7 @@ impl Drop for RequestPermit<'_> {
     }
 }
 
-impl Throttle {
+impl WriteThrottle {
     /// `None` when too many requests are under way.
     pub(super) fn admit(&self) -> Option<RequestPermit<'_>> {
         let before = self.in_flight.fetch_add(1, Ordering::Relaxed);

@@ -64,14 +64,14 @@ pub struct BatchCalls {
 
 /// One stream on a connection of its own.
 struct BatchStream {
-    calls: Arc<Calls>,
+    calls: Arc<StreamCalls>,
     /// Sends what is queued.
     flush: Arc<dyn Fn() + Send + Sync>,
 }
 
 /// The calls of one stream.
 #[derive(Default)]
-struct Calls {
+struct StreamCalls {
     state: Mutex<CallState>,
     sender: AtomicWaker,
 }
@@ -86,7 +86,7 @@ struct CallState {
 
 /// Cancels its call when it is dropped before the answer.
 struct PendingCall<'a> {
-    calls: &'a Calls,
+    calls: &'a StreamCalls,
     id: u64,
 }
 
@@ -149,7 +149,8 @@ impl BatchCalls {
     }
 
     fn connect(&self, address: &str) -> Result<Arc<BatchStream>, CallError> {
-        let (calls, connection) = (Arc::<Calls>::default(), Arc::new(InlineTasks::new(self.tasks.runtime().clone())));
+        let (calls, connection) =
+            (Arc::<StreamCalls>::default(), Arc::new(InlineTasks::new(self.tasks.runtime().clone())));
         let channel = self.channels.open_on(address, connection.executor());
         let channel = channel.map_err(|error| CallError::Unreachable(format!("{address}: {error}")))?;
         let (own, address, (closing, closed)) = (calls.clone(), address.to_owned(), oneshot::channel::<()>());
@@ -172,7 +173,7 @@ impl BatchCalls {
     }
 }
 
-impl Calls {
+impl StreamCalls {
     /// Sends requests and hands out responses until the stream fails.
     async fn exchange(self: &Arc<Self>, channel: Channel) -> Result<std::convert::Infallible, Status> {
         let (client, own) = (KvClient::new(channel), self.clone());

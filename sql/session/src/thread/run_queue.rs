@@ -40,7 +40,7 @@ impl Priority {
 }
 
 /// A slot in use.
-struct Holder {
+struct SlotHolder {
     slot: u64,
     since: Instant,
     is_long: bool,
@@ -50,7 +50,7 @@ struct Holder {
 pub(super) struct RunQueue<W> {
     cores: usize,
     /// In the order of their grants.
-    holders: VecDeque<Holder>,
+    holders: VecDeque<SlotHolder>,
     grants: u64,
     /// Each waiter with the time of its arrival. No level is empty.
     levels: BTreeMap<Priority, VecDeque<(Instant, W)>>,
@@ -123,7 +123,7 @@ impl<W> RunQueue<W> {
 
     fn grant(&mut self, priority: Priority, now: Instant) -> u64 {
         self.grants += 1;
-        self.holders.push_back(Holder { slot: self.grants, since: now, is_long: priority.is_long() });
+        self.holders.push_back(SlotHolder { slot: self.grants, since: now, is_long: priority.is_long() });
         self.grants
     }
 }

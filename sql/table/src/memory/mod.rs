@@ -17,8 +17,8 @@ use std::{
 use catalog::error::{SqlError, SqlResult, SqlState};
 use parking_lot::Mutex;
 
+pub use queue::MemoryPressure;
 use queue::MemoryQueue;
-pub use queue::Pressure;
 
 /// A transaction asks for the process's size whenever it has grown by so many bytes.
 const STEP_BYTES: i64 = 4 << 20;
@@ -35,7 +35,7 @@ pub trait Meter: Send + Sync {
     /// Whether `more` bytes would take the process beyond its limit, even after the caches have given their memory back.
     fn lacks(&self, more: usize) -> bool;
     /// The pressure after `more` bytes, and the bytes that the process uses now apart from its caches.
-    fn pressure(&self, more: usize) -> (Pressure, usize);
+    fn pressure(&self, more: usize) -> (MemoryPressure, usize);
 }
 
 static METER: OnceLock<&'static dyn Meter> = OnceLock::new();

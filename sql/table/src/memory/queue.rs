@@ -20,7 +20,7 @@ const AT_LIMIT_FOR: Duration = Duration::from_secs(10);
 
 /// How much of its limit the process uses for other things than caches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Pressure {
+pub enum MemoryPressure {
     /// All statements may grow.
     Low,
     /// One statement grows at a time.
@@ -30,7 +30,7 @@ pub enum Pressure {
 }
 
 /// The statement that may grow under pressure.
-struct Turn {
+struct GrowthTurn {
     statement: u64,
     /// The most bytes that the process has used during the turn, and since when.
     peak: (usize, Duration),
@@ -43,7 +43,7 @@ pub(super) struct MemoryQueue {
     statements: BTreeSet<u64>,
     /// Each with the time of its last request.
     waiters: VecDeque<(u64, Duration)>,
-    turn: Option<Turn>,
+    turn: Option<GrowthTurn>,
 }
 
 impl MemoryQueue {
@@ -52,7 +52,7 @@ impl MemoryQueue {
     }
 
     /// Whether a statement may grow now. If not, it asks again soon. `used` is the bytes from which `pressure` follows.
-    pub fn admits(&mut self, statement: u64, (pressure, used): (Pressure, usize), now: Duration) -> bool {
+    pub fn admits(&mut self, statement: u64, (pressure, used): (MemoryPressure, usize), now: Duration) -> bool {
         self.statements.insert(statement);
         if let Some(turn) = &mut self.turn {
             if used > turn.peak.0 + LEAST_GROWTH {
@@ -63,12 +63,12 @@ impl MemoryQueue {
             }
         }
         let level_for = match pressure {
-            Pressure::Low => {
+            MemoryPressure::Low => {
                 self.waiters.retain(|(waiter, _)| *waiter != statement);
                 return true;
             }
-            Pressure::High => LEVEL_FOR.0,
-            Pressure::Critical => LEVEL_FOR.1,
+            MemoryPressure::High => LEVEL_FOR.0,
+            MemoryPressure::Critical => LEVEL_FOR.1,
         };
         match self.waiters.iter_mut().find(|(waiter, _)| *waiter == statement) {
             Some((_, asked)) => *asked = now,
@@ -78,7 +78,7 @@ impl MemoryQueue {
         let is_free = self.turn.as_ref().is_none_or(|turn| now >= turn.peak.1 + level_for);
         let is_next = is_free && self.waiters.pop_front_if(|(first, _)| *first == statement).is_some();
         if is_next {
-            self.turn = Some(Turn { statement, peak: (used, now), at_limit: None });
+            self.turn = Some(GrowthTurn { statement, peak: (used, now), at_limit: None });
         }
         is_next
     }
@@ -99,10 +99,10 @@ impl MemoryQueue {
 
 #[cfg(test)]
 mod tests {
-    use super::{Pressure::*, *};
+    use super::{MemoryPressure::*, *};
 
     /// Which of the statements 1 to 3 may grow when they ask in this order.
-    fn admitted(queue: &mut MemoryQueue, pressure: Pressure, mib: usize, second: u64) -> Vec<u64> {
+    fn admitted(queue: &mut MemoryQueue, pressure: MemoryPressure, mib: usize, second: u64) -> Vec<u64> {
         let now = Duration::from_secs(second);
         Vec::from_iter((1..=3).filter(|statement| queue.admits(*statement, (pressure, mib << 20), now)))
     }
