@@ -16,6 +16,8 @@ SCALE_NODES = (3, 9)
 # PD is at rest when it has had no operator for so long.
 REST_SECONDS = 5
 REST_DEADLINE_SECONDS = 300
+# Until PD knows which gateway uses a region with few requests, and trusts that enough for a move.
+AFFINITY_SECONDS = 25
 
 
 def workload_command(system, *words):
@@ -123,6 +125,18 @@ def wait_for_rest(cluster):
     return busy - began
 
 
+def settle_under_load(cluster, sessions):
+    """Runs the load until PD has placed replicas and leaders for it. The seconds that took; None if PD does not come to rest."""
+    began = time.monotonic()
+    command = workload_command(cluster, "tpcc", "run", "--sessions", sessions, "--seconds", REST_DEADLINE_SECONDS + AFFINITY_SECONDS)
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as running:
+        try:
+            time.sleep(AFFINITY_SECONDS)
+            return None if wait_for_rest(cluster) is None else time.monotonic() - began - REST_SECONDS
+        finally:
+            running.terminate()
+
+
 def scale(options, report):
     """The tables are cut by warehouse: data that fits on one machine is too small for PD to cut it into enough regions by size."""
     warehouses, sessions = options.warehouses or 9, options.sessions or 18
@@ -131,8 +145,8 @@ def scale(options, report):
         clusters = [stack.enter_context(flaredb(options.folder / f"flaredb{nodes}", nodes)) for nodes in SCALE_NODES]
         for nodes, cluster in zip(SCALE_NODES, clusters):
             load(cluster, warehouses, options, is_split=True)
-            rest = wait_for_rest(cluster)
-            report.line(f"{nodes} nodes: PD is at rest after the load, s", rest, f"not within {REST_DEADLINE_SECONDS} s" * (rest is None))
+            rest = settle_under_load(cluster, sessions)
+            report.line(f"{nodes} nodes: PD is at rest under the load after, s", rest, f"not within {REST_DEADLINE_SECONDS} s" * (rest is None))
         few, many = results = in_turns(clusters, sessions, options)
         for nodes, cluster, runs in zip(SCALE_NODES, clusters, results):
             cpu = [sum(of_node) for of_node in zip(*(run["cpu"] for run in runs))]

@@ -10,6 +10,8 @@ use raftstore::Instant;
 
 /// Requests are counted for at least this long before they decide.
 const WINDOW: Duration = Duration::from_secs(3);
+/// A window that has too few requests by then goes on until it has enough, for so long at most.
+const LONGEST_WINDOW: Duration = Duration::from_secs(12);
 /// A region without an affinity gets one after this time already, if a single gateway has sent as many requests as the least
 /// rate gives in [`EARLY_SECONDS`].
 const EARLY_WINDOW: Duration = Duration::from_millis(250);
@@ -106,20 +108,23 @@ impl Window {
 }
 
 impl Tally {
-    /// Counts a request. A window with fewer than `least_per_s` requests a second decides nothing. True: PD should hear of the affinity now.
+    /// Counts a request. A window decides once it has as many requests as `least_per_s` gives in [`WINDOW`].
+    /// True: PD should hear of the affinity now.
     pub fn count(&mut self, now: Instant, request: &Request<'_>, least_per_s: u64) -> bool {
         self.window.add(request);
         let elapsed = now.since(*self.window.since.get_or_insert(now));
         let is_evident = elapsed >= EARLY_WINDOW
             && matches!(self.window.gateways[..], [(_, count)] if count >= least_per_s * EARLY_SECONDS)
             && self.current(now).is_none();
-        if elapsed < WINDOW && !is_evident {
+        let has_enough = self.window.requests >= least_per_s * WINDOW.as_secs();
+        if elapsed > LONGEST_WINDOW {
+            self.window = Window::default();
+            return false;
+        }
+        if !is_evident && (elapsed < WINDOW || !has_enough) {
             return false;
         }
         let window = std::mem::take(&mut self.window);
-        if window.requests < least_per_s * elapsed.as_secs() {
-            return false;
-        }
         // Regions with commits are reported with every heartbeat, so new primary keys are no news.
         let (before, affinity) = (self.current(now).map(|known| known.gateway_store), window.affinity(self.majority));
         let is_news = before != Some(affinity.gateway_store);
@@ -161,9 +166,13 @@ mod tests {
         let gateway = |tally: &mut Tally, second| tally.affinity(at(second), Term(5)).map(|known| known.gateway_store);
         assert!(!window(&mut tally, 0, &[0, 29]));
         assert_eq!(gateway(&mut tally, 3), None);
-        assert!(window(&mut tally, 3, &[10, 20]));
+        assert!(
+            tally.count(at(5), &Request { gateway: StoreId(2), count: 1, commit: None }, 10),
+            "a slow region takes longer"
+        );
         assert!(!window(&mut tally, 6, &[10, 90]), "the same gateway is no news");
         assert!(!window(&mut tally, 9, &[5, 0]));
+        assert!(!tally.count(at(22), &Request { gateway: StoreId(1), count: 25, commit: None }, 10));
         assert_eq!(gateway(&mut tally, 68), Some(2), "a trickle changes nothing");
         assert_eq!(gateway(&mut tally, 69), None);
         assert!(window(&mut tally, 70, &[40, 60]));

@@ -32,7 +32,7 @@ const FORGET_AFTER: Duration = Duration::from_secs(60);
 const REGIONS_MAX: usize = 100_000;
 /// Requests of different regions seldom wait for one another.
 const SHARDS: usize = 16;
-/// Short requests a second from which on a region has an affinity.
+/// Short requests a second from which on a region has an affinity after the shortest window.
 const LEAST_REQUESTS_PER_S: u64 = 20;
 /// The same for the timestamps of PD's region. A new PD costs more than a new leader.
 const LEAST_TIMESTAMPS_PER_S: u64 = 200;

@@ -29,15 +29,20 @@ fn added_crowding(others: &[&Site], new: &Site) -> Crowding {
     std::array::from_fn(|level| new.labels[level].map_or(0, |_| sharing(level)))
 }
 
-/// The crowding of `replicas` of the sites, each chosen as far from the earlier ones as can be.
-pub fn least_crowding(mut open: Vec<&Site>, replicas: usize) -> Crowding {
+/// `replicas` of the sites, each as far from the earlier ones as can be. Among equally far ones the first is taken.
+pub fn spread(mut open: Vec<&Site>, replicas: usize) -> Vec<&Site> {
     let mut chosen = Vec::new();
     while chosen.len() < replicas
         && let Some(at) = (0..open.len()).min_by_key(|at| added_crowding(&chosen, open[*at]))
     {
-        chosen.push(open.swap_remove(at));
+        chosen.push(open.remove(at));
     }
-    crowding_of(&chosen)
+    chosen
+}
+
+/// The crowding of a [`spread`].
+pub fn least_crowding(open: Vec<&Site>, replicas: usize) -> Crowding {
+    crowding_of(&spread(open, replicas))
 }
 
 /// The best allowed store for one more replica of the region beside those on `kept`, none of `taken`: a preferred one if none

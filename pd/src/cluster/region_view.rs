@@ -98,6 +98,8 @@ pub struct RegionView {
     pub affinity: Option<wire::Affinity>,
     /// Since when (monotonic, ms) the reports have no affinity, while `affinity` is an earlier one.
     pub affinity_unreported_ms: Option<u64>,
+    /// Since when (monotonic, ms) `affinity` names the same gateway.
+    pub gateway_since_ms: u64,
 }
 
 impl RegionView {
@@ -116,6 +118,7 @@ impl RegionView {
             load_before: (Load::default(), 0),
             affinity: None,
             affinity_unreported_ms: None,
+            gateway_since_ms: 0,
         }
     }
 
@@ -135,6 +138,8 @@ impl RegionView {
         if self.affinity.is_none() && old.affinity.is_some() && now.monotonic_ms < since_ms + AFFINITY_KEPT_MS {
             (self.affinity, self.affinity_unreported_ms) = (old.affinity.clone(), Some(since_ms));
         }
+        let gateway = |view: &RegionView| view.affinity.as_ref().map(|affinity| affinity.gateway_store);
+        self.gateway_since_ms = if gateway(self) == gateway(old) { old.gateway_since_ms } else { now.monotonic_ms };
     }
 
     /// Whether planners see the same in both: how far its log is matters only as far as peers lag behind it.
@@ -221,6 +226,7 @@ impl TryFrom<RegionStatus> for RegionView {
             load_before: (Load::default(), 0),
             affinity: s.affinity,
             affinity_unreported_ms: None,
+            gateway_since_ms: 0,
         })
     }
 }

@@ -16,7 +16,7 @@ use crate::{
 
 const RULE: &str = "balance-leader";
 
-/// The regions that one store may hand over, by the store that could take them; the idle last.
+/// The regions that one store may hand over, by the store that could take them; the idle last. One with an affinity may only pause.
 type Transfers<'a> = BTreeMap<StoreId, Vec<&'a RegionView>>;
 
 /// See the module.
@@ -42,7 +42,8 @@ fn transfers_of<'a>(survey: &Survey<'a>, from: StoreId) -> Transfers<'a> {
         }
     }
     for views in transfers.values_mut() {
-        views.sort_unstable_by_key(|v| std::cmp::Reverse((v.load_at(survey.now).score(), v.id())));
+        views
+            .sort_unstable_by_key(|v| std::cmp::Reverse((v.affinity.is_some(), v.load_at(survey.now).score(), v.id())));
     }
     transfers
 }

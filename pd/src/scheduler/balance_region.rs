@@ -10,6 +10,7 @@ use std::{
 
 use proto::{RegionId, StoreId};
 
+use super::colocate_replica::Copysets;
 use crate::{
     cluster::RegionView,
     operator::{Kind, Plan},
@@ -63,9 +64,13 @@ fn replicas_of<'a>(survey: &Survey<'a>, stores: impl Iterator<Item = StoreId>) -
     if replicas.is_empty() {
         return replicas;
     }
+    let mut copysets = Copysets::new(survey);
     for view in survey.cluster.views().filter(|view| survey.is_movable(view)) {
         for peer in &view.region.peers {
-            replicas.entry(peer.store).and_modify(|views| views.push(view));
+            if view.affinity.is_none() || survey.site(peer.store).is_none_or(|site| !copysets.keeps(survey, view, site))
+            {
+                replicas.entry(peer.store).and_modify(|views| views.push(view));
+            }
         }
     }
     replicas
@@ -121,7 +126,7 @@ impl<'a> Balance<'a> {
 }
 
 /// From here to there within the placement policy, and not closer together than before.
-fn may_move(survey: &Survey<'_>, view: &RegionView, from: StoreId, to: StoreId) -> bool {
+pub(super) fn may_move(survey: &Survey<'_>, view: &RegionView, from: StoreId, to: StoreId) -> bool {
     if view.is_on(to) {
         return false;
     }

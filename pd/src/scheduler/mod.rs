@@ -3,6 +3,7 @@
 pub mod balance_leader;
 pub mod balance_region;
 pub mod colocate_leader;
+pub mod colocate_replica;
 pub mod evict_leader;
 pub mod hot_region;
 
@@ -34,6 +35,11 @@ pub const SCHEDULERS: &[Scheduler] = &[
         name: colocate_leader::RULE,
         does: "moves leaderships to the gateway that uses them, and to the regions that they commit with",
         plan: colocate_leader::plan,
+    },
+    Scheduler {
+        name: colocate_replica::RULE,
+        does: "moves the replicas of the regions that one gateway uses to its store, and to the same other stores",
+        plan: colocate_replica::plan,
     },
     Scheduler {
         name: "hot-region",

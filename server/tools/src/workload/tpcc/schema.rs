@@ -99,14 +99,16 @@ pub(super) const FOREIGN_KEYS: [&str; 10] = [
 /// A statement may make only a limited number of regions.
 const BORDERS_OF_A_STATEMENT: usize = 100;
 
-/// Statements that cut the tables whose key begins with the warehouse into a region for each warehouse.
+/// Statements that cut the tables and indexes whose key begins with the warehouse into a region for each warehouse.
 pub(super) fn splits(warehouses: i32) -> Vec<String> {
     let borders: Vec<_> = (2..=warehouses).map(|warehouse| format!("({warehouse})")).collect();
-    let tables = ["warehouse", "stock", "district", "customer", "order", "new_order", "order_line"];
-    let statements = |table| {
+    let tables =
+        ["warehouse", "stock", "district", "customer", "order", "new_order", "order_line"].map(|name| ("TABLE", name));
+    let indexes = ["customer_by_name", "order_by_customer"].map(|name| ("INDEX", name));
+    let statements = |(kind, name)| {
         let split =
-            move |borders: &[String]| format!("ALTER TABLE tpcc_{table} SPLIT AT VALUES {}", borders.join(", "));
+            move |borders: &[String]| format!("ALTER {kind} tpcc_{name} SPLIT AT VALUES {}", borders.join(", "));
         borders.chunks(BORDERS_OF_A_STATEMENT).map(split)
     };
-    tables.into_iter().flat_map(statements).collect()
+    tables.into_iter().chain(indexes).flat_map(statements).collect()
 }

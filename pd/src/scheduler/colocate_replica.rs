@@ -1,0 +1,109 @@
+//! The regions that one gateway uses move to the same stores: that gateway's, and those that follow it by id.
+//!
+//! `colocate-leader` can then make the gateway's requests local. And commits that span these regions need the same followers, so they
+//! share frames and log syncs, however large the cluster is. Such a group of stores is a copyset (Cidon et al., USENIX ATC 2013).
+//!
+//! Balance comes first: no replica comes to a store that is much heavier than the mean, and `balance-region` may take any from one
+//! that has become heavier still.
+
+use std::collections::BTreeMap;
+
+use proto::StoreId;
+
+use super::balance_region::may_move;
+use crate::{
+    cluster::{Cpu, RegionView},
+    operator::{Kind, Plan},
+    placement::{self, plan as make},
+    survey::{Site, Survey, weight},
+};
+
+/// The scheduler's name.
+pub const RULE: &str = "colocate-replica";
+/// A gateway must have used a region for so long, ms: a move costs a snapshot.
+const STEADY_MS: u64 = 10_000;
+/// A region is worth a move from one request a second on for so many of its bytes.
+const BYTES_A_REQUEST: u64 = 1 << 20;
+/// Replicas come to a store up to this weight, in percent of the mean, and two more regions.
+const ARRIVE_PERCENT: u64 = 125;
+/// They stay there up to this weight. The gap keeps them from going back and forth.
+const STAY_PERCENT: u64 = 150;
+
+/// The copysets of one round of planning.
+pub(super) struct Copysets {
+    /// By the gateway's store and the placement policy.
+    known: BTreeMap<(StoreId, usize), Vec<StoreId>>,
+    mean_weight: u64,
+}
+
+impl Copysets {
+    pub(super) fn new(survey: &Survey<'_>) -> Self {
+        let weights = Vec::from_iter(survey.sites().filter(|site| site.takes_replicas()).map(|site| site.weight));
+        Copysets { known: BTreeMap::new(), mean_weight: weights.iter().sum::<u64>() / weights.len().max(1) as u64 }
+    }
+
+    /// The stores that should hold the region, its gateway's first. Empty for a region without a gateway that may lead it.
+    fn of(&mut self, survey: &Survey<'_>, view: &RegionView) -> &[StoreId] {
+        let gateway = view.affinity.as_ref().and_then(|affinity| survey.site(StoreId(affinity.gateway_store)));
+        let eligibility = survey.eligibility(view);
+        let may_lead = |site: &&Site| {
+            site.takes_replicas()
+                && site.cpu != Cpu::Overloaded
+                && eligibility.allows(site.store)
+                && eligibility.prefers(site.store)
+        };
+        let Some(gateway) = gateway.filter(may_lead).filter(|_| !survey.rules.disabled.contains(RULE)) else {
+            return &[];
+        };
+        let policy = survey.cluster.placement_rules().policy_at(&view.region.range.start);
+        self.known.entry((gateway.store, policy)).or_insert_with(|| {
+            let mut ring =
+                Vec::from_iter(survey.sites().filter(|site| site.takes_replicas() && eligibility.allows(site.store)));
+            ring.sort_by_key(|site| (site.store < gateway.store, site.store));
+            placement::spread(ring, eligibility.replicas).iter().map(|site| site.store).collect()
+        })
+    }
+
+    /// Whether `balance-region` has to leave the region's replica on that store.
+    pub(super) fn keeps(&mut self, survey: &Survey<'_>, view: &RegionView, site: &Site) -> bool {
+        site.weight <= self.limit(STAY_PERCENT, view) && self.of(survey, view).contains(&site.store)
+    }
+
+    fn limit(&self, percent: u64, view: &RegionView) -> u64 {
+        self.mean_weight / 100 * percent + 2 * weight(view)
+    }
+
+    /// One move towards the region's copyset.
+    fn next_move(&mut self, survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
+        let limit = self.limit(ARRIVE_PERCENT, view);
+        let copyset = self.of(survey, view);
+        let gateway = survey.site(*copyset.first()?).filter(|site| site.cpu == Cpu::Spare)?.store;
+        let to = *copyset.iter().find(|store| !view.is_on(**store))?;
+        survey.site(to).filter(|site| survey.may_arrive(site) && site.weight + weight(view) <= limit)?;
+        let strays = view.region.peers.iter().map(|peer| peer.store).filter(|store| !copyset.contains(store));
+        let from = strays.filter(|from| may_move(survey, view, *from, to)).min_by_key(|from| view.is_led_by(*from))?;
+        let reason =
+            format!("the gateway of {gateway} sends most of its requests, and its regions gather on the same stores");
+        Some(make(view, Kind::Improve, RULE, placement::replace(survey, view, &[to], &[from])?, reason))
+    }
+}
+
+/// See the module.
+pub fn plan(survey: &Survey<'_>) -> Vec<Plan> {
+    let (mut survey, mut plans) = (survey.clone(), Vec::new());
+    let (mut copysets, now) = (Copysets::new(&survey), survey.now);
+    let is_worth_it = |view: &&RegionView| {
+        view.affinity.is_some()
+            && now.monotonic_ms >= view.gateway_since_ms + STEADY_MS
+            && view.load_at(now).score() >= weight(view) / BYTES_A_REQUEST
+    };
+    for view in survey.cluster.views().filter(is_worth_it) {
+        if survey.is_movable(view)
+            && let Some(plan) = copysets.next_move(&survey, view).filter(|plan| survey.has_room(plan))
+        {
+            survey.count(&plan);
+            plans.push(plan);
+        }
+    }
+    plans
+}
