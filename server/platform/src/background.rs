@@ -44,6 +44,13 @@ impl Scheduled {
     }
 }
 
+const SCHEDSTAT: &str = "/proc/thread-self/schedstat";
+
+/// How long the calling thread has waited for a core since its start. Zero on other systems than Linux.
+pub fn thread_run_delay() -> Duration {
+    File::open(SCHEDSTAT).ok().and_then(|file| Scheduled::read(&file)).unwrap_or_default().waited
+}
+
 /// The pauses of one thread. They follow each other, so that many scans together take no more than one.
 #[derive(Default)]
 struct Pace {
@@ -82,7 +89,7 @@ pub fn runtime(stack_bytes: usize) -> std::io::Result<Handle> {
             if let Err(error) = rustix::process::nice(NICENESS) {
                 tracing::debug!(%error, "a background thread keeps its priority");
             }
-            PACE.set(File::open("/proc/thread-self/schedstat").ok().map(|file| (file, Pace::default())));
+            PACE.set(File::open(SCHEDSTAT).ok().map(|file| (file, Pace::default())));
         }
     })
 }

@@ -54,7 +54,12 @@ const PROBE_AGE_MAX: Duration = Duration::from_secs(6);
 
 /// All nodes of a process share its cores.
 static ADMISSION: LazyLock<Admission> = LazyLock::new(|| {
-    let threads = ThreadControl { cpu_time: thread_cpu_time, runs_short: become_worker, runs_long: cease_to_be_worker };
+    let threads = ThreadControl {
+        cpu_time: thread_cpu_time,
+        run_delay: platform::background::thread_run_delay,
+        runs_short: become_worker,
+        runs_long: cease_to_be_worker,
+    };
     Admission::new(Arc::new(SystemClock), threads)
 });
 

@@ -4,24 +4,36 @@
 //! the catalog lease. So a thread needs a slot to start, to begin a statement, and to pass a check for interrupts. It gives the slot
 //! up whenever it waits. The code of `kv` has no such check, so no request, latch or commit waits for a slot.
 
-use std::{cell::RefCell, sync::Arc, time::Duration};
+use std::{
+    cell::RefCell,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use futures::channel::oneshot;
 use kv::{Clock, Instant};
 use parking_lot::Mutex;
 
-use super::run_queue::{MAX_HOLD, Priority, RunQueue, SLICE};
+use super::run_queue::{MAX_HOLD, Priority, RunQueue, SLICE, SliceTimes};
 
 /// How often a waiter looks for slots that are held too long. Any other use of the queue finds them too.
 const STALL_CHECK: Duration = MAX_HOLD.saturating_mul(2);
 /// A thread reads the clock at one of so many checks.
 const CHECKS_PER_READING: u32 = 8;
 
+/// A short statement of the process has ended since a long one has looked. Key plans count too, which never ask for a slot.
+static SAW_SHORT: AtomicBool = AtomicBool::new(false);
+
 /// What admission control asks of the operating system. Each function concerns the calling thread.
 #[derive(Clone, Copy)]
 pub struct ThreadControl {
     /// The CPU time that the thread has used.
     pub cpu_time: fn() -> Duration,
+    /// The time that the thread has waited for a core; zero where the system does not tell.
+    pub run_delay: fn() -> Duration,
     /// The thread runs short statements from now on, which mostly wait.
     pub runs_short: fn(),
     /// The thread computes for long from now on.
@@ -102,12 +114,25 @@ struct Usage {
     /// Slices of CPU time since then. From 1 on the statement is long.
     slices: u8,
     checks: u32,
+    /// The thread's times at the end of the last slice of a long statement.
+    counted: Option<SliceTimes>,
+    /// Is due when the thread has its next slot.
+    pause: Duration,
 }
 
 impl Usage {
     fn of_short(admission: &'static Admission) -> Self {
         (admission.threads.runs_short)();
-        Usage { admission, slot: None, time: Duration::ZERO, cpu_time: None, slices: 0, checks: 0 }
+        Usage {
+            admission,
+            slot: None,
+            time: Duration::ZERO,
+            cpu_time: None,
+            slices: 0,
+            checks: 0,
+            counted: None,
+            pause: Duration::ZERO,
+        }
     }
 
     /// The claim to the next slot, for a thread that has none.
@@ -125,7 +150,16 @@ impl Usage {
         if self.slices > 0 && !was_long {
             (self.admission.threads.runs_long)();
         }
-        if self.slices > 0 { Priority::Expired(self.slices) } else { Priority::Start }
+        if self.slices == 0 {
+            return Priority::Start;
+        }
+        let total = SliceTimes { ran: now, waited: (self.admission.threads.run_delay)() };
+        if let Some(before) = self.counted.replace(total) {
+            let times = SliceTimes { ran: total.ran - before.ran, waited: total.waited.saturating_sub(before.waited) };
+            let (saw_short, now) = (SAW_SHORT.swap(false, Relaxed), self.admission.clock.now());
+            self.pause = self.admission.queue.lock().end_long_slice(times, saw_short, now);
+        }
+        Priority::Expired(self.slices)
     }
 }
 
@@ -161,8 +195,13 @@ pub(crate) fn is_slice_over() -> bool {
 /// Gives the thread's slot up, and waits for the next one.
 pub(crate) async fn next_slice() {
     end_slice();
-    if let Some((admission, priority)) = with_usage(|usage| (usage.admission, usage.next_priority())) {
-        occupy(admission.acquire(priority).await);
+    let next = with_usage(|usage| (usage.admission, usage.next_priority(), std::mem::take(&mut usage.pause)));
+    if let Some((admission, priority, pause)) = next {
+        let slot = admission.acquire(priority).await;
+        if !pause.is_zero() {
+            admission.clock.sleep(pause).await;
+        }
+        occupy(slot);
     }
 }
 
@@ -182,6 +221,10 @@ pub fn end_slice() {
 
 /// The thread's next statement starts as a short one.
 pub(super) fn reset_usage() {
+    // The load spares the cores a write to a shared cache line.
+    if !SAW_SHORT.load(Relaxed) && with_usage(|usage| usage.slices).is_none_or(|slices| slices == 0) {
+        SAW_SHORT.store(true, Relaxed);
+    }
     with_usage(|usage| match usage.slices {
         0 => (usage.slot, usage.time, usage.cpu_time, usage.checks) = (None, Duration::ZERO, None, 0),
         _ => *usage = Usage::of_short(usage.admission),

@@ -3,6 +3,9 @@
 //! A thread that has waited goes first, then a new statement, then the statement that has used the fewest time slices.
 //! Long statements never have all slots, and mostly leave half of them free, so a short statement finds one at once.
 //! At regular intervals the longest waiter goes first instead, so nobody starves.
+//!
+//! When other processes starve this one, the kernel makes all its threads wait for what any of them has used. Long statements then run
+//! one at a time and pause, as long as there are short ones (CockroachDB's elastic CPU control does the same).
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -19,6 +22,21 @@ pub(super) const MAX_HOLD: Duration = Duration::from_millis(500);
 const SLOTS_PER_CORE: usize = 4;
 /// Statements that have used so many slices or more take equal turns.
 const MAX_COUNTED_SLICES: u8 = 8;
+
+/// The process is starved when long statements wait so many times as long for a core as they run. Its own slots cause less.
+const STARVED_WAIT_PER_RUN: u32 = 5;
+/// Long statements go on yielding for so long after a short one.
+const YIELD_FOR: Duration = Duration::from_secs(2);
+/// A pause of a long statement at most; well below [`MAX_HOLD`], because it keeps its slot.
+const MAX_PAUSE: Duration = Duration::from_millis(200);
+
+/// What the kernel has done with a thread during some time.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct SliceTimes {
+    pub ran: Duration,
+    /// For a core.
+    pub waited: Duration,
+}
 
 /// Why a thread asks for a slot; the most urgent reason is the least.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,13 +78,44 @@ pub(super) struct RunQueue<W> {
     takes_oldest: bool,
     /// Young statements are taken from both ends of a level in turn, so one that follows a burst does not wait for all of it.
     takes_newest: bool,
+    /// Of the slices of long statements; older ones count less and less.
+    recent: SliceTimes,
+    /// Until then there count as being short statements.
+    has_short_until: Instant,
+    /// Long statements run one at a time.
+    is_yielding: bool,
 }
 
 impl<W> RunQueue<W> {
     /// `cores` is 1 or more.
     pub fn new(cores: usize) -> Self {
-        let (holders, levels, extra_turn_at) = Default::default();
-        RunQueue { cores, holders, grants: 0, levels, extra_turn_at, takes_oldest: false, takes_newest: false }
+        let (holders, levels, extra_turn_at, recent, has_short_until) = Default::default();
+        let (takes_oldest, takes_newest, is_yielding) = (false, false, false);
+        RunQueue {
+            cores,
+            holders,
+            grants: 0,
+            levels,
+            extra_turn_at,
+            takes_oldest,
+            takes_newest,
+            recent,
+            has_short_until,
+            is_yielding,
+        }
+    }
+
+    /// A long statement has ended a slice. `saw_short`: a short one has ended since the last call. Returns its pause before the next.
+    pub fn end_long_slice(&mut self, times: SliceTimes, saw_short: bool, now: Instant) -> Duration {
+        self.recent =
+            SliceTimes { ran: self.recent.ran * 7 / 8 + times.ran, waited: self.recent.waited * 7 / 8 + times.waited };
+        if saw_short {
+            self.has_short_until = now + YIELD_FOR;
+        }
+        // A thread that pauses waits less, and that must not end the pauses.
+        let threshold = if self.is_yielding { STARVED_WAIT_PER_RUN / 2 } else { STARVED_WAIT_PER_RUN };
+        self.is_yielding = now < self.has_short_until && self.recent.waited > self.recent.ran * threshold;
+        if self.is_yielding { times.waited.min(MAX_PAUSE) } else { Duration::ZERO }
     }
 
     /// The number of a slot, if one is free and nobody as urgent waits.
@@ -116,6 +165,7 @@ impl<W> RunQueue<W> {
         let long = || self.holders.iter().filter(|holder| holder.is_long).count();
         match priority {
             Priority::Resume | Priority::Start => used < slots,
+            _ if self.is_yielding => used < slots && long() == 0,
             Priority::ResumeLong => used < slots && long() < slots * 3 / 4,
             Priority::Expired(_) => used < slots / 2 || (is_extra_turn && used < slots && long() < slots / 2),
         }
@@ -181,6 +231,19 @@ mod tests {
     #[test]
     fn age_and_urgency_take_turns_on_a_slow_machine() {
         assert_eq!(order(&[Expired(5), Expired(5), Resume, Resume, Resume], SLICE), [2, 0, 3, 1, 4]);
+    }
+
+    #[test]
+    fn on_a_starved_machine_long_statements_yield_while_there_are_short_ones() {
+        let (ms, mut queue) = (Duration::from_millis, RunQueue::new(1));
+        let times = |waited| SliceTimes { ran: ms(3), waited: ms(waited) };
+        assert_eq!(queue.end_long_slice(times(9), true, ZERO), ms(0), "the process's own threads");
+        assert_eq!(queue.end_long_slice(times(60), false, ZERO), ms(60));
+        assert_eq!(
+            [fill(&mut queue, Expired(1)), fill(&mut queue, ResumeLong), fill(&mut queue, Start)],
+            [1, 0, SLOTS_PER_CORE - 1]
+        );
+        assert_eq!(queue.end_long_slice(times(60), false, ZERO + YIELD_FOR), ms(0), "nobody would gain");
     }
 
     #[test]

@@ -18,9 +18,11 @@ use table::memory::thread_bytes;
 
 use super::admission::{end_slice, reset_usage};
 
-/// After so many ReadyForQuery messages without a use of the thread the session is a task again: many tasks cost less than many
-/// threads. A new thread has to compile the session's functions again, so the number is large.
-const MAX_UNUSED_ROUNDS: u32 = 1000;
+/// After so many ReadyForQuery messages without a use of the thread the session is a task again: tasks share their wake-ups, and their
+/// frames to other nodes. That pays for a new thread after about so many statements.
+const MAX_UNUSED_ROUNDS: u32 = 16;
+/// The number for a thread that holds compiled functions, which a new thread would have to compile again.
+const MAX_UNUSED_ROUNDS_WITH_FUNCTIONS: u32 = 1000;
 /// An idle session gives up its first thread after this time: a stack and the allocator's caches take some 100 KiB.
 const FIRST_IDLE_TIMEOUT: Duration = Duration::from_millis(20);
 /// The time doubles with each further thread of the session, so many times at most.
@@ -120,7 +122,7 @@ impl Waiter {
                 return None;
             }
             let unused = UNUSED_ROUNDS.get();
-            if unused >= MAX_UNUSED_ROUNDS || !self.park(wakeups, (unused > 0).then(|| self.idle_timeout())) {
+            if !is_needed() || !self.park(wakeups, (unused > 0).then(|| self.idle_timeout())) {
                 break;
             }
         }
@@ -182,7 +184,12 @@ pub(crate) fn is_abandoned() -> bool {
 
 /// Whether the caller runs on a thread that its session is going to keep. It holds up nobody else when it blocks there.
 pub fn is_dedicated() -> bool {
-    CURRENT.with(|current| current.get().is_some()) && UNUSED_ROUNDS.get() < MAX_UNUSED_ROUNDS
+    CURRENT.with(|current| current.get().is_some()) && is_needed()
+}
+
+fn is_needed() -> bool {
+    let unused = UNUSED_ROUNDS.get();
+    unused < MAX_UNUSED_ROUNDS || (unused < MAX_UNUSED_ROUNDS_WITH_FUNCTIONS && pg::user_function_calls() > 0)
 }
 
 /// Keeps the session on its thread until the next ReadyForQuery. `false` on another thread.
