@@ -25,6 +25,14 @@ pub struct PackedRows {
     len: usize,
 }
 
+impl<'a> FromIterator<(&'a [u8], &'a [u8])> for PackedRows {
+    fn from_iter<I: IntoIterator<Item = (&'a [u8], &'a [u8])>>(rows: I) -> Self {
+        let mut buffer = Vec::new();
+        let len = rows.into_iter().map(|(key, value)| push(&mut buffer, key, value)).count();
+        PackedRows::new(buffer, len)
+    }
+}
+
 impl PackedRows {
     /// `None` when the last row is cut off.
     pub(crate) fn parse(buffer: Bytes) -> Option<Self> {
@@ -74,12 +82,7 @@ impl PackedRows {
 
     /// A copy of the rows whose keys pass a test.
     pub fn filter(&self, mut test: impl FnMut(&[u8]) -> bool) -> Self {
-        let (mut buffer, mut len) = (Vec::new(), 0);
-        for (key, value) in self.iter().filter(|(key, _)| test(key)) {
-            push(&mut buffer, key, value);
-            len += 1;
-        }
-        PackedRows::new(buffer, len)
+        self.iter().filter(|(key, _)| test(key)).collect()
     }
 
     /// Each key with its value, as slices that share the buffer.

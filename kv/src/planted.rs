@@ -65,6 +65,10 @@ pub enum Planted {
     SkipNewerRows,
     /// Store: the row cache answers a read with a version above the read's timestamp.
     CachedFromTheFuture,
+    /// Store: a leader that is asked to take a commit's lower bound from PD goes by the transaction's start instead.
+    SkipLeaderFloor,
+    /// Store: a write that was computed from a follower's version of its row is not checked against the leader's.
+    TrustSpeculativeRead,
 }
 
 /// The bug of a client or of a service, if it has one.

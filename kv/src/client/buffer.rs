@@ -299,7 +299,7 @@ impl Buffer {
             let row_end = dated.departure().map(|(departure, generation)| {
                 Box::new(RowEnd { moved: departure != Departure::Deleted, new_key: Bytes::new(), generation })
             });
-            Mutation { kind, key, value, seen_ts: dated.seen_ts(), generation, earlier, row_end, guard: None }
+            Mutation { kind, key, value, seen_ts: dated.seen_ts(), generation, earlier, row_end, ..Mutation::default() }
         };
         self.writes.iter().map(mutation).collect()
     }

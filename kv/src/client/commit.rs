@@ -138,13 +138,19 @@ impl Reads {
 }
 
 impl Client {
-    /// Whether a commit of these sorted writes leaves the request to PD to their leader. That saves a round trip when the leader
-    /// is PD, and costs nothing otherwise, as long as one leader has all keys.
-    pub(super) fn leader_should_ask_pd(&self, mutations: &[Mutation]) -> bool {
-        let (Some(first), Some(last)) = (mutations.first(), mutations.last()) else { return false };
-        self.inner.pd.is_remote()
-            && mutations.len() < MANY_KEYS
-            && self.inner.regions.read().locate(&first.key).is_some_and(|route| route.region.range.contains(&last.key))
+    /// Whether a commit of these sorted writes leaves the request to PD to their leaders. That saves a round trip when their store
+    /// is PD's, and costs nothing otherwise, as long as one store leads all keys: its requests to PD go together.
+    pub(super) fn leader_should_ask_pd(&self, mut mutations: &[Mutation]) -> bool {
+        if !self.inner.pd.is_remote() || mutations.len() >= MANY_KEYS {
+            return false;
+        }
+        let (regions, mut store) = (self.inner.regions.read(), None);
+        while let Some(first) = mutations.first() {
+            let route = regions.locate(&first.key).filter(|route| *store.get_or_insert(route.store) == route.store);
+            let Some(route) = route else { return false };
+            mutations = &mutations[mutations.partition_point(|write| route.region.range.contains(&write.key))..];
+        }
+        store.is_some()
     }
 }
 

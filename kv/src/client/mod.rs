@@ -40,6 +40,7 @@ mod size;
 mod sleepers;
 mod snapshot;
 mod spans;
+mod speculation;
 mod spill;
 mod statement;
 mod substitute;
@@ -66,6 +67,7 @@ use in_use::InUse;
 use keeper::Keeper;
 use near::Source;
 use region_map::RegionMap;
+use speculation::HotRows;
 
 pub(crate) use buffer::cover_up_to;
 pub use region_map::Route;
@@ -162,6 +164,7 @@ struct Inner {
     newest_reads: Mutex<Arc<KnownReads>>,
     /// PD's last list of stores, and when it was asked for.
     stores: Mutex<Option<(Vec<StoreId>, Instant)>>,
+    hot_rows: HotRows,
     jobs: Arc<JobScheduler>,
     config: ClientConfig,
 }
@@ -208,6 +211,7 @@ impl Client {
             recent,
             newest_reads,
             stores,
+            hot_rows: HotRows::default(),
             config,
         };
         Client { inner: Arc::new(inner), trips: None }

@@ -34,6 +34,7 @@ use super::{
     row_locks::LockRelease,
     scan::{Scan, ScanOptions},
     snapshot::Snapshot,
+    speculation::SpeculativeRead,
     spill::{Spilled, Spills},
     substitute::SubstituteSnapshot,
     tracked_reads::TrackedReads,
@@ -164,6 +165,7 @@ pub(crate) struct State {
     /// Of a serializable transaction that has not ended.
     pub(crate) reads: Option<Box<TrackedReads>>,
     pub(crate) reinserted: Reinsertions,
+    pub(crate) speculative: Option<SpeculativeRead>,
     /// The release of its row locks that its end has begun.
     release: Option<LockRelease>,
     pub(crate) ended: bool,
@@ -628,15 +630,26 @@ impl Txn {
         if self.has_spilled() {
             self.spill().await?;
         }
-        let (mutations, locks, guarded, tracked, spilled) = {
+        let (mut mutations, locks, guarded, tracked, spilled, speculative) = {
             let mut state = self.inner.state.lock();
             if std::mem::replace(&mut state.ended, true) {
                 return Err(Error::Aborted);
             }
             let reads = state.reads.take();
             let (locks, guarded) = (std::mem::take(&mut state.locks), std::mem::take(&mut state.guarded));
-            (state.buffer.take(), locks, guarded, reads, state.spilled.take())
+            (state.buffer.take(), locks, guarded, reads, state.spilled.take(), state.speculative.clone())
         };
+        if let Some(read) = speculative {
+            // The spills and locks of other rows need another kind of commit.
+            if spilled.is_some() || !locks.is_empty() {
+                drop(Ending { txn: self, locks });
+                return Err(Error::Conflict { key: read.key });
+            }
+            read.attach(&mut mutations)?;
+            let committed = self.commit_writes(mutations, (Vec::new(), false), (None, read.commit_ts), options).await;
+            let client = &self.inner.client.inner;
+            return committed.inspect_err(|_| client.hot_rows.insert(&read.key, client.clock.now()));
+        }
         if let Some(spilled) = spilled {
             let ending = Ending { txn: self, locks };
             let (_, proven) = ending.sort(mutations, &guarded);

@@ -67,6 +67,8 @@ pub struct Latest {
     pub newest: Option<Newest>,
     /// `None` for a key without a row.
     pub value: Option<Bytes>,
+    /// No version above this timestamp has ended a row. So the waiters for a hot row need not each read all versions of their wait.
+    pub same_row_since: Option<Timestamp>,
 }
 
 /// From so many keys on, a request shares one cursor. Fewer keys gain more from the filters that only a cursor for one key can use.
@@ -156,7 +158,7 @@ impl<'a> Reader<'a> {
 
     /// When the key was written last (zero: never), and the value it has now.
     pub fn newest_value(&self, key: &[u8]) -> Result<(Timestamp, Option<Bytes>), Fault> {
-        if let Some(Latest { newest, value }) = self.known(key) {
+        if let Some(Latest { newest, value, .. }) = self.known(key) {
             return Ok((newest.map_or(Timestamp::ZERO, |newest| newest.commit_ts), value.clone()));
         }
         let (mut newest, mut value) = (Timestamp::ZERO, None);
@@ -172,6 +174,9 @@ impl<'a> Reader<'a> {
 
     /// When and how the row that the key had at `ts` has left it.
     pub fn row_end(&self, key: &[u8], ts: Timestamp) -> Result<Option<(Timestamp, Box<RowEnd>)>, Fault> {
+        if self.known(key).and_then(|latest| latest.same_row_since).is_some_and(|since| since <= ts) {
+            return Ok(None);
+        }
         let mut oldest = None;
         self.versions(key, Timestamp::MAX, ts.next(), |commit_ts, version| {
             if let Some(end) = version.row_end() {

@@ -37,6 +37,8 @@ struct Row {
     key_len: u32,
     /// At most [`LARGEST_VALUE_BYTES`].
     value_len: u16,
+    /// No version of so many milliseconds before `commit_ts` has ended a row.
+    unbroken_ms: u16,
     /// `None` for a key that only has a lock, or had one.
     kind: Option<WriteKind>,
     has_value: bool,
@@ -64,6 +66,12 @@ impl Row {
 
     fn newest(&self) -> Option<Newest> {
         self.kind.map(|kind| Newest { commit_ts: self.commit_ts, start_ts: self.start_ts, kind })
+    }
+
+    /// See [`Latest::same_row_since`].
+    fn same_row_since(&self) -> Option<Timestamp> {
+        let since_ms = self.commit_ts.physical_ms() - u64::from(self.unbroken_ms);
+        (self.unbroken_ms > 0).then(|| Timestamp::new(since_ms + 1, 0))
     }
 
     /// Whether no read from `ts` on finds a row or a lock here.
@@ -367,7 +375,8 @@ impl Segment {
     pub(super) fn latest(&self, key: &[u8]) -> Option<Latest> {
         let row = self.row_or_none(key);
         let is_known = !row.is_locked && (row.kind.is_some() || self.horizon == Timestamp::ZERO);
-        is_known.then(|| Latest { newest: row.newest(), value: row.value(&self.records).map(Bytes::copy_from_slice) })
+        let value = row.value(&self.records).filter(|_| is_known).map(Bytes::copy_from_slice);
+        is_known.then(|| Latest { newest: row.newest(), value, same_row_since: row.same_row_since() })
     }
 
     /// See [`super::RowCache::values_at`].
@@ -401,12 +410,15 @@ impl Segment {
 
     /// Follows a new version. Returns false when the segment must be dropped.
     pub(super) fn put_version(&mut self, key: &[u8], commit_ts: Timestamp, record: &[u8]) -> bool {
-        let Ok(Version { kind, start_ts, value, .. }) = Version::decode(key, record) else { return false };
+        let Ok(version @ Version { kind, start_ts, value, .. }) = Version::decode(key, record) else { return false };
         let at = self.row(key);
         let mut row = self.rows[at];
         if value.len() > LARGEST_VALUE_BYTES || self.unchanged_since(&row) > commit_ts {
             return false;
         }
+        let unbroken_ms = u64::from(row.unbroken_ms) + commit_ts.physical_ms() - row.commit_ts.physical_ms();
+        let is_same_row = row.has_value && version.row_end().is_none();
+        row.unbroken_ms = if is_same_row { u16::try_from(unbroken_ms).unwrap_or(u16::MAX) } else { 0 };
         match kind {
             WriteKind::Lock => {}
             WriteKind::Delete => row.has_value = false,

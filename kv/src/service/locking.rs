@@ -199,7 +199,8 @@ impl Call<'_> {
         }
         for key in request.keys.iter().filter(|key| request.held.binary_search(key).is_err()) {
             if self.inner.rows.blocker(key, owner, request.mode(), place_of(snapshot)).is_some() {
-                let reader = self.reader(snapshot);
+                let cached = self.inner.caches.rows.read().latest(key).filter(|latest| latest.value.is_some());
+                let reader = self.reader(snapshot).knowing(Vec::from_iter(cached.map(|latest| (key.clone(), latest))));
                 match reader.newest_value(key)? {
                     (deleted_at, None) if reader.lock(key)?.is_none() => {
                         let row = LockedRow { commit_ts: deleted_at.0, ..Default::default() };

@@ -22,9 +22,10 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use proto::{
     Epoch, KeyRange, RegionId, Timestamp,
-    wire::{GetRequest, GetResponse, KeyError, RegionError, ScanRequest, key_error, kv_response::Body},
+    wire::{GetRequest, GetResponse, KeyError, KeyValue, RegionError, ScanRequest, key_error, kv_response::Body},
 };
 use raftstore::RegionSnapshot;
 
@@ -100,13 +101,28 @@ impl Call<'_> {
         }
         let seen = seen(request.own, request.passed.clone());
         match self.read_keys(&snapshot, (request.keys.clone(), Vec::new()), read_ts, &seen) {
-            Ok(Ok(pairs)) => Ok(Some(self.of_the_past(reply(Body::Get(GetResponse { pairs, error: None }))))),
+            Ok(Ok(pairs)) => Ok(Some(self.of_the_past(reply(Body::Get(GetResponse { pairs, ..Default::default() }))))),
             Ok(Err(_locked)) => self.for_the_leader_to_clear(),
             Err(fault) => Ok(Some(get_refused(fault.into()))),
         }
     }
 
-    /// The same for a page of a scan.
+    /// The newest version that this replica has of a key. Without a usable replica, and under a lock, the key is reported as absent.
+    pub(super) fn get_speculative(&self, key: &Bytes) -> Result<Reply, RegionError> {
+        let mut response = GetResponse::default();
+        if let Some(snapshot) = self.inner.store.past_snapshot(&self.target, Timestamp::ZERO) {
+            check_keys(&snapshot.region, [key.as_ref()])?;
+            let reader = self.reader(&snapshot);
+            if let (Ok(None), Ok((commit_ts, Some(value)))) = (reader.lock(key), reader.newest_value(key)) {
+                (response.pairs, response.commit_ts) = (vec![KeyValue { key: key.clone(), value }], commit_ts.0);
+            }
+        }
+        let mut reply = reply(Body::Get(response));
+        reply.response.of_the_past = true;
+        Ok(reply)
+    }
+
+    /// [`Self::get_past`] for a page of a scan.
     pub(super) async fn scan_past(
         &self,
         range: &KeyRange,

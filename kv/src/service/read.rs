@@ -43,8 +43,10 @@ impl Call<'_> {
                 "the newest version is read of one key, a snapshot of 4096 at most",
             )));
         }
+        if self.any_replica && newest {
+            return self.get_speculative(&request.keys[0]);
+        }
         if self.any_replica
-            && !newest
             && let Some(reply) = self.get_past(&request).await?
         {
             return Ok(reply);
@@ -68,7 +70,7 @@ impl Call<'_> {
         let Some(snapshot) = snapshot else {
             let pair = |(key, value): (Bytes, Option<Option<Bytes>>)| Some(KeyValue { key, value: value?? });
             let pairs = request.keys.into_iter().zip(cached).filter_map(pair).collect();
-            return Ok(reply(Body::Get(GetResponse { pairs, error: None })));
+            return Ok(reply(Body::Get(GetResponse { pairs, ..Default::default() })));
         };
         let seen = seen(request.own, request.passed);
         let unknown = request.keys.iter().zip(&cached).filter(|(_, value)| value.is_none());
@@ -77,7 +79,7 @@ impl Call<'_> {
             Ok(Ok(pairs)) => {
                 let bytes = |key: &Bytes| pairs.iter().find(|pair| pair.key == *key).map_or(0, |pair| pair.value.len());
                 self.cache_rows(missed.iter().map(|key| (key, bytes(key))));
-                reply(Body::Get(GetResponse { pairs, error: None }))
+                reply(Body::Get(GetResponse { pairs, ..Default::default() }))
             }
             Ok(Err(error)) => get_refused(error),
             Err(fault) => get_refused(fault.into()),
@@ -305,7 +307,7 @@ fn bad_timestamp(ts: Timestamp, reason: &str) -> KeyError {
 }
 
 pub(super) fn get_refused(error: KeyError) -> Reply {
-    reply(Body::Get(GetResponse { pairs: Vec::new(), error: Some(error) }))
+    reply(Body::Get(GetResponse { error: Some(error), ..Default::default() }))
 }
 
 pub(super) fn scan_refused(error: KeyError) -> Reply {

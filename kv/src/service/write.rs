@@ -49,6 +49,13 @@ impl Call<'_> {
         if let Err(refused) = self.check_timestamp(newest).await? {
             return Ok(answer(txn::prewrite_failed(refused)));
         }
+        // No lock request has asked for these rows.
+        for write in request.mutations.iter_mut().filter(|write| write.is_speculative) {
+            self.cache_rows([(&write.key, write.value.len())].into_iter());
+            if self.inner.plant.has(Planted::TrustSpeculativeRead) {
+                (write.is_speculative, write.seen_ts) = (false, u64::MAX);
+            }
+        }
         let keys: Vec<Bytes> = request.mutations.iter().map(|m| m.key.clone()).collect();
         if !keys.is_sorted_by(|a, b| a < b) {
             let refused =
@@ -93,7 +100,9 @@ impl Call<'_> {
     /// Does for a prewrite what its gateway does otherwise: takes the timestamp that the commit has to follow.
     async fn take_floor(&self, request: &mut PrewriteRequest) -> Result<(), RegionError> {
         request.newest_reads = self.inner.concurrency.newest().told();
-        request.min_commit_ts = self.fresh_timestamp().await?.0.max(request.min_commit_ts);
+        if !self.inner.plant.has(Planted::SkipLeaderFloor) {
+            request.min_commit_ts = self.fresh_timestamp().await?.0.max(request.min_commit_ts);
+        }
         cover_up_to(&mut request.mutations, Timestamp(request.min_commit_ts));
         Ok(())
     }

@@ -160,7 +160,17 @@ pub(super) fn obstacle(
     if let Some(owner) = row_blocker(mutation) {
         return Ok(Some(Obstacle::Error(Kind::RowLocked(RowLocked { key: key.clone(), owner: owner.0 }))));
     }
-    let Some(newest) = reader.newest(key)? else { return Ok(None) };
+    let newest = reader.newest(key)?;
+    let conflict = |(other_start_ts, commit_ts): (Timestamp, Timestamp)| {
+        let (conflict_start_ts, conflict_commit_ts) = (other_start_ts.0, commit_ts.0);
+        let conflict = WriteConflict { key: key.clone(), start_ts: start_ts.0, conflict_start_ts, conflict_commit_ts };
+        Ok(Some(Obstacle::Error(Kind::Conflict(conflict))))
+    };
+    // A follower may still have a row whose deletion was collected here.
+    if mutation.is_speculative && newest.is_none_or(|newest| newest.commit_ts.0 < mutation.seen_ts) {
+        return conflict((Timestamp::ZERO, Timestamp::ZERO));
+    }
+    let Some(newest) = newest else { return Ok(None) };
     if mutation.kind() == MutationKind::Insert {
         let exists = match newest.kind {
             WriteKind::Put => true,
@@ -173,16 +183,7 @@ pub(super) fn obstacle(
         }
     }
     let seen_ts = if mutation.seen_ts == 0 { start_ts } else { Timestamp(mutation.seen_ts) };
-    if newest.commit_ts > seen_ts {
-        let conflict = WriteConflict {
-            key: key.clone(),
-            start_ts: start_ts.0,
-            conflict_start_ts: newest.start_ts.0,
-            conflict_commit_ts: newest.commit_ts.0,
-        };
-        return Ok(Some(Obstacle::Error(Kind::Conflict(conflict))));
-    }
-    Ok(None)
+    if newest.commit_ts > seen_ts { conflict((newest.start_ts, newest.commit_ts)) } else { Ok(None) }
 }
 
 fn write(

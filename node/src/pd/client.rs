@@ -443,6 +443,9 @@ impl kv::Pd for PdClient {
     }
 
     fn spare_timestamp(&self) -> Option<Timestamp> {
+        if let Some(own) = self.inner.local.read().as_ref().and_then(|(_, role)| role.try_spare_timestamp()) {
+            return Some(own);
+        }
         let (spare, asked) = &mut self.inner.timestamps.lock().spare;
         spare.next().filter(|_| self.inner.doors.clock.now().since(*asked) < SPARE_LIFETIME).map(Timestamp)
     }

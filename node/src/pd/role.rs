@@ -193,6 +193,11 @@ impl PdRole {
         Some(last)
     }
 
+    /// The same for one spare timestamp. It does not count for PD's affinity, because another node's gateway gets it as cheaply.
+    pub fn try_spare_timestamp(&self) -> Option<Timestamp> {
+        self.running.read().as_ref()?.try_timestamps(now(&*self.clock), 1)
+    }
+
     fn count_timestamps(&self, gateway: StoreId, count: u32) {
         let now = self.clock.now();
         if self.other_pd_seen.lock().is_none_or(|seen| now.since(seen) >= STAYS_FOR) {

@@ -47,7 +47,8 @@ impl TableDescriptor {
         let bare = |column: &ColumnDescriptor| ColumnDescriptor { default: None, generated: None, ..column.clone() };
         let table =
             TableDescriptor::new(self.id, &self.name, self.columns.iter().map(bare).collect(), self.key.clone());
-        TableDescriptor { schema: self.schema.clone(), primary_key: self.primary_key.clone(), ..table }
+        let (schema, primary_key) = (self.schema.clone(), self.primary_key.clone());
+        TableDescriptor { schema, primary_key, hash_shards: self.hash_shards, ..table }
     }
 }
 

@@ -53,7 +53,8 @@ impl CatalogSnapshot {
         let [before, now] = [earlier, self].map(|catalog| {
             let parts = catalog.users_of(id).filter(|part| matches!(part.kind, ObjectKind::Trigger | ObjectKind::Rule));
             let protection = catalog.securable(oid).map(|object| catalog.protection(&object));
-            let policy_user = catalog.by_id(id).filter(|table| table.row_security).map(|_| catalog.searched().actor);
+            let policy_user =
+                catalog.by_id(id).filter(|table| table.family.row_security).map(|_| catalog.searched().actor);
             (
                 catalog.by_id(id),
                 catalog.sequence(id),

@@ -116,17 +116,19 @@ struct TableRecord {
     foreign_keys: Vec<ForeignKeyRecord>,
     #[prost(message, repeated, tag = "15")]
     special_indexes: Vec<SpecialRecord>,
-    #[prost(bool, tag = "16")]
-    row_security: bool,
     #[prost(message, optional, tag = "17")]
     family: Option<FamilyRecord>,
+    #[prost(uint32, tag = "18")]
+    hash_shards: u32,
 }
 
-/// What builds before partitions wrote.
+/// What earlier builds wrote outside of the [`FamilyRecord`].
 #[derive(Clone, PartialEq, Message)]
 struct OlderRecord {
     #[prost(uint32, repeated, tag = "14")]
     referrers: Vec<u32>,
+    #[prost(bool, tag = "16")]
+    row_security: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -277,6 +279,8 @@ struct IndexRecord {
     only_pruned: bool,
     #[prost(uint32, repeated, tag = "11")]
     included: Vec<u32>,
+    #[prost(uint32, tag = "12")]
+    hash_shards: u32,
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
@@ -308,8 +312,14 @@ impl From<&IndexDescriptor> for IndexRecord {
             only_pruned: index.only_pruned,
             primary: index.primary,
             deferral: index.deferral.number(),
+            hash_shards: index.hash_shards.into(),
         }
     }
+}
+
+fn hash_shards(stored: u32) -> SqlResult<u8> {
+    let count = u8::try_from(stored).ok().filter(|count| *count <= crate::descriptor::MAX_HASH_SHARDS);
+    count.ok_or_else(|| corrupt(format!("an index has {stored} hash shards")))
 }
 
 impl TryFrom<IndexRecord> for IndexDescriptor {
@@ -333,6 +343,7 @@ impl TryFrom<IndexRecord> for IndexDescriptor {
             primary: index.primary,
             public: index.public,
             only_pruned: index.only_pruned,
+            hash_shards: hash_shards(index.hash_shards)?,
         })
     }
 }
@@ -366,6 +377,7 @@ pub fn encode(table: &TableDescriptor) -> Bytes {
         columns: table.columns.iter().map(column).collect(),
         key: table.key.iter().map(|at| *at as u32).collect(),
         primary_key: table.primary_key.clone(),
+        hash_shards: table.hash_shards.into(),
         next_column_id: table.next_column_id,
         indexes: table.indexes.iter().map(IndexRecord::from).collect(),
         checks: table
@@ -381,7 +393,6 @@ pub fn encode(table: &TableDescriptor) -> Bytes {
             })
             .collect(),
         foreign_keys: table.foreign_keys.iter().map(ForeignKeyRecord::from).collect(),
-        row_security: table.row_security,
         family: Some((&table.family).into()),
         special_indexes: table.special_indexes.iter().map(SpecialRecord::from).collect(),
     };
@@ -442,8 +453,10 @@ pub fn decode_sequence(bytes: &[u8]) -> SqlResult<Sequence> {
 pub fn decode(bytes: &[u8]) -> SqlResult<Table> {
     let record: TableRecord = record_of(bytes)?;
     let mut family = Family::from(record.family.unwrap_or_default());
+    let older = record_of::<OlderRecord>(bytes)?;
+    family.row_security |= older.row_security;
     if family.referrers.is_empty() {
-        family.referrers = record_of::<OlderRecord>(bytes)?.referrers;
+        family.referrers = older.referrers;
     }
     let column = |column: ColumnRecord| {
         let pg_type = PgType::from_oid(column.type_oid)
@@ -487,6 +500,7 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Table> {
         columns,
         key,
         primary_key: record.primary_key,
+        hash_shards: hash_shards(record.hash_shards)?,
         next_column_id: record.next_column_id,
         indexes,
         checks: record
@@ -501,7 +515,6 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Table> {
             })
             .collect(),
         foreign_keys,
-        row_security: record.row_security,
         family,
         special_indexes: record.special_indexes.into_iter().map(SpecialIndex::try_from).collect::<SqlResult<_>>()?,
     }))
@@ -562,6 +575,7 @@ mod tests {
             }],
             key: vec![0],
             primary_key: Some("t_pkey".into()),
+            hash_shards: 8,
             next_column_id: 2,
             indexes: vec![IndexDescriptor {
                 id: 103,
@@ -575,6 +589,7 @@ mod tests {
                 deferral: Deferral::Immediate,
                 public: true,
                 only_pruned: false,
+                hash_shards: 4,
             }],
             checks: vec![check()],
             foreign_keys: vec![ForeignKeyDescriptor {
@@ -591,8 +606,8 @@ mod tests {
                 deferral: Deferral::Deferred,
                 validated: false,
             }],
-            row_security: true,
             family: Family {
+                row_security: true,
                 referrers: vec![100, 107],
                 parents: vec![90],
                 children: vec![108],

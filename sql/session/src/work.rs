@@ -28,6 +28,8 @@ pub struct Work<'a> {
     pub settings: &'a FormatSettings,
     /// The transaction goes on after this statement: constraint errors are wanted now, not at its commit.
     pub eager: bool,
+    /// The commit follows, and after an error the statement runs again without this flag: see [`kv::Txn::get_speculative`].
+    pub may_speculate: bool,
     /// How rows are locked before they are changed. `None`: what has changed meanwhile is left to the commit, which follows.
     pub locking: Option<RowLocking>,
     /// What keeps foreign keys and deferrable constraints; `None` where the statement touches none.
@@ -48,6 +50,7 @@ impl Work<'_> {
     /// How the statement writes the rows of a table.
     pub fn options(&self, storage_id: u32) -> WriteOptions<'_> {
         let certainty = match self.locking(storage_id) {
+            Some(_) if self.may_speculate && self.reader.main().is_speculative() => Certainty::AtCommit,
             Some(locking) => Certainty::Locked(locking),
             None if self.eager => Certainty::Read,
             None => Certainty::AtCommit,

@@ -111,7 +111,7 @@ impl Authority for CatalogSnapshot {
     }
 
     fn policies(&self, table: u32, through: Option<u32>) -> pg::Result<Option<Vec<Policy>>> {
-        let Some(table) = id_of(table).and_then(|id| self.by_id(id)).filter(|table| table.row_security) else {
+        let Some(table) = id_of(table).and_then(|id| self.by_id(id)).filter(|table| table.family.row_security) else {
             return Ok(None);
         };
         let policy = |protection::Policy { name, command, permissive, using, check, .. }| Policy {

@@ -158,7 +158,8 @@ impl CatalogSnapshot {
 
     /// A table's policies bind this role.
     pub fn has_row_security(&self, table: &TableDescriptor, role: u32) -> bool {
-        if !table.row_security || self.roles().by_oid(role).is_some_and(|role| role.superuser || role.bypass_rls) {
+        if !table.family.row_security || self.roles().by_oid(role).is_some_and(|role| role.superuser || role.bypass_rls)
+        {
             return false;
         }
         let protection = self.protection(&Securable::table(table));

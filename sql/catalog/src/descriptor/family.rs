@@ -35,6 +35,8 @@ pub struct Family {
     pub materialized: Option<bool>,
     /// DISABLE TRIGGER ALL: changes of its rows neither check foreign keys nor run their actions.
     pub keys_disabled: bool,
+    /// ENABLE ROW LEVEL SECURITY: its policies apply.
+    pub row_security: bool,
     /// ON COMMIT of a temporary table.
     pub on_commit: OnCommit,
     /// What changes none of its rows.
@@ -130,6 +132,8 @@ pub(crate) struct FamilyRecord {
     annotations: Annotations,
     #[prost(bool, tag = "10")]
     is_bound: bool,
+    #[prost(bool, tag = "13")]
+    row_security: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -151,6 +155,7 @@ impl From<&Family> for FamilyRecord {
             partition,
             materialized,
             keys_disabled,
+            row_security,
             on_commit,
             annotations,
             callable: _,
@@ -166,6 +171,7 @@ impl From<&Family> for FamilyRecord {
             referrers,
             materialized,
             keys_disabled,
+            row_security,
             on_commit: on_commit.into(),
             is_bound: !is_unbound,
             annotations,
@@ -185,6 +191,7 @@ impl From<FamilyRecord> for Family {
             referrers,
             materialized,
             keys_disabled,
+            row_security,
             annotations,
             ..
         } = record;
@@ -199,6 +206,7 @@ impl From<FamilyRecord> for Family {
             partition,
             materialized,
             keys_disabled,
+            row_security,
             on_commit,
             annotations,
             callable,

@@ -25,6 +25,10 @@ use crate::{
 pub const MAX_COLUMNS: usize = 1600;
 /// Most columns of a primary key, as in PostgreSQL.
 pub const MAX_KEY_COLUMNS: usize = 32;
+/// The storage parameter that gives an index hash shards.
+pub const HASH_SHARDS: &str = "hash_shards";
+/// Hash shards of an index at most. A scan of a range of its first column reads from each.
+pub const MAX_HASH_SHARDS: u8 = 128;
 /// The index that holds a table's rows.
 pub const PRIMARY_INDEX: u32 = 0;
 /// Name of the hidden row id of a table without a primary key.
@@ -106,14 +110,14 @@ pub struct TableDescriptor {
     pub key: Vec<usize>,
     /// Name of the primary key constraint; `None` when the key is the row id, also beside one that may be deferred.
     pub primary_key: Option<String>,
+    /// The number of hash shards of the primary key: 0, or 2 to [`MAX_HASH_SHARDS`]. Part of the keys' format.
+    pub hash_shards: u8,
     /// Id of the next column.
     pub next_column_id: u32,
     /// Secondary indexes.
     pub indexes: Vec<IndexDescriptor>,
     /// Indexes over expressions, of some rows only, or of other kinds than btree.
     pub special_indexes: Vec<SpecialIndex>,
-    /// ENABLE ROW LEVEL SECURITY was said.
-    pub row_security: bool,
     /// CHECK constraints, by name.
     pub checks: Vec<CheckDescriptor>,
     /// FOREIGN KEY constraints of this table, in the order in which they came.
@@ -169,6 +173,8 @@ pub struct IndexDescriptor {
     pub public: bool,
     /// Not even written in full: writers take entries away and add none, since some may not know of the index and leave theirs.
     pub only_pruned: bool,
+    /// The number of its hash shards: 0, or 2 to [`MAX_HASH_SHARDS`]. Part of the keys' format.
+    pub hash_shards: u8,
 }
 
 impl IndexDescriptor {
@@ -321,9 +327,9 @@ impl TableDescriptor {
             columns,
             key,
             primary_key: None,
+            hash_shards: 0,
             indexes: Vec::new(),
             special_indexes: Vec::new(),
-            row_security: false,
             checks: Vec::new(),
             foreign_keys: Vec::new(),
             family: Family::default(),

@@ -560,7 +560,23 @@ fn included(table: &TableDescriptor, index: &IndexDescriptor) -> String {
 
 /// The CREATE INDEX that would make a primary key's index.
 pub fn primary_index_definition(table: &TableDescriptor) -> String {
-    definition(table, true, table.primary_key.as_deref().unwrap_or_default(), &key_columns(table), "")
+    let parameters = with_clause(&index_parameters(table, oids::primary_index(table)));
+    definition(table, true, table.primary_key.as_deref().unwrap_or_default(), &key_columns(table), &parameters)
+}
+
+/// The storage parameters of the primary key or of a plain index, each as `name=value`.
+pub fn index_parameters(table: &TableDescriptor, oid: u32) -> Vec<String> {
+    let index = table.indexes.iter().find(|index| oids::of(index.id) == oid);
+    let of_key = if oid == oids::primary_index(table) { table.hash_shards } else { 0 };
+    let shards = Some(index.map_or(of_key, |index| index.hash_shards)).filter(|count| *count > 0);
+    let hints = index.into_iter().flat_map(|index| table.annotations(Topic::Parameters, index.id)).map(str::to_owned);
+    hints.chain(shards.map(|count| format!("{}={count}", crate::descriptor::HASH_SHARDS))).collect()
+}
+
+fn with_clause(parameters: &[String]) -> String {
+    let pairs = parameters.iter().filter_map(|said| said.split_once('='));
+    let shown = Vec::from_iter(pairs.map(|(name, value)| format!("{name}={}", quoted(value).replace('"', "'"))));
+    if shown.is_empty() { String::new() } else { format!(" WITH ({})", shown.join(", ")) }
 }
 
 /// What stands behind the key of an index.
@@ -581,10 +597,7 @@ pub fn index_definition(table: &TableDescriptor, index: &IndexDescriptor) -> Str
         format!("{}{}", name.trim_end(), order_words(column.descending, column.nulls_first))
     };
     let columns: Vec<String> = index.columns.iter().map(column).collect();
-    let parameters = table.annotations(Topic::Parameters, index.id).filter_map(|said| said.split_once('='));
-    let parameters =
-        Vec::from_iter(parameters.map(|(name, value)| format!("{name}={}", quoted(value).replace('"', "'"))));
-    let parameters = if parameters.is_empty() { String::new() } else { format!(" WITH ({})", parameters.join(", ")) };
+    let parameters = with_clause(&index_parameters(table, oids::of(index.id)));
     let included = included(table, index);
     let nulls = if index.unique && !index.nulls_distinct { " NULLS NOT DISTINCT" } else { "" };
     definition(table, index.unique, &index.name, &columns, &format!("{included}{nulls}{parameters}"))

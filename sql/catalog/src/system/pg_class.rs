@@ -183,7 +183,7 @@ fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
             checks: table.checks.len(),
             has_triggers: table.is_linked() || table.checks_new_rows() || snapshot.has_triggers(table.id),
             has_rules: snapshot.has_rules(table.id) || table.family.materialized.is_some(),
-            row_security: table.row_security,
+            row_security: table.family.row_security,
             family: Some(&table.family),
             persistence,
             options: Some(&*options).filter(|all| !all.is_empty()),
@@ -198,9 +198,9 @@ fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
     let members = partition_members(snapshot, table);
     for index in indexes::of(table) {
         let with = index.special.filter(|special| special.definition.contains(" WITH ("));
-        let said = with.map(|special| special.clauses().parameters.join(",")).filter(|said| !said.is_empty());
-        let options =
-            pg::oids::id_of(index.oid).and_then(|id| table.annotation(Topic::Parameters, id)).or(said.as_deref());
+        let plain = || super::functions::index_parameters(table, index.oid).join(",");
+        let options = with.map_or_else(plain, |special| special.clauses().parameters.join(","));
+        let options = Some(options.as_str()).filter(|options| !options.is_empty());
         let (oid, name, method, columns) = (index.oid, index.name, index.method, index.columns.len());
         let (kind, family) = (if partitioned { "I" } else { "i" }, Some(&table.family));
         let relation = Relation { oid, name, namespace, kind, method, columns, family, ..Relation::default() };

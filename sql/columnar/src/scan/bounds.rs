@@ -253,8 +253,11 @@ impl Compiled {
             Ok(Some((fit(evaluate(&bound.value)?, column.pg_type)?, bound.inclusive)))
         };
         let (lower, upper) = (side(&self.bounds.lower)?, side(&self.bounds.upper)?);
-        let ranges = keys.into_iter().filter_map(|prefix| range(&prefix, &lower, &upper, *column)).collect();
-        Ok(Spans::Ranges(ranges))
+        let ranges = keys.into_iter().filter_map(|prefix| range(&prefix, &lower, &upper, *column));
+        Ok(Spans::Ranges(match self.bounds.fixed.is_empty() {
+            true => ranges.flat_map(|range| self.form.shards().spread(&range)).collect(),
+            false => ranges.collect(),
+        }))
     }
 }
 

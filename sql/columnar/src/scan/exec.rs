@@ -138,11 +138,11 @@ impl RegionScan {
     }
 }
 
-/// Rows come in the key's order. Floats are left out: 0 and −0 share a key but not a place in Arrow's order. So are opaque values
+/// Rows come in the key's order, unless it has hash shards. Floats are left out: 0 and −0 share a key but not a place in Arrow's order. So are opaque values
 /// and `character` without a length, whose bytes have another order than their keys.
 fn key_order(table: &Table, columns: &[usize], schema: &SchemaRef) -> EquivalenceProperties {
     let mut order = Vec::new();
-    for at in &table.key {
+    for at in table.key.iter().filter(|_| table.hash_shards == 0) {
         let column_type = table.columns[*at].column_type;
         let is_apart = matches!(column_type.pg_type, PgType::Float4 | PgType::Float8)
             || column_type.is_opaque()

@@ -22,8 +22,8 @@ use table::{
 pub use input::Demand;
 pub(crate) use input::{AnyOperator, Input, NodeRef, Operator};
 pub(crate) use outer_row::OuterValues;
-pub(crate) use write::WriteSession;
 pub use write::{CarriedKeys, WriteState};
+pub(crate) use write::{LockingRead, WriteSession};
 
 use crate::backend::Backend;
 

@@ -29,6 +29,18 @@ pub struct WriteState {
     pub queue: Option<Box<TriggerQueue>>,
     session: Option<Arc<WriteSession>>,
     pub(crate) pending: KeysByTable,
+    pub(crate) locking_read: LockingRead,
+}
+
+/// A read of one row by its primary key that also locks it, for the UPDATE or DELETE right above the scan. That saves a round trip.
+#[derive(Clone, Copy, Default)]
+pub(crate) enum LockingRead {
+    #[default]
+    None,
+    /// The scan with this node id is to lock its row in this mode.
+    Wanted(usize, kv::RowLockMode),
+    /// The row is locked, and the scan has given its newest version.
+    Granted(kv::RowLockMode),
 }
 
 /// By storage id.

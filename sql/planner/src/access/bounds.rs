@@ -110,6 +110,11 @@ impl<'a> IndexMatch<'a> {
         all
     }
 
+    /// The first key has listed values.
+    pub fn has_equality(&self) -> bool {
+        !self.equal.is_empty()
+    }
+
     /// For a result of [`IndexMatch::of_later_keys`].
     pub fn into_later_bounds(self, index: &Index, at: usize) -> IndexBounds {
         let bounds = self.into_bounds(index);
@@ -230,6 +235,7 @@ impl<'a> IndexMatch<'a> {
         IndexBounds {
             index: index.codec.clone(),
             prefix: index.prefix.clone(),
+            shards: index.shards,
             columns: index.keys.iter().map(|key| key.key_type).collect(),
             equal: self.equal,
             range: self.range,

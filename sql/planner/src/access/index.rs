@@ -11,7 +11,7 @@ use pg::{
     tree::Expr,
 };
 use table::{
-    codec::{IndexCodec, KeyForm, TermKind},
+    codec::{IndexCodec, KeyForm, Shards, TermKind},
     write::special_indexes,
 };
 
@@ -25,6 +25,7 @@ pub(super) struct Index {
     /// `None`: the primary key.
     pub codec: Option<Arc<IndexCodec>>,
     pub prefix: Bytes,
+    pub shards: Shards,
     /// Its own keys, then those of the primary key, by which equal entries are sorted.
     pub keys: Vec<IndexKey>,
     /// The number of its own keys.
@@ -103,6 +104,7 @@ pub(super) fn of_table(
     let row_keys = keys_of(&form);
     let secondary = |codec: Arc<IndexCodec>, keys: Vec<IndexKey>, predicate| Index {
         prefix: codec.form().range().start,
+        shards: codec.form().shards(),
         is_unique: codec.descriptor.is_strict(),
         has_dead_rows: false,
         codec: Some(codec),
@@ -114,6 +116,7 @@ pub(super) fn of_table(
     let mut sorted = vec![Index {
         codec: None,
         prefix,
+        shards: form.shards(),
         keys: row_keys.clone(),
         own_keys,
         is_unique: true,

@@ -201,7 +201,9 @@ impl<'a> ScanPlanner<'a> {
         }
         let partial = index.predicate.iter().flat_map(|predicate| operands(BoolOp::And, predicate));
         let entries = self.rows_for(&Vec::from_iter(found.used.iter().copied().chain(partial)));
-        (entries, found.spans * SEEK + entries * (SCAN_ROW + bytes * BYTE))
+        let seeks =
+            if found.has_equality() { found.spans } else { found.spans * f64::from(index.shards.count().max(1)) };
+        (entries, seeks * SEEK + entries * (SCAN_ROW + bytes * BYTE))
     }
 
     /// The time of reading one row by its key.
@@ -300,7 +302,8 @@ impl<'a> ScanPlanner<'a> {
 
         let (entries, mut run) = self.entries(index, &found);
         let is_sequential = index.codec.is_none() && found.used.is_empty();
-        let later = if is_sequential { Vec::new() } else { found.of_later_keys(index, &self.clauses) };
+        let is_sharded = index.shards.is_sharded();
+        let later = if is_sequential || is_sharded { Vec::new() } else { found.of_later_keys(index, &self.clauses) };
         let tested = Vec::from_iter(later.iter().flat_map(|(_, bounds)| bounds.used.iter().copied()));
         let passed =
             if tested.is_empty() { entries } else { entries * self.rows_for(&tested) / self.table.estimate.rows };
@@ -315,7 +318,8 @@ impl<'a> ScanPlanner<'a> {
         let before_first = run * CLUSTERING * (1.0 - self.rows / entries.max(self.rows));
         let estimate = Estimate { rows: self.rows, width: 0.0, startup: startup + before_first, total: startup + run };
         let later_bounds = later.into_iter().map(|(at, bounds)| (at, bounds.into_later_bounds(index, at))).collect();
-        let scan = IndexScan { bounds: found.into_bounds(index), later_bounds, is_backward, is_index_only };
+        let (bounds, is_ordered) = (found.into_bounds(index), forward.keys.max(backward.keys) > 0);
+        let scan = IndexScan { bounds, later_bounds, is_ordered, is_backward, is_index_only };
         Candidate { access: Access::Index(scan), filter, estimate, order: if is_backward { backward } else { forward } }
     }
 

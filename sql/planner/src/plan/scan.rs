@@ -18,7 +18,7 @@ use pg::{
 };
 use proto::KeyRange;
 pub use pruning::*;
-use table::read::key_filter::KeyFilter;
+use table::{codec::Shards, read::key_filter::KeyFilter};
 
 /// Reads the rows that one table stores itself.
 #[derive(Clone, Debug)]
@@ -71,6 +71,8 @@ pub struct IndexScan {
     /// Of columns that the spans leave open: the position of each in the index, and its bounds as if it were the first column.
     /// [`Scan::filter`] tests their conditions again.
     pub later_bounds: Vec<(usize, IndexBounds)>,
+    /// The plan relies on the order of its rows.
+    pub is_ordered: bool,
     /// From the greatest key to the least.
     pub is_backward: bool,
     /// The entries of the secondary index give all of [`Scan::columns`], so no row is fetched. Each column is then a key of the
@@ -90,6 +92,19 @@ pub struct TableSample {
 }
 
 impl IndexScan {
+    /// The hash shards that the scan merges to give its order; none if it does not have to.
+    pub fn merged_shards(&self) -> Shards {
+        if self.is_ordered && self.bounds.equal.is_empty() { self.bounds.shards } else { Shards::default() }
+    }
+
+    /// [`IndexBounds::spans`], which are unsharded ones if the scan merges shards.
+    pub fn spans(&self, environment: &mut dyn Environment) -> SqlResult<Spans> {
+        match self.merged_shards().is_sharded() {
+            true => self.bounds.unspread_spans(environment),
+            false => self.bounds.spans(environment),
+        }
+    }
+
     /// The bounds of the spans, then [`IndexScan::later_bounds`].
     pub fn all_bounds(&self) -> impl Iterator<Item = &IndexBounds> {
         [&self.bounds].into_iter().chain(self.later_bounds.iter().map(|(_, bounds)| bounds))

@@ -81,7 +81,9 @@ impl Altering<'_> {
             A::Rename(name) => rename_relation(pending, table, &table.name, name)?,
             A::SetSchema(schema) => move_table(pending, table, schema)?,
             A::RowSecurity(is_on) => {
-                pending.put(Arc::new(TableDescriptor { row_security: *is_on, ..foreign_key::next(table) }))
+                let mut new = foreign_key::next(table);
+                new.family.row_security = *is_on;
+                pending.put(Arc::new(new))
             }
             A::ForceRowSecurity(is_on) => force_row_security(pending, table, *is_on),
             A::Owner(to) => {

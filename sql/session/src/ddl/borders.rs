@@ -9,7 +9,7 @@ use catalog::{
 };
 use proto::{KeyRange, keyspace};
 use sqlparser::ast::Expr;
-use table::codec::{IndexCodec, TableCodec};
+use table::codec::{IndexCodec, KeyForm, TableCodec};
 
 use crate::{
     scalar::{Compiler, Env, StatementInputs},
@@ -34,6 +34,13 @@ struct SplitIndex {
     encoding: Encoding,
     /// SPLIT INTO also cuts at its ends, so that the regions hold nothing else.
     range: KeyRange,
+    /// The first key of each hash shard; empty without shards.
+    shard_starts: Vec<Bytes>,
+}
+
+fn shard_starts(form: &KeyForm) -> Vec<Bytes> {
+    let shards = form.shards().spread(&form.range());
+    shards.into_iter().filter(|_| form.shards().is_sharded()).map(|shard| shard.start).collect()
 }
 
 enum Encoding {
@@ -45,8 +52,8 @@ impl SplitIndex {
     /// The secondary index of that name, or else the primary key.
     fn of(table: &TableDescriptor, name: Option<&str>) -> SqlResult<SplitIndex> {
         let secondary = |columns, codec: IndexCodec| {
-            let range = codec.form().range();
-            codec.check().map(|()| SplitIndex { columns, range, encoding: Encoding::Entries(codec) })
+            let (range, shard_starts) = (codec.form().range(), shard_starts(codec.form()));
+            codec.check().map(|()| SplitIndex { columns, range, shard_starts, encoding: Encoding::Entries(codec) })
         };
         if let Some(index) = table.indexes.iter().find(|index| Some(&*index.name) == name) {
             let columns = index.columns.iter().map(|column| table.columns[column.at].clone());
@@ -72,6 +79,7 @@ impl SplitIndex {
             columns: table.key.iter().map(|at| table.columns[*at].clone()).collect(),
             encoding: Encoding::Rows(TableCodec::new(table)),
             range: keyspace::table_range(keyspace::SQL_KEYSPACE, table.storage_id),
+            shard_starts: shard_starts(&KeyForm::primary(table)),
         })
     }
 
@@ -130,6 +138,18 @@ fn into_regions(index: &SplitIndex, regions: u64, between: Option<&(Expr, Expr)>
     let count = usize::try_from(regions).unwrap_or(usize::MAX);
     if !(1..=REGIONS_AT_MOST).contains(&count) {
         return Err(invalid(format!("{regions} regions: 1 to {REGIONS_AT_MOST} can be made at a time")));
+    }
+    if let shards @ 1.. = index.shard_starts.len() {
+        if between.is_some() || count > shards {
+            let message =
+                format!("an index with {shards} hash shards is split into 1 to {shards} regions, without BETWEEN");
+            return Err(invalid(message));
+        }
+        let inner = (1..count).map(|n| index.shard_starts[n * shards / count].clone());
+        return Ok(Keys {
+            keys: inner.chain([index.range.start.clone(), index.range.end.clone()]).collect(),
+            remark: None,
+        });
     }
     let first = &index.columns[0];
     let spread = Spread::of(first)?;

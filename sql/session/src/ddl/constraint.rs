@@ -131,7 +131,8 @@ async fn add_using(
     let table = pending.catalog.by_id(table.id).cloned().unwrap_or_else(|| Arc::clone(table));
     let (name, columns) = (Some(name), found.columns.iter().map(|column| column.at).collect());
     if primary {
-        return primary_key::add_key(gateway, pending, &table, Key { name, columns, deferral }, transaction).await;
+        let key = Key { name, columns, deferral, hash_shards: found.hash_shards };
+        return primary_key::add_key(gateway, pending, &table, key, transaction).await;
     }
     index::add(
         gateway,
@@ -144,6 +145,7 @@ async fn add_using(
             nulls_distinct: found.nulls_distinct,
             deferral,
             primary,
+            hash_shards: found.hash_shards,
         },
         transaction,
     )

@@ -232,9 +232,10 @@ fn describe(create: &CreateTable, (schema, name): (String, String), catalog: &Ca
         }
     }
     let mut uniques = without_repeats(&mut key, uniques);
+    let hash_shards = key.as_ref().filter(|key| key.deferral == Deferral::Never).map_or(0, |key| key.hash_shards);
     let (primary_key, key, beside) = keyed_by(key, &name, &mut columns);
     uniques.splice(0..0, beside);
-    let table = TableDescriptor { schema, primary_key, ..TableDescriptor::new(0, name, columns, key) };
+    let table = TableDescriptor { schema, primary_key, hash_shards, ..TableDescriptor::new(0, name, columns, key) };
     Ok(Design { table, draws, uniques, checks, references })
 }
 
@@ -274,23 +275,25 @@ pub struct Key {
     pub columns: Vec<usize>,
     /// When it is checked.
     pub deferral: Deferral,
+    /// See [`TableDescriptor::hash_shards`].
+    pub hash_shards: u8,
 }
 
 impl Key {
     /// One that may be deferred is no key that rows can be kept by: an index.
     pub fn beside_rows(self) -> Result<Unique, Key> {
-        let Key { name, columns, deferral } = self;
-        match deferral {
-            Deferral::Never => Err(Key { name, columns, deferral }),
-            _ => Ok(Unique { name, columns, included: Vec::new(), nulls_distinct: true, deferral, primary: true }),
+        if self.deferral == Deferral::Never {
+            return Err(self);
         }
+        let Key { name, columns, deferral, hash_shards } = self;
+        Ok(Unique { name, columns, included: Vec::new(), nulls_distinct: true, deferral, primary: true, hash_shards })
     }
 }
 
 /// Reads a table's PRIMARY KEY. Rows are stored by the key, so it includes all other columns anyway.
 pub fn read_key(primary: &KeyClause, columns: &[ColumnDescriptor]) -> SqlResult<Key> {
-    let Unique { name, columns, deferral, .. } = index::read_unique(primary, columns)?;
-    Ok(Key { name, columns, deferral })
+    let Unique { name, columns, deferral, hash_shards, .. } = index::read_unique(primary, columns)?;
+    Ok(Key { name, columns, deferral, hash_shards })
 }
 
 /// The primary key's name and columns, which get NOT NULL; or the hidden row id, which is added. Then maybe the primary key that is an

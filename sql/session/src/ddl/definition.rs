@@ -7,6 +7,7 @@ use catalog::{
     access::{Class, Securable},
     acl,
     annotation::Topic,
+    descriptor::HASH_SHARDS,
     error::{SqlError, SqlResult, SqlState},
     name::{RelationName, quoted},
     system::{functions, made, oids},
@@ -174,17 +175,20 @@ fn names<'a>(table: &TableDescriptor, positions: impl IntoIterator<Item = &'a us
 
 /// The PRIMARY KEY and UNIQUE constraints, without their names.
 fn keys(table: &TableDescriptor) -> impl Iterator<Item = KeyClause> {
-    let primary = table.primary_key.iter().map(|_| KeyClause {
+    let shards = |count: u8| Vec::from_iter((count > 0).then(|| (HASH_SHARDS.to_owned(), Some(count.to_string()))));
+    let primary = table.primary_key.iter().map(move |_| KeyClause {
         primary: true,
         columns: names(table, &table.key),
+        parameters: shards(table.hash_shards),
         ..KeyClause::default()
     });
-    primary.chain(table.indexes.iter().filter(|index| index.constraint).map(|index| KeyClause {
+    primary.chain(table.indexes.iter().filter(|index| index.constraint).map(move |index| KeyClause {
         primary: index.primary,
         columns: names(table, index.columns.iter().map(|column| &column.at)),
         included: names(table, &index.included),
         nulls_not_distinct: !index.nulls_distinct,
         deferral: index.deferral,
+        parameters: shards(index.hash_shards),
         ..KeyClause::default()
     }))
 }

@@ -629,6 +629,7 @@ fn keys_missing(parent: &TableDescriptor, table: &TableDescriptor) -> Vec<index:
         nulls_distinct,
         deferral,
         primary: false,
+        hash_shards: 0,
     };
     missing.map(unique).collect()
 }

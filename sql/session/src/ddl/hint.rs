@@ -3,6 +3,7 @@
 use catalog::{
     TableDescriptor,
     annotation::{Topic, WHOLE},
+    descriptor::{HASH_SHARDS, MAX_HASH_SHARDS},
     error::{SqlError, SqlResult, SqlState},
     system::{oids, opclasses},
 };
@@ -50,9 +51,25 @@ pub fn set_parameters(table: &mut TableDescriptor, part: u32, said: &[Parameter]
     Ok(())
 }
 
-/// 22023 for an unknown storage parameter of a constraint's index. The catalog does not keep these parameters.
-pub fn check_index_parameters(said: &[Parameter]) -> SqlResult<()> {
-    with_parameters(Vec::new(), said, false).map(drop)
+/// The number of hash shards that an index's clause WITH asks for, 0 for none; and its other parameters. 22023 for a bad number.
+pub fn hash_shards(said: &[Parameter]) -> SqlResult<(u8, Vec<Parameter>)> {
+    let (shards, others): (Vec<_>, Vec<_>) = said.iter().cloned().partition(|(name, _)| name == HASH_SHARDS);
+    let value = match &shards[..] {
+        [] => return Ok((0, others)),
+        [(_, value)] => value.as_deref().unwrap_or_default(),
+        _ => return Err(invalid(format!("parameter \"{HASH_SHARDS}\" specified more than once"))),
+    };
+    match value.parse() {
+        Ok(count @ 2..=MAX_HASH_SHARDS) => Ok((count, others)),
+        _ => Err(invalid(format!("invalid value for option \"{HASH_SHARDS}\": {value}"))
+            .with_detail(format!("Valid values are between \"2\" and \"{MAX_HASH_SHARDS}\"."))),
+    }
+}
+
+/// The hash shards of a constraint's index. 22023 for an unknown storage parameter; the catalog does not keep the known ones.
+pub fn of_constraint(said: &[Parameter]) -> SqlResult<u8> {
+    let (shards, hints) = hash_shards(said)?;
+    with_parameters(Vec::new(), &hints, false).map(|_| shards)
 }
 
 /// A list of `name=value` after SET and RESET.
@@ -95,7 +112,7 @@ pub fn of_new_index(table: &mut TableDescriptor, create: &CreateIndex) -> SqlRes
         id,
         classes.iter().any(|class| !class.is_empty()).then(|| classes.join(",")),
     );
-    set_parameters(table, id, &create.parameters)
+    set_parameters(table, id, &hash_shards(&create.parameters)?.1)
 }
 
 /// Keeps an action of ALTER TABLE or ALTER INDEX. `relation` is the name of the table or of the index.
@@ -110,6 +127,10 @@ pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlRes
     };
     let (topic, part, text) = match hint {
         Hint::Parameters(said) if relation == table.name => return set_parameters(table, WHOLE, said),
+        Hint::Parameters(said) if said.iter().any(|(name, _)| name == HASH_SHARDS) => {
+            let hint = "Drop the index or its constraint, and create it again.";
+            return Err(SqlError::unsupported("changing the hash shards of an index").with_hint(hint));
+        }
         Hint::Parameters(said) if let Some(index) = table.indexes.iter().find(|index| index.name == relation) => {
             return set_parameters(table, index.id, said);
         }

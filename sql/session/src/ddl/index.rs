@@ -54,6 +54,8 @@ pub struct Unique {
     pub deferral: Deferral,
     /// It is a PRIMARY KEY that may be deferred.
     pub primary: bool,
+    /// See [`IndexDescriptor::hash_shards`].
+    pub hash_shards: u8,
 }
 
 /// Finds the columns of a UNIQUE or PRIMARY KEY constraint. 42703, 42701 for a column that is named twice, 54011 for too many.
@@ -64,8 +66,8 @@ pub fn read_unique(key: &KeyClause, columns: &[ColumnDescriptor]) -> SqlResult<U
         let message = format!("column \"{}\" appears twice in {kind} constraint", key.columns[twice]);
         return Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message));
     }
-    super::hint::check_index_parameters(&key.parameters)?;
     Ok(Unique {
+        hash_shards: super::hint::of_constraint(&key.parameters)?,
         name: key.name.clone(),
         columns: found,
         included: included(&key.included, columns)?,
@@ -166,6 +168,7 @@ pub fn unique_index(
         constraint: true,
         primary: unique.primary,
         deferral: unique.deferral,
+        hash_shards: unique.hash_shards,
         public: true,
         only_pruned: false,
     })
@@ -204,6 +207,11 @@ pub async fn create(
         ));
     }
     if special_index::is_special(create, &table) {
+        if super::hint::hash_shards(&create.parameters)?.0 > 0 {
+            return Err(SqlError::unsupported(
+                "a hash-sharded index other than a btree over plain columns of all rows",
+            ));
+        }
         let taken = create.name.clone().filter(|name| pending.catalog.has_relation(&table.schema, name));
         return match taken {
             Some(name) if create.if_not_exists => {
@@ -270,6 +278,7 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
         constraint: false,
         primary: false,
         deferral: Deferral::Never,
+        hash_shards: super::hint::hash_shards(&create.parameters)?.0,
         public: true,
         only_pruned: false,
     })

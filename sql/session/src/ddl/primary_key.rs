@@ -41,7 +41,7 @@ pub async fn add_key(
     let mut new = foreign_key::next(table).with_columns(&kept);
     new.key = key.columns.into_iter().map(place).collect();
     new.key.clone().into_iter().for_each(|at| new.columns[at].nullable = false);
-    new.primary_key = Some(constraint);
+    (new.primary_key, new.hash_shards) = (Some(constraint), key.hash_shards);
     super::alter::moved_columns(pending, table, &kept);
     let sources = kept.into_iter().map(Source::Column).collect();
     rewrite(gateway, pending, table, Rewrite { new, sources, checks: Vec::new() }, transaction).await
@@ -57,7 +57,7 @@ pub async fn drop(
     let mut new = foreign_key::next(table);
     let mut sources: Vec<Source> = (0..new.columns.len()).map(Source::Column).collect();
     new.columns.push(create_table::row_id());
-    (new.key, new.primary_key) = (vec![new.columns.len() - 1], None);
+    (new.key, new.primary_key, new.hash_shards) = (vec![new.columns.len() - 1], None, 0);
     sources.push(Source::RowId);
     // A later primary key gets the same oid.
     if table.annotation(Topic::Cluster, WHOLE) == Some(oids::primary_index(table).to_string().as_str()) {

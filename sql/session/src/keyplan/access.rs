@@ -149,8 +149,16 @@ fn by_primary(compiler: &mut Compiler<'_>, table: &TableDescriptor, conjuncts: &
         }
     }
     let access = access(bounds)?;
+    if spans_shards(&access, table.hash_shards) {
+        return Err(Refusal::Unknown);
+    }
     let filter = filters.into_iter().reduce(|a, b| Scalar::And(Box::new(a), Box::new(b)));
     Ok(Selection { index: None, access, filter })
+}
+
+/// A range of the first column of a hash-sharded index lies in all shards. Only the executor reads that.
+fn spans_shards(access: &Access, hash_shards: u8) -> bool {
+    hash_shards > 0 && matches!(access, Access::Range { prefix, .. } if prefix.is_empty())
 }
 
 fn condition(compiler: &mut Compiler<'_>, conjunct: &Expr) -> Result<Scalar, Refusal> {
@@ -177,7 +185,7 @@ fn by_index(
             filters.push(condition(compiler, conjunct)?);
         }
         let Some((rank, access)) = index_access(bounds, index.is_strict()) else { continue };
-        if best.as_ref().is_none_or(|(known, _)| *known < rank) {
+        if !spans_shards(&access, index.hash_shards) && best.as_ref().is_none_or(|(known, _)| *known < rank) {
             let filter = filters.into_iter().reduce(|a, b| Scalar::And(Box::new(a), Box::new(b)));
             best = Some((rank, Selection { index: Some(place), access, filter }));
         }

@@ -366,12 +366,18 @@ fn changes_of(plan: &ModifyPlan, work: &Work<'_>, rows: Vec<(Bytes, Vec<Datum>)>
     rows.into_iter().map(change).collect()
 }
 
+/// Whether the statement assigns a column of the primary key or of a unique index.
+fn assigns_key(plan: &ModifyPlan) -> bool {
+    let table = &plan.target.table;
+    let is_key = |at: &usize| table.key.contains(at) || unique_columns(table).any(|unique| unique == *at);
+    plan.assignments.iter().flatten().any(|(at, _)| is_key(at))
+}
+
 /// The mode in which a statement locks the rows under `keys`. An UPDATE that assigns a key reads them first, to see whether
 /// the value changes.
 async fn lock_mode(plan: &ModifyPlan, work: &Work<'_>, txn: &Txn, keys: &[Bytes]) -> SqlResult<RowLockMode> {
-    let (Some(assignments), table) = (&plan.assignments, &plan.target.table) else { return Ok(RowLockMode::KeyWrite) };
-    if !assignments.iter().any(|(at, _)| table.key.contains(at) || unique_columns(table).any(|unique| unique == *at)) {
-        return Ok(RowLockMode::NoKeyWrite);
+    if !assigns_key(plan) {
+        return Ok(if plan.assignments.is_some() { RowLockMode::NoKeyWrite } else { RowLockMode::KeyWrite });
     }
     let seen = Box::pin(seen_rows(&plan.target, &plan.selection, work, txn, keys.to_vec())).await?;
     Ok(plan.target.update_lock(&changes_of(plan, work, seen)?))
@@ -386,6 +392,14 @@ async fn chosen(plan: &ModifyPlan, work: &Work<'_>, txn: &Txn) -> SqlResult<Vec<
     let Some(locking) = work.locking(plan.target.table.storage_id) else {
         return seen_rows(&plan.target, &plan.selection, work, txn, keys).await;
     };
+    // The commit looks for the row locks that a plain update or a deletion would wait for, not for those of a change of a key.
+    if let [key] = &keys[..]
+        && work.may_speculate
+        && !assigns_key(plan)
+        && let Some(value) = Box::pin(txn.get_speculative(key)).await
+    {
+        return Ok(vec![(key.clone(), plan.target.codec.decode(key, &value)?)]);
+    }
     let mode = lock_mode(plan, work, txn, &keys).await?;
     let lock = |keys: Vec<Bytes>| async move {
         let rows = match may_violate(plan, work.params) {

@@ -189,6 +189,7 @@ impl Session {
             active_queries: Vec::new(),
             fills: Default::default(),
             was_ended_by_procedure: false,
+            is_speculative: false,
             nextval_calls: 0,
             snapshot_catalog: None,
             old_snapshots: Default::default(),

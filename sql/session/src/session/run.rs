@@ -199,6 +199,10 @@ impl Session {
                 Err(error) => self.snapshot().redacted(error),
             };
             self.fail(single);
+            if std::mem::take(&mut self.transaction.is_speculative) && may_come_from_stale_row(&error) {
+                retries += 1;
+                continue;
+            }
             let unknown = error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN;
             let again = error.is_retryable() || (unknown && self.gateway.plant().has(Planted::RepeatUnknown));
             if !single || !again || self.transaction.was_ended_by_procedure || retries == MAX_RETRIES {
@@ -217,6 +221,7 @@ impl Session {
 
     /// `again`: it has met a conflict before, and locks what it changes.
     async fn attempt(&mut self, portal: &mut Portal, single: bool, again: bool) -> SqlResult<Running> {
+        self.transaction.is_speculative = false;
         self.open(false)?;
         if !self.catalog.holds() {
             let held = self.catalog.held();
@@ -276,8 +281,9 @@ impl Session {
         if newest && let Some(running) = self.read_latest(plan, &portal.params).await? {
             return Ok(running);
         }
-        if newest && !again {
-            self.begin_without_snapshot(plan)?;
+        let is_blind = newest && !again && self.is_blind_write(plan)?;
+        if is_blind || self.open(false)?.explicit {
+            self.begin_without_snapshot()?;
         }
         let locking = match &plan.kind {
             // The row is read under its lock: that costs no more than to read it.
@@ -286,16 +292,20 @@ impl Session {
             _ => None,
         };
         let links = if plan.linked == Linked::No { None } else { Some(self.links(&portal.prepared.sql)?) };
-        self.run_plan(plan, &portal.params, single, (locking, links)).await
+        self.run_plan(plan, &portal.params, (single, is_blind), (locking, links)).await
     }
 
-    /// A single write that reads nothing but the rows that it locks needs a timestamp only as its name. A spare one saves a round trip.
-    fn begin_without_snapshot(&mut self, plan: &StatementPlan) -> SqlResult<()> {
-        let is_blind = matches!(&plan.kind, PlanKind::Key(key_plan) if key_plan.writes_without_snapshot());
+    /// Whether the statement reads nothing but the rows that it locks.
+    fn is_blind_write(&mut self, plan: &StatementPlan) -> SqlResult<bool> {
+        let is_by_key = matches!(&plan.kind, PlanKind::Key(key_plan) if key_plan.writes_without_snapshot());
+        Ok(is_by_key && plan.linked == Linked::No && !self.open(false)?.isolation.keeps_snapshot())
+    }
+
+    /// A blind write, and a block whose statements each take their own snapshot, need a first timestamp only as their name.
+    /// A spare one saves a round trip.
+    fn begin_without_snapshot(&mut self) -> SqlResult<()> {
         let open = self.open(false)?;
-        if is_blind
-            && plan.linked == Linked::No
-            && open.txn.is_none()
+        if open.txn.is_none()
             && !open.isolation.keeps_snapshot()
             && let Some(txn) = self.gateway.client().begin_with_spare_timestamp()
         {
@@ -464,7 +474,7 @@ impl Session {
         &'a mut self,
         statement: &'a StatementPlan,
         params: &'a [Datum],
-        single: bool,
+        (single, may_speculate): (bool, bool),
         (locking, links): (Option<RowLocking>, Option<table::constraint::ConstraintState>),
     ) -> BoxFuture<'a, SqlResult<Running>> {
         Box::pin(async move {
@@ -479,6 +489,7 @@ impl Session {
                 now_us,
                 settings: &settings,
                 eager: !single,
+                may_speculate,
                 locking,
                 links,
                 row_ids: gateway.row_ids(),
@@ -488,7 +499,9 @@ impl Session {
             let shape = self.shape(statement);
             let running = match &statement.kind {
                 PlanKind::Key(key_plan) if key_plan.writes() => {
-                    let rows = guarded(self, std::pin::pin!(keyrun::write(key_plan, &work))).await?;
+                    let rows = guarded(self, std::pin::pin!(keyrun::write(key_plan, &work))).await;
+                    self.transaction.is_speculative = may_speculate && work.reader.main().is_speculative();
+                    let rows = rows?;
                     let tag = Tag::Fixed(key_tag(key_plan, rows.count));
                     few(shape, rows, tag)
                 }
@@ -630,6 +643,11 @@ impl Running {
             Some(rows) => self.ready.push_back(rows),
         }
     }
+}
+
+/// Lost connections, unknown outcomes, lack of resources and cancels come from no row. Any other error may, also a conflict.
+fn may_come_from_stale_row(error: &SqlError) -> bool {
+    !["08", "40003", "53", "57"].iter().any(|class| error.sqlstate.0.starts_with(class))
 }
 
 pub(super) fn few(shape: Arc<RowShape>, rows: keyrun::Rows, tag: Tag) -> Running {

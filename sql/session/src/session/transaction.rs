@@ -139,6 +139,8 @@ pub(super) struct Transaction {
     pub fills: OpenFills,
     /// A procedure has ended a transaction during the client's statement. Such a statement must not run again.
     pub was_ended_by_procedure: bool,
+    /// The client's statement has computed its write from a follower's version of the row ([`Txn::get_speculative`]).
+    pub is_speculative: bool,
     /// How often the client's statement, with its functions and triggers, has called `nextval`.
     pub nextval_calls: u64,
     /// The catalog of the first query, if the transaction keeps that query's snapshot.

@@ -8,11 +8,10 @@ use catalog::{
     types::{ColumnType, Datum, PgType, values},
 };
 use pg::{Numeric, Value};
-use proto::keyspace::PREFIX_LEN;
 use smallvec::SmallVec;
 
 use super::{
-    IndexCodec,
+    IndexCodec, Shards,
     key::{self, KeyColumn},
     row::{self, Fields, Payload, Stored},
     table::{is_in_key, value_of},
@@ -34,6 +33,7 @@ struct KeyTarget {
 #[derive(Clone, Debug, Default)]
 pub struct KeyDecoder {
     columns: SmallVec<[KeyColumn; 2]>,
+    shards: Shards,
     /// In the order of their places.
     targets: SmallVec<[KeyTarget; 2]>,
 }
@@ -41,7 +41,7 @@ pub struct KeyDecoder {
 impl KeyDecoder {
     /// For the entries of a secondary index. `wanted` is as for [`RowDecoder::new`]; it keeps the columns that the index lacks.
     pub fn of_index(table: &TableDescriptor, index: &IndexCodec, wanted: &mut Vec<(usize, usize)>) -> Self {
-        let mut decoder = KeyDecoder::default();
+        let mut decoder = KeyDecoder { shards: index.form().shards(), ..KeyDecoder::default() };
         for (place, (at, column)) in index.form().columns().iter().enumerate() {
             decoder.columns.push(*column);
             let position = if index.key_type(place).is_some() { index.key_column(place) } else { Some(*at) };
@@ -57,7 +57,7 @@ impl KeyDecoder {
     /// Assigns the wanted columns of a whole key. XX001 when it does not decode.
     #[inline]
     pub fn decode(&self, key: &[u8], out: &mut [Value]) -> SqlResult<()> {
-        let (mut rest, mut place) = (key.get(PREFIX_LEN..).unwrap_or_default(), 0);
+        let (mut rest, mut place) = (self.shards.values_in(key), 0);
         for target in &self.targets {
             while place < target.place {
                 key::skip(&mut rest, self.columns[place])?;
@@ -102,6 +102,7 @@ impl RowDecoder {
     /// `wanted` has positions in the table's columns, each with its slot in the output.
     pub fn new(table: &TableDescriptor, wanted: impl IntoIterator<Item = (usize, usize)>) -> Self {
         let RowDecoder { mut key, mut fields } = RowDecoder::default();
+        key.shards = Shards::new(table.hash_shards);
         key.columns.extend(table.key.iter().map(|at| KeyColumn::of(&table.columns[*at])));
         for (at, slot) in wanted {
             let (column, column_type) = (&table.columns[at], table.columns[at].column_type);

@@ -36,10 +36,9 @@ use proto::{
 };
 
 use super::{
-    key::{
-        KeyColumn, {self},
-    },
-    table::bounded,
+    Shards,
+    key::{self, KeyColumn},
+    table::{bounded, stored_key},
 };
 use crate::expression::{Evaluator, Expression};
 
@@ -56,13 +55,15 @@ pub struct KeyForm {
     storage_id: u32,
     index: u32,
     columns: Vec<(usize, KeyColumn)>,
+    shards: Shards,
 }
 
 impl KeyForm {
     /// The primary key's, or the row id's.
     pub fn primary(table: &TableDescriptor) -> Self {
         let column = |at: &usize| (*at, KeyColumn::of(&table.columns[*at]));
-        KeyForm { storage_id: table.storage_id, index: PRIMARY_INDEX, columns: table.key.iter().map(column).collect() }
+        let (columns, shards) = (table.key.iter().map(column).collect(), Shards::new(table.hash_shards));
+        KeyForm { storage_id: table.storage_id, index: PRIMARY_INDEX, columns, shards }
     }
 
     /// A secondary index's.
@@ -72,7 +73,8 @@ impl KeyForm {
             // A column's NOT NULL may change, and its keys must not.
             (at, KeyColumn { nullable: true, descending, nulls_first, ..KeyColumn::of(&table.columns[at]) })
         };
-        KeyForm { storage_id: table.storage_id, index: index.id, columns: index.columns.iter().map(column).collect() }
+        let (columns, shards) = (index.columns.iter().map(column).collect(), Shards::new(index.hash_shards));
+        KeyForm { storage_id: table.storage_id, index: index.id, columns, shards }
     }
 
     /// Its columns: positions in the table's, and how they are encoded.
@@ -89,10 +91,12 @@ impl KeyForm {
     }
     /// What follows in a key, or in a guard, from the first column's value on.
     pub fn values_in<'a>(&self, key: &'a [u8]) -> &'a [u8] {
-        match key.get(PREFIX_LEN..).unwrap_or_default() {
-            [GUARD, values @ ..] if !self.is_primary() => values,
-            values => values,
-        }
+        let is_guard = !self.is_primary() && key.get(PREFIX_LEN) == Some(&GUARD);
+        self.shards.values_in(&key[usize::from(is_guard)..])
+    }
+    /// Its hash shards.
+    pub fn shards(&self) -> Shards {
+        self.shards
     }
     /// All keys.
     pub fn range(&self) -> KeyRange {
@@ -105,7 +109,7 @@ impl KeyForm {
         for (value, (_, column)) in values.iter().zip(&self.columns) {
             key::encode(value, *column, &mut out);
         }
-        bounded(out)
+        stored_key(out, self.shards, &self.columns)
     }
 }
 
@@ -126,6 +130,8 @@ pub struct IndexCodec {
     /// The index. The columns of one over expressions are those of a row of their values.
     pub descriptor: IndexDescriptor,
     form: KeyForm,
+    /// The shards of the table's rows, and the column that chooses among them. Entries hold row keys without their shards.
+    row_shards: Option<(Shards, KeyColumn)>,
     /// The error says why the expressions do not compile any more.
     computed: Option<Arc<SqlResult<Computed>>>,
 }
@@ -259,10 +265,16 @@ pub(crate) fn is_identical(left: &Datum, right: &Datum) -> bool {
     }
 }
 
+fn row_shards(table: &TableDescriptor) -> Option<(Shards, KeyColumn)> {
+    let first = table.key.first().filter(|_| table.hash_shards > 0)?;
+    Some((Shards::new(table.hash_shards), KeyColumn::of(&table.columns[*first])))
+}
+
 impl IndexCodec {
     /// For an index of a table.
     pub fn new(table: &TableDescriptor, index: &IndexDescriptor) -> Self {
-        IndexCodec { form: KeyForm::secondary(table, index), descriptor: index.clone(), computed: None }
+        let (form, row_shards) = (KeyForm::secondary(table, index), row_shards(table));
+        IndexCodec { form, row_shards, descriptor: index.clone(), computed: None }
     }
 
     /// For a special index of a table.
@@ -297,9 +309,10 @@ impl IndexCodec {
             deferral: Deferral::Never,
             public: index.public,
             only_pruned: index.only_pruned,
+            hash_shards: 0,
         };
-        let form = KeyForm { storage_id: table.storage_id, index: index.id, columns };
-        IndexCodec { descriptor, form, computed: Some(Arc::new(computed)) }
+        let form = KeyForm { storage_id: table.storage_id, index: index.id, columns, shards: Shards::default() };
+        IndexCodec { descriptor, form, row_shards: row_shards(table), computed: Some(Arc::new(computed)) }
     }
 
     /// The expressions that it is over; `None` for columns.
@@ -419,14 +432,14 @@ impl IndexCodec {
             key::encode(&row[*at], *column, &mut key);
         }
         let unique = self.descriptor.is_strict() && !(null && self.descriptor.nulls_distinct);
-        let suffix = row_key.get(PREFIX_LEN..).unwrap_or_default();
+        let suffix = self.row_shards.map(|(shards, _)| shards).unwrap_or_default().values_in(row_key);
         let value = if unique {
             Bytes::from([&[VERSION], suffix].concat())
         } else {
             key.put_slice(suffix);
             Bytes::from_static(&[VERSION])
         };
-        Ok(Entry { key: bounded(key)?, value, unique })
+        Ok(Entry { key: stored_key(key, self.form.shards, &self.form.columns)?, value, unique })
     }
 
     /// The guard of the values that `key` ends with, as [`KeyForm::key_of`] writes them. 54000 when it is too long.
@@ -446,7 +459,7 @@ impl IndexCodec {
         Ok(row.freeze())
     }
 
-    /// The same, appended to `row`.
+    /// The same, written to the empty buffer `row`.
     pub fn append_row_key(&self, key: &[u8], value: &[u8], row: &mut BytesMut) -> SqlResult<()> {
         let (version, suffix) = value.split_first().ok_or_else(|| corrupt("it is empty"))?;
         if *version != VERSION {
@@ -454,7 +467,7 @@ impl IndexCodec {
         }
         let mut rest = suffix;
         if rest.is_empty() {
-            rest = key.get(PREFIX_LEN..).unwrap_or_default();
+            rest = self.form.shards.values_in(key);
             for (_, column) in &self.form.columns {
                 key::skip(&mut rest, *column)?;
             }
@@ -462,6 +475,9 @@ impl IndexCodec {
         row.reserve(PREFIX_LEN + rest.len());
         [SQL_KEYSPACE, self.form.storage_id, PRIMARY_INDEX].into_iter().for_each(|part| row.put_u32(part));
         row.put_slice(rest);
+        if let Some((shards, first)) = self.row_shards {
+            shards.assign(row, first);
+        }
         Ok(())
     }
 
@@ -473,7 +489,7 @@ impl IndexCodec {
 
     /// The values of its columns, in the index's order.
     pub fn values(&self, key: &[u8]) -> SqlResult<Vec<Datum>> {
-        let mut rest = key.get(PREFIX_LEN..).unwrap_or_default();
+        let mut rest = self.form.shards.values_in(key);
         self.form.columns.iter().map(|(_, column)| key::decode(&mut rest, *column)).collect()
     }
 }
@@ -514,6 +530,7 @@ mod tests {
             deferral: Deferral::Never,
             public: true,
             only_pruned: false,
+            hash_shards: 0,
         };
         let column = |id: u32, pg_type: PgType| ColumnDescriptor::new(id, format!("c{id}"), pg_type.plain());
         let columns = vec![column(1, PgType::Int8), column(2, PgType::Int4), column(3, PgType::Text)];

@@ -56,7 +56,7 @@ pub fn shown_key(table: &TableDescriptor, form: &KeyForm, key: &[u8]) -> String 
         return "end".to_owned();
     }
     let mut rest = form.values_in(key);
-    let mut parts = Vec::new();
+    let mut parts = Vec::from_iter(form.shards().shard_of(key).map(|shard| format!("shard {shard}")));
     for (at, column) in form.columns() {
         if rest.is_empty() {
             break;

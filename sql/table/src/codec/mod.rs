@@ -4,6 +4,7 @@
 //!   key    keyspace u32 ‖ storage id u32 ‖ index u32 ‖ key column ‖ key column ‖ …     (see key.rs)
 //!   value  version u8 ‖ (column id and kind varint ‖ payload)*                          (see row.rs)
 //!   secondary indexes                                                                   (see index.rs)
+//!   hash-sharded keys                                                                   (see shards.rs)
 //! ```
 //!
 //! Keys order as their values do in PostgreSQL, and none is a prefix of another. A value holds the columns that the key does
@@ -15,8 +16,10 @@ pub mod key;
 pub mod key_text;
 pub mod locator;
 pub mod row;
+mod shards;
 pub mod table;
 
 pub use decoder::{KeyDecoder, RowDecoder};
 pub use index::{Entry, IndexCodec, IndexDefinition, KeyForm, TermKind};
+pub use shards::Shards;
 pub use table::TableCodec;

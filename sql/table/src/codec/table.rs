@@ -10,9 +10,18 @@ use catalog::{
 use proto::keyspace::{PREFIX_LEN, SQL_KEYSPACE};
 
 use super::{
+    Shards,
     key::{self, KeyColumn},
     row::{self, Payload, Stored},
 };
+
+/// The stored form of an unsharded key of these columns. 54000 when it is too long.
+pub(super) fn stored_key(mut key: BytesMut, shards: Shards, columns: &[(usize, KeyColumn)]) -> SqlResult<Bytes> {
+    if let Some((_, first)) = columns.first() {
+        shards.assign(&mut key, *first);
+    }
+    bounded(key)
+}
 
 /// A column as the codec sees it.
 #[derive(Clone, Debug)]
@@ -42,6 +51,7 @@ pub struct TableCodec {
     storage_id: u32,
     columns: Vec<Column>,
     key: Vec<(usize, KeyColumn)>,
+    shards: Shards,
     /// Positions of the columns in the value, by column id.
     by_id: Vec<usize>,
 }
@@ -62,7 +72,7 @@ impl TableCodec {
         let key = table.key.iter().map(|at| (*at, KeyColumn::of(&table.columns[*at]))).collect();
         let mut by_id: Vec<usize> = (0..columns.len()).filter(|at| !columns[*at].in_key).collect();
         by_id.sort_by_key(|at| columns[*at].id);
-        TableCodec { storage_id: table.storage_id, columns, key, by_id }
+        TableCodec { storage_id: table.storage_id, columns, key, shards: Shards::new(table.hash_shards), by_id }
     }
 
     fn prefix(&self) -> BytesMut {
@@ -79,7 +89,7 @@ impl TableCodec {
         for (at, column) in &self.key {
             key::encode(&row[*at], *column, &mut out);
         }
-        bounded(out)
+        stored_key(out, self.shards, &self.key)
     }
 
     /// The key, or the beginning of keys, with these values of the first key columns.
@@ -88,7 +98,7 @@ impl TableCodec {
         for (value, (_, column)) in values.iter().zip(&self.key) {
             key::encode(value, *column, &mut out);
         }
-        bounded(out)
+        stored_key(out, self.shards, &self.key)
     }
 
     /// The value of a row. 54000 when it is too long.
@@ -199,7 +209,7 @@ impl TableCodec {
         is_wanted: impl Fn(usize) -> bool,
         mut put: impl FnMut(usize, Datum) -> SqlResult<()>,
     ) -> SqlResult<()> {
-        let mut rest = key.get(PREFIX_LEN..).unwrap_or_default();
+        let mut rest = self.shards.values_in(key);
         for (at, column) in &self.key {
             let datum = key::decode(&mut rest, *column)?;
             if is_wanted(*at) {

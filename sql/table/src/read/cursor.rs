@@ -16,8 +16,8 @@ use kv::{SpanOptions, SpanPage, Txn};
 use proto::KeyRange;
 use smallvec::SmallVec;
 
-use super::key_filter::KeyFilter;
-use crate::codec::IndexCodec;
+use super::{key_filter::KeyFilter, shard_merge};
+use crate::codec::{IndexCodec, Shards};
 
 /// The first batch of a reader that wants all rows.
 pub const FIRST_BATCH_ROWS: usize = 256;
@@ -58,6 +58,7 @@ pub struct IndexCursor {
     fetches_rows: bool,
     batch_rows: usize,
     filters: Vec<KeyFilter>,
+    merged: Shards,
     /// With filters, pages grow apart from the batches of rows, because a page may bring no row.
     filtered_page_rows: usize,
     /// The read of the first page's rest.
@@ -73,6 +74,21 @@ impl IndexCursor {
     /// The same over ranges.
     pub fn of_ranges(ranges: Vec<KeyRange>, rows: usize) -> Self {
         IndexCursor { ranges: ranges.into(), ..IndexCursor::of_keys(Vec::new(), rows) }
+    }
+
+    /// Over one row that is at hand.
+    pub fn of_row(key: Bytes, value: Bytes) -> Self {
+        IndexCursor { rows: [(key, value)].into(), ..IndexCursor::default() }
+    }
+
+    /// The key of a new cursor over one key.
+    pub fn single_key(&self) -> Option<&Bytes> {
+        self.keys.front().filter(|_| self.keys.len() == 1)
+    }
+
+    /// If there are shards, its ranges are unsharded ones, and each gives the entries of all shards in the order of their values.
+    pub fn merging(self, shards: Shards) -> Self {
+        IndexCursor { merged: shards, ..self }
     }
 
     /// Leaves out the entries of its ranges that fail one of the filters.
@@ -235,6 +251,15 @@ impl IndexRead<'_> {
     async fn read_pages(self, cursors: &mut [IndexCursor]) -> SqlResult<()> {
         let options = SpanOptions { limit: cursors[0].page_rows(), reverse: self.reverse };
         let first = &mut cursors[0];
+        if first.merged.is_sharded() {
+            let range = first.pages.pop_front().and_then(|page| page.rest).or_else(|| first.ranges.pop_front());
+            if let Some(range) = range {
+                let page = Box::pin(shard_merge::first_page(self.txn, first.merged, &range, options)).await?;
+                first.fetches_rows = self.rows_of.is_some();
+                first.accept([page].into_iter());
+            }
+            return Ok(());
+        }
         if let Some(rest) = first.pages.pop_front().and_then(|page| page.rest) {
             let mut pages = match first.ahead.take() {
                 Some(ahead) => ahead.await?,

@@ -6,3 +6,4 @@ pub mod cursor;
 pub mod key_filter;
 pub mod rows;
 pub mod scan_spec;
+mod shard_merge;

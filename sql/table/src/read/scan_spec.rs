@@ -30,6 +30,9 @@ pub struct ScanSpec {
     /// Positions of the wanted columns, in the order of the output.
     #[prost(uint32, repeated, tag = "5")]
     pub wanted: Vec<u32>,
+    /// See [`TableDescriptor::hash_shards`].
+    #[prost(uint32, tag = "6")]
+    hash_shards: u32,
 }
 
 /// A column of a [`ScanSpec`].
@@ -78,6 +81,7 @@ impl ScanSpec {
             storage_id: table.storage_id,
             columns: table.columns.iter().map(column).collect(),
             key: table.key.iter().map(|at| *at as u32).collect(),
+            hash_shards: table.hash_shards.into(),
             wanted: columns.iter().map(|at| *at as u32).collect(),
         };
         spec.encode_to_vec().into()
@@ -105,6 +109,8 @@ impl ScanSpec {
         };
         let key = self.key.into_iter().map(position).collect::<Result<Vec<_>, _>>()?;
         let wanted = self.wanted.into_iter().map(position).collect::<Result<Vec<_>, _>>()?;
-        Ok(RowShape::new(&TableDescriptor::new(self.storage_id, "", columns, key), wanted))
+        let hash_shards = u8::try_from(self.hash_shards).map_err(|_| "a scan spec has too many shards")?;
+        let table = TableDescriptor { hash_shards, ..TableDescriptor::new(self.storage_id, "", columns, key) };
+        Ok(RowShape::new(&table, wanted))
     }
 }

@@ -150,6 +150,24 @@ impl RowLocking {
         }
     }
 
+    /// Locks a row without waiting, and returns its value if the statement's view has that value too. A snapshot that is taken later
+    /// has it. Otherwise nothing stays locked.
+    pub async fn lock_and_read(&self, txn: &Txn, key: &Bytes, mode: RowLockMode) -> SqlResult<Option<Bytes>> {
+        if txn.has_spilled()
+            || txn.holds_row(key, RowLockMode::KeyShare)
+            || txn.own_change(key).is_some_and(|own| own != OwnChange::None)
+        {
+            return Ok(None);
+        }
+        let (place, lock) = (txn.lock_place(), self.request(mode, OnLocked::Skip));
+        let row = txn.lock_rows(std::slice::from_ref(key), &lock).await?.pop().unwrap_or_default();
+        if matches!(known_version(txn.read_ts_taken().unwrap_or(Timestamp::MAX), &row), Some(RowVersion::Unchanged)) {
+            return Ok(row.value);
+        }
+        txn.restore_locks(place).await;
+        Ok(None)
+    }
+
     /// Compares a locked row with the snapshot of `txn`, and follows it if its key has changed. 40001 for a changed row in a transaction
     /// with one snapshot, and for a row that has moved to another partition.
     pub async fn version(

@@ -115,6 +115,10 @@ pub const BUGS: &[Bug] = &[
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::CachedFromTheFuture),
     #[cfg(feature = "planted-bugs")]
+    Bug::Kv(kv::planted::Planted::SkipLeaderFloor),
+    #[cfg(feature = "planted-bugs")]
+    Bug::Kv(kv::planted::Planted::TrustSpeculativeRead),
+    #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::LostIsRefused),
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::TrustRowLocks),

@@ -41,12 +41,12 @@ const BUILD_MAX: Duration = Duration::from_secs(6);
 const VALUES_MAX: i64 = 1 << 40;
 
 const CREATE: [&str; 3] = [
-    "CREATE TABLE IF NOT EXISTS item (id bigint PRIMARY KEY, shelf bigint NOT NULL, v bigint NOT NULL)",
+    "CREATE TABLE IF NOT EXISTS item (id bigint PRIMARY KEY WITH (hash_shards = 3), shelf bigint NOT NULL, v bigint NOT NULL)",
     "CREATE INDEX IF NOT EXISTS item_shelf ON item (shelf)",
     "CREATE INDEX IF NOT EXISTS item_v ON item (shelf, v)",
 ];
 const INDEX: &str = "CREATE INDEX item_v ON item (shelf, v)";
-const INDEX_CONCURRENTLY: &str = "CREATE INDEX CONCURRENTLY item_v ON item (shelf, v)";
+const INDEX_CONCURRENTLY: &str = "CREATE INDEX CONCURRENTLY item_v ON item (shelf, v) WITH (hash_shards = 4)";
 const NO_INDEX: &str = "DROP INDEX IF EXISTS item_v";
 const ADD: &str = "INSERT INTO item VALUES ($1, 0, $2)";
 const CHANGE: &str = "UPDATE item SET v = $2 WHERE id = $1";

@@ -159,7 +159,14 @@ impl Append {
             notes.transactions.push(Transaction { session, invoked_ns, returned_ns: invoked_ns, outcome, operations });
             notes.transactions.len() - 1
         };
+        // A serializable transaction may take an earlier place.
+        let follows = floor == Floor::Pd && txn.write_count() > 0 && !txn.is_serializable();
+        let acknowledged = self.notes.lock().newest_commit;
         let result = txn.commit(CommitOptions { floor, ..CommitOptions::default() }).await;
+        if let Some(commit_ts) = result.as_ref().ok().filter(|commit_ts| follows && **commit_ts < acknowledged) {
+            seat.world
+                .fail(format!("a commit is at {commit_ts}, though one at {acknowledged} had ended before it began"));
+        }
         let mut notes = self.notes.lock();
         let result = result.map(|commit_ts| notes.newest_commit = notes.newest_commit.max(commit_ts));
         let noted = &mut notes.transactions[at];

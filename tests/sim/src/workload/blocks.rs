@@ -1,6 +1,7 @@
 //! Column blocks and bulk loads. Sessions put, delete and load rows, and read each snapshot twice: from blocks, and through the row cache.
 //!
 //! Some snapshots are follower reads. A third scan wants only the newest rows, so statistics skip blocks. Followers also build blocks ahead.
+//! A fourth has a fragment, by which other nodes' stores send only a count and a sum of each page.
 //!
 //! Judged by the two reads, which must be equal, and by the acknowledged loads, which must be whole.
 
@@ -41,6 +42,33 @@ pub const LIMITS: kv::CacheLimits = kv::CacheLimits {
 const ONLY_KEYS: Bytes = Bytes::from_static(b"keys");
 /// The push-down that wants values as well.
 const WHOLE_ROWS: Bytes = Bytes::from_static(b"rows");
+
+/// The fragment that reduces a page to its [`Total`]. A store leaves a single row as it is, and so does the gateway's own.
+const TOTAL: Bytes = Bytes::from_static(b"total");
+
+/// A partial aggregate of rows. In a chunk it is a pair without a key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Total {
+    rows: u64,
+    sum: u64,
+}
+
+impl Total {
+    /// Of rows and of other totals.
+    fn of(pairs: &[KeyValue]) -> Total {
+        pairs.iter().fold(Total::default(), |total, pair| {
+            let (rows, sum) = match <[u8; 16]>::try_from(&pair.value[..]).map(u128::from_be_bytes) {
+                Ok(both) if pair.key.is_empty() => ((both >> 64) as u64, both as u64),
+                _ => (1, written_at(pair) as u64),
+            };
+            Total { rows: total.rows + rows, sum: total.sum.wrapping_add(sum) }
+        })
+    }
+
+    fn into_pair(self) -> KeyValue {
+        KeyValue { key: Bytes::new(), value: [self.rows.to_be_bytes(), self.sum.to_be_bytes()].concat().into() }
+    }
+}
 
 /// A store-side half of scans whose chunks are lists of pairs.
 pub struct PairScan;
@@ -90,9 +118,13 @@ impl StoreScan for PairScan {
     fn bytes(&self, chunk: &ScanChunk) -> usize {
         pairs(chunk).iter().map(Message::encoded_len).sum()
     }
-    fn encode(&self, chunk: &ScanChunk, _fragment: &Bytes) -> Result<Bytes, String> {
+    fn encode(&self, chunk: &ScanChunk, fragment: &Bytes) -> Result<Bytes, String> {
+        let pairs = match pairs(chunk) {
+            rows if *fragment == TOTAL && rows.len() > 1 => vec![Total::of(rows).into_pair()],
+            rows => rows.clone(),
+        };
         // Never empty, as an Arrow stream is not.
-        Ok(GetResponse { pairs: pairs(chunk).clone(), error: None }.encode_length_delimited_to_vec().into())
+        Ok(GetResponse { pairs, ..Default::default() }.encode_length_delimited_to_vec().into())
     }
     fn decode(&self, bytes: Bytes) -> Result<ScanChunk, String> {
         Ok(Arc::new(GetResponse::decode_length_delimited(bytes).map_err(|error| error.to_string())?.pairs))
@@ -176,6 +208,12 @@ async fn compare(client: &kv::Client, seat: &mut Seat) -> Result<&'static str, E
         }
         seat.world.count("rows skipped by statistics", of_rows.len().saturating_sub(rows.len()) as u64);
     }
+    let options = ScanOptions { pushdown: Some(spec.clone()), fragment: TOTAL, page_bytes: 200, ..Default::default() };
+    let partial = scan_with(&txn, &numbers, options).await?;
+    if Total::of(&partial) != Total::of(&of_rows) {
+        seat.world.fail(format!("at {} the stores' totals of {numbers:?} differ from the rows", txn.start_ts()));
+    }
+    seat.world.count("pages reduced by fragments", partial.iter().filter(|pair| pair.key.is_empty()).count() as u64);
     let key = key(seat.rng.random_range(numbers));
     let alone = txn.get(&key).await?.map(|value| pair(&spec, &key, &value));
     if alone.as_ref() != of_blocks.iter().find(|row| row.key == key) {

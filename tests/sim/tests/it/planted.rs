@@ -121,6 +121,11 @@ fn a_cached_row_from_the_future_is_found() {
 }
 
 #[test]
+fn a_commit_below_what_pd_has_issued_is_found() {
+    must_be_found(Kind::AppendSnapshot, 20, Bug::Kv(Kv::SkipLeaderFloor));
+}
+
+#[test]
 fn skipping_max_ts_is_found() {
     must_be_found(Kind::Bank, 20, Bug::Kv(Kv::SkipMaxTs));
 }
@@ -248,6 +253,7 @@ fn pd_planning_a_removal_below_quorum_is_found() {
 /// Bugs of gateways.
 #[cfg(feature = "sql")]
 mod gateways {
+    use kv::planted::Planted as Kv;
     use session::planted::Planted as Sql;
 
     use super::{Bug, Kind, must_be_found};
@@ -270,6 +276,11 @@ mod gateways {
     #[test]
     fn building_an_index_beside_writers_who_do_not_know_it_is_found() {
         must_be_found(Kind::Indexed, 20, Bug::Sql(Sql::IgnoreWriters));
+    }
+
+    #[test]
+    fn trusting_a_followers_row_is_found() {
+        must_be_found(Kind::SqlBank, 20, Bug::Kv(Kv::TrustSpeculativeRead));
     }
 
     #[test]

@@ -5,15 +5,18 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use catalog::{error::SqlResult, planted::Planted};
 use kv::{LockedRow, OnLocked, OwnChange, RowLockMode, Txn};
-use pg::Operation;
-use planner::plan::{ColumnId, OldRow, ResultTable, RowIdentity, WriteCommand};
+use pg::{Operation, WriteKind};
+use planner::plan::{ColumnId, ModifyTable, NodeKind, OldRow, Plan, ResultTable, RowIdentity, WriteCommand};
 use table::{
     dead_rows::is_dead,
     write::locking::{RowVersion, concurrent_change, known_version},
 };
 
 use super::{Modify, UNBATCHED_ROWS};
-use crate::operator::row_buffer::{BATCH_ROWS, row_address};
+use crate::{
+    execution::LockingRead,
+    operator::row_buffer::{BATCH_ROWS, row_address},
+};
 
 /// The locks of a node's rows.
 #[derive(Default)]
@@ -57,6 +60,24 @@ pub(super) fn mode_by_columns(table: &ResultTable) -> RowLockMode {
     if table.assigns_key { RowLockMode::KeyWrite } else { RowLockMode::NoKeyWrite }
 }
 
+/// The locking read of a statement that certainly locks the one row that its input finds by the primary key.
+pub(super) fn locking_read(node: &ModifyTable, plan: &Plan) -> LockingRead {
+    let mode = match node.kind {
+        WriteKind::Update => RowLockMode::NoKeyWrite,
+        WriteKind::Delete => RowLockMode::KeyWrite,
+        _ => return LockingRead::None,
+    };
+    // Functions and subqueries in SET run before the row is locked, and others may change the row while these wait.
+    let is_pure =
+        !node.effects.is_volatile && !node.effects.calls_users && plan.subplans.is_empty() && plan.ctes.is_empty();
+    match &*node.input.kind {
+        NodeKind::Scan(scan) if is_pure && node.relation.table.is_some() && scan.filter.is_empty() => {
+            LockingRead::Wanted(node.input.id, mode)
+        }
+        _ => LockingRead::None,
+    }
+}
+
 impl Modify<'_, '_> {
     /// Assigns the next row of the input. Reads and locks a batch first, where no function can tell.
     pub(super) fn next_row(&mut self) -> SqlResult<bool> {
@@ -75,7 +96,11 @@ impl Modify<'_, '_> {
             }
         }
         self.state.locks.current = self.state.locks.ahead.pop_front().unwrap_or_default();
-        self.state.rows.next(&node.input, self.execution)
+        let has_row = self.state.rows.next(&node.input, self.execution)?;
+        if let LockingRead::Granted(mode) = std::mem::take(&mut self.execution.state.writes.locking_read) {
+            self.state.locks.current = LockState::Current(mode);
+        }
+        Ok(has_row)
     }
 
     fn may_read_ahead(&self) -> bool {

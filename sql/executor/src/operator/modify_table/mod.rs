@@ -82,6 +82,9 @@ impl Operator for ModifyTableState {
             };
         self.load = (is_root && self.is_only_write && load::is_possible(&node)).then(Box::default);
         let session = execution.write_session()?;
+        if !self.is_optimistic && !session.constraints.locking.isolation.keeps_snapshot() {
+            execution.state.writes.locking_read = lock::locking_read(&node, execution.plan);
+        }
         if effects.queues_events
             || (effects.is_observed && node.relation.tables().any(|table| !table.family.referrers.is_empty()))
         {

@@ -63,7 +63,7 @@ impl CorrectionMerge {
     /// Begins a run. The filter of a key set tests all conditions, so it gets all extra rows.
     pub(super) fn rescan(&mut self, node: &Scan, execution: &mut Execution) -> SqlResult<()> {
         let mut ranges = match &node.access {
-            Access::Index(scan) => match scan.bounds.spans(execution).map_err(|error| execution.whole_error(error))? {
+            Access::Index(scan) => match scan.spans(execution).map_err(|error| execution.whole_error(error))? {
                 Spans::Keys(keys) => {
                     keys.iter().map(|key| KeyRange::new(key.clone(), [key, &[0][..]].concat())).collect()
                 }
@@ -127,10 +127,11 @@ fn place_of(
     (key, value): (&Bytes, &Bytes),
     execution: &Execution,
 ) -> SqlResult<Option<Bytes>> {
-    match &node.access {
-        Access::Index(scan) if let Some(index) = &scan.bounds.index => {
-            Ok(index.entry(&target.codec.decode(key, value)?, key, execution.runtime)?.map(|entry| entry.key))
-        }
-        _ => Ok(Some(key.clone())),
-    }
+    let Access::Index(scan) = &node.access else { return Ok(Some(key.clone())) };
+    let stored = match &scan.bounds.index {
+        Some(index) => index.entry(&target.codec.decode(key, value)?, key, execution.runtime)?.map(|entry| entry.key),
+        None => Some(key.clone()),
+    };
+    let shards = scan.merged_shards();
+    Ok(stored.map(|key| if shards.is_sharded() { shards.unsharded(&key) } else { key }))
 }

@@ -9,6 +9,7 @@ mod sample;
 
 use std::collections::VecDeque;
 
+use bytes::Bytes;
 use catalog::{
     error::{SqlError, SqlResult},
     system::oids,
@@ -22,7 +23,7 @@ use table::{
 };
 
 use self::{corrections::CorrectionMerge, key_set::RowKeys, output::Output, sample::Sampler};
-use crate::execution::{Demand, Execution, NodeRef, Operator};
+use crate::execution::{Demand, Execution, LockingRead, NodeRef, Operator};
 
 /// Announced runs that are kept. It is above a lookup join's batch, and bounds the queue of a scan whose runs are all left out.
 const MAX_ANNOUNCEMENTS: usize = 2048;
@@ -73,7 +74,12 @@ impl Operator for ScanState {
         self.cursor = match &node.access {
             Access::Index(scan) => {
                 count_scan(&node, scan.bounds.index.as_deref(), scan.bounds.is_unbounded(), execution);
-                self.announced(node, execution).unwrap_or_else(|| open(scan, rows, execution))?
+                let cursor = self.announced(node, execution).unwrap_or_else(|| open(scan, rows, execution))?;
+                let locked = match cursor.single_key().filter(|_| scan.bounds.index.is_none()) {
+                    Some(key) if self.corrections.is_none() => read_with_lock(node, key, execution)?,
+                    _ => None,
+                };
+                locked.unwrap_or(cursor)
             }
             Access::KeySet(set) => {
                 self.skips_last_condition =
@@ -199,15 +205,30 @@ fn txn_of<'a>(node: NodeRef<Scan>, execution: &'a Execution) -> std::borrow::Cow
     }
 }
 
+/// Carries out a [`LockingRead`]. `None` if the row is not free, or not as the snapshot has it: it is then read, and locked later.
+fn read_with_lock(node: NodeRef<Scan>, key: &Bytes, execution: &mut Execution) -> SqlResult<Option<IndexCursor>> {
+    let LockingRead::Wanted(id, mode) = execution.state.writes.locking_read else { return Ok(None) };
+    if id != node.header.id || execution.state.reader.is_unpublished(node.table.storage_id) {
+        return Ok(None);
+    }
+    let session = execution.write_session()?;
+    let txn = txn_of(node, execution);
+    let Some(value) = execution.wait(session.constraints.locking.lock_and_read(&txn, key, mode))? else {
+        return Ok(None);
+    };
+    execution.state.writes.locking_read = LockingRead::Granted(mode);
+    Ok(Some(IndexCursor::of_row(key.clone(), value)))
+}
+
 fn open(scan: &IndexScan, rows: usize, execution: &mut Execution) -> SqlResult<IndexCursor> {
-    let mut spans = scan.bounds.spans(execution).map_err(|error| execution.whole_error(error))?;
+    let mut spans = scan.spans(execution).map_err(|error| execution.whole_error(error))?;
     match &mut spans {
         _ if !scan.is_backward => {}
         Spans::Keys(keys) => keys.reverse(),
         Spans::Ranges(ranges) => ranges.reverse(),
     }
     if scan.later_bounds.is_empty() {
-        return Ok(cursor_of(spans, rows));
+        return Ok(cursor_of(spans, rows).merging(scan.merged_shards()));
     }
     let filters = scan.key_filters(execution).map_err(|error| execution.whole_error(error))?;
     Ok(cursor_of(spans, rows).with_filters(filters))

@@ -18,7 +18,7 @@ use proto::KeyRange;
 use smallvec::{SmallVec, smallvec};
 use table::{
     codec::{
-        IndexCodec,
+        IndexCodec, Shards,
         key::{self, MAX_KEY_BYTES},
     },
     read::bounds::prefix_end,
@@ -39,6 +39,8 @@ pub struct IndexBounds {
     pub index: Option<Arc<IndexCodec>>,
     /// What all keys of the index begin with.
     pub prefix: Bytes,
+    /// Its hash shards.
+    pub shards: Shards,
     /// The columns of the keys. Those of the primary key follow those of an index that is not unique.
     pub columns: Arc<[KeyType]>,
     /// The values of the first columns.
@@ -79,7 +81,8 @@ pub enum KeyBound {
     NotNull,
 }
 
-/// Parts of one index: disjoint, and perhaps none. They ascend, but the labels of an enum come in the enum's order.
+/// Parts of one index: disjoint, and perhaps none. They come in the order of their values, which is not that of their bytes
+/// for the labels of an enum and for hash shards. A range of all shards is a span for each.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Spans {
     /// Whole keys.
@@ -290,10 +293,23 @@ impl IndexBounds {
 
     /// The spans for the current parameters and outer registers. Fails where an expression does.
     pub fn spans(&self, environment: &mut dyn Environment) -> SqlResult<Spans> {
+        Ok(match self.unspread_spans(environment)? {
+            Spans::Ranges(ranges) if self.shards.is_sharded() && self.equal.is_empty() && !self.is_unbounded() => {
+                Spans::Ranges(ranges.iter().flat_map(|range| self.shards.spread(range)).collect())
+            }
+            spans => spans,
+        })
+    }
+
+    /// The same, but ranges of the first column are unsharded.
+    pub(super) fn unspread_spans(&self, environment: &mut dyn Environment) -> SqlResult<Spans> {
         let mut keys = match self.equal.first() {
             Some(values) => values.keys(&self.prefix, &self.columns[0], environment)?,
             None => smallvec![concatenate(&self.prefix, &[])],
         };
+        if self.shards.is_sharded() {
+            keys.iter_mut().for_each(|key| self.shards.assign(key, self.columns[0].encoding));
+        }
         let mut is_complete = true;
         for (values, column) in self.equal.iter().zip(self.columns.iter()).skip(1) {
             let parts = values.keys(&[], column, environment)?;

@@ -1,0 +1,95 @@
+//! Speculative reads, by which a single write needs one call to a leader on another node.
+//!
+//! ```text
+//!   with a lock     lock and read ──► leader      compute      commit ──► leader
+//!   speculative     read ──► own follower         compute      commit, if that version is still the newest ──► leader
+//! ```
+//!
+//! A follower may lag, so nothing that was computed from its version counts before the commit has succeeded. After any failure the
+//! caller starts again with a lock. A row that has failed is probably hot, and is locked at once for a while.
+
+use std::{
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use proto::{
+    Timestamp,
+    wire::{GetRequest, Mutation, kv_request::Body, kv_response},
+};
+use raftstore::Instant;
+
+use super::Txn;
+use crate::{Error, latch};
+
+/// Keys are hashed onto so many slots, a power of two.
+const SLOTS: usize = 1024;
+/// How long the keys of a slot are locked after a failed speculation.
+const BACKOFF: Duration = Duration::from_secs(1);
+
+/// For each slot of keys, the time before which they are not read speculatively, in milliseconds of the client's clock.
+pub(super) struct HotRows(Box<[AtomicU64]>);
+
+impl Default for HotRows {
+    fn default() -> Self {
+        HotRows((0..SLOTS).map(|_| AtomicU64::new(0)).collect())
+    }
+}
+
+impl HotRows {
+    fn slot(&self, key: &[u8]) -> &AtomicU64 {
+        &self.0[latch::hash(key) as usize & (SLOTS - 1)]
+    }
+
+    fn contains(&self, key: &[u8], now: Instant) -> bool {
+        u128::from(self.slot(key).load(Ordering::Relaxed)) > now.0.as_millis()
+    }
+
+    pub(super) fn insert(&self, key: &[u8], now: Instant) {
+        self.slot(key).store((now.0 + BACKOFF).as_millis() as u64, Ordering::Relaxed);
+    }
+}
+
+/// The version of a row that a transaction has read from a follower.
+#[derive(Clone, Debug)]
+pub(crate) struct SpeculativeRead {
+    pub(super) key: Bytes,
+    pub(super) commit_ts: Timestamp,
+}
+
+impl SpeculativeRead {
+    /// Makes the row's write among the sorted `mutations` depend on this version. Without a write nothing would check it.
+    pub(super) fn attach(&self, mutations: &mut [Mutation]) -> Result<(), Error> {
+        let at = mutations.binary_search_by(|write| write.key.cmp(&self.key));
+        let write = &mut mutations[at.map_err(|_| Error::Conflict { key: self.key.clone() })?];
+        (write.seen_ts, write.is_speculative) = (self.commit_ts.0, true);
+        Ok(())
+    }
+}
+
+impl Txn {
+    /// The value that this node's follower has of a row whose leader is elsewhere. The caller writes the row and commits; that fails
+    /// with [`Error::Conflict`] unless the value is the newest and nobody has locked the row. `None`: the caller has to lock the row.
+    pub async fn get_speculative(&self, key: &Bytes) -> Option<Bytes> {
+        let client = self.asking();
+        let route = client.inner.regions.read().locate(key).filter(|route| route.known_leader)?;
+        if client.inner.hot_rows.contains(key, client.inner.clock.now()) {
+            return None;
+        }
+        let request = Body::Get(GetRequest { keys: vec![key.clone()], ..GetRequest::default() });
+        let reply = client.ask_own(&route, request, client.deadline()).await?;
+        let Some(kv_response::Body::Get(mut response)) = reply.response.body else { return None };
+        let (pair, mut state) = (response.pairs.pop()?, self.state().ok()?);
+        if state.speculative.is_some() || state.reads.is_some() || !state.locks.is_empty() || state.spilled.is_some() {
+            return None;
+        }
+        state.speculative = Some(SpeculativeRead { key: key.clone(), commit_ts: Timestamp(response.commit_ts) });
+        Some(pair.value)
+    }
+
+    /// Whether [`Txn::get_speculative`] has given a value, so that the transaction's errors may come from a stale row.
+    pub fn is_speculative(&self) -> bool {
+        self.inner.state.lock().speculative.is_some()
+    }
+}

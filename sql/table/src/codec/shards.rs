@@ -1,0 +1,138 @@
+//! Hash-sharded keys, which spread the inserts of an ascending key over regions. PURE.
+//!
+//! ```text
+//!   unsharded   keyspace ‖ storage id ‖ index id ‖                first column ‖ …
+//!   stored      keyspace ‖ storage id ‖ index id ‖ 10 + shard ‖   first column ‖ …       shard = CRC-32 of the first column mod count
+//! ```
+//!
+//! Only the first column is hashed, as in YugabyteDB. So keys that agree in it stand together and in order, and only a range of
+//! the first column has to be read from all shards.
+
+use bytes::{Bytes, BytesMut};
+use proto::{KeyRange, keyspace::PREFIX_LEN};
+
+use super::key::{self, KeyColumn};
+
+/// The byte of the first shard: above those that begin a column or a guard of a secondary index.
+const FIRST_SHARD: u8 = 0x10;
+
+/// The hash shards of an index. The default is an index without shards.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Shards(u8);
+
+impl Shards {
+    /// `count` is 0, or 2 to [`catalog::descriptor::MAX_HASH_SHARDS`].
+    pub fn new(count: u8) -> Self {
+        Shards(count)
+    }
+
+    /// Whether keys have a shard.
+    pub fn is_sharded(self) -> bool {
+        self.0 > 0
+    }
+
+    /// The number of shards; 0 without any.
+    pub fn count(self) -> u8 {
+        self.0
+    }
+
+    /// The columns of a stored key, from the first one on.
+    #[inline]
+    pub fn values_in(self, key: &[u8]) -> &[u8] {
+        key.get(PREFIX_LEN + usize::from(self.is_sharded())..).unwrap_or_default()
+    }
+
+    /// Makes an unsharded key, or the beginning of one, a stored one. Without a whole `first` column it stays as it is.
+    #[inline]
+    pub fn assign(self, key: &mut BytesMut, first: KeyColumn) {
+        if !self.is_sharded() {
+            return;
+        }
+        let (values, mut rest) = (&key[PREFIX_LEN..], &key[PREFIX_LEN..]);
+        if !values.is_empty() && key::skip(&mut rest, first).is_ok() {
+            let shard = crc32fast::hash(&values[..values.len() - rest.len()]) % u32::from(self.0);
+            *key = in_shard(key, shard as u8);
+        }
+    }
+
+    /// A stored key without its shard. Such keys have the order of their values.
+    pub fn unsharded(self, key: &[u8]) -> Bytes {
+        [&key[..PREFIX_LEN.min(key.len())], self.values_in(key)].concat().into()
+    }
+
+    /// The stored keys of an unsharded range within one index: a range for each shard, ascending.
+    pub fn spread(self, range: &KeyRange) -> Vec<KeyRange> {
+        if !self.is_sharded() {
+            return vec![range.clone()];
+        }
+        let prefix = &range.start[..PREFIX_LEN];
+        let part = |shard: u8| {
+            let end =
+                if range.end.starts_with(prefix) { in_shard(&range.end, shard) } else { in_shard(prefix, shard + 1) };
+            KeyRange::new(in_shard(&range.start, shard).freeze(), end.freeze())
+        };
+        (0..self.0).map(part).collect()
+    }
+
+    /// The number of the shard that a stored key, or a border among such keys, lies in.
+    pub fn shard_of(self, key: &[u8]) -> Option<u8> {
+        key.get(PREFIX_LEN)?.checked_sub(FIRST_SHARD).filter(|_| self.is_sharded())
+    }
+}
+
+fn in_shard(key: &[u8], shard: u8) -> BytesMut {
+    let mut stored = BytesMut::with_capacity(key.len() + 1);
+    for part in [&key[..PREFIX_LEN], &[FIRST_SHARD + shard], &key[PREFIX_LEN..]] {
+        stored.extend_from_slice(part);
+    }
+    stored
+}
+
+#[cfg(test)]
+mod tests {
+    use catalog::types::{Datum, PgType};
+    use proto::keyspace::{index_prefix, index_range};
+
+    use super::*;
+
+    fn unsharded(first: i32, second: i32) -> BytesMut {
+        let mut key = BytesMut::from(&index_prefix(1, 100, 0)[..]);
+        for value in [first, second] {
+            key::encode(&Datum::Int4(value), KeyColumn::primary(PgType::Int4), &mut key);
+        }
+        key
+    }
+
+    fn stored(first: i32, second: i32) -> BytesMut {
+        let mut key = unsharded(first, second);
+        Shards(4).assign(&mut key, KeyColumn::primary(PgType::Int4));
+        key
+    }
+
+    #[test]
+    fn the_first_column_alone_chooses_the_shard_and_the_choice_is_part_of_the_format() {
+        for second in [0, 77] {
+            let shards = Vec::from_iter((1..=8).filter_map(|first| Shards(4).shard_of(&stored(first, second))));
+            assert_eq!(shards, [1, 3, 1, 2, 0, 2, 0, 1]);
+        }
+    }
+
+    #[test]
+    fn the_spread_of_a_range_holds_exactly_its_keys() {
+        let whole = index_range(1, 100, 0);
+        let (low, high) = (unsharded(10, 5).freeze(), unsharded(30, 5).freeze());
+        for range in [
+            KeyRange::new(low.clone(), high.clone()),
+            KeyRange::new(low, whole.end.clone()),
+            KeyRange::new(whole.start, high),
+        ] {
+            let parts = Shards(4).spread(&range);
+            for (first, second) in (0..40).flat_map(|first| [(first, 0), (first, 5)]) {
+                let key = stored(first, second);
+                assert_eq!(Shards(4).unsharded(&key), unsharded(first, second));
+                let holders = parts.iter().filter(|part| part.contains(&key)).count();
+                assert_eq!(holders, usize::from(range.contains(&unsharded(first, second))), "{first}, {second}");
+            }
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! Reads a range of a hash-sharded index in the order of its values.
+//!
+//! ```text
+//!   shard 0    1  4  6  9 │ …          Each shard gives a page. The merged page ends where the first of them ends, because that
+//!   shard 1    2  3  5 │ 7  8 …        shard may have the next entry. What the others have read beyond is read again.
+//!   merged     1  2  3  4  5  6 │ …
+//! ```
+
+use catalog::error::SqlResult;
+use futures::future::try_join_all;
+use kv::{SpanOptions, SpanPage, Txn};
+use proto::KeyRange;
+
+use crate::codec::Shards;
+
+/// The first page of an unsharded range, with the stored keys and an unsharded rest. It has `options.limit` rows at most.
+pub(super) async fn first_page(
+    txn: &Txn,
+    shards: Shards,
+    range: &KeyRange,
+    options: SpanOptions,
+) -> SqlResult<SpanPage> {
+    let spans = shards.spread(range);
+    // Values are spread evenly, so twice a shard's share mostly fills the page.
+    let limit = options.limit.min(2 * options.limit.div_ceil(spans.len()) + 2);
+    // One call for all spans would promise progress only in the first.
+    let reads = Vec::from_iter(spans.chunks(1).map(|span| txn.scan_spans(span, SpanOptions { limit, ..options })));
+    let pages = Vec::from_iter(try_join_all(reads).await?.into_iter().flatten());
+    Ok(merge(shards, range, &pages, options))
+}
+
+fn merge(shards: Shards, range: &KeyRange, pages: &[SpanPage], options: SpanOptions) -> SpanPage {
+    let rests = pages.iter().filter_map(|page| page.rest.as_ref());
+    let mut rest = match options.reverse {
+        false => rests.map(|rest| shards.unsharded(&rest.start)).min().map(|start| KeyRange { start, ..range.clone() }),
+        true => rests.map(|rest| shards.unsharded(&rest.end)).max().map(|end| KeyRange { end, ..range.clone() }),
+    };
+    let rows = pages.iter().flat_map(|page| page.rows.iter()).map(|(key, value)| (shards.unsharded(key), key, value));
+    let mut rows = Vec::from_iter(rows.filter(|(place, ..)| rest.as_ref().is_none_or(|rest| !rest.contains(place))));
+    rows.sort_by(|(left, ..), (right, ..)| if options.reverse { right.cmp(left) } else { left.cmp(right) });
+    if let Some([(last, ..), (next, ..)]) = rows.get(options.limit - 1..=options.limit) {
+        rest = Some(match options.reverse {
+            false => KeyRange { start: next.clone(), ..range.clone() },
+            true => KeyRange { end: last.clone(), ..range.clone() },
+        });
+        rows.truncate(options.limit);
+    }
+    SpanPage { rows: rows.into_iter().map(|(_, key, value)| (key, value)).collect(), rest }
+}
