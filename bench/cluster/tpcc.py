@@ -13,8 +13,8 @@ from servers import FlareDB, cpu_seconds
 
 ITEMS, CUSTOMERS = 100_000, 3_000
 SCALE_NODES = (3, 9)
-# PD is at rest when it has had no operator for so long.
-REST_SECONDS = 5
+# PD is at rest when it has had no operator for so long: longer than a region with few requests takes to show its gateway.
+REST_SECONDS = 15
 REST_DEADLINE_SECONDS = 300
 # Until PD knows which gateway uses a region with few requests, and trusts that enough for a move.
 AFFINITY_SECONDS = 25

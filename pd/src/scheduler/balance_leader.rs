@@ -1,10 +1,11 @@
 //! Leaderships move from stores that lead many regions to stores that lead few, the idle regions first; a busy one never to
 //! a store that has more to do already. A region that its affinity binds to a store stays (`colocate_leader`).
+//! So does one in use on PD's store, where its commits get their timestamps without a message; only `hot_region` takes that away.
 //! No leader leaves the stores that its placement policy prefers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use proto::{RegionId, StoreId};
+use proto::{PD_REGION, RegionId, StoreId};
 
 use crate::{
     cluster::RegionView,
@@ -16,7 +17,7 @@ use crate::{
 
 const RULE: &str = "balance-leader";
 
-/// The regions that one store may hand over, by the store that could take them; the idle last. One with an affinity may only pause.
+/// The regions that one store may hand over, by the store that could take them; the idle last.
 type Transfers<'a> = BTreeMap<StoreId, Vec<&'a RegionView>>;
 
 /// See the module.
@@ -34,7 +35,8 @@ pub fn plan(survey: &Survey<'_>) -> Vec<Plan> {
 
 fn transfers_of<'a>(survey: &Survey<'a>, from: StoreId) -> Transfers<'a> {
     let mut transfers = Transfers::new();
-    for view in survey.cluster.led_by(from) {
+    let is_pd = survey.region(PD_REGION).is_some_and(|pd| pd.is_led_by(from));
+    for view in survey.cluster.led_by(from).filter(|view| !is_pd || view.affinity.is_none()) {
         let followers = view.voters().map(|peer| peer.store).filter(|to| *to != from);
         let mut heirs = followers.filter(|to| survey.may_lead(view, *to)).peekable();
         if heirs.peek().is_some() && survey.is_movable(view) && !survey.is_bound(view) {
@@ -42,8 +44,7 @@ fn transfers_of<'a>(survey: &Survey<'a>, from: StoreId) -> Transfers<'a> {
         }
     }
     for views in transfers.values_mut() {
-        views
-            .sort_unstable_by_key(|v| std::cmp::Reverse((v.affinity.is_some(), v.load_at(survey.now).score(), v.id())));
+        views.sort_unstable_by_key(|v| std::cmp::Reverse((v.load_at(survey.now).score(), v.id())));
     }
     transfers
 }

@@ -13,7 +13,7 @@ use proto::StoreId;
 use super::balance_region::may_move;
 use crate::{
     cluster::{Cpu, RegionView},
-    operator::{Kind, Plan},
+    operator::{Kind, Plan, Step},
     placement::{self, plan as make},
     survey::{Site, Survey, weight},
 };
@@ -84,7 +84,12 @@ impl Copysets {
         let from = strays.filter(|from| may_move(survey, view, *from, to)).min_by_key(|from| view.is_led_by(*from))?;
         let reason =
             format!("the gateway of {gateway} sends most of its requests, and its regions gather on the same stores");
-        Some(make(view, Kind::Improve, RULE, placement::replace(survey, view, &[to], &[from])?, reason))
+        // A transfer of its own waits for the region's row locks. One within a move would cost their owners a 40001.
+        let steps = match view.is_led_by(from) && view.region.peers.len() > 1 {
+            true => vec![Step::TransferLeader { to: placement::best_leader(survey, view, &[from])? }],
+            false => placement::replace(survey, view, &[to], &[from])?,
+        };
+        Some(make(view, Kind::Improve, RULE, steps, reason))
     }
 }
 
