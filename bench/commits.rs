@@ -1,5 +1,7 @@
-//! How long a replicated commit takes: three stores on real disks in one process, joined by channels, beside what the
-//! disk alone does in the same run. `cargo run --release -p raftstore --example commits -- 8 5` (writers, seconds)
+//! Measures the latency of a replicated commit: three stores on real disks in one process, with an in-process
+//! transport. The disk's own fdatasync latency is measured in the same run, for comparison.
+//!
+//! Usage: `cargo run --release -p raftstore --example commits -- 8 5` (writers, seconds)
 
 use std::{
     io::{Seek, Write},
@@ -45,8 +47,8 @@ fn now() -> Stopwatch {
     Stopwatch::now()
 }
 
-/// Median and 99th percentile of writes of 200 bytes with one fdatasync each, µs. Into space that the file has
-/// already, as the Raft log's files do: otherwise every sync writes the file's metadata too.
+/// Returns the median and 99th percentile, in µs, of a 200-byte write followed by fdatasync. The file is preallocated,
+/// like the Raft log's files; otherwise every sync would also write the file's metadata.
 fn disk_alone(directory: &std::path::Path) -> (u128, u128) {
     let mut file = std::fs::File::create(directory.join("probe")).expect("a file");
     let room = file.write_all(&vec![0; 1 << 20]).and_then(|()| file.sync_all()).and_then(|()| file.rewind());
@@ -106,7 +108,7 @@ async fn run() {
     let end = now() + Duration::from_secs(seconds);
     let tasks = (0..writers).map(|writer| {
         let leader = leader.clone();
-        #[allow(clippy::disallowed_methods)] // No simulator here.
+        #[allow(clippy::disallowed_methods)] // The benchmark never runs in the simulator.
         tokio::spawn(async move {
             let mut times = Vec::new();
             while now() < end {

@@ -1,4 +1,5 @@
-//! PD's pure core before a large cluster whose stores do at once what they are told: `./dev scale [STORES [REGIONS]]`.
+//! Benchmarks PD's pure core on a large model cluster whose stores execute every step instantly.
+//! Usage: `./dev scale [STORES [REGIONS]]`.
 //!
 //! Each phase disturbs the cluster, and then PD plans once a simulated second until it finds nothing to do.
 //! The times are those of PD's core alone.
@@ -16,9 +17,9 @@ use proto::{
     wire::{self, PeerRole, RegionStatus, peer_change_step::Kind as Change, region_step::Kind as Step},
 };
 
-/// Stores are in so many zones, in turn.
+/// The number of zones. Stores are assigned to them round-robin.
 const ZONES: u64 = 3;
-/// A phase that takes more rounds has not come to rest.
+/// A phase that needs this many planning rounds fails as not converging.
 const ROUNDS_MAX: u64 = 3_000;
 const DOWN_AFTER_MS: u64 = 10_000;
 
@@ -33,7 +34,7 @@ fn key(position: u64) -> Bytes {
     Bytes::copy_from_slice(&position.to_be_bytes())
 }
 
-/// PD's cores, and the stores as they really are.
+/// PD's cores, together with the true state of the model cluster.
 struct Model {
     cluster: Cluster,
     operators: Operators,
@@ -44,15 +45,15 @@ struct Model {
     next_id: u64,
 }
 
-/// What a phase took.
+/// The cost of one phase.
 struct Phase {
     operators: usize,
-    /// Of each round of planning, sorted.
+    /// The duration of each planning round, sorted.
     rounds: Vec<Duration>,
 }
 
 impl Model {
-    /// `stores` evenly filled stores; PD has heard of no region yet.
+    /// Creates a cluster of `stores` evenly filled stores. No region has been reported to PD yet.
     fn new(stores: u64, regions: u64) -> Model {
         let mut model = Model {
             cluster: Cluster::default().with_patience(DOWN_AFTER_MS),
@@ -92,7 +93,7 @@ impl Model {
         self.live.insert(id);
     }
 
-    /// Stops a store for good. Its followers take over.
+    /// Stops a store permanently. Followers take over the regions that it led.
     fn kill(&mut self, store: u64) {
         self.live.remove(&store);
         self.now.monotonic_ms += DOWN_AFTER_MS;
@@ -113,7 +114,7 @@ impl Model {
         RegionStatus { progress: status.region.iter().flat_map(|r| &r.peers).map(progress).collect(), ..status.clone() }
     }
 
-    /// Every store sends a full report and asks for the list of stores. Returns PD's time for all of them.
+    /// Every store sends a full report and asks for the list of stores. Returns the total time spent in PD.
     fn report_all(&mut self) -> Duration {
         let mut reports = BTreeMap::<u64, BTreeMap<RegionId, RegionStatus>>::new();
         for (id, status) in &self.regions {
@@ -130,7 +131,7 @@ impl Model {
         timed(observe).1
     }
 
-    /// Gives every hundredth run of regions five replicas, and every other hundredth two zones and a preferred one.
+    /// Gives 2 % of the regions five replicas, and restricts another 2 % to two zones with a leader preference.
     fn set_rules(&mut self) {
         let run = self.regions.len() as u64 / 100;
         let rule = |first: u64, replicas, constraints: &str, leader_preference: &str| wire::PlacementRule {
@@ -174,7 +175,7 @@ impl Model {
         self.cluster.observe_region(self.now, self.status(step.region_id));
     }
 
-    /// One second: heartbeats, a round of planning, and all steps. Returns the number of plans and the round's time.
+    /// Simulates one second: heartbeats, a planning round, and all steps. Returns the plan count and the planning time.
     fn round(&mut self) -> (usize, Duration) {
         self.now.monotonic_ms += 1_000;
         for &id in &self.live {
@@ -232,7 +233,7 @@ impl Model {
     }
 }
 
-/// Runs all phases, and hands each to `ended` with its name.
+/// Runs all phases, and passes each one's name and result to `ended`.
 fn run(model: &mut Model, mut ended: impl FnMut(&str, &Model, Phase)) {
     let stores = model.live.len() as u64;
     let mut phase = |name: &str, disturb: &dyn Fn(&mut Model)| {
@@ -276,8 +277,8 @@ fn a_cluster_comes_to_rest_even_and_within_its_rules() {
         let (least, most) = model.unevenness();
         assert!(most - least <= 2, "{name}: {least} to {most} replicas");
         assert_eq!(phase.operators == 0, name.starts_with("at rest"), "{name}: {} operators", phase.operators);
-        // A store holds 300 replicas, and four arrive in a round.
-        // All stores of its zone share the repair of a lost one.
+        // A store holds 300 replicas and receives at most four per round. Repairing a lost store is faster, because all
+        // stores of its zone share the work.
         let most_rounds = if name == "a store is lost" { 40 } else { 150 };
         assert!(phase.rounds.len() < most_rounds, "{name}: {} rounds", phase.rounds.len());
     });

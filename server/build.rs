@@ -2,7 +2,7 @@
 
 use std::{env, process::Command};
 
-/// Only for a native build on the target where Rust links with its own LLD.
+/// Sets the flags only for a native release build on the target where Rust links with its own LLD.
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");
     let is = |name: &str, value: &str| env::var(name).is_ok_and(|said| said == value);

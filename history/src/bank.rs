@@ -1,14 +1,14 @@
-//! Transfers between accounts: money is neither made nor lost.
+//! The bank checker: transfers between accounts must neither create nor lose money.
 //!
-//! Every transfer leaves a record in its own transaction. Every look at all balances must add up to what was there at the
-//! start; a look at the records beside the balances must explain each balance; and a look that began after a transfer was
-//! acknowledged, refused or lost must show it, not show it, or may do either.
+//! Every transfer writes a ledger record in the same transaction. Every read of all balances must add up to the initial
+//! total, and a ledger read in the same transaction must explain each balance. A ledger must contain every transfer
+//! that was acknowledged before the read began, and no failed one. Transfers with an unknown outcome are optional.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{Accounts, Anomaly, Kind, Operation, Outcome, Transaction, Transfer, show};
 
-/// All that is wrong.
+/// Returns all anomalies of a bank history.
 pub fn check(transactions: &[Transaction], accounts: Accounts) -> Vec<Anomaly> {
     let asked = Asked::new(transactions);
     let mut anomalies = Vec::new();
@@ -57,9 +57,9 @@ fn judge_balances(
     }
 }
 
-/// What clients asked for.
+/// The transfers that clients requested.
 struct Asked {
-    /// By id: how it ended, and when.
+    /// The outcome, return time (ns) and content of each transfer, by id.
     transfers: BTreeMap<u64, (Outcome, u64, Transfer)>,
 }
 

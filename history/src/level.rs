@@ -1,11 +1,11 @@
-//! What a level promises, in the words of Adya, Berenson and Elle.
+//! Isolation levels and the anomalies that they forbid, in the terms of Adya, Berenson and Elle.
 //!
-//! | level | forbids, besides all of the line above |
+//! | level | forbids, in addition to the levels above it |
 //! |---|---|
-//! | read-committed | dirty writes (G0), aborted, intermediate and circular reads (G1a–c), all that no database may do |
+//! | read-committed | dirty writes (G0), aborted, intermediate and circular reads (G1a–c), lost or invented data |
 //! | repeatable-read (snapshot isolation) | read skew and lost updates (G-single, G-nonadjacent): cycles without two anti-dependencies in a row |
 //! | serializable | every cycle, write skew (G2) above all |
-//! | strict | the same, and cycles that real time closes |
+//! | strict | also cycles that include real-time edges |
 
 use std::{fmt, str::FromStr};
 
@@ -17,16 +17,16 @@ use serde::{Deserialize, Serialize};
 pub enum Level {
     /// PostgreSQL's default.
     ReadCommitted,
-    /// Snapshot isolation, as PostgreSQL means it.
+    /// Snapshot isolation, which PostgreSQL calls REPEATABLE READ.
     RepeatableRead,
-    /// As if one after the other.
+    /// Equivalent to some serial order of the transactions.
     Serializable,
-    /// As if one after the other, in the order of real time.
+    /// Equivalent to a serial order that respects real time.
     Strict,
 }
 
 impl Level {
-    /// Its name, as `--level` takes it.
+    /// Returns the level's name, as `--level` accepts it.
     pub fn name(self) -> &'static str {
         match self {
             Level::ReadCommitted => "read-committed",
@@ -52,23 +52,23 @@ impl FromStr for Level {
     }
 }
 
-/// What a history is held against.
+/// The guarantee that a history is checked against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Promise {
-    /// The level.
+    /// The isolation level.
     pub level: Level,
-    /// Whether what returned before another began is ordered before it, at levels below strict too: one PostgreSQL
-    /// server keeps that, and so does FlareDB.
+    /// Whether a transaction that returned before another began must be ordered before it, also at levels below strict.
+    /// A single PostgreSQL server guarantees that, and so does FlareDB.
     pub realtime: bool,
 }
 
 impl Promise {
-    /// The level in the order of real time.
+    /// Returns the guarantee of `level` plus real-time order.
     pub fn in_real_time(level: Level) -> Promise {
         Promise { level, realtime: true }
     }
 
-    /// The level alone.
+    /// Returns the guarantee of `level` alone. Only `Strict` includes real-time order.
     pub fn plain(level: Level) -> Promise {
         Promise { level, realtime: level == Level::Strict }
     }
@@ -87,36 +87,36 @@ impl fmt::Display for Promise {
     }
 }
 
-/// What went wrong.
+/// The kind of an anomaly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Kind {
     /// A value was read that nobody wrote.
     FromNowhere,
-    /// A value is there twice.
+    /// A value appears twice.
     Duplicate,
-    /// What was acknowledged is not there.
+    /// An acknowledged write is missing.
     Lost,
-    /// Two reads of one list, neither of which can have become the other.
+    /// Two reads of one list, neither of which is a prefix of the other.
     IncompatibleOrders,
     /// A transaction did not see its own writes.
     Internal,
-    /// What was read was never committed.
+    /// Aborted read: a value of a failed transaction was read.
     G1a,
-    /// What was read was overwritten before it was committed.
+    /// Intermediate read: a value was read that its writer overwrote before committing.
     G1b,
-    /// Transactions that wrote over each other in a circle.
+    /// A cycle of write-write dependencies.
     G0,
-    /// Transactions that saw each other in a circle.
+    /// A cycle of write-write and write-read dependencies.
     G1c,
-    /// A transaction did not see what was there before it began.
+    /// A transaction missed a write that had committed before it began.
     StaleRead,
     /// No order of the operations on one register explains the answers.
     NotLinearizable,
     /// Money was made or lost.
     WrongSum,
-    /// A sequence went back.
+    /// A session drew a smaller value from a sequence after a larger one.
     Backwards,
-    /// Two transactions changed what both had read.
+    /// Two transactions read the same version of a value, and both updated it.
     LostUpdate,
     /// A cycle with one anti-dependency: read skew.
     GSingle,
@@ -129,7 +129,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The lowest level that forbids it.
+    /// Returns the lowest isolation level that forbids this anomaly.
     pub fn forbidden_from(self) -> Level {
         match self {
             Kind::LostUpdate | Kind::GSingle | Kind::GNonadjacent => Level::RepeatableRead,
@@ -138,7 +138,7 @@ impl Kind {
         }
     }
 
-    /// Its name in verdicts.
+    /// Returns the name of this kind of anomaly, as verdicts print it.
     pub fn name(self) -> &'static str {
         match self {
             Kind::FromNowhere => "value from nowhere",
@@ -163,19 +163,19 @@ impl Kind {
     }
 }
 
-/// What closes a cycle.
+/// The kinds of edges that a cycle needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Order {
-    /// What transactions wrote and saw.
+    /// Data dependencies only.
     Data,
-    /// The order of one session's transactions besides.
+    /// Also the order of transactions within a session.
     Process,
-    /// The order of real time besides.
+    /// Also real-time order.
     Realtime,
 }
 
 impl Order {
-    /// Behind an anomaly's name.
+    /// Returns the suffix for the name of an anomaly that needs this order.
     pub fn suffix(self) -> &'static str {
         match self {
             Order::Data => "",

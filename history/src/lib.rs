@@ -1,21 +1,22 @@
-//! What clients saw, and whether a database that keeps its promises could have answered so.
+//! Records of what clients observed, and checkers that decide whether an isolation level allows those observations.
 //!
 //! ```text
 //!   sessions ──► transactions with times, outcomes, what they wrote and saw ──► check(promise) ──► verdict
 //!                a file of JSON lines (docs/formats.md), or a Vec in the simulator
 //! ```
 //!
-//! A checker knows nothing of the database: not its clocks, not its versions. It asks whether *any* course of events
-//! explains the answers: an order of the operations on one register ([`linearizable`]), a history without forbidden
-//! cycles ([`append`]), sums that stay ([`bank`]), constraints that hold ([`write_skew`]), values that are handed out
-//! once ([`unique`], [`sequence`]). What it finds it shows with the transactions concerned, and why one had to come
-//! before the other.
+//! A checker knows nothing of the database's clocks or versions. It asks whether *any* execution explains the answers:
+//! an order of the operations on one register ([`linearizable`]), a history without forbidden cycles ([`append`]),
+//! constant sums ([`bank`]), constraints that hold ([`write_skew`]), values that are handed out once ([`unique`],
+//! [`sequence`]). It reports each anomaly with the transactions involved, and with the reasons why one had to precede
+//! another.
 //!
-//! Three outcomes, never two: a transaction whose answer was lost may have happened, once, at any time after its call.
-//! It counts as happened when somebody saw its effect, and as nothing at all until then.
+//! A transaction has three possible outcomes: committed, failed or unknown. One whose answer was lost may have taken
+//! effect, once, at any time after its call. It counts as committed if its effect was observed, and is ignored
+//! otherwise.
 //!
-//! All of this crate is pure: no clock, no files, no threads. It does not make load (`flaredb workload` does, and
-//! tests/sim), and it does not prove anything: it finds what is wrong with one history.
+//! This crate is pure: no clock, no files, no threads. It does not generate load (`flaredb workload` and tests/sim do).
+//! It does not prove the database correct: it only finds the anomalies of one history.
 
 pub mod append;
 pub mod bank;
@@ -40,10 +41,10 @@ pub use self::{
     verdict::{Anomaly, Verdict},
 };
 
-/// Judges a history by its workload's checker.
+/// Checks a history with the checker of its workload.
 ///
 /// # Errors
-/// The history can't be one: a transaction returned before it was called, or one value was written twice.
+/// The history is malformed: for example, a transaction returned before it was called, or a value was written twice.
 pub fn check(history: &History, promise: Promise) -> Result<Verdict, Malformed> {
     let transactions = &history.transactions;
     record::validate(transactions)?;

@@ -1,11 +1,12 @@
-//! Is there an order of the operations on one register that explains every answer?
+//! The linearizability checker: searches for an order of the operations on one register that explains every answer.
 //!
-//! Wing and Gong's search with Lowe's memory of visited (done operations, value): operations are points
-//! somewhere between call and return; an operation whose answer was lost may take effect any time after its
-//! call, or never.
+//! This is Wing and Gong's search, with Lowe's memoization of visited states (set of ordered operations, value). Each
+//! operation takes effect at one instant between its call and its return. An operation whose answer was lost may take
+//! effect at any time after its call, or never.
 //!
-//! Two things keep the search short while a disk stands still and writes pile up. A lost write that nobody has seen need not
-//! have happened. And a read that may come next and fits comes next: it changes nothing, so later is never better.
+//! Two rules keep the search short when writes pile up, as during a disk stall. A write of unknown outcome that was
+//! never read is dropped. A read that may come next and matches the value is taken at once: it changes nothing, so
+//! delaying it never helps.
 //!
 //! ```text
 //! write 1  ├────┤
@@ -33,25 +34,25 @@ impl Action {
     }
 }
 
-/// One operation as its client saw it. A read without an answer says nothing and has no place in a history.
+/// One operation as its client saw it. Reads without an answer carry no information and must be left out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Operation {
     /// When it was called.
     pub called: Duration,
     /// When it returned; `None`: the outcome is unknown.
     pub returned: Option<Duration>,
-    /// What.
+    /// The write or read, with its value.
     pub action: Action,
 }
 
-/// The search is exponential in operations at one time, not in all of them. After so many steps it gives up: some 1 GiB of
-/// memory, minutes; a hundred operations of unknown outcome at one time, all of them seen.
+/// The search gives up after visiting this many states, which takes minutes and about 1 GiB. Its cost is exponential in
+/// the number of concurrent operations: about a hundred concurrent, observed writes of unknown outcome reach the limit.
 const VISITED_MAX: usize = 5_000_000;
 
-/// Is there an order?
+/// Checks that the operations on one register are linearizable.
 ///
 /// # Errors
-/// The operation that cannot be explained in the longest order that was found, or that the search was given up.
+/// A message that names the operation at which the longest partial order got stuck, or says that the search gave up.
 pub fn check(history: &[Operation]) -> Result<(), String> {
     let seen: HashSet<u64> = history.iter().filter_map(|op| op.action.seen()).collect();
     let matters = |op: &&Operation| match op.action {
@@ -74,7 +75,7 @@ pub fn check(history: &[Operation]) -> Result<(), String> {
     Err(format!("not linearizable: {} of {must} answered operations have an order; stuck at {at}", search.best))
 }
 
-/// A set of operations.
+/// A bit set of the operations that are already ordered.
 #[derive(Default)]
 struct Done(Vec<u64>);
 
@@ -82,14 +83,15 @@ impl Done {
     fn has(&self, i: usize) -> bool {
         self.0[i / 64] >> (i % 64) & 1 == 1
     }
-    /// So many operations from the first on are all in, in steps of 64.
+    /// Returns the number of leading operations that are all in the set, rounded down to a multiple of 64.
     fn full_prefix(&self) -> usize {
         64 * self.0.iter().take_while(|&&word| word == u64::MAX).count()
     }
     fn flip(&mut self, i: usize) {
         self.0[i / 64] ^= 1 << (i % 64);
     }
-    /// The same set in as few words as it takes: of a long history only a window is neither all in nor all out.
+    /// Returns the set in compact form: the number of leading full words, and the following words up to the last
+    /// non-zero one.
     fn window(&self) -> (usize, Vec<u64>) {
         let from = self.full_prefix() / 64;
         let upto = self.0.iter().rposition(|&word| word != 0).map_or(from, |last| last + 1);
@@ -107,7 +109,8 @@ struct Search {
 }
 
 impl Search {
-    /// Depth first, with a stack of its own: (operation taken, value before, candidates left).
+    /// Returns whether all `must` answered operations can be ordered. Depth-first, with a stack of (operation, previous
+    /// value).
     fn explain(&mut self, must: usize) -> bool {
         let mut answered = 0;
         let mut stack: Vec<(usize, u64)> = Vec::new();
@@ -132,12 +135,12 @@ impl Search {
                     from = 0;
                     continue;
                 }
-                // Been here before, in vain.
+                // This state was visited before and led to no solution, so backtrack.
                 answered += usize::from(self.operations[i].returned.is_some());
             } else if answered == self.best {
                 self.stuck = self.first_open();
             }
-            // Before a read nothing else was worth a try.
+            // Backtrack to the last write. Where a read was taken, no alternative needs to be tried.
             loop {
                 let Some((i, value)) = stack.pop() else { return false };
                 answered -= usize::from(self.operations[i].returned.is_some());
@@ -151,13 +154,15 @@ impl Search {
         }
     }
 
-    /// An operation that may come next: called before every open one returned, and its answer fits. A read, if there is
-    /// one and nothing was tried yet (`from` is 0); otherwise the first write from `from` on.
+    /// Returns an operation that may come next: one called before any unordered operation returned. Prefers a read of
+    /// the current value if nothing was tried yet (`from` is 0); otherwise returns the first write at index `from` or
+    /// later.
     fn candidate(&self, from: usize) -> Option<usize> {
         let mut write = None;
         let mut horizon = Duration::MAX;
         for (i, op) in self.operations.iter().enumerate().skip(self.done.full_prefix()) {
-            // Somebody open returned before this one, and all after it, were called.
+            // An unordered operation returned before this one was called, so neither this nor a later one can come
+            // next.
             if op.called > horizon {
                 return write;
             }
@@ -193,11 +198,11 @@ mod tests {
     fn good_histories_pass() {
         check(&[]).unwrap();
         check(&[op(Write(1), 1, 3), op(Read(1), 4, 5), op(Write(2), 6, 7), op(Read(2), 8, 9)]).unwrap();
-        // A read beside a write may see either side.
+        // A read concurrent with a write may see the old or the new value.
         check(&[op(Write(1), 1, 10), op(Read(0), 2, 3), op(Read(1), 4, 5)]).unwrap();
-        // The unknown write may have happened late…
+        // A write of unknown outcome may take effect late.
         check(&[op(Write(1), 1, 0), op(Write(2), 2, 3), op(Read(2), 4, 5), op(Read(1), 6, 7)]).unwrap();
-        // … or never.
+        // A write of unknown outcome may never take effect.
         check(&[op(Write(1), 1, 0), op(Write(2), 2, 3), op(Read(2), 4, 5), op(Read(2), 6, 7)]).unwrap();
     }
 
@@ -222,7 +227,7 @@ mod tests {
         // An unknown write takes effect once, not twice.
         let history = [op(Write(1), 1, 0), op(Read(1), 2, 3), op(Write(2), 4, 5), op(Read(2), 6, 7), op(Read(1), 8, 9)];
         assert!(check(&history).is_err());
-        // Two readers beside one write must agree on the order.
+        // Reads that are concurrent with two writes must agree on the order of the writes.
         let history =
             [op(Write(1), 1, 20), op(Write(2), 1, 20), op(Read(1), 2, 3), op(Read(2), 4, 5), op(Read(1), 6, 7)];
         assert!(check(&history).is_err());

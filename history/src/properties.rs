@@ -1,4 +1,5 @@
-//! What an executor does one after the other passes every checker; what is changed in it afterwards is found. And it is quick.
+//! Property tests: serial histories pass, anomalies injected into them are found, and long histories are checked
+//! quickly.
 
 use std::collections::BTreeMap;
 
@@ -6,8 +7,8 @@ use proptest::prelude::*;
 
 use crate::{Level, Operation, Outcome, Promise, Transaction, Verdict, append, linearizable};
 
-/// What one transaction wants: for each step a key, and whether it appends; how it ends; how long before and after its moment
-/// it was called and returned.
+/// The specification of one transaction: its steps (key, whether it appends), a code for its outcome, and how many ns
+/// before and after its serialization point it is called and returns.
 type Wish = (Vec<(u64, bool)>, u8, u64, u64);
 
 fn wishes(count: usize) -> impl Strategy<Value = Vec<Wish>> {
@@ -15,7 +16,7 @@ fn wishes(count: usize) -> impl Strategy<Value = Vec<Wish>> {
     prop::collection::vec(wish, 1..count)
 }
 
-/// Each happens at a moment of its own, somewhere between its call and its return.
+/// Builds a serial history: each transaction takes effect at a distinct instant between its call and its return.
 fn serial(wishes: &[Wish]) -> Vec<Transaction> {
     let mut lists: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
     let mut history = Vec::new();
@@ -45,7 +46,7 @@ fn serial(wishes: &[Wish]) -> Vec<Transaction> {
         let (invoked_ns, returned_ns) = (moment - before, moment + after);
         history.push(Transaction { session: n, invoked_ns, returned_ns, outcome, operations });
     }
-    // A last look at everything.
+    // A final transaction reads all lists.
     let at = 1_000_000_000;
     let operations = lists.into_iter().map(|(key, list)| Operation::List(key, list)).collect();
     let look = Transaction { session: 0, invoked_ns: at, returned_ns: at, outcome: Outcome::Ok, operations };
@@ -66,7 +67,7 @@ proptest! {
         prop_assert!(verdict.anomalies().is_empty(), "{verdict}");
     }
 
-    /// An acknowledged append is taken out of every list.
+    /// Removing an acknowledged append from every read must be detected.
     #[test]
     fn lost_appends_are_found(wishes in wishes(40), which in any::<prop::sample::Index>()) {
         let mut history = serial(&wishes);
@@ -83,7 +84,7 @@ proptest! {
         prop_assert!(!verdict(&history).is_valid());
     }
 
-    /// A snapshot from before what somebody else had committed.
+    /// A final read that misses the last committed append must be detected.
     #[test]
     fn stale_reads_are_found(wishes in wishes(40), which in any::<prop::sample::Index>()) {
         let mut history = serial(&wishes);
@@ -94,12 +95,12 @@ proptest! {
         prop_assume!(values.len() > 1);
         let (key, gone) = (*key, values.pop().expect("there is one"));
         let other = Operation::Append(key, gone);
-        // Of an answer that was lost, nobody can say that it was there before the look.
+        // The read is stale only if the append was acknowledged. One of unknown outcome may have happened later.
         prop_assume!(history.iter().any(|t| t.operations.contains(&other) && t.outcome == Outcome::Ok));
         prop_assert!(!verdict(&history).is_valid());
     }
 
-    /// Two values change places in the last look.
+    /// Swapping two values in the final read must be detected.
     #[test]
     fn swapped_values_are_found(wishes in wishes(40), which in any::<prop::sample::Index>()) {
         let mut history = serial(&wishes);
@@ -145,7 +146,7 @@ fn long_histories_are_quick() {
     assert!(!verdict(&history).is_valid());
 }
 
-/// Of one register, with answers that were lost and seen.
+/// 10,000 writes and reads of one register. Every 50th write has an unknown outcome but is observed.
 #[test]
 fn long_histories_of_one_register_are_quick() {
     use linearizable::Action::{Read, Write};

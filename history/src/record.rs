@@ -1,4 +1,4 @@
-//! A history as it is written down: one line of JSON for the header, one for each transaction.
+//! The file format of a history: one line of JSON for the header, then one for each transaction.
 //!
 //! ```text
 //! {"format":1,"workload":"append","level":"serializable"}
@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::Level;
 
-/// The version of the lines. A reader takes no other.
+/// The version of the file format. The parser rejects any other version.
 pub const FORMAT: u32 = 1;
 
-/// What kind of history.
+/// The workload that produced a history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Workload {
@@ -20,36 +20,36 @@ pub enum Workload {
     Bank,
     /// Single values, written and read in statements of their own.
     Register,
-    /// Lists, several a transaction.
+    /// Appends to and reads of lists, several per transaction.
     Append,
-    /// Pairs of which one must be on call.
+    /// Pairs of people, at least one of whom must be on call.
     WriteSkew,
-    /// Values that only one may have.
+    /// Inserts of values that must be unique.
     Unique,
     /// Values drawn from a sequence.
     Sequence,
 }
 
-/// The first line.
+/// The first line of a history file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
-    /// [`FORMAT`].
+    /// The version of the file format: [`FORMAT`].
     pub format: u32,
-    /// Which checker is to be asked.
+    /// The workload, which selects the checker.
     pub workload: Workload,
     /// The level the transactions ran at.
     pub level: Level,
-    /// Of a bank.
+    /// The initial accounts; only for the bank workload.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accounts: Option<Accounts>,
 }
 
-/// What a bank starts with.
+/// The initial state of the bank workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Accounts {
     /// How many accounts, numbered from 0.
     pub count: u64,
-    /// What is in each.
+    /// The initial balance of each account.
     pub initial: i64,
 }
 
@@ -61,7 +61,7 @@ pub enum Outcome {
     Ok,
     /// Certainly not committed, now or later.
     Fail,
-    /// Nobody knows: the answer was lost.
+    /// The answer was lost, so the transaction may or may not have committed.
     Unknown,
 }
 
@@ -70,11 +70,11 @@ pub enum Outcome {
 pub struct Transfer {
     /// Unique in the history.
     pub id: u64,
-    /// From this account.
+    /// The account that is debited.
     pub from: u64,
-    /// To this one.
+    /// The account that is credited.
     pub to: u64,
-    /// How much.
+    /// The amount of money moved.
     pub amount: i64,
 }
 
@@ -82,7 +82,7 @@ pub struct Transfer {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Operation {
-    /// Appended to the list of this key a value that is appended to it once in the history.
+    /// Appended a value to a list: (key, value). Each value is appended to a key at most once per history.
     Append(u64, u64),
     /// Saw the list of this key.
     List(u64, Vec<u64>),
@@ -96,13 +96,13 @@ pub enum Operation {
     Balances(Vec<i64>),
     /// Saw the records of all transfers.
     Ledger(Vec<Transfer>),
-    /// Saw who of a pair is on call.
+    /// Read which of the two members of a pair are on call.
     Pair(u64, [bool; 2]),
-    /// Put one of a pair on or off call.
+    /// Put one member of a pair on or off call: (pair, member, on call).
     OnCall(u64, u8, bool),
-    /// Took a value that must be unique.
+    /// Inserted a value that must be unique.
     Insert(u64),
-    /// Saw all values that were taken.
+    /// Read all inserted values.
     Rows(Vec<u64>),
     /// Drew from the sequence.
     Drawn(i64),
@@ -111,20 +111,20 @@ pub enum Operation {
 /// One transaction as its session saw it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transaction {
-    /// Who. A session does one thing after the other; after an unknown outcome it goes on under a new number.
+    /// The session number. A session runs one transaction at a time, and takes a new number after an unknown outcome.
     pub session: u64,
     /// When it began, in nanoseconds of one monotonic clock for the whole history.
     pub invoked_ns: u64,
-    /// When its end was known, on the same clock.
+    /// When the client learned the outcome, on the same clock.
     pub returned_ns: u64,
     /// How it ended.
     pub outcome: Outcome,
-    /// In the order they were done. Reads without an answer are left out.
+    /// The operations in execution order. Reads without an answer are left out.
     pub operations: Vec<Operation>,
 }
 
 impl Transaction {
-    /// When its effects were there for all to see; `None`: nobody knows.
+    /// Returns the time by which the effects were visible to all; `None` unless the commit was acknowledged.
     pub fn done_ns(&self) -> Option<u64> {
         (self.outcome == Outcome::Ok).then_some(self.returned_ns)
     }
@@ -133,51 +133,51 @@ impl Transaction {
 /// A whole history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct History {
-    /// What it is.
+    /// The format, workload and isolation level.
     pub header: Header,
-    /// In any order.
+    /// The transactions, in any order.
     pub transactions: Vec<Transaction>,
 }
 
-/// Why lines are no history.
+/// The reason why the input is not a valid history.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
-    /// Not such a line.
+    /// A line is not a valid JSON header or transaction.
     #[error("line {line}: {reason}")]
     Line {
-        /// From 1.
+        /// The line number, from 1.
         line: usize,
-        /// What is wrong with it.
+        /// The JSON parser's error message.
         reason: String,
     },
-    /// Nothing.
+    /// The input has no header line.
     #[error("the history is empty: its first line says what it is")]
     Empty,
-    /// Written by another version.
+    /// The header names an unknown format version.
     #[error("format {0} of histories is not known here, only format {FORMAT}")]
     Format(u32),
-    /// Time went back.
+    /// The transaction at this index returned before it was called.
     #[error("transaction {0} returned before it was called")]
     Backwards(usize),
-    /// The checkers tell writes apart by their values.
+    /// A value was written twice to one key. The checkers need unique values to tell writes apart.
     #[error("value {value} was written to key {key} by transactions {first} and {second}")]
     WrittenTwice {
-        /// Where.
+        /// The key that was written.
         key: u64,
-        /// What.
+        /// The duplicated value.
         value: u64,
-        /// By this one, counted from 0.
+        /// The index of the first transaction that wrote the value, from 0.
         first: usize,
-        /// And by this one.
+        /// The index of the second transaction that wrote the value.
         second: usize,
     },
-    /// A bank's header must say what it started with.
+    /// The header of a bank history lacks the initial accounts.
     #[error("a bank's history needs \"accounts\" in its first line")]
     NoAccounts,
 }
 
 impl History {
-    /// Reads lines. A last line that was cut off (its writer was killed) is an error too: it is better known.
+    /// Parses a history file. A truncated last line, as left by a killed writer, is an error and is not skipped.
     pub fn parse(text: &str) -> Result<History, Malformed> {
         let mut lines = text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty());
         let (at, first) = lines.next().ok_or(Malformed::Empty)?;
@@ -195,20 +195,20 @@ fn parse_line<T: for<'a> Deserialize<'a>>(at: usize, line: &str) -> Result<T, Ma
 }
 
 impl Header {
-    /// As a line, without its end.
+    /// Returns the header as one line of JSON, without the newline.
     pub fn line(&self) -> String {
         serde_json::to_string(self).expect("a header is JSON")
     }
 }
 
 impl Transaction {
-    /// As a line, without its end.
+    /// Returns the transaction as one line of JSON, without the newline.
     pub fn line(&self) -> String {
         serde_json::to_string(self).expect("a transaction is JSON")
     }
 }
 
-/// Time goes forward.
+/// Checks that no transaction returned before it was called.
 pub(crate) fn validate(transactions: &[Transaction]) -> Result<(), Malformed> {
     match transactions.iter().position(|t| t.returned_ns < t.invoked_ns) {
         Some(at) => Err(Malformed::Backwards(at)),

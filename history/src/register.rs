@@ -1,4 +1,4 @@
-//! Single values, each written and read by statements of their own: every one of them must be linearizable.
+//! The register checker: each key holds one value, accessed by single statements, and must be linearizable.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -8,7 +8,7 @@ use crate::{
     show,
 };
 
-/// All registers that no order explains.
+/// Returns the anomalies of all registers: reads of unwritten or failed values, and linearizability violations.
 ///
 /// # Errors
 /// One value was written twice to one register, or is 0, which stands for a register never written.
@@ -60,7 +60,7 @@ fn key_of(operation: &Operation) -> u64 {
     }
 }
 
-/// An operation's place in its register's history; a failed write and a read without a commit have none.
+/// Converts an operation for the linearizability check. Returns `None` for failed writes and uncommitted reads.
 fn placed(transaction: &Transaction, operation: &Operation) -> Option<linearizable::Operation> {
     let action = match (operation, transaction.outcome) {
         (_, Outcome::Fail) | (Operation::Read(..), Outcome::Unknown) => return None,

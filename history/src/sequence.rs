@@ -1,11 +1,11 @@
-//! Values drawn from a sequence: none twice, whatever became of the transaction that drew it, and in each session one after
-//! the other. (Between sessions a sequence promises no order.)
+//! The sequence checker: no value is drawn twice, even by transactions that fail, and each session draws increasing
+//! values. A sequence guarantees no order between sessions.
 
 use std::collections::BTreeMap;
 
 use crate::{Anomaly, Kind, Operation, Transaction, show};
 
-/// All that is wrong.
+/// Returns all anomalies of a sequence history.
 pub fn check(transactions: &[Transaction]) -> Vec<Anomaly> {
     let mut anomalies = Vec::new();
     let mut drawn: BTreeMap<i64, usize> = BTreeMap::new();

@@ -1,10 +1,10 @@
-//! Transactions in the words of a verdict.
+//! Formats transactions for the text of a verdict.
 
 use std::fmt::Write;
 
 use crate::{Operation, Outcome, Transaction, Transfer};
 
-/// Of a long list only the end is shown.
+/// Longer lists are shortened to this many of their last values.
 const SHOWN_MAX: usize = 12;
 
 /// `T3 (session 1, 20..30 ns, ok): append 5 to 1, list 1 [4 5]`
@@ -40,7 +40,7 @@ fn operation(operation: &Operation) -> String {
     }
 }
 
-/// `[1 2 3]`, or the last of them.
+/// Formats a list as `[1 2 3]`. A long list is shortened to its last `SHOWN_MAX` values.
 pub(crate) fn list<T: std::fmt::Display>(values: &[T]) -> String {
     let from = values.len().saturating_sub(SHOWN_MAX);
     let mut text = String::from("[");

@@ -1,13 +1,13 @@
-//! Values that only one may have: what two took, what is there twice, what was acknowledged and is gone.
+//! The uniqueness checker: finds values that were inserted twice, appear twice, or were acknowledged and then lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{Anomaly, Kind, Operation, Outcome, Transaction, show};
 
-/// All that is wrong.
+/// Returns all anomalies of a history of unique inserts.
 pub fn check(transactions: &[Transaction]) -> Vec<Anomaly> {
     let mut anomalies = Vec::new();
-    // Whoever took a value, or may have.
+    // For each value, the transactions that tried to insert it.
     let mut takers: BTreeMap<u64, Vec<usize>> = BTreeMap::new();
     for (at, transaction) in transactions.iter().enumerate() {
         for operation in &transaction.operations {

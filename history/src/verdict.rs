@@ -1,20 +1,20 @@
-//! What a checker says in the end.
+//! The result of checking a history.
 
 use std::{collections::BTreeMap, fmt};
 
 use crate::{Kind, Order, Outcome, Promise, Transaction};
 
-/// More of one kind are counted, not told.
+/// A verdict describes at most this many anomalies of one kind. The rest are only counted.
 const TOLD_MAX: usize = 4;
 
-/// Something that is wrong with a history, at some level.
+/// An observation in a history that at least one isolation level forbids.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Anomaly {
-    /// What.
+    /// The kind of the anomaly.
     pub kind: Kind,
-    /// What closes the circle.
+    /// The kinds of edges that the cycle needs; `Order::Data` if the anomaly is not a cycle.
     pub order: Order,
-    /// The transactions concerned and why they can't all be right; one or more lines, without the last one's end.
+    /// The transactions involved and why they contradict each other: one or more lines, without a final newline.
     pub story: String,
 }
 
@@ -23,24 +23,24 @@ impl Anomaly {
         Anomaly { kind, order: Order::Data, story }
     }
 
-    /// Its name in verdicts.
+    /// Returns the anomaly's name, as verdicts print it.
     pub fn name(&self) -> String {
         let suffix = if self.kind == Kind::StaleRead { "" } else { self.order.suffix() };
         format!("{}{suffix}", self.kind.name())
     }
 }
 
-/// A history held against a promise.
+/// The result of checking a history against a [`Promise`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verdict {
     promise: Promise,
-    /// Transactions that committed, that did not, and of which nobody knows.
+    /// The numbers of committed transactions, failed ones, and those of unknown outcome.
     outcomes: [usize; 3],
     anomalies: Vec<Anomaly>,
 }
 
 impl Verdict {
-    /// Holds what was found against a promise.
+    /// Builds a verdict from the anomalies found. Those that `promise` forbids are sorted first.
     pub fn new(transactions: &[Transaction], promise: Promise, mut anomalies: Vec<Anomaly>) -> Verdict {
         let count = |outcome| transactions.iter().filter(|t| t.outcome == outcome).count();
         anomalies.sort_by_key(|a| (!promise.forbids(a.kind, a.order), a.kind, a.order));
@@ -53,12 +53,12 @@ impl Verdict {
         self.broken().next().is_none()
     }
 
-    /// What breaks the promise.
+    /// Returns the anomalies that the promise forbids.
     pub fn broken(&self) -> impl Iterator<Item = &Anomaly> {
         self.anomalies.iter().filter(|a| self.promise.forbids(a.kind, a.order))
     }
 
-    /// All that was found, what the promise allows as well.
+    /// Returns all anomalies, including those that the promise allows.
     pub fn anomalies(&self) -> &[Anomaly] {
         &self.anomalies
     }

@@ -1,9 +1,9 @@
-//! Pairs of which one must be on call. Whoever leaves looks first whether the other stays: if both leave at once, each
-//! having seen the other, nobody is left. Only SERIALIZABLE forbids that.
+//! The write-skew checker: at least one member of each pair must be on call. A member goes off call only after reading
+//! that the other is on call. If both do so concurrently, neither is left. Only SERIALIZABLE forbids that.
 
 use crate::{Anomaly, Kind, Operation, Outcome, Transaction, show};
 
-/// All looks at a pair of which nobody was on call.
+/// Returns an anomaly for each committed read of a pair with neither member on call.
 pub fn check(transactions: &[Transaction]) -> Vec<Anomaly> {
     let mut anomalies = Vec::new();
     for (at, transaction) in transactions.iter().enumerate().filter(|(_, t)| t.outcome == Outcome::Ok) {

@@ -1,5 +1,5 @@
-//! What the kv layer itself costs: reads and commits over the local store, where a proposal applies at once.
-//! Everything below (Raft, disks, sockets) is left out.
+//! Measures the cost of the kv layer alone: reads and commits on the local store, where a proposal applies at once.
+//! Raft, disks and sockets are left out.
 //!
 //! `cargo run --release -p kv --example transactions`
 
@@ -19,7 +19,7 @@ async fn measure<F: Future<Output = ()>>(local: &Local, what: &str, mut operatio
     let begun = local.clock.now();
     for n in 0..ROUNDS {
         operation(n.wrapping_mul(7_919) % KEYS).await;
-        // Nothing here ever waits: let the background work (commits of secondaries) have its turn.
+        // The operations never wait, so yield to let background tasks (commits of secondaries) run.
         tokio::task::yield_now().await;
     }
     let each: Duration = local.clock.now().since(begun) / ROUNDS as u32;

@@ -1,9 +1,9 @@
-//! Keys as the engine sees them. PURE.
+//! The encoding of keys in the storage engine. PURE.
 //!
 //! ```text
 //! cf data   key ‖ !commit_ts (u64 BE)     → version record     newest version of a key first
 //! cf lock   key                           → lock record        at most one
-//!           key ‖ !start_ts (u64 BE)      → rollback record    keeps a late prewrite of start_ts out
+//!           key ‖ !start_ts (u64 BE)      → rollback record    rejects a late prewrite of start_ts
 //! ```
 //!
 //! The order of engine keys is the order of (key, newest first), because user keys are prefix-free
@@ -13,7 +13,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use proto::Timestamp;
 
-/// Length of the timestamp behind a key.
+/// Length of a key's timestamp suffix.
 pub const TS_LEN: usize = 8;
 const _: () = assert!(TS_LEN == raftstore::engine::GROUP_SUFFIX_LEN, "the versions of a key are one key group");
 
@@ -25,19 +25,19 @@ pub fn versioned(key: &[u8], ts: Timestamp) -> Bytes {
     out.freeze()
 }
 
-/// Writes `key ‖ !ts` over what `out` held: for cursors that seek often.
+/// Overwrites `out` with `key ‖ !ts`. Avoids an allocation for cursors that seek often.
 pub fn versioned_into(out: &mut Vec<u8>, key: &[u8], ts: Timestamp) {
     out.clear();
     out.extend_from_slice(key);
     out.extend_from_slice(&(!ts.0).to_be_bytes());
 }
 
-/// The first engine key behind all versions of `key`.
+/// Returns the first engine key after all versions of `key`.
 pub fn behind_versions(key: &[u8]) -> Vec<u8> {
     [key, &[0xff; TS_LEN], &[0]].concat()
 }
 
-/// Takes a versioned key apart; `None` when it is too short.
+/// Splits a versioned key into user key and timestamp. Returns `None` if it is too short.
 pub fn split_versioned(key: &[u8]) -> Option<(&[u8], Timestamp)> {
     let (user, ts) = key.split_last_chunk::<TS_LEN>()?;
     Some((user, Timestamp(!u64::from_be_bytes(*ts))))
@@ -62,7 +62,7 @@ mod tests {
             prop_assert_eq!(split_versioned(&key), Some((&a.0[..], Timestamp(a.1))));
         }
 
-        /// Whatever stands in the engine, taking it apart does not panic.
+        /// Splitting arbitrary bytes does not panic.
         #[test]
         fn bad_keys_are_refused(bytes in proptest::collection::vec(any::<u8>(), 0..12)) {
             prop_assert_eq!(split_versioned(&bytes).is_some(), bytes.len() >= TS_LEN);

@@ -1,7 +1,7 @@
-//! Reads and one-round commits that pass each other on one store.
+//! Orders the concurrent reads and one-phase commits (1PC) of one store.
 //!
-//! A 1PC chooses its commit timestamp by itself, on the leader. It must lie above every snapshot that has been read
-//! there already, or that reader would have missed it. Both sides announce themselves before they look:
+//! In a 1PC the leader chooses the commit timestamp. It must be above every snapshot already read on the store, or that
+//! reader would have missed the commit. Each side announces itself before it checks for the other:
 //!
 //! ```text
 //!   read at R                          1PC
@@ -12,22 +12,22 @@
 //!   3  take the snapshot, read
 //! ```
 //!
-//! Whichever comes second sees the other: if the read's 1 comes before the write's 2, commit_ts is above R; otherwise
-//! the write's 1 came before the read's 2, and the read waits.
+//! Whichever comes second sees the other. If the read's step 1 precedes the write's step 2, commit_ts is above R.
+//! Otherwise the write's step 1 preceded the read's step 2, and the read waits.
 //!
-//! A new leader does not know what its predecessor has served, nor what was served of keys that have just come to its region
-//! by a merge. Before the first 1PC of a term, and after every change of the borders, it takes a timestamp from PD: every
-//! read of the past had an older one.
+//! A new leader does not know the reads that its predecessor has served, nor those of keys that a merge has added to
+//! its region. So it takes a timestamp from PD before the first 1PC of a term, and after every split or merge: every
+//! earlier read had an older one.
 //!
-//! **`max_ts` stays at or below what PD has issued**, and so a commit timestamp is at most one above that: whoever begins after a
-//! commit reads what it wrote.
+//! **`max_ts` never exceeds what PD has issued**, so a commit timestamp is at most one above that. A transaction that
+//! begins after a commit therefore sees its writes.
 //!
-//! A 1PC that has read what others may be writing (SERIALIZABLE) is a read and a write. It announces a read just below the commit
-//! timestamp that it chooses, so nobody chooses a lower one afterwards. Others may get the same one: then those who chose first come
-//! first. It waits for the writes in flight that chose before it did, and these wait for nobody who chose later: no circle.
+//! A serializable 1PC is both a read and a write. It announces a read just below the commit timestamp that it chooses,
+//! so no later commit chooses a lower one. Commits with equal timestamps are ordered by when they chose. A serializable
+//! 1PC waits only for in-flight writes that chose before it did, so the waits form no cycle.
 //!
-//! A read of the newest version has no timestamp, and still comes after all that has ended (`newest.rs`). It waits for any write in
-//! flight on its key, since that may have chosen long ago.
+//! A read of the newest version has no timestamp, but is still ordered after all finished transactions (`newest.rs`).
+//! It waits for any in-flight write on its key, since that write may have chosen its timestamp long ago.
 
 use std::{
     collections::BTreeMap,
@@ -45,70 +45,70 @@ use tokio::sync::watch;
 
 use crate::newest::NewestReads;
 
-/// What reads and one-round commits of a store know of each other.
+/// The state that a store's reads and one-phase commits share.
 #[derive(Default)]
 pub struct Concurrency {
-    /// At or above every snapshot that was read here, and not above what PD has issued.
+    /// A timestamp at or above every snapshot read on this store, and not above what PD has issued.
     max_ts: AtomicU64,
     /// Reads that have no timestamp.
     newest: NewestReads,
     /// How many keys are locked in memory: usually none, and then a read need not take the mutex.
     locked: AtomicU64,
     locks: Mutex<Locks>,
-    /// For each region the reign for which `max_ts` is known to cover all earlier ones.
+    /// For each region, the term and epoch version for which `max_ts` is known to cover all earlier reads.
     synced: Mutex<BTreeMap<RegionId, Reign>>,
 }
 
 #[derive(Default)]
 struct Locks {
     by_key: BTreeMap<Bytes, MemoryLock>,
-    /// How many commit timestamps were chosen.
+    /// The number of commit timestamps chosen so far.
     turns: u64,
-    /// The highest that was chosen by one who has read.
+    /// The highest commit timestamp chosen by a serializable 1PC.
     chosen_by_reader: Timestamp,
 }
 
-/// Before a commit timestamp is chosen.
+/// The `turn` of a lock whose commit timestamp is not chosen yet.
 const NO_TURN: u64 = u64::MAX;
 
-/// A time during which one leader alone has served the same keys.
+/// A period in which one leader has served an unchanged key range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Reign {
-    /// Of the leader.
+    /// The leader's term.
     pub term: Term,
-    /// Of the region's borders.
+    /// The region's epoch version, which changes with its boundaries.
     pub version: u64,
 }
 
 struct MemoryLock {
     start_ts: Timestamp,
-    /// Zero until the commit timestamp is chosen.
+    /// The commit timestamp; zero until it is chosen.
     commit_ts: Timestamp,
-    /// The place of that choice among all choices.
+    /// The sequence number of the choice of `commit_ts`.
     turn: u64,
-    /// Its sender is dropped when the write is done.
+    /// Closes when the write is done, because its sender is dropped.
     done: watch::Receiver<()>,
 }
 
-/// A write under way that a read has to wait for.
+/// An in-flight write that a read has to wait for.
 pub struct InFlight {
     done: watch::Receiver<()>,
 }
 
 impl InFlight {
-    /// Completes when the write is done, one way or the other.
+    /// Completes when the write has succeeded or failed.
     pub async fn done(mut self) {
         while self.done.changed().await.is_ok() {}
     }
 }
 
 impl Concurrency {
-    /// A snapshot at `ts` is about to be read.
+    /// Raises `max_ts` to `ts`. Call it before reading a snapshot at `ts`.
     pub fn raise(&self, ts: Timestamp) {
         self.max_ts.fetch_max(ts.0, Ordering::SeqCst);
     }
 
-    /// At or above every snapshot that was read here.
+    /// Returns a timestamp at or above every snapshot read on this store.
     pub fn max_ts(&self) -> Timestamp {
         Timestamp(self.max_ts.load(Ordering::SeqCst))
     }
@@ -122,17 +122,17 @@ impl Concurrency {
         keys.into_iter().find_map(|key| locks.by_key.get(key).filter(|l| l.blocks(read_ts)).map(MemoryLock::in_flight))
     }
 
-    /// The same for a range.
+    /// Like `in_flight_on`, for a range.
     pub fn in_flight_in(&self, range: &KeyRange, read_ts: Timestamp) -> Option<InFlight> {
         self.in_flight_beside(Timestamp::MAX, range, read_ts)
     }
 
-    /// The same, but for what transaction `own` writes itself.
+    /// Like `in_flight_in`, but ignores the writes of transaction `own`.
     pub fn in_flight_beside(&self, own: Timestamp, range: &KeyRange, read_ts: Timestamp) -> Option<InFlight> {
         self.find(range, |lock| lock.start_ts != own && lock.blocks(read_ts))
     }
 
-    /// A write in flight in `range` that has chosen its timestamp, at or below `chosen`, before that was chosen.
+    /// Returns an in-flight write in `range` that chose its commit timestamp earlier than `chosen`, and at or below it.
     pub fn in_flight_before(&self, chosen: Chosen, range: &KeyRange) -> Option<InFlight> {
         self.find(range, |lock| lock.turn < chosen.turn && lock.commit_ts <= chosen.commit_ts)
     }
@@ -147,8 +147,8 @@ impl Concurrency {
         inside.find(|(_, lock)| sought(lock)).map(|(_, lock)| lock.in_flight())
     }
 
-    /// The newest version of `key` is about to be read. Any write in flight there: once it is done the read may go on, for who
-    /// publishes later finds the note.
+    /// Records a read of the newest version of `key`, and returns any in-flight write on the key. The read may proceed
+    /// once that write is done, because later writes find the record.
     pub fn read_newest(&self, key: &Bytes) -> Option<InFlight> {
         self.newest.note(key);
         self.in_flight_on([key], Timestamp::MAX)
@@ -159,7 +159,7 @@ impl Concurrency {
         &self.newest
     }
 
-    /// Announces a write of `keys` (whose latches the caller holds). Dropping the result takes it back.
+    /// Publishes in-memory locks on `keys`, whose latches the caller holds. Dropping the result removes them.
     pub fn publish(self: &Arc<Self>, keys: Vec<Bytes>, start_ts: Timestamp) -> Published {
         let mut locks = self.locks.lock();
         let (sender, done) = watch::channel(());
@@ -177,7 +177,7 @@ impl Concurrency {
         self.synced.lock().get(&region) == Some(&reign)
     }
 
-    /// A timestamp that PD has issued after `reign` began: it covers all reads before.
+    /// Makes `max_ts` cover all reads before `reign`. `fresh` must have been issued by PD after `reign` began.
     pub fn sync(&self, region: RegionId, reign: Reign, fresh: Timestamp) {
         self.raise(fresh);
         self.newest.name_life(fresh);
@@ -200,7 +200,7 @@ impl MemoryLock {
 /// A commit timestamp, and when it was chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Chosen {
-    /// It.
+    /// The commit timestamp.
     pub commit_ts: Timestamp,
     turn: u64,
 }
@@ -213,12 +213,13 @@ pub struct Published {
 }
 
 impl Published {
-    /// Whether the newest version of one of its keys was read since a store has told `known`. Afterwards nobody reads one.
+    /// Returns whether the newest version of one of the write's keys was read since this store reported `known`. Later
+    /// such reads wait for the write.
     pub fn was_read_since(&self, known: Option<wire::NewestReads>) -> bool {
         self.concurrency.newest.any_since(known, &self.keys)
     }
 
-    /// Chooses a commit timestamp above `floor` and every read that has been announced; reads below it pass from now on.
+    /// Chooses a commit timestamp above `floor` and every announced read. Reads below it no longer wait for the write.
     pub fn choose_commit_ts(&self, floor: Timestamp) -> Timestamp {
         let mut locks = self.concurrency.locks.lock();
         let commit_ts = self.concurrency.max_ts().max(floor).next();
@@ -226,18 +227,21 @@ impl Published {
         commit_ts
     }
 
-    /// The same for a transaction that has read: nobody chooses a lower one from now on. `floor` was issued by PD.
+    /// Like `choose_commit_ts`, for a transaction with reads: no later commit chooses a lower timestamp. `floor` must
+    /// have been issued by PD.
     pub fn choose_as_reader(&self, floor: Timestamp) -> Chosen {
         let mut locks = self.concurrency.locks.lock();
         let before = self.concurrency.max_ts().max(floor);
-        // Not to what is chosen: several of these would climb above what PD has issued.
+        // Raise `max_ts` to `before`, not to the commit timestamp: repeated commits would otherwise climb above what PD
+        // has issued.
         self.concurrency.raise(before);
         let commit_ts = before.next();
         locks.chosen_by_reader = locks.chosen_by_reader.max(commit_ts);
         Chosen { commit_ts, turn: self.promise(&mut locks, commit_ts) }
     }
 
-    /// Takes `commit_ts`, whose owner alone has announced a read at it, unless a later read has been announced.
+    /// Tries to use `commit_ts`, at which only this transaction has announced a read. Returns `false` if a later read
+    /// has been announced.
     pub fn take_commit_ts(&self, commit_ts: Timestamp) -> bool {
         let mut locks = self.concurrency.locks.lock();
         if self.concurrency.max_ts().max(locks.chosen_by_reader) > commit_ts {
@@ -283,7 +287,7 @@ mod tests {
         let shared = Arc::new(Concurrency::default());
         shared.raise(Timestamp(50));
         let write = shared.publish(vec![key("a")], Timestamp(10));
-        // Not chosen yet: it could still land at 11, so a read at 60 waits, and raises max_ts before it looks.
+        // The write could still commit at 11, so a read at 60 waits. The read raises max_ts before it checks for locks.
         shared.raise(Timestamp(60));
         assert!(shared.in_flight_on([&key("a")], Timestamp(60)).is_some());
         assert!(shared.in_flight_on([&key("b")], Timestamp(60)).is_none());
@@ -298,7 +302,7 @@ mod tests {
         shared.raise(Timestamp(50));
         let (a, b) = (shared.publish(vec![key("a")], Timestamp(10)), shared.publish(vec![key("b")], Timestamp(11)));
         let (first, second) = (b.choose_as_reader(Timestamp(20)), a.choose_as_reader(Timestamp(20)));
-        // However many there are, none is more than one above what was issued.
+        // However many commits there are, none is more than one above what PD has issued.
         assert_eq!((first.commit_ts, second.commit_ts, shared.max_ts()), (Timestamp(51), Timestamp(51), Timestamp(50)));
         assert!(shared.in_flight_before(first, &KeyRange::default()).is_none());
         assert!(shared.in_flight_before(second, &KeyRange::new("a", "b")).is_none(), "its own");
@@ -334,7 +338,7 @@ mod tests {
         shared.raise(Timestamp(50));
         let write = shared.publish(vec![key("a")], Timestamp(10));
         assert!(!write.take_commit_ts(Timestamp(49)));
-        // Its own announcement was the last.
+        // The latest announced read is the write's own, at 50.
         assert!(write.take_commit_ts(Timestamp(50)));
         assert!(shared.in_flight_on([&key("a")], Timestamp(49)).is_none());
         assert!(shared.in_flight_on([&key("a")], Timestamp(50)).is_some());

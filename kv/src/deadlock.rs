@@ -1,23 +1,24 @@
-//! Deadlocks over any number of stores. PURE.
+//! Deadlock detection across stores. PURE.
 //!
-//! Stores on which somebody waits say so again and again ([`REPORT_EVERY`]), each with all its waits, of those who still
-//! ask there; what a store said last replaces what it said before. Where PD is, the reports make one graph:
+//! A store with waiters reports all its active waits periodically ([`REPORT_EVERY`]). Each report replaces that store's
+//! previous one. PD's node combines the reports into one wait-for graph:
 //!
 //! ```text
-//!   store 1: T1 waits for T2      store 2: T2 waits for T3, T3 for T1        T1 → T2 → T3 → T1: the youngest gives way
+//!   store 1: T1 waits for T2     store 2: T2 waits for T3, T3 for T1     T1 → T2 → T3 → T1: the youngest is aborted
 //! ```
 //!
-//! Reports of several stores are of different times, and a cycle made of them may never have been. But a deadlock stays:
-//! it is one when every wait in it was reported again after the last of them was first heard of. Within one report that is
-//! so at once.
+//! Reports of different stores are from different times, so a cycle in the graph may never have existed. But a real
+//! deadlock persists. A cycle therefore counts once each of its waits was reported again after the last of them first
+//! appeared. A cycle within one report counts at once.
 //!
-//! A client may have two transactions, twins: what one of them holds stays while the other waits. Stores report this as a wait of the
-//! twin, without a row. It is part of a cycle, but nothing that could be ended: the victim is then who really waits.
+//! A client may have two transactions, called twins: one cannot release its locks while the other waits. Stores report
+//! this as a wait of the twin, without a row. Such a wait can be part of a cycle but cannot be cancelled, so the victim
+//! is the transaction that really waits.
 //!
-//! A cycle with a soft wait, one for a transaction that is itself only waiting at that row, needs no victim. The store of that wait
-//! is told, and changes the order of the queue (as PostgreSQL's deadlock detector does).
+//! A soft wait is one for a transaction that is only ahead in the row's queue. A cycle with a soft wait needs no
+//! victim: the store of that wait reorders the queue, as PostgreSQL's deadlock detector does.
 //!
-//! The graph is in memory only; a new PD hears it anew within one interval.
+//! The graph is only in memory. A new PD rebuilds it from the reports within one interval.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,41 +30,44 @@ use raftstore::Instant;
 
 use crate::row_locks::Wait;
 
-/// How often a store reports while somebody waits there: a deadlock of two stores is found within two or three of them.
+/// The interval of a store's reports while it has waiters. A deadlock across two stores is found within two or three
+/// intervals.
 pub const REPORT_EVERY: Duration = Duration::from_millis(40);
-/// A store that has not reported for so long has gone, and with it who waited there.
+/// A report expires after this time: the store is presumed down, and its waits are dropped.
 const FORGET: Duration = Duration::from_millis(1_000);
-/// Waits of one report that are looked at: what is beyond is found when some of these have gone.
+/// Maximum number of waits taken from one report. Further waits are considered once some of these have ended.
 pub const MAX_WAITS: usize = 10_000;
 
-/// The pause after a report of so many waits. Long reports are sent less often, so that they take a bounded share of the CPU.
+/// Returns the pause after a report of `waits` waits. Long reports are sent less often, so that they take a bounded
+/// share of the CPU.
 pub fn report_pause(waits: usize) -> Duration {
-    /// Waits for which the pause grows by [`REPORT_EVERY`].
+    /// The pause grows by [`REPORT_EVERY`] for each this many waits.
     const WAITS_PER_STEP: usize = 100;
     (REPORT_EVERY * (1 + waits / WAITS_PER_STEP) as u32).min(FORGET / 2)
 }
 
-/// A cycle of waits, and who has to give way.
+/// A cycle of waits and its victim.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deadlock {
-    /// The youngest: it has the least to lose. In a soft deadlock, the transaction that is to go first.
+    /// The youngest transaction, which loses the least work. In a soft deadlock, the transaction to move ahead in its
+    /// queue.
     pub victim: Timestamp,
-    /// Each waits for the next one's waiter; the victim's first.
+    /// The waits, starting with the victim's. Each one waits for the waiter of the next.
     pub cycle: Vec<Wait>,
 }
 
 impl Deadlock {
-    /// The wait that another order of its queue would end.
+    /// Returns the wait that reordering its queue would end, if there is one.
     pub fn soft_wait(&self) -> Option<&Wait> {
         self.cycle.first().filter(|wait| wait.soft)
     }
 }
 
-/// The graph of all reports.
+/// The wait-for graph built from all stores' reports.
 #[derive(Debug, Default)]
 pub struct Detector {
     reports: BTreeMap<u64, Report>,
-    /// Counts reports.
+    /// The number of reports received so far.
     count: u64,
 }
 
@@ -73,7 +77,7 @@ struct Report {
     waits: BTreeMap<Wait, Seen>,
 }
 
-/// By the count of reports.
+/// The sequence numbers of the first and the last report that had a wait.
 #[derive(Clone, Copy, Debug)]
 struct Seen {
     first: u64,
@@ -83,7 +87,7 @@ struct Seen {
 type Edge<'a> = (&'a Wait, Seen);
 
 impl Detector {
-    /// A store's waits, all of them; the deadlocks whose victim waits there.
+    /// Replaces a store's waits with `waits`. Returns the deadlocks whose victim waits at that store.
     pub fn report(&mut self, store: u64, waits: Vec<Wait>, now: Instant) -> Vec<Deadlock> {
         self.count += 1;
         let count = self.count;
@@ -106,14 +110,15 @@ impl Detector {
         remove_acyclic(&mut graph);
         let here = &self.reports[&store].waits;
         let waiters: BTreeSet<Timestamp> = here.keys().map(|wait| wait.waiter).collect();
-        // The youngest of a cycle through a soft wait of this store may wait at any store.
+        // If this store has a soft wait, search from all transactions: the youngest of that cycle may wait at any
+        // store.
         let has_soft = here.keys().any(|wait| wait.soft);
         let deadlock_here = |youngest: &Timestamp| {
             let deadlock = cycle_of(&graph, *youngest)?;
             let is_here = deadlock.soft_wait().map_or(waiters.contains(youngest), |wait| here.contains_key(wait));
             is_here.then_some(deadlock)
         };
-        // From the youngest on: of a cycle only its youngest is looked for, by paths over older ones.
+        // Each cycle is searched only from its youngest transaction, along paths through older ones.
         graph
             .keys()
             .rev()
@@ -127,7 +132,7 @@ impl Detector {
 /// Otherwise a queue of n waiters would cost n searches of n steps.
 fn remove_acyclic(graph: &mut BTreeMap<Timestamp, Vec<Edge<'_>>>) {
     for backwards in [true, false] {
-        // For each transaction: how many edges lead to it, and where its own lead.
+        // For each transaction: its number of incoming edges, and the targets of its outgoing edges.
         let mut nodes: BTreeMap<Timestamp, (usize, Vec<Timestamp>)> = BTreeMap::new();
         for (wait, _) in graph.values().flatten() {
             let (from, to) = if backwards { (wait.holder, wait.waiter) } else { (wait.waiter, wait.holder) };
@@ -146,7 +151,7 @@ fn remove_acyclic(graph: &mut BTreeMap<Timestamp, Vec<Edge<'_>>>) {
     }
 }
 
-/// A deadlock in which `victim` is the youngest.
+/// Finds a deadlock in which `victim` is the youngest transaction.
 fn cycle_of(graph: &BTreeMap<Timestamp, Vec<Edge<'_>>>, victim: Timestamp) -> Option<Deadlock> {
     let mut path: Vec<Edge<'_>> = Vec::new();
     let mut visited: BTreeSet<Timestamp> = BTreeSet::from([victim]);
@@ -178,7 +183,8 @@ fn cycle_of(graph: &BTreeMap<Timestamp, Vec<Edge<'_>>>, victim: Timestamp) -> Op
     None
 }
 
-/// A cycle without the waits of twins, from its first soft wait on if it has one. `None`: there were no others.
+/// Removes the waits between twins from a cycle, and rotates it to its first soft wait if it has one. Returns `None` if
+/// no other waits remain.
 fn between_clients(mut cycle: Vec<Wait>) -> Option<Deadlock> {
     let soft = cycle.iter().position(|wait| wait.soft);
     let first = soft.or_else(|| cycle.iter().position(|wait| !wait.key.is_empty()))?;
@@ -193,7 +199,7 @@ fn between_clients(mut cycle: Vec<Wait>) -> Option<Deadlock> {
     Some(Deadlock { victim: waits[0].waiter, cycle: waits })
 }
 
-/// All of its waits stood at one time.
+/// Returns whether all waits of the cycle existed at the same time.
 fn is_real(cycle: &[Edge<'_>]) -> bool {
     let closed = cycle.iter().map(|(_, seen)| seen.first).max();
     let confirmed = cycle.iter().map(|(_, seen)| seen.last).min();

@@ -1,4 +1,5 @@
-//! The doors through which `kv` reaches the world. Each has a real and a simulated implementation.
+//! The traits through which `kv` reaches other nodes, PD, clocks and tasks. Each has a real and a simulated
+//! implementation.
 
 use std::{any::Any, ops::Range, sync::Arc, time::Duration};
 
@@ -16,23 +17,23 @@ use raftstore::MonotonicClock;
 
 use crate::{deadlock::Deadlock, row_locks::Wait};
 
-/// The call did not bring an answer.
+/// The failure of a call that got no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RpcError {
-    /// It was never sent: safe to repeat whatever it was.
+    /// The request was never sent, so it is always safe to retry.
     #[error("store {0} is unreachable: {1}")]
     Unreachable(StoreId, String),
-    /// It was sent and the answer is lost: it may have been carried out.
+    /// The request was sent but the response was lost. It may have been executed.
     #[error("no answer from store {0}: {1}")]
     Lost(StoreId, String),
 }
 
-/// An answer, and what a pushed-down scan made; on the local short cut the chunk is handed over as it is.
+/// A store's response, with the result of a pushed-down scan. A local call passes the chunk without encoding it.
 #[derive(Clone, Default)]
 pub struct Reply {
-    /// The message.
+    /// The response message.
     pub response: KvResponse,
-    /// Instead of `ScanResponse.chunk`, decoded.
+    /// The decoded form of `ScanResponse.chunk`, which it replaces.
     pub chunk: Option<ScanChunk>,
 }
 
@@ -41,27 +42,28 @@ pub struct Reply {
 pub trait Rpc: Send + Sync + 'static {
     /// Sends `request` to `store` and waits for its answer, at most the header's deadline.
     async fn call(&self, store: StoreId, request: KvRequest) -> Result<Reply, RpcError>;
-    /// The store of this very node, when it has one: preferred where any store will do.
+    /// Returns this node's own store, if it has one. It is preferred where any store will do.
     fn local_store(&self) -> Option<StoreId>;
 }
 
-/// PD did not do it.
+/// The failure of a request to PD.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PdError {
-    /// Nobody answered as PD before the deadline.
+    /// No PD leader answered before the deadline.
     #[error("PD is not available: {0}")]
     Unavailable(String),
-    /// PD understood and said no.
+    /// PD rejected the request.
     #[error("PD refused: {0}")]
     Refused(String),
 }
 
-/// What transactions and gateways ask of the placement driver. Finds PD's leader and retries by itself, within a deadline.
+/// The client of the placement driver, for transactions and gateways. Finds PD's leader and retries by itself, within a
+/// deadline.
 #[async_trait]
 pub trait Pd: Send + Sync + 'static {
-    /// A timestamp after every one handed out before the call. Coalesced: callers that wait share one request.
+    /// Returns a timestamp above every one issued before the call. Concurrent callers share one request.
     async fn timestamp(&self) -> Result<Timestamp, PdError>;
-    /// A timestamp that nobody else gets and that PD issued some milliseconds ago, if one is at hand.
+    /// Returns a unique timestamp that PD issued a few milliseconds ago, if one is cached.
     fn spare_timestamp(&self) -> Option<Timestamp> {
         None
     }
@@ -69,7 +71,7 @@ pub trait Pd: Send + Sync + 'static {
     fn is_remote(&self) -> bool {
         false
     }
-    /// `count` consecutive ids nobody else gets; the first of them.
+    /// Allocates `count` consecutive unique ids, and returns the first.
     async fn alloc_ids(&self, count: u32) -> Result<u64, PdError>;
     /// The region that holds `key`, and who leads it as far as PD knows.
     async fn region_of(&self, key: &[u8]) -> Result<RegionStatus, PdError>;
@@ -77,16 +79,17 @@ pub trait Pd: Send + Sync + 'static {
     async fn regions(&self, range: &KeyRange, limit: u32) -> Result<Vec<RegionStatus>, PdError>;
     /// All stores.
     async fn stores(&self) -> Result<Vec<StoreStatus>, PdError>;
-    /// What PD is doing with regions; with `finished` also what it has done lately.
+    /// Returns PD's running operators, and with `finished` also the recently finished ones.
     async fn operators(&self, finished: bool) -> Result<Vec<OperatorStatus>, PdError>;
-    /// Has the regions that hold `keys` cut there: the operators that do it; none when all of them are borders already.
+    /// Asks PD to split regions at `keys`. Returns the ids of the operators; none if all keys are already region
+    /// boundaries.
     async fn split_at(&self, keys: Vec<Bytes>) -> Result<Vec<u64>, PdError>;
     /// Makes the rules durable, unless PD has those of the same catalog version or of a newer one.
     async fn set_placement_rules(&self, rules: PlacementRules) -> Result<(), PdError>;
-    /// One operator, as long as PD remembers it.
+    /// Returns the operator with this id, if PD still remembers it.
     async fn operator(&self, id: u64) -> Result<Option<OperatorStatus>, PdError>;
-    /// All waits for row locks on this node's store: the deadlocks whose victim waits there. Not tried for long: who waits
-    /// still is reported again.
+    /// Reports all row lock waits of this node's store, and returns the deadlocks whose victim waits there. Retries
+    /// only briefly, because lasting waits are reported again.
     async fn report_waits(&self, waits: Vec<Wait>) -> Result<Vec<Deadlock>, PdError>;
     /// Acknowledges a catalog version and renews the gateway's lease.
     /// Waits up to `wait` for a version newer than `acknowledged`.
@@ -96,54 +99,60 @@ pub trait Pd: Send + Sync + 'static {
         acknowledged: u64,
         wait: Duration,
     ) -> Result<CatalogLeaseResponse, PdError>;
-    /// How old timestamps may be, for this node's store.
+    /// Returns the GC safe point for this node's store.
     async fn safe_point(&self) -> Result<SafePointGrant, PdError>;
-    /// Whether a gateway may hold a catalog lease. `false` is for good: by its own clock it has lost the one it had.
+    /// Returns whether a gateway may hold a catalog lease. `false` is final: its last lease has expired even by its own
+    /// clock.
     async fn gateway_alive(&self, gateway: u64) -> Result<bool, PdError>;
-    /// Gateways that hold a catalog lease or may believe so; 0 stands for those whom an older PD may have granted one. Whoever is not
-    /// among them commits and shows nothing of what it did under the leases it had.
+    /// Returns the gateways that hold a catalog lease or may believe so. The id 0 represents those to which an earlier
+    /// PD may have granted one. A gateway that is not listed can no longer commit or return anything under its past
+    /// leases.
     async fn live_gateways(&self) -> Result<Vec<u64>, PdError>;
     /// Publishes a catalog version; returns when no live gateway works with an older one.
     /// PD may pass `entry`, the version's journal entry, on to gateways. An empty entry is not passed on.
     async fn publish_catalog(&self, version: u64, entry: Bytes) -> Result<(), PdError>;
 }
 
-/// Time, of which the simulator is the master.
+/// A node's clocks and timers, which the simulator can control.
 pub trait Clock: MonotonicClock {
     /// Completes `duration` from now.
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()>;
-    /// Milliseconds since the Unix epoch by this node's wall clock. For PD's physical part and for people; never for order.
+    /// Returns the milliseconds since the Unix epoch by this node's wall clock. For the physical part of PD's
+    /// timestamps and for display, never for ordering.
     fn wall_ms(&self) -> u64;
-    /// The same in microseconds, for SQL's `now()`. A clock without that precision gives whole milliseconds.
+    /// Returns the wall clock in microseconds, for SQL's `now()`. A clock without that precision gives whole
+    /// milliseconds.
     fn wall_us(&self) -> u64 {
         self.wall_ms() * 1000
     }
 }
 
-/// Starts background work of this node; dropped when the node stops or crashes.
+/// Starts this node's background tasks. They are dropped when the node stops or crashes.
 pub trait Spawn: Send + Sync + 'static {
     /// Runs `task` to its end.
     fn spawn(&self, task: BoxFuture<'static, ()>);
-    /// The same for the work of a large statement or a job, on threads where leases and short requests do not wait behind it.
+    /// Like `spawn`, for the work of a large statement or a job. Uses separate threads, so that leases and short
+    /// requests do not wait behind it.
     fn spawn_bulk(&self, task: BoxFuture<'static, ()>) {
         self.spawn(task);
     }
-    /// Runs work that computes or reads files, where it holds up no task.
+    /// Runs blocking work, such as computation or file reads, on a thread where it delays no task.
     fn offload(&self, work: Box<dyn FnOnce() + Send>) {
         self.spawn(Box::pin(async move { work() }));
     }
 }
 
-/// What the store-side half of a scan made of a page of rows.
+/// The result of the store-side half of a scan for one page of rows. Opaque to `kv`.
 pub type ScanChunk = Arc<dyn Any + Send + Sync>;
 
-/// The store-side half of scans: `sql`'s code behind `kv`'s door, wired by `server`.
+/// The store-side half of pushed-down scans. The SQL layer implements it, and `server` wires it up.
 pub trait StoreScan: Send + Sync + 'static {
     /// Starts a page. `spec` is `ScanRequest.pushdown`; a bad one is refused with the reason.
     fn start(&self, spec: &Bytes) -> Result<Box<dyn ScanSink>, String>;
-    /// `None` when a chunk for the spec `held` has all that `wanted` asks for. Otherwise the spec of a chunk that should replace it.
+    /// Returns `None` if a chunk built for the spec `held` has everything that `wanted` needs. Otherwise returns the
+    /// spec of a chunk to replace it.
     fn widen(&self, held: &Bytes, wanted: &Bytes) -> Result<Option<Bytes>, String>;
-    /// The part of a chunk for `held` that `wanted` asks for.
+    /// Extracts the part that `wanted` needs from a chunk built for `held`.
     fn project(&self, chunk: &ScanChunk, held: &Bytes, wanted: &Bytes) -> Result<ScanChunk, String>;
     /// Copies rows of `chunks`, which have one spec, into a new chunk. A slice names a chunk by its position, and rows of that chunk.
     fn splice(&self, chunks: &[ScanChunk], slices: &[(usize, Range<usize>)]) -> Result<ScanChunk, String>;
@@ -151,23 +160,23 @@ pub trait StoreScan: Send + Sync + 'static {
     fn statistics(&self, chunk: &ScanChunk, spec: &Bytes) -> Result<Vec<proto::wire::Interval>, String>;
     /// Memory of a chunk, in bytes.
     fn bytes(&self, chunk: &ScanChunk) -> usize;
-    /// For the wire. `fragment` is `ScanRequest.fragment`: the result may be what it makes of the chunk.
+    /// Encodes a chunk for the wire. May first apply the operators of `fragment` (`ScanRequest.fragment`) to it.
     fn encode(&self, chunk: &ScanChunk, fragment: &Bytes) -> Result<Bytes, String>;
-    /// From the wire.
+    /// Decodes a chunk from the wire.
     fn decode(&self, bytes: Bytes) -> Result<ScanChunk, String>;
 }
 
 /// Takes the visible rows of a page in key order.
 pub trait ScanSink: Send {
-    /// One row.
+    /// Adds one row.
     fn push(&mut self, key: &[u8], value: &[u8]) -> Result<(), String>;
     /// The page's result.
     fn finish(self: Box<Self>) -> Result<ScanChunk, String>;
 }
 
-/// The SQL side of this node, as other nodes' ask it: `sql`'s code behind `kv`'s door, wired by `server`.
+/// Handles requests to this node's SQL gateway. The SQL layer implements it, and `server` wires it up.
 #[async_trait]
 pub trait GatewayDoor: Send + Sync + 'static {
-    /// Answers another gateway, or this one.
+    /// Answers a request from any gateway, including this node's own.
     async fn call(&self, request: GatewayRequest) -> GatewayResponse;
 }

@@ -1,4 +1,4 @@
-//! What a transaction can meet, sorted by what the caller does about it.
+//! The errors of transactions, classified by how the caller reacts.
 
 use bytes::Bytes;
 use proto::{
@@ -12,25 +12,26 @@ pub enum Error {
     /// Another transaction committed a change of this key after this one's snapshot. Run the transaction again.
     #[error("write conflict on key {}", hex(key))]
     Conflict {
-        /// The key both wrote.
+        /// The key that both transactions wrote.
         key: Bytes,
     },
-    /// Another transaction has changed what this serializable one reads, and no serial order is known for them. Run it again.
+    /// Another transaction has changed data that this serializable one read, and no serial order was found for them.
+    /// Run the transaction again.
     #[error("key {} was read, and changed by another transaction", hex(key))]
     ReadConflict {
-        /// What was read.
+        /// The key that was read.
         key: Bytes,
     },
-    /// A row lock of another transaction was not waited for.
+    /// Another transaction holds the row lock, and the caller chose not to wait.
     #[error("the row {} is locked by another transaction", hex(key))]
     RowLocked {
         /// The row.
         key: Bytes,
     },
-    /// A row lock was waited for as long as the caller wanted.
+    /// The wait for a row lock exceeded the caller's timeout.
     #[error("gave up waiting for a row lock")]
     LockTimeout,
-    /// Transactions waited for each other, and this one has to give way.
+    /// The transaction was chosen as the victim of a deadlock.
     #[error("transactions wait for each other in a circle")]
     Deadlock(Box<crate::deadlock::Deadlock>),
     /// An insert found a live row under its key.
@@ -46,28 +47,28 @@ pub enum Error {
     /// Nothing was written. Renew the lease, then run it again.
     #[error("the commit timestamp reached the fence of the gateway's catalog lease")]
     Fenced,
-    /// The answer to a commit was lost and nobody could tell the outcome in time: it is neither known to have
-    /// happened nor known not to.
+    /// The response to a commit was lost, and the outcome could not be determined in time. The transaction may or may
+    /// not be committed.
     #[error("the outcome of the commit is unknown: {0}")]
     CommitUnknown(String),
-    /// Not done: a region's leader or PD could not be reached before the deadline. Nothing was committed.
+    /// A region's leader or PD could not be reached before the deadline. Nothing was committed.
     #[error("{0}")]
     Unavailable(String),
     /// A store is below its disk reserve and refuses writes.
     #[error("disk full: {0}")]
     DiskFull(String),
-    /// A bound was passed; the text names it.
+    /// A size limit was exceeded; the text names it.
     #[error("too large: {0}")]
     TooLarge(String),
     /// A timestamp that PD cannot have issued.
     #[error("bad timestamp: {0}")]
     BadTimestamp(String),
-    /// The snapshot is below the GC safe point: what it would see may be gone. Begin again with a newer one.
+    /// The snapshot is below the GC safe point, so its versions may be deleted. Begin again with a newer one.
     #[error("the snapshot {ts} is older than the GC safe point {safe_point}")]
     SnapshotTooOld {
-        /// The snapshot's, or the transaction's.
+        /// The timestamp of the snapshot or the transaction.
         ts: Timestamp,
-        /// The oldest that can be read.
+        /// The oldest readable timestamp.
         safe_point: Timestamp,
     },
     /// Stored bytes do not decode, or a pushed-down scan was refused.
@@ -88,15 +89,15 @@ impl From<crate::PdError> for Error {
     }
 }
 
-/// A key error, split into "a lock is in the way" and everything that ends the attempt.
+/// A key error from a store, split into the cases that the client handles itself and final errors.
 pub(crate) enum Refusal {
-    /// Resolve it or wait, then try again.
+    /// A lock blocks the request. Resolve it or wait, then retry.
     Locked(LockRecord),
     /// The commit timestamp must be at least this.
     CommitTsTooLow(Timestamp),
-    /// The primary has no trace of the transaction.
+    /// The primary has no record of the transaction.
     TxnNotFound,
-    /// Final.
+    /// A final error for the caller.
     Error(Error),
 }
 
@@ -130,7 +131,7 @@ impl From<KeyError> for Refusal {
     }
 }
 
-/// Keys in messages: hexadecimal, cut at 32 bytes.
+/// Formats a key for messages: hexadecimal, truncated to 32 bytes.
 pub(crate) fn hex(key: &[u8]) -> String {
     const SHOWN: usize = 32;
     let mut text: String = key.iter().take(SHOWN).map(|b| format!("{b:02x}")).collect();

@@ -1,8 +1,9 @@
 //! Flow control: delays writes in proportion to their size while compaction or a follower is behind. PURE.
 //!
-//! RocksDB stalls the store loop once its limits are reached, and a follower beyond the log's bound needs a snapshot.
-//! Well before either, each write pays for its bytes with time, and the price grows with the square of the backlog.
-//! Small writes have a queue of their own and ignore followers, so one slow store does not slow short transactions.
+//! RocksDB stalls the store loop once its limits are reached, and a follower that lags beyond the retained log needs a
+//! snapshot. Well before either happens, each write is delayed by a time proportional to its bytes and to the square of
+//! the backlog. Small writes have their own queue and ignore follower lag, so one slow store does not slow short
+//! transactions.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -12,15 +13,16 @@ use std::{
 use proto::{LogIndex, RegionId};
 use raftstore::Instant;
 
-/// A write of so many bytes is large.
+/// A write with at least this many bytes counts as large.
 pub(crate) const LARGE_WRITE_BYTES: usize = 32 << 10;
-/// Bytes a second that each of the two queues passes at the highest pressure.
+/// The throughput of each of the two queues at the highest pressure, in bytes per second.
 const LEAST_RATE: f64 = (4 << 20) as f64;
-/// A write waits so long at most, which is half of its caller's first patience.
+/// The maximum delay of a write: half of the client's first request timeout.
 const MAX_DELAY: Duration = Duration::from_millis(500);
-/// Bytes that a follower lacks when delays begin, and at the highest pressure. The log of a region keeps 64 MiB.
+/// A follower's lag in bytes at which delays begin, and at which the pressure is highest. A region's log retains 64
+/// MiB.
 const FOLLOWER_LAG_BYTES: (usize, usize) = (16 << 20, 64 << 20);
-/// Regions whose large writes are remembered. Beyond it all are forgotten.
+/// Maximum number of regions whose large writes are tracked. Beyond it, all tracking is reset.
 const MAX_REGIONS: usize = 1024;
 
 /// How far a region's log is replicated, as its leader knows.
@@ -28,28 +30,28 @@ const MAX_REGIONS: usize = 1024;
 pub struct Replication {
     /// A quorum has the entries up to here.
     pub committed: LogIndex,
-    /// All peers have them up to here, apart from those that are silent or wait for a snapshot.
+    /// All peers have the entries up to here, except those that are silent or wait for a snapshot.
     pub replicated: LogIndex,
 }
 
-/// The delays of one store.
+/// The flow control state of one store.
 #[derive(Default)]
 pub(crate) struct FlowControl {
-    /// When the small writes that were admitted so far are paid for.
+    /// The time at which the delays of all admitted small writes end.
     small_paid_at: Instant,
-    /// The same for large writes.
+    /// The time at which the delays of all admitted large writes end.
     large_paid_at: Instant,
     /// The large writes that some follower may lack: the commit index at their admission, and their bytes.
     unreplicated: BTreeMap<RegionId, VecDeque<(LogIndex, usize)>>,
 }
 
 impl FlowControl {
-    /// How long a small write waits. `compaction_debt` is 0 to 100.
+    /// Returns the delay of a small write. `compaction_debt` is 0 to 100.
     pub(crate) fn delay_small(&mut self, now: Instant, bytes: usize, compaction_debt: u32) -> Duration {
         charge(&mut self.small_paid_at, now, bytes, f64::from(compaction_debt) / 100.0)
     }
 
-    /// How long a large write to a region waits.
+    /// Returns the delay of a large write to a region.
     pub(crate) fn delay_large(
         &mut self,
         now: Instant,
@@ -62,7 +64,7 @@ impl FlowControl {
         }
         let (writes, (low, high)) = (self.unreplicated.entry(region).or_default(), FOLLOWER_LAG_BYTES);
         writes.retain(|(after, _)| *after >= log.replicated);
-        // What no quorum has yet is no follower's fault, and its writers are waiting already.
+        // Uncommitted writes do not count as follower lag, and their writers are already waiting.
         let committed = writes.iter().filter(|(after, _)| *after < log.committed);
         let lag: usize = committed.map(|(_, bytes)| bytes).sum();
         if lag > high || writes.len() > 2 * high / LARGE_WRITE_BYTES {
@@ -95,7 +97,7 @@ mod tests {
         (REGION, Replication { committed: LogIndex(committed), replicated: LogIndex(replicated) })
     }
 
-    /// The MiB that one writer gets through in ten seconds, if a write takes 10 ms beside its delay.
+    /// Returns the MiB that one writer writes in ten seconds, if each write takes 10 ms plus its delay.
     fn throughput(compaction_debt: u32) -> u64 {
         let (mut control, mut now, mut written) = (FlowControl::default(), Instant::default(), 0);
         while now.0 < Duration::from_secs(10) {

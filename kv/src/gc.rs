@@ -1,17 +1,17 @@
-//! Which versions and rollback records nobody needs any more. PURE over snapshots of the engine.
+//! Garbage collection: finds the versions and rollback records that are no longer needed. PURE over engine snapshots.
 //!
-//! Below a safe point nobody reads or begins to write any more, and no lock of a transaction that began below it is left.
-//! So what stands at or below it is as it will ever be, and of each key one version is enough:
+//! No transaction reads or prewrites below the safe point, and no lock of a transaction that began below it is left. So
+//! the versions at or below it are final, and one version of each key is enough:
 //!
 //! ```text
-//!   safe point 50      versions of a key, newest first          stays            goes, in this order
+//!   safe point 50      versions of a key, newest first          retained         deleted, in this order
 //!   a                  60: put   40: put   30: delete  20: put  60, 40           30, 20
 //!   b                  60: put   40: delete  30: put   20: put  60               30, 20, then 40
 //!   c                  40: lock  30: put                        30               40
 //! ```
 //!
-//! A delete marker goes after the versions it hides: were it gone first, they would be seen again until they follow. What is
-//! decided stays true whatever is written meanwhile, so a walk may pause, and go on over a later snapshot.
+//! A delete marker is deleted after the versions that it hides; otherwise they would become visible in between. Later
+//! writes do not change which records are garbage, so a sweep may pause and resume on a later snapshot.
 
 use bytes::Bytes;
 use proto::{Cf, Timestamp};
@@ -28,40 +28,40 @@ use crate::{
 /// Bounds of a page.
 #[derive(Clone, Copy, Debug)]
 pub struct PageLimit {
-    /// Records looked at.
+    /// Maximum number of records examined.
     pub records: usize,
-    /// Records named; a page has one more when it ends a key.
+    /// Maximum number of records to delete. A page may have one more when it finishes a key.
     pub goes: usize,
 }
 
-/// Some records that go, in the order in which they must.
+/// A page of records to delete, in the required order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
-    /// Engine keys.
+    /// The engine keys to delete.
     pub goes: Vec<(Cf, Bytes)>,
-    /// The engine key to go on at; `None`: the range is done.
+    /// The engine key to resume at, or `None` if the range is done.
     pub resume: Option<Bytes>,
 }
 
-/// A walk over the versions of a range.
+/// A scan for garbage among the versions of a range.
 #[derive(Debug)]
 pub struct Sweep {
     safe_point: Timestamp,
-    /// Delete markers go where they are met: a bug, for tests of the tests.
+    /// A planted bug for tests: deletes delete markers before the versions that they hide.
     marker_first: bool,
-    /// The user key the walk is at; empty before the first.
+    /// The current user key; empty before the first.
     key: Vec<u8>,
-    /// Its newest version that reads at the safe point see or that hides the older ones was met.
+    /// Whether the current key's newest put or delete at or below the safe point was found.
     decided: bool,
-    /// That version, when it is a delete marker.
+    /// The engine key of that version, if it is a delete marker.
     marker: Option<Bytes>,
-    /// The key's version met last, if it is above the safe point.
+    /// The commit timestamp of the key's last visited version, if it is above the safe point.
     above: Option<Timestamp>,
     next_garbage: Option<Timestamp>,
 }
 
 impl Sweep {
-    /// A walk that names what goes at a safe point.
+    /// Creates a sweep that finds the garbage at `safe_point`.
     pub fn new(safe_point: Timestamp) -> Self {
         Sweep {
             safe_point,
@@ -74,20 +74,20 @@ impl Sweep {
         }
     }
 
-    /// The same walk with the bug.
+    /// Turns the planted bug `marker_first` on or off.
     #[must_use]
     pub fn markers_first(mut self, marker_first: bool) -> Self {
         self.marker_first = marker_first;
         self
     }
 
-    /// Of what stays, the lowest safe point at which something goes; `None`: nothing ever does unless more is written. To be
-    /// asked when the walk is done.
+    /// Returns the lowest safe point at which a retained version becomes garbage, or `None` if none does without
+    /// further writes. Call it after the sweep is done.
     pub fn next_garbage(&self) -> Option<Timestamp> {
         self.next_garbage
     }
 
-    /// Goes on over the versions of `from..end` (engine keys; empty `end`: no border).
+    /// Continues the sweep over the engine keys `from..end`. An empty `end` means unbounded.
     pub fn page(&mut self, snapshot: &dyn Snapshot, from: &[u8], end: &[u8], limit: PageLimit) -> Result<Page, Fault> {
         let mut page = Page::default();
         let mut cursor = snapshot.cursor(Cf::Data, from, end);
@@ -117,7 +117,7 @@ impl Sweep {
         }
         let kind = Version::decode(user, record)?.kind;
         let stays = commit_ts > self.safe_point || (kind == WriteKind::Put && !self.decided);
-        // When the version above reaches a safe point, this one is hidden.
+        // This version becomes garbage once the safe point reaches the next newer version.
         if let Some(above) = self.above.take_if(|_| stays) {
             self.pending(above);
         }
@@ -154,8 +154,8 @@ impl Sweep {
     }
 }
 
-/// Rollback records of transactions that began below `safe_point`, in `from..end`: their prewrites are refused for their age.
-/// With the lowest `start_ts` of those that stay, if there are any.
+/// Returns the rollback records in `from..end` of transactions that began below `safe_point`. They are obsolete,
+/// because such prewrites are refused as too old. Also returns the lowest `start_ts` of the retained records.
 pub fn rollbacks(
     snapshot: &dyn Snapshot,
     from: &[u8],
@@ -222,7 +222,8 @@ mod tests {
         engine
     }
 
-    /// What reads see at every timestamp from `from` on, by get and by both scans.
+    /// Returns the rows visible at each timestamp from `from` on, and checks that gets and scans in both directions
+    /// agree.
     fn seen(engine: &MemoryEngine, from: u64) -> Vec<Vec<(Bytes, Bytes)>> {
         let snapshot = engine.snapshot();
         let at = |ts: u64| {
@@ -265,7 +266,7 @@ mod tests {
         count
     }
 
-    /// Collects in pages of `size`, each removed one record after the other; `check` after each.
+    /// Collects garbage in pages of `size`, and calls `check` after each deleted record.
     fn collect(engine: &MemoryEngine, mut sweep: Sweep, size: usize, check: impl Fn()) -> Option<Timestamp> {
         let mut from = Bytes::new();
         loop {
@@ -293,7 +294,7 @@ mod tests {
             let before = seen(&engine, safe_point);
             let sweep = Sweep::new(Timestamp(safe_point));
             let next = collect(&engine, sweep, size, || assert_eq!(before, seen(&engine, safe_point)));
-            // Nothing is left to collect there, and what is promised for later is so.
+            // No garbage is left at this safe point, and new garbage appears exactly at `next_garbage`.
             let left = count(&engine);
             collect(&engine, Sweep::new(Timestamp(safe_point)), size, || panic!("something was left"));
             let until = next.map_or(HORIZON, |ts| ts.0 - 1).max(safe_point);

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //!   job a  ─ batch ─────────────────── batch ─────
-//!   job b  ────────────────  batch ───────────────      one batch at a time, in the order of arrival, with a pause behind each
+//!   job b  ────────────────  batch ───────────────      one batch at a time, in arrival order, each followed by a
+//! pause
 //! ```
 //!
 //! The pause is a multiple of the batch's duration. So all jobs together take a third of a core at most, and less on a busy machine.
@@ -25,21 +26,23 @@ use raftstore::Instant;
 
 use crate::Clock;
 
-/// A pause lasts so many times as long as the batch before it.
+/// The pause after a batch, as a multiple of the batch's duration.
 const PAUSE_PER_BATCH: u32 = 2;
-/// After this time a batch goes on beside those of other jobs, so one unavailable region stops only its own job.
+/// A batch that runs longer than this gives up its turn and continues concurrently, so one unavailable region blocks
+/// only its own job.
 const MAX_TURN: Duration = Duration::from_millis(500);
-/// Timers cannot wait less. Shorter pauses add up.
+/// The shortest pause that timers support. Shorter pauses accumulate.
 const LEAST_PAUSE: Duration = Duration::from_millis(2);
-/// Before a batch that has failed is repeated.
+/// The pause before a failed batch is retried.
 const RETRY_PAUSE: Duration = Duration::from_secs(3);
-/// Ended jobs that are remembered.
+/// The number of ended jobs that are remembered.
 const HISTORY: usize = 100;
 
 /// The jobs of one node.
 pub struct JobScheduler {
     clock: Arc<dyn Clock>,
-    /// Held during a batch. Its value is the pause that is due before the next one, and from when that counts.
+    /// Locked during a batch. Holds the pause that is due before the next batch, and the time at which that pause
+    /// starts.
     turn: tokio::sync::Mutex<(Duration, Instant)>,
     table: Mutex<JobTable>,
 }
@@ -51,14 +54,14 @@ struct JobTable {
     ended: VecDeque<JobStatus>,
 }
 
-/// A job under way. It counts as failed when it is dropped before [`Job::end`].
+/// A running job. It counts as failed if it is dropped before [`Job::end`].
 pub struct Job {
     scheduler: Arc<JobScheduler>,
     id: u64,
 }
 
 impl JobScheduler {
-    /// Without jobs.
+    /// Creates a scheduler without jobs.
     pub fn new(clock: Arc<dyn Clock>) -> Arc<Self> {
         Arc::new(JobScheduler { clock, turn: Default::default(), table: Mutex::default() })
     }
@@ -72,7 +75,7 @@ impl JobScheduler {
         Job { scheduler: Arc::clone(self), id }
     }
 
-    /// The last 100 jobs that have ended, and then those under way. Their `store_id` is 0.
+    /// Returns the last 100 ended jobs, followed by the running ones. Their `store_id` is 0.
     pub fn list(&self) -> Vec<JobStatus> {
         let table = self.table.lock();
         table.ended.iter().chain(table.active.values()).cloned().collect()
@@ -164,7 +167,7 @@ mod tests {
 
     use super::*;
 
-    /// Its time passes only by [`ManualClock::run`].
+    /// A clock that advances only in [`ManualClock::run`].
     #[derive(Default)]
     struct ManualClock(Arc<Mutex<Duration>>);
 
@@ -198,7 +201,7 @@ mod tests {
         }
     }
 
-    /// The job and the starting time in ms of each batch, for two jobs whose batches take these times.
+    /// Runs two jobs whose batches take the given milliseconds. Returns the job id and start time of each batch.
     fn starts(first: [u64; 2], second: [u64; 2]) -> Vec<(u64, u64)> {
         let (clock, starts) = (Arc::<ManualClock>::default(), Mutex::new(Vec::new()));
         let scheduler = JobScheduler::new(clock.clone());

@@ -1,8 +1,8 @@
 //! Latches: commands that write the same key take turns, first come first served. PURE.
 //!
-//! A command takes the latches of all its keys at once, in one step, before it reads what it decides on, and keeps
-//! them until what it decided is applied. A latch is named by a 64-bit hash of its key, so a command with thousands of keys
-//! holds up only those that write one of them.
+//! A command takes the latches of all its keys in one step before it reads them, and holds the latches until its writes
+//! are applied. A latch is identified by a 64-bit hash of its key, so even a command with thousands of keys blocks only
+//! commands that write one of them.
 //!
 //! ```text
 //!   key a   [cmd 1] cmd 4          cmd 1 holds a and c and runs
@@ -19,22 +19,22 @@ use std::{
 
 use smallvec::SmallVec;
 
-/// Names a command. No id is used twice.
+/// Identifies a command. No id is used twice.
 pub type CommandId = u64;
 
-/// The queues.
+/// The latch queues of a store.
 #[derive(Debug, Default)]
 pub struct Latches {
-    /// By the hash of the key; none is empty.
+    /// The queue of commands for each key hash. No queue is empty.
     queues: HashMap<u64, SmallVec<[CommandId; 2]>, BuildHasherDefault<KeyHasher>>,
     commands: BTreeMap<CommandId, Command>,
-    /// The commands that want every key.
+    /// The commands that latch all keys.
     barriers: Vec<CommandId>,
 }
 
 #[derive(Debug)]
 struct Command {
-    /// Queues that it is not at the front of, and commands that it follows.
+    /// The number of queues in which the command is not first, plus the commands it waits for because of a barrier.
     missing: usize,
     hashes: Vec<u64>,
     /// Later commands that wait for this one, because either is a barrier.
@@ -58,7 +58,8 @@ impl Hasher for KeyHasher {
 }
 
 impl Latches {
-    /// Queues a command for its keys. `true`: it holds all of them and may run; otherwise a later `release` names it.
+    /// Queues a command for its keys. Returns `true` if it holds all latches and may run. Otherwise a later `release`
+    /// returns its id.
     pub fn acquire<'a>(&mut self, id: CommandId, keys: impl IntoIterator<Item = &'a [u8]>) -> bool {
         let (hashes, mut missing) = (Vec::from_iter(keys.into_iter().map(hash)), self.barriers.len());
         for hash in &hashes {
@@ -74,7 +75,7 @@ impl Latches {
         self.add(id, hashes, missing)
     }
 
-    /// The same for every key there is: a command that changes a whole range at once. Rare.
+    /// Like `acquire`, for all keys. For the rare commands that change a whole range at once.
     pub fn acquire_all(&mut self, id: CommandId) -> bool {
         self.commands.values_mut().for_each(|earlier| earlier.followers.push(id));
         self.barriers.push(id);
@@ -87,7 +88,7 @@ impl Latches {
         missing == 0
     }
 
-    /// Leaves all queues, whether the command ran or gave up waiting. Names the commands that may run now.
+    /// Removes a command from all queues, whether it ran or gave up waiting. Returns the commands that may run now.
     pub fn release(&mut self, id: CommandId) -> Vec<CommandId> {
         let Some(Command { hashes, followers: mut next, .. }) = self.commands.remove(&id) else { return Vec::new() };
         self.barriers.retain(|barrier| *barrier != id);
@@ -110,12 +111,12 @@ impl Latches {
         next
     }
 
-    /// Commands that hold latches or wait for some.
+    /// Returns the number of commands that hold or wait for latches.
     pub fn len(&self) -> usize {
         self.commands.len()
     }
 
-    /// Nobody holds or waits.
+    /// Returns whether no command holds or waits for a latch.
     pub fn is_empty(&self) -> bool {
         self.commands.is_empty()
     }

@@ -13,47 +13,53 @@
 //!                                                  RegionStore      snapshot, propose: `raftstore`
 //! ```
 //!
-//! It is Percolator with what has been learnt since. A transaction reads a snapshot, and commits its writes all at
-//! once if nobody has committed one of the same keys since that snapshot (snapshot isolation: lost updates
-//! are refused, write skew is allowed).
+//! The protocol is Percolator with later optimizations. A transaction reads a snapshot and commits its writes
+//! atomically, unless another transaction has committed one of the same keys since that snapshot. This is snapshot
+//! isolation: lost updates are refused, write skew is allowed.
 //!
-//! - **Row locks** make others wait instead: in the memory of the leader, granted in the order they are asked for, with the
-//!   row's newest version, which the commit compares with what is there then ([`row_locks`]). With a fresh snapshot for every
-//!   statement that is READ COMMITTED. Who waits for whom is told where PD is, and circles are broken ([`deadlock`]).
-//! - **All keys in one region**: one round. The leader checks, chooses the commit timestamp and replicates the versions
-//!   (1PC). What keeps such a timestamp above every snapshot read there is in `concurrency`.
-//! - **Several regions**: locks with the new values everywhere. Up to 256 keys that is the commit (async commit, [`txn`]):
-//!   each leader promises a timestamp above all it has served, the highest is the transaction's. With more keys one lock, the
-//!   primary's, decides: it is turned into a version at a timestamp from PD. The other locks follow in the background
-//!   either way. A value travels through the log once: commit moves it from its lock.
-//! - **Too large for the gateway's memory**: a transaction leaves writes with the stores as locks while it goes on, in numbered parts
-//!   and with generations, so that ROLLBACK TO can drop some; it reads them there. It remembers ranges, not keys, and its locks are
-//!   ended by range. Readers go past: it is made to commit above them ([`client`], `spill.rs`; [`mvcc::spilled`]).
-//! - **Serializable transactions** remember what they have read ([`client`], `reads.rs`). At COMMIT they take a timestamp from PD, the
-//!   leaders see that all of it is at that timestamp as it was ([`txn`], `validate.rs`), as a read at it would, and what they write
-//!   commits at exactly that timestamp. So each is as if it had happened at one instant between its beginning and its end.
-//!   With reads and writes in one region the 1PC does all of it. Without writes there is nothing to look at. If reads have changed, the
-//!   transaction may still take an earlier place in the order (`reorder.rs`).
-//! - **A single read by key** needs no timestamp: the leader has it read the newest version, and keeps it in the order of transactions
-//!   (`newest.rs`).
-//! - **A range that nobody reads or writes yet**, an index in the making, is filled without transactions: rows that are sorted before
-//!   become versions at one timestamp, without locks and without a look at what is there ([`client`], `load.rs`).
-//! - **Whoever meets a lock** asks its primary, and finishes what is decided, or waits, or after the TTL (by PD's
-//!   time) ends it for everybody: rolls it back, or finds all locks of an async commit and commits it ([`txn`]).
-//! - **The past** is read from any replica that is known to have all of it up to a timestamp: leaders say so every half second, a
-//!   second behind PD's time ([`service`], `past.rs`), and clients ask their own node's store first ([`client`], `near.rs`).
-//! - **Old versions** go once nobody can read them: below PD's safe point every store refuses reads and prewrites, then the
-//!   locks that stand there are ended, then what is hidden is deleted through the log ([`gc`]). A client says which of its
-//!   transactions is the oldest, and that holds the safe point back.
-//! - **Overload**: writes are delayed while compaction or a follower is behind (`flow_control.rs`), and a node's background work takes
-//!   turns in batches ([`jobs`]).
-//! - **A lost answer** is asked for again: every request recognises its own traces. If the outcome of a commit can't be
-//!   learnt before the deadline it is reported as unknown, never as a failure ([`client::committer`]).
+//! - **Row locks** make other writers wait instead of conflict. They are held in the leader's memory and granted in
+//!   request order, together with the row's newest version, which the commit checks again ([`row_locks`]). With a fresh
+//!   snapshot for every statement, this gives READ COMMITTED. Waits are reported to PD's node, which detects deadlocks
+//!   ([`deadlock`]).
+//! - **All keys in one region**: one round trip. The leader checks for conflicts, chooses the commit timestamp and
+//!   replicates the versions (1PC). `concurrency` keeps that timestamp above every snapshot read on the store.
+//! - **Several regions**: each region gets locks that carry the new values. With up to 256 keys, the transaction is
+//!   committed once all locks are written (async commit, [`txn`]): each leader returns a timestamp above all reads it
+//!   has served, and the highest is the commit timestamp. With more keys, the commit point is the primary lock, which
+//!   is turned into a version at a timestamp from PD. In both cases the other locks are committed in the background. A
+//!   value passes through the Raft log once: the commit copies it from its lock.
+//! - **Transactions too large for the gateway's memory** spill writes to the stores as locks, in numbered parts, and
+//!   read them from there. Writes carry generations, so that ROLLBACK TO can drop some. The client remembers ranges
+//!   instead of keys, and resolves the locks by range. Readers do not wait for such locks: they push the commit
+//!   timestamp above their snapshot ([`client`], `spill.rs`; [`mvcc::spilled`]).
+//! - **Serializable transactions** record their reads ([`client`], `reads.rs`). At COMMIT they take a timestamp from
+//!   PD, the leaders validate that the reads are unchanged at that timestamp ([`txn`], `validate.rs`), and the writes
+//!   commit at exactly that timestamp. So each transaction appears to happen at one instant between its start and its
+//!   end. If reads and writes are in one region, the 1PC also validates. Read-only transactions need no validation. If
+//!   its reads have changed, a transaction may still take an earlier position in the serial order (`reorder.rs`).
+//! - **A single read by key** needs no timestamp: the leader returns the newest version, and keeps the read ordered
+//!   with transactions (`newest.rs`).
+//! - **Bulk loads** fill a range that is not in use yet, such as a new index, without transactions: sorted rows become
+//!   versions at one timestamp, without locks or conflict checks ([`client`], `load.rs`).
+//! - **Lock resolution**: a client that finds a lock checks its primary. It applies the outcome if there is one, and
+//!   otherwise waits. After the TTL (by PD's time) it ends the transaction: it rolls it back, or commits it if it is an
+//!   async commit with all locks written ([`txn`]).
+//! - **Historical reads** are served by any replica that has all commits up to the read's timestamp. Leaders publish
+//!   such a timestamp every half second, one second behind PD's time ([`service`], `past.rs`), and clients ask their
+//!   own node's store first ([`client`], `near.rs`).
+//! - **Garbage collection**: every store refuses reads and prewrites below PD's safe point. Then the locks below it are
+//!   resolved, and obsolete versions are deleted through the Raft log ([`gc`]). Each client reports its oldest
+//!   transaction, which holds the safe point back.
+//! - **Overload**: writes are delayed while compaction or a follower is behind (`flow_control.rs`), and a node's
+//!   background jobs take turns in batches ([`jobs`]).
+//! - **Lost responses**: requests are idempotent, so the client sends them again. If the outcome of a commit can't be
+//!   learnt before the deadline, it is reported as unknown, never as a failure ([`client::committer`]).
 //!
-//! Pure, in the sense of the design (no clock, no lock, no `async`): [`blocks`], [`row_cache`], [`codec`], [`mvcc`], [`txn`], [`gc`], [`latch`], [`row_locks`], [`deadlock`],
-//! [`client::region_map`], [`client::committer`], `client::reads`. Around them [`Service`] and [`Client`] do the waiting and sending.
+//! These modules are pure (no clock, no lock, no `async`): [`blocks`], [`row_cache`], [`codec`], [`mvcc`], [`txn`],
+//! [`gc`], [`latch`], [`row_locks`], [`deadlock`], [`client::region_map`], [`client::committer`], `client::reads`.
+//! [`Service`] and [`Client`] do the waiting and sending for them.
 //!
-//! What it does not do: it knows no rows and no tables; it never dials a socket.
+//! This crate knows nothing of SQL rows or tables, and opens no sockets.
 
 pub mod blocks;
 pub mod client;
@@ -94,7 +100,7 @@ pub use flow_control::Replication;
 pub use jobs::{Job, JobKind, JobScheduler};
 pub use packed::PackedRows;
 pub use proto::wire::RowLockMode;
-/// Of a monotonic clock; `sql` measures its leases and time-outs with it.
+/// Monotonic time, with which the SQL layer measures its leases and timeouts.
 pub use raftstore::{Instant, MonotonicClock};
 pub use row_cache::{RowCacheLimits, SHORT_SCAN_ROWS};
 pub use run::{Rows, Run};

@@ -1,7 +1,7 @@
-//! Reads without a timestamp: of the newest version of a key.
+//! Keeps reads without a timestamp, which return a key's newest version, ordered with transactions.
 //!
-//! Such a read comes after everything that ended before it began, and nobody asks PD what that is. So who writes the key afterwards must
-//! not get a timestamp below that, though its transaction may have taken its own long ago:
+//! Such a read is ordered after every transaction that ended before it began, but it does not ask PD for that time. A
+//! later write of the key must not commit below that time, even if its transaction took its timestamp long ago:
 //!
 //! ```text
 //!   T      reads x, asks PD for C ─────────────────────────────────────────────────────► writes y at C?
@@ -9,13 +9,15 @@
 //!   read                                                   y as it is now: without T
 //! ```
 //!
-//! T before W, W before the read, the read before T: a circle. Plain writers close one as well, with a snapshot between C and W.
-//! So each such read leaves its number at its key. A write brings the number that its gateway had heard of before it asked for
-//! C. Where a later read has been, the leader does not go by C: it takes a timestamp from PD itself, or leaves locks that decide nothing.
+//! T precedes W, W precedes the read, and the read precedes T: a cycle. Non-serializable writers can form one too, with
+//! a snapshot between C and W. So each such read gets a sequence number, which is recorded at its key. A write carries
+//! the last number that its gateway knew before it asked for C. If one of its keys has a later number, the leader does
+//! not use C: it takes a new timestamp from PD, or falls back to two-phase commit.
 //!
-//! What a transaction has read under a row lock is such a read as well, when it gives the lock up.
+//! A row that was read under a row lock counts as such a read when the lock is released.
 //!
-//! Numbers begin anew when a store restarts. They are told with a name for that life of the store, and count for nothing in another.
+//! The numbers restart when a store restarts. They are sent with an id of the store's run (`life`), and are ignored in
+//! any other run.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -24,15 +26,16 @@ use proto::{Timestamp, wire};
 
 use crate::latch;
 
-/// Keys are hashed onto so many places, a power of two: many more than such reads within one commit, so that few are taken for another.
+/// The number of slots that keys are hashed into, a power of two. Far more than the reads during one commit, so that
+/// collisions are rare.
 const PLACES: usize = 1 << 14;
 
-/// Such reads of one store.
+/// Records one store's reads without a timestamp.
 pub(crate) struct NewestReads {
-    /// Names this life of the store: the first timestamp that it had from PD for its commits. Zero: none yet.
+    /// Identifies this run of the store: the first timestamp that it took from PD for its commits. Zero until then.
     life: AtomicU64,
     count: AtomicU64,
-    /// For each place the number of the last read.
+    /// The sequence number of the last read in each slot.
     last: Box<[AtomicU64]>,
 }
 
@@ -44,30 +47,31 @@ impl Default for NewestReads {
 }
 
 impl NewestReads {
-    /// `key` is about to be read so.
+    /// Records a read of the newest version of `key`. Call it before the read.
     pub(crate) fn note(&self, key: &[u8]) {
         let number = self.count.fetch_add(1, Ordering::SeqCst) + 1;
         self.place(key).fetch_max(number, Ordering::SeqCst);
     }
 
-    /// The same for any key.
+    /// Records a read of all keys.
     pub(crate) fn note_all(&self) {
         let number = self.count.fetch_add(1, Ordering::SeqCst) + 1;
         self.last.iter().for_each(|place| _ = place.fetch_max(number, Ordering::SeqCst));
     }
 
-    /// A timestamp of PD's that was asked for in this life. The first one counts.
+    /// Sets the run's id to a timestamp that was requested from PD in this run. Only the first call counts.
     pub(crate) fn name_life(&self, fresh: Timestamp) {
         let _ = self.life.compare_exchange(0, fresh.0, Ordering::SeqCst, Ordering::SeqCst);
     }
 
-    /// How many there were, for gateways to remember.
+    /// Returns the run's id and read count, for gateways to remember. `None` until the run has an id.
     pub(crate) fn told(&self) -> Option<wire::NewestReads> {
         let life = self.life.load(Ordering::SeqCst);
         (life != 0).then(|| wire::NewestReads { life, count: self.count.load(Ordering::SeqCst) })
     }
 
-    /// Whether one of `keys` may have been read so after `known` was told; without it: ever.
+    /// Returns whether one of `keys` may have been read after this store reported `known`, or at any time if `known` is
+    /// `None`.
     pub(crate) fn any_since(&self, known: Option<wire::NewestReads>, keys: &[Bytes]) -> bool {
         let life = self.life.load(Ordering::SeqCst);
         let known = known.filter(|known| known.life == life).map_or(0, |known| known.count);

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 
-/// Bytes of a row beside its key and its value.
+/// Bytes of a row's header: the lengths of its key and value.
 const HEADER_LEN: usize = 8;
 
 /// Appends a row.
@@ -34,7 +34,7 @@ impl<'a> FromIterator<(&'a [u8], &'a [u8])> for PackedRows {
 }
 
 impl PackedRows {
-    /// `None` when the last row is cut off.
+    /// Parses packed rows. Returns `None` if the last row is truncated.
     pub(crate) fn parse(buffer: Bytes) -> Option<Self> {
         let (mut rows, mut offset) = (PackedRows { buffer, len: 0 }, 0);
         while rows.read(&mut offset).is_some() {
@@ -53,7 +53,7 @@ impl PackedRows {
         self.len
     }
 
-    /// It has no row.
+    /// Returns whether there are no rows.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }

@@ -1,7 +1,7 @@
-//! Bugs to plant, so that the simulator can show it finds them. Without the feature `planted-bugs` none can be
-//! planted, and every question for one is a constant no.
+//! Deliberate bugs, which show that the simulator can find them. Without the feature `planted-bugs` none can be
+//! planted, and every check for one is constant `false`.
 
-/// One bug, each against one rule of the protocol.
+/// A deliberate bug. Each breaks one rule of the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Planted {
     /// Store: a 1PC takes its commit timestamp without regard to the reads that were served (`max_ts`), and a read
@@ -10,68 +10,71 @@ pub enum Planted {
     /// Client: after the primary's commit the secondaries' locks are rolled back, by the owner and by whoever
     /// resolves them: half of a transaction is lost.
     DropSecondaryCommit,
-    /// Store: reads do not look at locks.
+    /// Store: reads ignore locks.
     IgnoreLocks,
-    /// Client: whoever meets an async commit's lock after its TTL asks the primary alone, and commits at what that says.
+    /// Client: an expired async commit is committed after checking only its primary, not its secondaries.
     PrimaryAlone,
-    /// Store: asking for a missing lock of an async commit leaves nothing that keeps a late prewrite out.
+    /// Store: checking a missing lock of an async commit writes no rollback record, so a late prewrite succeeds.
     LateSecondary,
     /// Client: a request whose answer was lost counts as refused: committed writes are reported as failed.
     LostIsRefused,
-    /// Public KV: a swap writes in another transaction than the one that compared.
+    /// Public KV: compare-and-swap compares in one transaction and writes in another.
     SwapUnchecked,
-    /// Store: row locks that no write follows are taken for held at commit, whatever became of the leader that granted them.
+    /// Store: the commit's check of row locks without a write always succeeds, even after a leader change.
     TrustLostRowLocks,
-    /// Client: row locks are asked for before the commit timestamp is issued, so others may have them, and read, in between.
+    /// Client: row locks are checked before the commit timestamp is issued, so another transaction may take them and
+    /// read in between.
     ProveBeforeTimestamp,
-    /// Store: the row locks of a commit that was refused, because its region was cut for instance, are given up as if it stood.
+    /// Store: the row locks of a commit are released even if its proposal was refused, for example because of a split.
     FreeUnapplied,
-    /// Client and store: nobody says which snapshots are in use, and nobody is refused for reading below the safe point.
+    /// Client and store: snapshots in use are not reported, and reads below the safe point are not refused.
     GcUnderReader,
-    /// Store: writes are carried out whose sender has ended, and whose lease counts as over.
+    /// Store: writes from a process that has been replaced, and whose lease counts as over, are still executed.
     ServeTheDead,
     /// Store: a delete marker is collected before the versions it hides.
     GcMarkerFirst,
     /// Client: a write under a row lock is not checked against what was committed since the lock was granted.
     TrustRowLocks,
-    /// Client: a serializable transaction commits without a look at what became of what it has read.
+    /// Client: a serializable transaction commits without validating its reads.
     SkipValidation,
-    /// Client: that look is taken when the commit is decided: what is reported as failed is committed.
+    /// Client: reads are validated after the commit is decided, so a committed transaction may be reported as failed.
     ValidateAfterDecision,
     /// Client: a serializable transaction is reordered before committed transactions that have missed its writes.
     ForgetCommittedReads,
     /// Client: a serializable read may miss the writes of a transaction that was reordered before its snapshot.
     IgnoreNotices,
-    /// Client: a lock that decides nothing, since its leader has served a later read, is taken for one of an async commit.
+    /// Client: a lock that fell back to two-phase commit, because its leader has served a later read, is treated as an
+    /// async commit's lock.
     TakeUndecided,
-    /// Client: what a transaction has spilled stays what it is when it goes back to a place before.
+    /// Client: a rollback to a savepoint does not undo spilled writes.
     KeepDropped,
-    /// Store: a reader is told that a spilled transaction commits above it, and nothing sees to that.
+    /// Store: a reader is told that a spilled transaction commits above it, but the lock's `min_commit_ts` is not
+    /// raised.
     PassUnsaid,
-    /// Store: followers are told that they can be read at a timestamp at or below which a one-round commit may still land.
+    /// Store: followers are allowed to serve a timestamp at or below which a 1PC may still commit.
     ResolveUnannounced,
-    /// Store: what a transaction has read is looked at without keeping later commits above that timestamp.
+    /// Store: validation does not raise `max_ts`, so later commits may land at or below the validated timestamp.
     ValidateUnannounced,
-    /// Store: a one-round commit that has read announces a read at its own commit timestamp, so that several climb above what PD has
-    /// issued.
+    /// Store: a serializable 1PC raises `max_ts` to its own commit timestamp, so that repeated commits climb above what
+    /// PD has issued.
     ClimbAboveIssued,
-    /// Store: a read of the newest version passes writes in flight.
+    /// Store: a read of the newest version does not wait for in-flight writes.
     PassWritesInFlight,
     /// Store: commit timestamps are chosen without regard to reads of newest versions.
     ForgetNewestReads,
-    /// Store: newer versions are not laid over a column block.
+    /// Store: a scan of a column block ignores newer versions of its keys.
     StaleBlock,
     /// Store: a column block's statistics also rule out the newer versions of its keys.
     SkipNewerRows,
     /// Store: the row cache answers a read with a version above the read's timestamp.
     CachedFromTheFuture,
-    /// Store: a leader that is asked to take a commit's lower bound from PD goes by the transaction's start instead.
+    /// Store: a leader that should take a commit's lower bound from PD uses the transaction's start timestamp instead.
     SkipLeaderFloor,
     /// Store: a write that was computed from a follower's version of its row is not checked against the leader's.
     TrustSpeculativeRead,
 }
 
-/// The bug of a client or of a service, if it has one.
+/// The bug planted in a client or a service, if any.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Plant {
     #[cfg(feature = "planted-bugs")]
@@ -79,20 +82,20 @@ pub struct Plant {
 }
 
 impl Plant {
-    /// With a bug.
+    /// Plants `bug`.
     #[cfg(feature = "planted-bugs")]
     pub fn of(bug: Planted) -> Self {
         Plant { bug: Some(bug) }
     }
 
     #[cfg(feature = "planted-bugs")]
-    /// Whether it is this one.
+    /// Returns whether `bug` is planted.
     pub fn has(self, bug: Planted) -> bool {
         self.bug == Some(bug)
     }
 
     #[cfg(not(feature = "planted-bugs"))]
-    /// Whether it is this one.
+    /// Always returns `false`: no bug can be planted without the feature `planted-bugs`.
     pub fn has(self, _: Planted) -> bool {
         false
     }

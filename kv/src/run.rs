@@ -16,7 +16,7 @@ const HEADER_LEN: usize = 8;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Run(Bytes);
 
-/// Rows in any order, on their way to a [`Run`].
+/// Unsorted rows, collected to be sorted into a [`Run`].
 #[derive(Debug, Default)]
 pub struct Rows(Vec<u8>);
 
@@ -35,7 +35,7 @@ fn rows(mut packed: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
 }
 
 impl Run {
-    /// Checks bytes from the network or from a file.
+    /// Validates a run from the network or from a file.
     pub fn parse(packed: Bytes) -> Result<Run, &'static str> {
         let (mut rest, mut last) = (&packed[..], &[][..]);
         while !rest.is_empty() {
@@ -68,7 +68,8 @@ impl Run {
         self.rows().last().map(|(key, _)| key)
     }
 
-    /// Cuts before the first row that does not `belong`, given its key and the bytes up to its end. The first row always belongs.
+    /// Splits the run before the first row for which `belongs` is false, given its key and the offset of its end. The
+    /// first part has at least one row.
     pub fn split(&self, belongs: impl Fn(&[u8], usize) -> bool) -> (Run, Run) {
         let mut border = 0;
         for (key, value) in self.rows() {
@@ -92,7 +93,7 @@ impl Rows {
         self.0.extend_from_slice(value);
     }
 
-    /// No row was added.
+    /// Returns whether no row was added.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -1,5 +1,5 @@
-//! What the kv service needs from a store of regions. `raftstore`'s handle is one; tests of `kv` and `sql`
-//! use a single-node one in memory that applies at once.
+//! The interface between the kv service and a store of regions. `raftstore`'s handle implements it. Tests use an
+//! in-memory implementation that applies proposals at once.
 
 use std::sync::Arc;
 
@@ -16,42 +16,43 @@ use crate::Replication;
 /// A store that holds replicas of regions.
 #[async_trait]
 pub trait RegionStore: Send + Sync + 'static {
-    /// A current view, without waiting: `None` when the lease has run out and [`RegionStore::snapshot`] must ask the quorum.
+    /// Returns a current snapshot without waiting, or `None` if the lease has expired and [`RegionStore::snapshot`]
+    /// must ask the quorum.
     fn try_snapshot(&self, target: &Target) -> Option<Result<RegionSnapshot, RegionError>>;
     /// The region, if this store holds its lease now. The state then has all acknowledged writes of the region.
     fn leased(&self, target: &Target) -> Option<Arc<Region>>;
     /// Tells `observer` of every change to the state from now on.
     fn observe(&self, observer: Arc<dyn Observer>);
-    /// A current view; under the lease at once, otherwise by ReadIndex.
+    /// Returns a current snapshot: at once under the lease, otherwise after a ReadIndex.
     async fn snapshot(&self, target: &Target) -> Result<RegionSnapshot, RegionError>;
-    /// Waits until the replica here knows who leads the region and no merge of it is under way, or it is not here any more.
+    /// Waits until this store's replica knows the region's leader and is not merging, or until the replica is removed.
     async fn settled(&self, region: RegionId);
-    /// A view of a replica that need not lead, in which all is that can ever be visible at `at`; `None` when this store has
-    /// none that is known to be that far.
+    /// Returns a snapshot from this store's replica, leader or not, that has everything that can ever be visible at
+    /// `at`. Returns `None` if the replica is not known to have caught up that far.
     fn past_snapshot(&self, target: &Target, at: Timestamp) -> Option<RegionSnapshot>;
-    /// The regions that are led here and in use.
+    /// Returns the regions that this store leads and that are not hibernating.
     fn led_awake(&self) -> Vec<Arc<Region>>;
-    /// Nothing that is proposed here to these regions from now on is visible at `ts`; what was proposed before and may be
-    /// is applied. Other replicas can be read at it as soon as they are as far as this one is now, if it alone serves the
-    /// region.
+    /// Allows follower reads of `regions` at `ts`. The caller guarantees that no later proposal is visible at `ts`, and
+    /// that all earlier ones that may be are applied. If this store still holds the lease, other replicas may serve
+    /// `ts` once they reach its current applied index.
     fn resolve(&self, ts: Timestamp, regions: Vec<(RegionId, Epoch)>);
-    /// Replicates and applies a batch. With `target.term` set it is applied only if that term still
-    /// holds at propose: what was evaluated under the leader's latches stays true.
+    /// Replicates and applies a batch. If `target.term` is set, the batch is only proposed in that term, so that its
+    /// evaluation under the leader's latches stays valid.
     ///
-    /// Completes when the batch is applied here, or when it certainly is not and never will be by this store's
-    /// leadership of the term: [`ProposeError::Unknown`] only once the store does not lead in that term any more.
-    /// Latches and in-memory locks are held until then, so an implementation must not give up earlier.
+    /// Completes when the batch is applied here, or when this store can no longer apply it as leader of that term.
+    /// [`ProposeError::Unknown`] may only be returned once the store has lost that leadership. Latches and in-memory
+    /// locks are held until then, so an implementation must not give up earlier.
     async fn propose(&self, target: &Target, batch: Batch) -> Result<(), ProposeError>;
     /// Roughly the bytes that a range takes on this store's disk.
     fn approximate_bytes(&self, range: &KeyRange) -> Result<u64, EngineError>;
     /// How far compaction is behind the writes, 0 to 100.
     fn compaction_debt(&self) -> u32;
-    /// `None` for a region that is not led here.
+    /// Returns how far a region's log is replicated, or `None` if this store does not lead it.
     fn replication(&self, region: RegionId) -> Option<Replication>;
     /// Builds a file for [`Batch::ingest`].
     fn sorted_file(&self, records: &SortedRecords<'_>) -> Result<Bytes, EngineError>;
-    /// All replicas as they are at some time after the call, and a view of the store taken later, which proves nothing by itself.
-    /// Neither wakes a region.
+    /// Returns the status of all replicas at some time after the call, and a later engine snapshot, which is not
+    /// checked against any lease. Wakes no region.
     async fn look(&self) -> (Vec<ReplicaStatus>, Arc<dyn Snapshot>);
 }
 

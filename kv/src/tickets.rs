@@ -1,17 +1,19 @@
-//! Tickets: shares of a committed version that its leader hands out from memory, each at most once. PURE.
+//! Tickets: units that a committed version reserves, and that its leader hands out from memory, each at most once.
+//! PURE.
 //!
-//! A sequence commits some values ahead and deposits them as tickets, so that most draws of all nodes need no commit and still come
-//! in order (PostgreSQL logs its sequences ahead for the same reason). Tickets may be lost, but are never given twice:
+//! A sequence commits some values ahead and deposits them as tickets. Most `nextval` calls on all nodes then need no
+//! commit, and still get their values in order (PostgreSQL logs its sequences ahead for the same reason). Tickets may
+//! be lost, but are never handed out twice:
 //!
-//! - They count only while their version is the key's newest.
-//! - A deposit names one leader and term, so it reaches one store's memory only. That store ignores its repetitions.
+//! - They are valid only while their version is the key's newest.
+//! - A deposit names one leader and term, so it reaches only one store's memory. That store ignores duplicates of it.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use proto::Timestamp;
 
-/// Keys with tickets on one store at most. Beyond it all are forgotten.
+/// Maximum number of keys with tickets on one store. Beyond it, all tickets are dropped.
 const MAX_KEYS: usize = 10_000;
 
 /// The tickets of one version.
@@ -26,7 +28,7 @@ pub(crate) struct Stock {
 #[derive(Debug, Default)]
 pub(crate) struct TicketTable {
     stocks: BTreeMap<Bytes, Stock>,
-    /// A deposit up to this version may be the repetition of a forgotten one.
+    /// The newest version whose tickets were dropped. Deposits up to it are ignored, because they may be duplicates.
     forgotten: Timestamp,
 }
 

@@ -1,4 +1,4 @@
-//! Where the stores are. Store ids are for good, addresses are not.
+//! The network addresses of the stores. Store ids are permanent, but addresses can change.
 
 use std::collections::BTreeMap;
 
@@ -6,14 +6,14 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 use proto::{StoreId, wire};
 
-/// Store id → address and UUID; first from the founding record, then as PD tells.
+/// Maps each store id to its address and UUID. Filled from the founding record, then updated from PD.
 #[derive(Default)]
 pub struct AddressBook {
     stores: RwLock<BTreeMap<StoreId, wire::Store>>,
 }
 
 impl AddressBook {
-    /// Where a store's gRPC door is; `None` when unknown, or when the store has lost its address to another one.
+    /// Returns a store's gRPC address, or `None` if it is unknown or another store has taken it over.
     pub fn address(&self, store: StoreId) -> Option<String> {
         self.stores.read().get(&store).map(|s| s.address.clone()).filter(|a| !a.is_empty())
     }
@@ -28,8 +28,8 @@ impl AddressBook {
         self.stores.read().keys().copied().collect()
     }
 
-    /// Takes stores as PD (or a record) tells; whether anything is new. What an earlier start of a store's process said
-    /// does not replace what a later one said: PD may not have heard of it yet.
+    /// Merges store records from PD or from disk, and returns whether anything changed. Ignores a record with an older
+    /// boot id than the known one, because PD may not have heard of a restart yet.
     pub fn update(&self, told: &[wire::Store]) -> bool {
         let mut stores = self.stores.write();
         let mut news = false;
@@ -38,15 +38,15 @@ impl AddressBook {
             if stores.get(&id).is_some_and(|known| known.boot_id > store.boot_id) {
                 continue;
             }
-            // The state of a store changes with every look; where it is does not.
+            // Ignore the store's state, which changes far more often than its address.
             let store = wire::Store { state: 0, ..store.clone() };
             news |= stores.insert(id, store.clone()).as_ref() != Some(&store);
         }
         news
     }
 
-    /// The data directory with this UUID answers (or asks) at `address` since its start `boot_id`; whether that is new.
-    /// Unknown directories are left alone.
+    /// Records that the data directory with this UUID is at `address` since its start `boot_id`, and returns whether
+    /// the address changed. Unknown UUIDs are ignored.
     pub fn seen_at(&self, uuid: &[u8], boot_id: u64, address: &str) -> bool {
         let mut stores = self.stores.write();
         match stores.values_mut().find(|s| s.uuid == uuid) {
@@ -59,7 +59,7 @@ impl AddressBook {
         }
     }
 
-    /// All records, to remember them.
+    /// Returns all store records, to be persisted.
     pub fn records(&self) -> Vec<wire::Store> {
         self.stores.read().values().cloned().collect()
     }

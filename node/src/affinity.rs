@@ -1,6 +1,7 @@
 //! A region's affinity: which gateway sends its short requests, and which commits it shares with other regions. PURE.
 //!
-//! PD puts the region's leader there (`pd::scheduler::colocate_leader`). Scans with a push-down do not count: they gain from many stores.
+//! PD moves the region's leader accordingly (`pd::scheduler::colocate_leader`). Scans with a push-down do not count,
+//! because they benefit from running on many stores.
 
 use std::time::Duration;
 
@@ -8,36 +9,36 @@ use bytes::Bytes;
 use proto::{StoreId, Term, wire::Affinity};
 use raftstore::Instant;
 
-/// Requests are counted for at least this long before they decide.
+/// The minimum time for which requests are counted before the affinity is decided.
 const WINDOW: Duration = Duration::from_secs(3);
-/// A window that has too few requests by then goes on until it has enough, for so long at most.
+/// A window with too few requests is extended up to this length, and then discarded.
 const LONGEST_WINDOW: Duration = Duration::from_secs(12);
-/// A region without an affinity gets one after this time already, if a single gateway has sent as many requests as the least
-/// rate gives in [`EARLY_SECONDS`].
+/// A region without an affinity gets one after this shorter time, if its only gateway has sent as many requests as the
+/// minimum rate gives in [`EARLY_SECONDS`].
 const EARLY_WINDOW: Duration = Duration::from_millis(250);
 const EARLY_SECONDS: u64 = 15;
-/// An affinity outlasts a pause of the load of this length.
+/// How long an affinity stays valid without a new decision.
 const KEPT_FOR: Duration = Duration::from_secs(60);
-/// Gateways that are told apart in one window. Among more, none sends two thirds.
+/// Maximum number of gateways counted separately in one window. With more of them, none is likely to send two thirds.
 const GATEWAYS: usize = 32;
-/// Primary keys in a report.
+/// The number of primary keys in a report.
 const PRIMARIES: usize = 12;
 
-/// A short request.
+/// A short request, such as a point read or a prewrite, which counts for the affinity.
 pub struct Request<'a> {
     /// The store of the gateway that sent it; 0 when unknown.
     pub gateway: StoreId,
-    /// How many requests it stands for.
+    /// The number of requests that this one counts as.
     pub count: u64,
-    /// What it commits.
+    /// The commit that the request is part of, if any.
     pub commit: Option<Commit<'a>>,
 }
 
 /// The first round of a commit, as one region sees it.
 pub enum Commit<'a> {
-    /// All its keys are in the region.
+    /// All keys of the commit are in this region.
     Here,
-    /// It spans regions, and has this primary key.
+    /// The commit spans regions, and has this primary key.
     Spanning(&'a Bytes),
 }
 
@@ -49,24 +50,25 @@ struct Window {
     gateways: Vec<(StoreId, u64)>,
     commits: u64,
     spanning: u64,
-    /// Of the last spanning commits.
+    /// The primary keys of the latest commits that span regions.
     primaries: Vec<Bytes>,
 }
 
-/// How many of the requests a gateway has to send.
+/// The share of the requests that a gateway must send to become the affinity.
 #[derive(Clone, Copy, Default)]
 pub enum Majority {
-    /// Two thirds of all.
+    /// Two thirds of all requests.
     #[default]
     TwoThirds,
-    /// A third more than any other gateway. For timestamps: a busy leader asks for those of other gateways' commits too.
+    /// A third more than any other gateway. Used for timestamp requests, because a busy leader also requests the
+    /// timestamps of other gateways' commits.
     Relative,
 }
 
 /// Counts the short requests of one region during one leadership.
 #[derive(Default)]
 pub struct Tally {
-    /// What decides the affinity.
+    /// The rule that decides the affinity.
     pub majority: Majority,
     window: Window,
     decided: Option<(Instant, Affinity)>,
@@ -83,7 +85,7 @@ impl Window {
         }
         self.commits += u64::from(request.commit.is_some());
         if let Some(Commit::Spanning(primary)) = request.commit {
-            // A copy, because the key may be a view of a large request.
+            // Copy the key, which may be a slice that keeps a large request alive.
             let (at, primary) = (self.spanning as usize % PRIMARIES, Bytes::copy_from_slice(primary));
             match self.primaries.get_mut(at) {
                 Some(old) => *old = primary,
@@ -108,8 +110,8 @@ impl Window {
 }
 
 impl Tally {
-    /// Counts a request. A window decides once it has as many requests as `least_per_s` gives in [`WINDOW`].
-    /// True: PD should hear of the affinity now.
+    /// Counts a request. The affinity is decided once a window has as many requests as `least_per_s` gives in
+    /// [`WINDOW`]. Returns true if it has changed and should be reported to PD now.
     pub fn count(&mut self, now: Instant, request: &Request<'_>, least_per_s: u64) -> bool {
         self.window.add(request);
         let elapsed = now.since(*self.window.since.get_or_insert(now));
@@ -125,7 +127,7 @@ impl Tally {
             return false;
         }
         let window = std::mem::take(&mut self.window);
-        // Regions with commits are reported with every heartbeat, so new primary keys are no news.
+        // New primary keys need no immediate report: regions with commits are reported with every heartbeat.
         let (before, affinity) = (self.current(now).map(|known| known.gateway_store), window.affinity(self.majority));
         let is_news = before != Some(affinity.gateway_store);
         self.decided = Some((now, affinity));
@@ -136,7 +138,8 @@ impl Tally {
         self.decided.as_ref().filter(|(at, _)| now.since(*at) < KEPT_FOR).map(|(_, affinity)| affinity)
     }
 
-    /// For a report of the leader of `term`. What an earlier leadership has counted is dropped: that may have sent the leader away.
+    /// Returns the affinity for a report by the leader of `term`. Counts from an earlier term are dropped, because they
+    /// may be what moved the leader away.
     pub fn affinity(&mut self, now: Instant, term: Term) -> Option<Affinity> {
         if self.term.replace(term).is_some_and(|before| before != term) {
             (self.window, self.decided) = Default::default();
@@ -153,7 +156,7 @@ mod tests {
         Instant(Duration::from_secs(seconds))
     }
 
-    /// One window from second `from` on, with so many requests of the gateways 1, 2, …
+    /// Counts one window from second `from` on, with `counts` requests from the gateways 1, 2, …
     fn window(tally: &mut Tally, from: u64, counts: &[u64]) -> bool {
         let request = |gateway, count| Request { gateway: StoreId(gateway), count, commit: None };
         (1..).zip(counts).for_each(|(gateway, count)| assert!(!tally.count(at(from), &request(gateway, *count), 10)));

@@ -1,10 +1,10 @@
-//! How busy this process is. PURE.
+//! Measures the CPU usage of this process. PURE.
 
 use std::time::Duration;
 
 use raftstore::Instant;
 
-/// The share is an average over at least this time, so that one large statement moves no leader.
+/// The usage is averaged over at least this time, so that one large statement does not make PD move leaders.
 const WINDOW: Duration = Duration::from_secs(10);
 
 /// The share of its cores that the process has used lately.
@@ -15,7 +15,8 @@ pub struct CpuMeter {
 }
 
 impl CpuMeter {
-    /// 0 to 100, of the last whole window. `used` is what a [`crate::CpuProbe`] says now.
+    /// Returns the usage in the last complete window, from 0 to 100. `used` is the current reading of a
+    /// [`crate::CpuProbe`].
     pub fn percent(&mut self, now: Instant, used: Duration) -> u32 {
         let (since, before) = *self.began.get_or_insert((now, used));
         if now.since(since) >= WINDOW {

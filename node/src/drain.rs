@@ -1,4 +1,4 @@
-//! A node that is about to stop hands its leaderships over, so that nobody waits for an election.
+//! Transfers a stopping node's leaderships to other stores, so that no region has to wait for an election.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -6,18 +6,18 @@ use kv::Clock;
 use proto::{RegionId, StoreId};
 use raftstore::{Instant, ReplicaView, Role, StoreHandle};
 
-/// How often it looks whether its leaderships are gone.
+/// The interval between checks for remaining leaderships.
 const POLL: Duration = Duration::from_millis(20);
 /// A transfer that has not succeeded after this long is tried with the next peer: the first may be down.
 const TRY_NEXT_AFTER: Duration = Duration::from_millis(700);
 
-/// Asks another store to lead each region this one leads; returns when it leads none, or after `limit`.
+/// Transfers the leadership of each region that this store leads. Returns when it leads none, or after `limit`.
 pub async fn hand_over(store: &StoreHandle, clock: &dyn Clock, limit: Duration) {
     let until = clock.now() + limit;
     let mut tried = BTreeMap::new();
     loop {
         let replicas = store.statuses();
-        // A region without another peer has nobody to take it.
+        // A region without another peer cannot be transferred.
         let led = replicas.iter().map(|r| &*r.view).filter(|v| v.role == Role::Leader && v.region.peers.len() > 1);
         let mut left = 0;
         for view in led {
@@ -34,7 +34,8 @@ pub async fn hand_over(store: &StoreHandle, clock: &dyn Clock, limit: Duration) 
     }
 }
 
-/// Whom to ask now to lead the region: each other peer in turn.
+/// Returns the next transfer target, rotating through the other peers. Returns `None` while the last attempt may still
+/// succeed.
 fn next_to_try(tried: &mut BTreeMap<RegionId, (Instant, usize)>, view: &ReplicaView, now: Instant) -> Option<StoreId> {
     let others: Vec<_> = view.region.peers.iter().map(|p| p.store).filter(|s| *s != view.peer.store).collect();
     let turn = match tried.get(&view.region.id) {

@@ -1,4 +1,4 @@
-//! Raft traffic between stores: what the store sends gets an envelope, and what comes in is checked.
+//! Raft traffic between stores: adds the sender's identity to outgoing messages, and checks it on incoming ones.
 
 use std::sync::Arc;
 
@@ -11,20 +11,20 @@ use raftstore::{Transport, snapshot::Outgoing};
 
 use crate::{AddressBook, FrameSender};
 
-/// Who sends.
+/// The identity of the sending store.
 #[derive(Clone, Debug)]
 pub struct Sender {
     /// The cluster.
     pub cluster: ClusterId,
     /// This store.
     pub store: StoreId,
-    /// Its data directory.
+    /// The UUID of the store's data directory.
     pub uuid: Bytes,
-    /// Of this process.
+    /// The boot id of this process.
     pub boot_id: u64,
 }
 
-/// `raftstore`'s way out: store ids become addresses.
+/// The `Transport` of `raftstore`: resolves store ids to addresses, and adds the sender's identity.
 pub struct Envelopes {
     sender: Sender,
     book: Arc<AddressBook>,
@@ -32,7 +32,7 @@ pub struct Envelopes {
 }
 
 impl Envelopes {
-    /// For this sender.
+    /// Creates the transport of `sender`.
     pub fn new(sender: Sender, book: Arc<AddressBook>, frames: Arc<dyn FrameSender>) -> Self {
         Envelopes { sender, book, frames }
     }
@@ -40,7 +40,7 @@ impl Envelopes {
 
 impl Transport for Envelopes {
     fn send(&self, to: StoreId, messages: Vec<RaftMessage>) {
-        // A store without an address has lost its data directory: nobody is there to hear.
+        // A store without an address has lost its data directory, so drop its messages.
         let Some(address) = self.book.address(to) else { return };
         let Sender { cluster, store, uuid, boot_id } = self.sender.clone();
         let frame = RaftFrame {
@@ -72,7 +72,7 @@ impl Transport for Envelopes {
     }
 }
 
-/// Who says that it sends to whom.
+/// The cluster, sender and receiver that an incoming frame or snapshot claims.
 pub struct Claim<'a> {
     cluster: u64,
     from: u64,
@@ -92,7 +92,7 @@ impl<'a> From<&'a SnapshotHead> for Claim<'a> {
     }
 }
 
-/// Why a frame is not for us, if it is not: it carries another cluster's or another directory's identity.
+/// Returns the reason to refuse a frame that names another cluster, another receiver or the wrong data directory.
 pub fn refusal<'a>(me: &Sender, book: &AddressBook, said: impl Into<Claim<'a>>) -> Option<String> {
     let Claim { cluster, from, uuid, to } = said.into();
     if cluster != me.cluster.0 {

@@ -1,4 +1,4 @@
-//! Who this data directory is: a few records of the node's own, in the `meta` column family, each synced when written.
+//! The identity of a data directory: the node's own records in the `meta` column family. Each is synced when written.
 //!
 //! ```text
 //! key      value
@@ -6,13 +6,13 @@
 //! 'N' 'b'  boot id, u64 BE: how often a process was started on it
 //! 'N' 'f'  1u8 ‖ wire::FoundingRecord    the record this founder synced, or the joined cluster's
 //! 'N' 's'  store id, u64 BE: written when the store may run (every founder synced the record, or PD registered it)
-//! 'N' 'p'  1u8 ‖ wire::Region            region 1 as PD last told
-//! 'N' 'a'  1u8 ‖ wire::GetStoresResponse where the stores are, as PD last told
+//! 'N' 'p'  1u8 ‖ wire::Region            region 1 as PD last reported it
+//! 'N' 'a'  1u8 ‖ wire::GetStoresResponse the stores' addresses as PD last reported them
 //! 'N' 'r'  1u8 ‖ wire::RecoveryNotes     unsafe recoveries that were carried out here
-//! 'N' 'q' …, 'N' 't'                     eventual writes that wait, see `eventual::queue`
+//! 'N' 'q' …, 'N' 't'                     queued eventual writes, see `eventual::queue`
 //! ```
 //!
-//! A directory with a founding record but no store id was stopped in the middle of a founding, and goes on with it.
+//! A directory with a founding record but no store id was stopped during a founding, and resumes it.
 
 use std::sync::Arc;
 
@@ -43,12 +43,12 @@ fn key(record: Record) -> Bytes {
     Bytes::copy_from_slice(&[b'N', record as u8])
 }
 
-/// The directory's identity, and the door to its records.
+/// The identity of a data directory, with access to its records.
 pub struct Identity {
     engine: Arc<dyn Engine>,
-    /// Of the data directory.
+    /// The UUID of the data directory.
     pub uuid: Bytes,
-    /// Of this process: one more than the last.
+    /// The boot id of this process: one more than the previous start's.
     pub boot_id: u64,
     /// The founding record, once this node holds one.
     pub record: Option<FoundingRecord>,
@@ -57,7 +57,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Reads the directory's identity; gives an empty one the UUID `fresh`. Counts the start.
+    /// Reads the directory's identity and increments its boot id. An empty directory gets the UUID `fresh`.
     pub fn open(engine: Arc<dyn Engine>, fresh: [u8; UUID_LEN]) -> Result<Identity, EngineError> {
         let found = Self::look(engine.clone())?;
         let mut identity = found.unwrap_or_else(|| Identity {
@@ -72,7 +72,7 @@ impl Identity {
         Ok(identity)
     }
 
-    /// Reads the directory's identity and counts no start; `None` when no process was ever started on it.
+    /// Reads the directory's identity without changing it. Returns `None` if no process was ever started on it.
     pub fn look(engine: Arc<dyn Engine>) -> Result<Option<Identity>, EngineError> {
         let Some(uuid) = read(&*engine, Record::Uuid)? else { return Ok(None) };
         let boot_id = read(&*engine, Record::Boot)?.map_or(Ok(0), |v| decode_u64("boot id", &v))?;
@@ -86,14 +86,14 @@ impl Identity {
         self.record.as_ref().map(|r| ClusterId(r.cluster_id))
     }
 
-    /// Holds the record from now on, also after a crash.
+    /// Stores the founding record durably.
     pub fn hold(&mut self, record: FoundingRecord) -> Result<(), EngineError> {
         self.put([(Record::Founding, encode(&record))])?;
         self.record = Some(record);
         Ok(())
     }
 
-    /// This directory is `store` of the cluster it holds the record of, and may run.
+    /// Durably records that this directory is `store` in the cluster of its founding record, and may run.
     pub fn start(&mut self, store: StoreId) -> Result<(), EngineError> {
         assert!(self.record.is_some(), "a store runs only in a cluster");
         self.put([(Record::Store, encode_u64(store.0))])?;
@@ -101,31 +101,31 @@ impl Identity {
         Ok(())
     }
 
-    /// Region 1 as PD last told.
+    /// Returns region 1 as PD last reported it.
     pub fn pd_region(&self) -> Result<Option<wire::Region>, EngineError> {
         read_message(&*self.engine, Record::PdRegion)
     }
-    /// Remembers region 1's peers: the founders' list grows stale.
+    /// Stores region 1's current peers, because those in the founding record become stale.
     pub fn set_pd_region(&self, region: &wire::Region) -> Result<(), EngineError> {
         self.put([(Record::PdRegion, encode(region))])
     }
-    /// Where the stores are, as PD last told.
+    /// Returns the stores' addresses as PD last reported them.
     pub fn addresses(&self) -> Result<Vec<wire::Store>, EngineError> {
         let list: Option<wire::GetStoresResponse> = read_message(&*self.engine, Record::Addresses)?;
         Ok(list.unwrap_or_default().stores.into_iter().filter_map(|s| s.store).collect())
     }
-    /// Remembers where the stores are.
+    /// Stores the addresses of all stores durably.
     pub fn set_addresses(&self, stores: &[wire::Store]) -> Result<(), EngineError> {
         let status = |s: &wire::Store| wire::StoreStatus { store: Some(s.clone()), ..Default::default() };
         let list = wire::GetStoresResponse { stores: stores.iter().map(status).collect() };
         self.put([(Record::Addresses, encode(&list))])
     }
 
-    /// What unsafe recoveries have done here.
+    /// Returns the notes of the unsafe recoveries that were applied to this directory.
     pub fn recoveries(&self) -> Result<RecoveryNotes, EngineError> {
         Ok(read_message(&*self.engine, Record::Recoveries)?.unwrap_or_default())
     }
-    /// Notes one more, for good.
+    /// Durably adds the note of an unsafe recovery.
     pub fn add_recovery(&self, note: RecoveryNote) -> Result<(), EngineError> {
         let mut notes = self.recoveries()?;
         notes.notes.push(note);

@@ -1,4 +1,4 @@
-//! The kv service's door: this node's clients to any store, and other nodes' clients to this one.
+//! The transport of the kv service: sends this node's requests to any store, and receives other nodes' requests.
 
 use std::sync::Arc;
 
@@ -15,25 +15,25 @@ use crate::{
     load::{Counted, LoadMeter},
 };
 
-/// `kv::Rpc` over the node's doors; this node's own store is called without serialising.
+/// Implements `kv::Rpc` over `NodeRpc`. This node's own store is called without serialising.
 pub struct KvDoor {
     /// The cluster, for the header.
     pub cluster: ClusterId,
     /// This node's store.
     pub store: StoreId,
-    /// Which start of its process this is.
+    /// The boot id of this process.
     pub boot_id: u64,
-    /// Its kv service.
+    /// The kv service of this node's store.
     pub service: Service,
-    /// To other nodes.
+    /// Calls other nodes.
     pub rpc: Arc<dyn NodeRpc>,
-    /// Where they are.
+    /// The addresses of the stores.
     pub book: Arc<AddressBook>,
-    /// Reads and writes the chunks of pushed-down scans.
+    /// Encodes and decodes the chunks of pushed-down scans.
     pub scan: Option<Arc<dyn StoreScan>>,
-    /// Counts what this store's regions are asked.
+    /// Counts the requests to this store's regions.
     pub load: Arc<LoadMeter>,
-    /// Time, for the count.
+    /// The clock for the load meter.
     pub clock: Arc<dyn Clock>,
 }
 

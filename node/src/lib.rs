@@ -14,14 +14,14 @@
 //!    Engine     StoreHandle of raftstore (its core is run by a StoreRunner)
 //! ```
 //!
-//! A node is opened, then started. Opened, it knows its data directory and answers who it is; started, it has
-//! found or founded its cluster and runs a store. PD is a role the node takes on while its store serves region 1.
+//! A node is first opened, then started. Once opened, it knows its data directory and answers probes. Once started, it
+//! has joined or founded its cluster and runs a store. The node acts as PD while its store leads region 1.
 //!
-//! Every message says which cluster it belongs to, and Raft traffic and heartbeats from which data directory; what
-//! does not match is refused with the reason.
+//! Every message carries its cluster id. Raft traffic and heartbeats also carry the UUID of the sender's data
+//! directory. A mismatch is refused with the reason.
 //!
-//! What it does not do: it has no socket and no thread of its own. `server` brings [`NodeRpc`] over gRPC and gives
-//! [`StoreThreads`]; the simulator gives both of its own, and the same node runs in virtual time. It knows no SQL.
+//! This crate has no sockets or threads of its own, and knows no SQL. `server` implements [`NodeRpc`] over gRPC and
+//! provides [`StoreThreads`]. The simulator replaces both, and runs the same node in virtual time.
 
 pub mod address_book;
 pub mod affinity;

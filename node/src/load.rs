@@ -1,7 +1,7 @@
-//! What the regions led here have to do: requests and bytes a second, and which keys they are about.
+//! Measures the load of the regions that this store leads: requests and bytes per second, and a sample of their keys.
 //!
-//! Counted where requests come in, read once a heartbeat. Of the keys a few are remembered, so that a region which is too
-//! busy can be split where its load divides. Short requests also count for the region's [`affinity`].
+//! Requests are counted as they are served, and the counts are read for each heartbeat. The sampled keys let a busy
+//! region be split where its load divides. Short requests also count for the region's [`affinity`].
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -22,19 +22,22 @@ use crate::{
     split_keys::Sample,
 };
 
-/// Load is an average over at least this, and half of it is older: a burst of a second splits nothing.
+/// The minimum length of a measuring window. Each window has half the weight in the average, so a one-second burst
+/// causes no split.
 const WINDOW: Duration = Duration::from_secs(5);
-/// Keys remembered of a region: enough to find the middle to within a few percent. They are spread over [`WINDOW`], about.
+/// The number of sampled keys of a region, spread over about one [`WINDOW`]. Enough to find the median within a few
+/// percent.
 const SAMPLES: usize = 64;
 /// A region without a request for this long is forgotten.
 const FORGET_AFTER: Duration = Duration::from_secs(60);
-/// Regions counted at most: beyond, one is as idle as the other.
+/// Maximum number of regions that are counted. Further regions appear idle.
 const REGIONS_MAX: usize = 100_000;
-/// Requests of different regions seldom wait for one another.
+/// The number of shards of the meters, so that requests to different regions rarely contend for a mutex.
 const SHARDS: usize = 16;
-/// Short requests a second from which on a region has an affinity after the shortest window.
+/// The rate of short requests at which a region gets an affinity after the shortest window.
 const LEAST_REQUESTS_PER_S: u64 = 20;
-/// The same for the timestamps of PD's region. A new PD costs more than a new leader.
+/// The rate of timestamp requests at which PD's region gets an affinity. It is higher, because moving PD costs more
+/// than moving a leader.
 const LEAST_TIMESTAMPS_PER_S: u64 = 200;
 
 #[derive(Default)]
@@ -43,20 +46,20 @@ struct Meter {
     touched: Option<Instant>,
     counted: RegionLoad,
     average: RegionLoad,
-    /// Keys of some late requests, the oldest first.
+    /// The sampled keys of recent requests, oldest first.
     samples: VecDeque<Sample>,
-    /// Requests with a key.
+    /// The number of requests that had a key.
     keyed: u64,
     tally: Tally,
 }
 
 impl Meter {
-    /// Remembers one of so many keys, in no order that could be that of the requests.
+    /// Samples a fraction of the keys, chosen by a hash so that periodic request patterns do not bias the sample.
     fn sample(&mut self, sample: Sample) {
         let rate = self.average.reads_per_s + self.average.writes_per_s;
         let one_of = (rate * WINDOW.as_secs() / SAMPLES as u64).max(1);
         self.keyed = self.keyed.wrapping_add(1);
-        // Fibonacci hashing: what is multiplied by 2^64 / the golden ratio is scattered evenly.
+        // Fibonacci hashing: multiplying by 2^64 / the golden ratio scatters consecutive numbers evenly.
         if !(self.keyed.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32).is_multiple_of(one_of) {
             return;
         }
@@ -70,7 +73,7 @@ impl Meter {
 /// The meters of a store.
 pub struct LoadMeter {
     shards: [Mutex<BTreeMap<RegionId, Meter>>; SHARDS],
-    /// Regions with an affinity that PD has not heard of.
+    /// The regions whose new affinity has not been reported to PD.
     news: Mutex<BTreeSet<RegionId>>,
 }
 
@@ -80,27 +83,27 @@ impl Default for LoadMeter {
     }
 }
 
-/// A request as the meter sees it, taken before the request is handed on.
+/// The facts about a request that the meter needs, extracted before the request is consumed.
 pub struct Counted {
     region: RegionId,
     write: bool,
     sample: Option<Sample>,
     bytes: u64,
-    /// The gateway's store, of a short request.
+    /// The store of the sending gateway, if this is a short request.
     gateway: Option<StoreId>,
-    /// Of a prewrite: the primary key, if the transaction has more keys than the request.
+    /// Set for a prewrite. Has the primary key if the transaction has more keys than the request.
     prewrite: Option<Option<Bytes>>,
 }
 
 impl Counted {
-    /// Looks at a request.
+    /// Extracts the facts to count from a request. Returns `None` for kinds of requests that are not counted.
     pub fn of(request: &KvRequest) -> Option<Counted> {
         let (header, body) = request.header.as_ref().zip(request.body.as_ref())?;
         let (write, first, is_short) = match body {
             Asked::Get(r) => (false, r.keys.first(), true),
             Asked::Tickets(r) => (false, Some(&r.key), true),
             Asked::LockRows(r) => (false, r.keys.first(), true),
-            // Long scans, such as those of ANALYZE and of backups, choose their page's size.
+            // Long scans, such as those of ANALYZE and backups, are recognised by their explicit page size.
             Asked::Scan(r) => {
                 (false, r.range.as_ref().map(|r| &r.start_key), r.pushdown.is_empty() && r.max_bytes == 0)
             }
@@ -114,7 +117,7 @@ impl Counted {
         Some(Counted {
             region: RegionId(header.region_id),
             write,
-            // An empty start of a range says nothing about where load is.
+            // Do not sample the empty start key of an unbounded range, which says nothing about where the load is.
             sample: first.filter(|key| !key.is_empty()).map(|first| Sample { first: first.clone(), last }),
             bytes: if write { request.encoded_len() as u64 } else { 0 },
             gateway: is_short.then_some(StoreId(header.caller_store)),
@@ -128,7 +131,7 @@ impl LoadMeter {
         &self.shards[(region.0 % SHARDS as u64) as usize]
     }
 
-    /// A request was answered. `chunk_bytes`: of a scan's result that is not in the response.
+    /// Counts an answered request. `chunk_bytes` is the size of a scan's result that is not in the response's rows.
     pub fn count(&self, now: Instant, request: Counted, response: &KvResponse, chunk_bytes: usize) {
         if response.region_error.is_some() {
             return;
@@ -159,7 +162,7 @@ impl LoadMeter {
         }
     }
 
-    /// PD has given a gateway `count` timestamps.
+    /// Counts `count` timestamps that PD has issued to `gateway`.
     pub fn count_timestamps(&self, now: Instant, gateway: StoreId, count: u32) {
         let request = affinity::Request { gateway, count: count.into(), commit: None };
         let mut shard = self.shard(PD_REGION).lock();
@@ -207,7 +210,7 @@ impl LoadMeter {
         (meter.average != RegionLoad::default()).then_some(meter.average)
     }
 
-    /// Some late requests of the region, the oldest first.
+    /// Returns the region's sampled recent requests, oldest first.
     pub fn samples(&self, region: RegionId) -> Vec<Sample> {
         self.shard(region).lock().get(&region).map(|m| m.samples.iter().cloned().collect()).unwrap_or_default()
     }
@@ -258,7 +261,7 @@ mod tests {
         let at = |ms: u64| Instant(Duration::from_millis(ms));
         let names: Vec<String> = (0..40_000).map(|n| format!("{n:05}")).collect();
         for (n, name) in names.iter().enumerate() {
-            // A thousand a second; four kinds of requests take turns.
+            // A thousand requests per second, which rotate through four key prefixes.
             let key = Bytes::from(format!("{}{name}", n % 4));
             let body = Asked::Get(GetRequest { keys: vec![key], read_ts: 1, ..GetRequest::default() });
             let request = KvRequest { body: Some(body), ..get(7, "") };

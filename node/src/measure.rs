@@ -1,5 +1,5 @@
-//! How large are the regions led here? Measured a few at a time, so that a store with many regions does not stall over it.
-//! Where a region's bytes lie, for a split by size: [`Outliner`].
+//! Measures the sizes of the regions that this store leads, a few at a time, so that a store with many regions does not
+//! stall. [`Outliner`] finds the distribution of a region's bytes, for a split by size.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,25 +13,24 @@ use raftstore::{
 
 use crate::split_keys::{self, Outline};
 
-/// Regions measured at a time, those first that were not for longest: some milliseconds of work.
+/// The number of regions measured in one round, least recently measured first: a few milliseconds of work.
 const AT_A_TIME: usize = 16;
-/// Records looked at to know how large one is.
+/// The number of records read to estimate the average record size.
 const RECORDS: u64 = 64;
-/// The engine's estimate leaves out what it has not written to a file yet, so regions that seem smaller than this are read
-/// up to it.
+/// A region estimated below this size is read, up to this many bytes, because the engine's estimate omits the memtable.
 const READ_BYTES: u64 = 512 << 10;
 
 /// A region's size when it was last measured.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Size {
-    /// On disk, roughly.
+    /// The approximate bytes on disk.
     pub bytes: u64,
-    /// Records, from the size of the first few, roughly.
+    /// The approximate number of records, extrapolated from the size of the first few.
     pub keys: u64,
-    /// The state that was measured.
+    /// The applied index at the time of the measurement.
     applied: LogIndex,
     version: u64,
-    /// When, in rounds.
+    /// The round of the measurement.
     round: u64,
 }
 
@@ -46,7 +45,7 @@ struct State {
 pub struct Sizes(Mutex<State>);
 
 impl Sizes {
-    /// One round: measures those of the led regions whose size is oldest, if anything was applied to them since. Whether
+    /// Runs one round: measures the least recently measured regions of `led` that have changed since. Returns whether
     /// more are left to measure.
     pub fn round(&self, store: &StoreHandle, engine: &dyn Engine, led: &[&ReplicaStatus]) -> bool {
         let mut state = self.0.lock();
@@ -80,7 +79,7 @@ impl Sizes {
         more
     }
 
-    /// As last measured; nothing of a region that was not yet.
+    /// Returns a region's last measured size, or zero if it was not measured yet.
     pub fn of(&self, region: RegionId) -> Size {
         self.0.lock().sizes.get(&region).copied().unwrap_or_default()
     }
@@ -103,8 +102,8 @@ fn user_key(engine_key: &[u8]) -> &[u8] {
     kv::codec::split_versioned(engine_key).map_or(engine_key, |(user, _)| user)
 }
 
-/// Hands versions of the range to `next` in key order (their user key, their bytes) while it wants more.
-/// Returns the first engine key that was not handed over.
+/// Passes the user key and size of each version in `range` to `next`, in key order, while it returns true. Returns the
+/// first engine key that was not passed.
 fn walk(
     engine: &dyn Engine,
     range: &KeyRange,
@@ -120,36 +119,36 @@ fn walk(
     Ok(more.then(|| Bytes::copy_from_slice(cursor.key())))
 }
 
-/// Bytes of a page: some milliseconds of reading.
+/// The bytes read in one step: a few milliseconds of work.
 const PAGE_BYTES: u64 = 1 << 20;
-/// Estimates between two pauses: some milliseconds too.
+/// The number of size estimates in one step: a few milliseconds of work.
 const ESTIMATES_AT_A_TIME: usize = 16;
 /// A region with fewer bytes in files is read, because the memtable may hold most of its records.
 const ESTIMATED_FROM_BYTES: u64 = 8 << 20;
-/// An estimated span has at most this share of a part.
+/// An estimated span has at most the bytes of one part divided by this.
 const SPANS_OF_A_PART: u64 = 32;
 
-/// Makes a region's outline, a few milliseconds at a time.
+/// Builds a region's outline, the distribution of its bytes over its keys, in steps of a few milliseconds.
 ///
 /// A large region is halved until the engine estimates each span as small. That takes some hundred seeks, whatever the number of records.
 pub struct Outliner {
-    /// Ranges of engine keys that the outline lacks, the lowest last.
+    /// The ranges of engine keys that are not in the outline yet, the lowest last.
     rest: Vec<KeyRange>,
-    /// Bytes of an estimated span at most; `None` for a region that is read.
+    /// Maximum bytes of an estimated span; `None` if the region is read instead of estimated.
     span_bytes: Option<u64>,
-    /// Whole once [`Outliner::advance`] has returned `false`.
+    /// The outline, which is complete once [`Outliner::advance`] has returned `false`.
     pub outline: Outline,
 }
 
 impl Outliner {
-    /// For a split of `range` into `parts` parts.
+    /// Starts the outline for a split of `range` into `parts` parts.
     pub fn new(engine: &dyn Engine, range: &KeyRange, parts: usize) -> Result<Self, EngineError> {
         let bytes = engine.approximate_size(&range.start, &range.end)?;
         let span_bytes = (bytes >= ESTIMATED_FROM_BYTES).then(|| bytes / SPANS_OF_A_PART / parts.max(1) as u64);
         Ok(Outliner { rest: vec![range.clone()], span_bytes, outline: Outline::default() })
     }
 
-    /// Returns whether more is left.
+    /// Does one step of the work. Returns whether more is left.
     pub fn advance(&mut self, engine: &dyn Engine) -> Result<bool, EngineError> {
         match self.span_bytes {
             Some(most) => (0..ESTIMATES_AT_A_TIME).try_for_each(|_| self.estimate(engine, most))?,
@@ -177,7 +176,7 @@ impl Outliner {
         }
         let first = cursor.key().to_vec();
         let last = if cursor.seek_to_last()? { cursor.key() } else { &first[..] };
-        // Files may hold deleted records on both sides. Those do not count.
+        // Estimate only between the first and last live key: files may hold deleted records on both sides.
         let bytes = engine.approximate_size(&first, &[last, &[0][..]].concat())?;
         match split_keys::between(&first, last).filter(|_| bytes > most) {
             Some(key) => self.rest.extend([KeyRange::new(key.clone(), range.end.clone()), KeyRange::new(first, key)]),
@@ -198,7 +197,7 @@ mod tests {
         [&keyspace::index_prefix(1, table, 0)[..], &row.to_be_bytes()].concat()
     }
 
-    /// The cuts of tables with these numbers of rows, and how often the outliner has paused. A row has 1 KiB.
+    /// Returns the split keys for tables with the given numbers of 1 KiB rows, and how often the outliner paused.
     fn cuts(tables: &[(u32, u32)], parts: usize) -> (Vec<Bytes>, usize) {
         let directory = tempfile::tempdir().unwrap();
         let engine = RocksEngine::open(directory.path(), RocksOptions::default()).unwrap();

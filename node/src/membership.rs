@@ -1,4 +1,5 @@
-//! This data directory's place in a cluster: the founding core together with its disk, probing and handing over.
+//! The driver of the founding core: persists this data directory's cluster membership, probes other nodes and sends
+//! them the record.
 
 use std::time::Duration;
 
@@ -18,19 +19,19 @@ use crate::{
     identity::Identity,
 };
 
-/// Between two rounds. Founding ends within a few of them once everybody is up.
+/// The pause between two rounds of probes. Founding ends within a few rounds once all founders are up.
 const ROUND: Duration = Duration::from_millis(200);
-/// An answer within a round; a founder that needs longer counts as silent.
+/// The timeout of a call to another founder.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// The same reason for waiting is logged again after this many rounds (about ten seconds).
 const REPEAT_REASON_ROUNDS: u32 = 50;
-/// A running node asks a silent address of `--join` again after this long.
+/// The pause before a running node probes a silent address of `--join` again.
 const LOOK_AROUND: Duration = Duration::from_millis(500);
 
-/// Why a node did not get into a cluster, or may not stay.
+/// Why a node could not join a cluster, or must leave it.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum FoundingError {
-    /// A person must decide.
+    /// The problem needs an administrator's decision.
     #[error("{0}")]
     Refused(String),
     /// The disk failed.
@@ -38,10 +39,10 @@ pub enum FoundingError {
     Engine(#[from] EngineError),
 }
 
-/// How founding ends.
+/// The outcome of a founding for this data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Founded {
-    /// This directory is that store of the cluster, and may run.
+    /// The directory is this store of the cluster, and may run.
     As(StoreId),
     /// This directory holds the cluster's record and must be registered with its PD as a new store.
     Newcomer,
@@ -65,13 +66,13 @@ impl State {
     }
 }
 
-/// The core with its disk. Records are synced under the lock: no two can be taken at once.
+/// The founding core with its durable state. Records are synced under the lock, so that two cannot be accepted at once.
 pub struct Membership {
     address: String,
     state: Mutex<State>,
 }
 
-/// What follows outside the lock.
+/// The action to perform after the lock is released.
 enum Next {
     Wait(String),
     Again,
@@ -80,7 +81,8 @@ enum Next {
 }
 
 impl Membership {
-    /// A directory at its address, with the `--join` list, and what a record would be composed of.
+    /// Creates the membership of a data directory at `address`. `cluster_id` and `user_regions` are used if this node
+    /// composes the founding record.
     pub fn new(identity: Identity, address: String, join: &[String], cluster_id: u64, user_regions: u32) -> Self {
         let me = Founder { address: address.clone(), uuid: identity.uuid.clone() };
         let (held, started) = (identity.record.clone(), identity.store.is_some());
@@ -88,11 +90,11 @@ impl Membership {
         Membership { address, state: Mutex::new(State { founding, identity }) }
     }
 
-    /// The address of this node's gRPC door, as others know it.
+    /// Returns this node's gRPC address, as other nodes know it.
     pub fn address(&self) -> &str {
         &self.address
     }
-    /// Of the data directory.
+    /// Returns the UUID of the data directory.
     pub fn uuid(&self) -> Bytes {
         self.state.lock().identity.uuid.clone()
     }
@@ -104,7 +106,7 @@ impl Membership {
     pub fn store(&self) -> Option<StoreId> {
         self.state.lock().identity.store
     }
-    /// The record this directory holds.
+    /// Returns the founding record that this directory holds.
     pub fn record(&self) -> Option<FoundingRecord> {
         self.state.lock().identity.record.clone()
     }
@@ -112,27 +114,27 @@ impl Membership {
     pub fn cluster(&self) -> Option<ClusterId> {
         self.state.lock().identity.cluster()
     }
-    /// Region 1 and the stores' addresses as PD last told, from before this start.
+    /// Returns region 1 and the stores' addresses as they were last persisted.
     pub fn remembered(&self) -> Result<(Option<Region>, Vec<Store>), EngineError> {
         let state = self.state.lock();
         Ok((state.identity.pd_region()?, state.identity.addresses()?))
     }
-    /// Remembers region 1 over restarts.
+    /// Persists region 1's peers for the next start.
     pub fn remember_pd_region(&self, region: &Region) -> Result<(), EngineError> {
         self.state.lock().identity.set_pd_region(region)
     }
-    /// Remembers where the stores are over restarts.
+    /// Persists the stores' addresses for the next start.
     pub fn remember_addresses(&self, stores: &[Store]) -> Result<(), EngineError> {
         self.state.lock().identity.set_addresses(stores)
     }
 
-    /// Answers another node's question.
+    /// Answers another node's probe.
     pub fn probe(&self, request: &ProbeRequest) -> ProbeResponse {
         let mut state = self.state.lock();
         ProbeResponse { boot_id: state.identity.boot_id, ..state.founding.answer(request) }
     }
 
-    /// Takes a record that another founder hands over; answers after it is synced.
+    /// Accepts a founding record from another founder, and answers after it is synced.
     pub fn accept(&self, request: AcceptRequest) -> AcceptResponse {
         let mut state = self.state.lock();
         let taken = match &request.record {
@@ -151,12 +153,12 @@ impl Membership {
         }
     }
 
-    /// PD gave this directory a store id.
+    /// Persists the store id that PD has assigned to this directory.
     pub fn registered(&self, store: StoreId) -> Result<(), EngineError> {
         self.state.lock().start(store)
     }
 
-    /// Takes part in the founding until this directory knows its place.
+    /// Takes part in the founding until this directory is either a founder's store or known to be a newcomer.
     pub async fn found(&self, rpc: &dyn NodeRpc, clock: &dyn Clock) -> Result<Founded, FoundingError> {
         if let Some(store) = self.store() {
             return Ok(Founded::As(store));
@@ -247,8 +249,8 @@ impl Membership {
         join_all(to.into_iter().map(give)).await;
     }
 
-    /// A running node asks the addresses of `--join` until each has answered once, and hands every round's answers to
-    /// `heard`. Returns the reason why the node must stop, when one of them belongs to another cluster.
+    /// For a running node: probes the addresses of `--join` until all answer, and passes each round's answers to
+    /// `heard`. Returns the reason to stop the node if one of them belongs to another cluster.
     pub async fn look_around(
         &self,
         rpc: &dyn NodeRpc,

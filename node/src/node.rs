@@ -1,4 +1,4 @@
-//! A node, assembled.
+//! Assembles a node from its store, kv service, PD role and background tasks.
 
 use std::{
     collections::BTreeMap,
@@ -50,52 +50,52 @@ use crate::{
     },
 };
 
-/// Pause between attempts to register a new store with a PD that is not there.
+/// The pause between attempts to register a new store while PD is unavailable.
 const REGISTER_RETRY: Duration = Duration::from_secs(1);
 
-/// Between attempts to prove that earlier processes of this store are over.
+/// The pause between attempts to fence off this store's earlier processes.
 const OUTLIVE_RETRY: Duration = Duration::from_millis(500);
 
-/// Senders whose refused frames are remembered for the log; a made-up store id costs memory only up to here.
+/// Maximum number of senders whose refusal is remembered for logging. Bounds the memory that forged store ids can use.
 const REFUSED_SENDERS_AT_MOST: usize = 1_000;
 
-/// How a node behaves.
+/// A node's settings.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
-    /// Of its gRPC door, as other nodes reach it, and as `--join` spells it.
+    /// The node's gRPC address, as other nodes reach it and as it appears in `--join`.
     pub address: String,
-    /// Of its SQL door; empty: none.
+    /// The node's SQL address; empty if it has none.
     pub sql_address: String,
-    /// Of its HTTP door; empty: none.
+    /// The node's HTTP address; empty if it has none.
     pub http_address: String,
-    /// Where it stands (zone, rack, …), for replicas to be spread.
+    /// The node's location labels (zone, rack, …), by which replicas are spread.
     pub labels: BTreeMap<String, String>,
     /// The founders' addresses; a node that is not among them joins the running cluster.
     pub join: Vec<String>,
-    /// User regions of a new cluster, 1 to [`record::MAX_USER_REGIONS`].
+    /// The number of user regions of a new cluster, 1 to [`record::MAX_USER_REGIONS`].
     pub user_regions: u32,
     /// Random; becomes the UUID of an empty data directory.
     pub fresh_uuid: [u8; UUID_LEN],
     /// Random, not 0; becomes the id of a cluster that this node proposes.
     pub fresh_cluster_id: u64,
-    /// The store's behaviour; its store id is filled in.
+    /// The store's settings. Its store id and boot id are filled in at startup.
     pub store: StoreConfig,
-    /// The client's behaviour.
+    /// The settings of the transaction client.
     pub client: kv::ClientConfig,
     /// Bounds of the column blocks and of the row cache.
     pub caches: kv::CacheLimits,
-    /// While this node is PD: how often the replicas of one region are compared. Zero: never.
+    /// The pause between two regions of the background replica check, while this node is PD. Zero disables the check.
     pub verify_every: Duration,
-    /// What PD strives for, when this node is PD; the same on every node.
+    /// PD's scheduling rules, used while this node is PD. They must be the same on every node.
     pub rules: ::pd::Rules,
-    /// An invariant of PD's to break; without effect unless the feature `planted-bugs` is on.
+    /// A bug to plant in PD. Has no effect without the feature `planted-bugs`.
     pub planted: Option<::pd::Planted>,
 }
 
-/// A node's doors to the world.
+/// A node's I/O: engines, network, clock and tasks.
 #[derive(Clone)]
 pub struct Drivers {
-    /// The store's state.
+    /// The state engine of the store.
     pub engine: Arc<dyn Engine>,
     /// The Raft log.
     pub log: Arc<dyn LogEngine>,
@@ -105,13 +105,13 @@ pub struct Drivers {
     pub rpc: Arc<dyn NodeRpc>,
     /// Raft traffic to other nodes.
     pub frames: Arc<dyn FrameSender>,
-    /// Time.
+    /// The node's clock.
     pub clock: Arc<dyn Clock>,
     /// Background tasks of this node.
     pub spawn: Arc<dyn Spawn>,
-    /// The store-side half of scans.
+    /// The SQL layer's implementation of pushed-down scans.
     pub scan: Option<Arc<dyn StoreScan>>,
-    /// The disk under the store.
+    /// Reports the space of the store's disk.
     pub disk: DiskProbe,
     /// The CPU time of the process.
     pub cpu: CpuProbe,
@@ -120,13 +120,13 @@ pub struct Drivers {
 /// Why a node did not start.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum StartError {
-    /// It is in no cluster.
+    /// The node could not join or found a cluster.
     #[error(transparent)]
     Founding(#[from] FoundingError),
-    /// Its data does not open.
+    /// The node's data could not be opened.
     #[error(transparent)]
     Boot(#[from] BootError),
-    /// A person must look; the reason.
+    /// The problem needs an administrator; the text has the reason.
     #[error("{0}")]
     Refused(String),
 }
@@ -138,15 +138,15 @@ pub struct Node {
     membership: Arc<Membership>,
     book: Arc<AddressBook>,
     running: OnceLock<Running>,
-    /// By sender, why its Raft frames were last refused: logged once, not with every reconnection.
+    /// The last reason for refusing each sender's Raft frames, so that it is logged once and not at every reconnection.
     refused: Mutex<BTreeMap<u64, String>>,
-    /// It hands its leaderships over and ends.
+    /// Set when the node starts to transfer its leaderships before it stops.
     stopping: Arc<AtomicBool>,
-    /// Why it must end, once it must.
+    /// Set to the reason once the node must stop.
     end: watch::Sender<Option<String>>,
 }
 
-/// What a node consists of once it is in a cluster.
+/// The parts of a node that exist once it is in a cluster.
 struct Running {
     cluster: ClusterId,
     sender: Sender,
@@ -164,7 +164,7 @@ struct Running {
 }
 
 impl Node {
-    /// Opens the data directory's identity. From now on the node answers who it is; [`Node::start`] does the rest.
+    /// Opens the data directory's identity. The node then answers probes; [`Node::start`] does the rest.
     pub fn open(config: NodeConfig, drivers: Drivers) -> Result<Arc<Node>, StartError> {
         if !(1..=record::MAX_USER_REGIONS).contains(&config.user_regions) || config.fresh_cluster_id == 0 {
             let most = record::MAX_USER_REGIONS;
@@ -193,7 +193,8 @@ impl Node {
         }))
     }
 
-    /// Finds or founds the cluster, and runs. Returns when client and PD can be used (they may have to wait for elections).
+    /// Joins or founds the cluster, and starts the store. Returns when the client and PD can be used, though they may
+    /// still wait for elections.
     pub async fn start(self: &Arc<Self>) -> Result<(), StartError> {
         let founded = self.membership.found(&*self.drivers.rpc, &*self.drivers.clock).await?;
         let no_record = || StartError::Refused("this node holds no founding record".into());
@@ -253,7 +254,7 @@ impl Node {
         }
     }
 
-    /// This store as PD shall know it.
+    /// Returns this store's record for PD.
     fn record(&self, id: u64) -> wire::Store {
         wire::Store {
             id,
@@ -384,7 +385,8 @@ impl Node {
         self.drivers.spawn.spawn(Box::pin(self.clone().look_around()));
     }
 
-    /// Compares `--join` with what the data directory says: nodes may have moved, or it may be another cluster's.
+    /// Probes the addresses of `--join`, to learn of nodes that have moved, and to stop if they belong to another
+    /// cluster.
     async fn look_around(self: Arc<Self>) {
         let heard = |answers: &Answers| {
             for (address, answer) in answers {
@@ -400,7 +402,7 @@ impl Node {
         }
     }
 
-    /// A node of the cluster is at this address now; the founding record and PD may say otherwise for a while.
+    /// Records a node's current address. The founding record and PD may still have an older one.
     fn seen_at(&self, uuid: &[u8], boot_id: u64, address: &str) {
         if self.book.seen_at(uuid, boot_id, address) {
             tracing::info!(address, "a store has moved");
@@ -414,15 +416,14 @@ impl Node {
         self.running.get().expect("the node was started")
     }
 
-    /// Completes when the node must not go on, with the reason (it belongs to another cluster than `--join` says, or its
-    /// store was removed).
+    /// Completes with the reason when the node must stop: `--join` names another cluster, or its store was removed.
     pub async fn must_end(&self) -> String {
         let mut end = self.end.subscribe();
         loop {
             if let Some(reason) = end.borrow_and_update().clone() {
                 return reason;
             }
-            // The sender lives as long as the node.
+            // This cannot fail, because the node owns the sender.
             let _ = end.changed().await;
         }
     }
@@ -430,15 +431,15 @@ impl Node {
     /// Hands the leadership of every region to another store, and waits until that is done, at most `limit`.
     pub async fn drain(&self, limit: Duration) {
         if let Some(running) = self.running.get() {
-            // PD hears of it with the next heartbeat, and gives none back.
+            // The next heartbeat reports this flag, so that PD moves no leadership back here.
             self.stopping.store(true, Ordering::Relaxed);
             drain::hand_over(&running.store, &*self.drivers.clock, limit).await;
         }
     }
 }
 
-/// Proves that whatever this store's earlier processes have sent is over, so that PD need not wait for the end of their gateways' leases.
-/// While a store does not answer there is no proof, and PD waits.
+/// Fences off the requests of this store's earlier processes at all stores, so that PD need not wait for their
+/// gateways' leases to expire. Retries while any store does not answer.
 async fn outlive(client: kv::Client, pd: PdClient, clock: Arc<dyn Clock>) {
     loop {
         match client.outlive().await {
@@ -450,7 +451,8 @@ async fn outlive(client: kv::Client, pd: PdClient, clock: Arc<dyn Clock>) {
     }
 }
 
-/// What the rest of the process uses. All but `cluster` and `store` must be called after [`Node::start`].
+/// Accessors for the rest of the process. `client`, `serve_gateway`, `pd_client`, `store_handle` and `verifier` panic
+/// before [`Node::start`].
 impl Node {
     /// The cluster, once known.
     pub fn cluster(&self) -> Option<ClusterId> {
@@ -460,11 +462,11 @@ impl Node {
     pub fn store(&self) -> Option<StoreId> {
         self.running.get().map(|r| r.sender.store)
     }
-    /// Transactions.
+    /// Returns the transaction client.
     pub fn client(&self) -> kv::Client {
         self.running().client.clone()
     }
-    /// From now on this node serves SQL: other nodes' gateways may ask this one.
+    /// Registers this node's SQL gateway, so that other nodes' gateways can call it.
     pub fn serve_gateway(&self, gateway: Arc<dyn kv::GatewayDoor>) {
         self.running().door.service.serve_gateway(gateway);
     }
@@ -472,7 +474,7 @@ impl Node {
     pub fn public_kv(&self) -> Option<PublicKv> {
         self.running.get().map(|r| r.public_kv.clone())
     }
-    /// Timestamps, ids, routing, catalog leases; what PD knows of the cluster.
+    /// Returns the PD client, for timestamps, ids, routing, catalog leases and the cluster's status.
     pub fn pd_client(&self) -> PdClient {
         self.running().pd.clone()
     }
@@ -484,19 +486,19 @@ impl Node {
     pub fn is_pd(&self) -> bool {
         self.running.get().is_some_and(|r| r.role.is_running())
     }
-    /// Compares the replicas of regions.
+    /// Returns the verifier, which compares the replicas of regions.
     pub fn verifier(&self) -> Arc<Verifier> {
         self.running().verifier.clone()
     }
-    /// What the slow pass over all regions has found, on this node.
+    /// Returns the results of this node's background replica checks, once it runs.
     pub fn verify_counts(&self) -> Option<Arc<VerifyCounts>> {
         self.running.get().map(|r| r.verified.clone())
     }
-    /// How much this node has collected of old versions.
+    /// Returns the counters of this node's garbage collection, once it runs.
     pub fn gc_counts(&self) -> Option<Arc<GcCounts>> {
         self.running.get().map(|r| r.old_versions.counts())
     }
-    /// What became of reads of the past that this node's store was asked for, once this node runs.
+    /// Returns the counters of the store's follower reads, once this node runs.
     pub fn past_reads(&self) -> Option<&kv::PastReads> {
         self.running.get().map(|r| r.door.service.past_reads())
     }
@@ -504,7 +506,7 @@ impl Node {
     pub fn kv_service(&self) -> Option<&kv::Service> {
         self.running.get().map(|r| &r.door.service)
     }
-    /// What PD has done, when this node is PD.
+    /// Returns PD's counters, if this node is PD.
     pub fn pd_counts(&self) -> Option<::pd::Counts> {
         self.running.get().and_then(|r| r.role.counts())
     }
@@ -517,9 +519,9 @@ impl Node {
     }
 }
 
-/// What other nodes call; safe at any time.
+/// The handlers of other nodes' calls. They may also be called before the node has started.
 impl Node {
-    /// Who this node is.
+    /// Answers a probe with this node's identity.
     pub fn probe(&self, request: &ProbeRequest) -> ProbeResponse {
         let answer = self.membership.probe(request);
         if answer.refusal.is_empty() {
@@ -528,12 +530,12 @@ impl Node {
         answer
     }
 
-    /// Takes a founding record.
+    /// Accepts a founding record from another founder.
     pub fn accept(&self, request: AcceptRequest) -> AcceptResponse {
         self.membership.accept(request)
     }
 
-    /// Answers as PD, if it is.
+    /// Answers a PD request, or refuses it if this node is not PD.
     pub async fn pd(&self, request: PdRequest) -> PdResponse {
         let refuse = |error| PdResponse { error: Some(error), ..PdResponse::default() };
         let Some(running) = self.running.get() else {
@@ -546,7 +548,7 @@ impl Node {
         running.role.call(request).await
     }
 
-    /// Takes a report as PD, if it is.
+    /// Handles a store's heartbeat, or refuses it if this node is not PD.
     pub async fn heartbeat(&self, request: HeartbeatRequest) -> HeartbeatResponse {
         match self.running.get() {
             Some(running) => running.role.heartbeat(request).await,
@@ -565,7 +567,7 @@ impl Node {
         }
     }
 
-    /// Marks a region that this store leads, or tells what its replica has to say to a mark.
+    /// Proposes a verification mark in a region that this store leads, or returns its replica's hash at a mark.
     pub async fn verify(&self, request: VerifyRequest) -> VerifyResponse {
         let refuse = |refusal: String| VerifyResponse { refusal, hash: None };
         match self.running.get() {
@@ -577,7 +579,8 @@ impl Node {
         }
     }
 
-    /// Takes Raft traffic. `Err`: it is not for this store, and why; the stream should end.
+    /// Delivers a frame of Raft messages to the store. Fails with the reason if it is not for this store; the stream
+    /// should then end.
     pub fn raft(&self, frame: RaftFrame) -> Result<(), String> {
         let Some(running) = self.running.get() else { return Err("this node is not in a cluster yet".into()) };
         if let Some(reason) = frames::refusal(&running.sender, &self.book, &frame) {
@@ -589,12 +592,12 @@ impl Node {
             }
             return Err(reason);
         }
-        // Past the inbox's bound it is dropped: Raft repeats itself.
+        // A full inbox drops the frame, which is harmless because Raft retransmits.
         let _ = running.store.deliver(frame);
         Ok(())
     }
 
-    /// Begins to take a snapshot from another store. `Err`: it is not taken, and why.
+    /// Starts to receive a snapshot from another store. Fails with the reason if it is refused.
     pub fn receive_snapshot(&self, head: SnapshotHead) -> Result<Receiving, String> {
         let Some(running) = self.running.get() else { return Err("this node is not in a cluster yet".into()) };
         if let Some(reason) = frames::refusal(&running.sender, &self.book, &head) {

@@ -1,4 +1,4 @@
-//! The public KV service of a node: namespaces by name, each by its mode.
+//! The public KV service of a node: finds a namespace by name, and dispatches each operation by its mode.
 
 use std::sync::Arc;
 
@@ -10,17 +10,17 @@ use kv::{
 
 use crate::eventual::Eventual;
 
-/// What clients of the public KV service may do. Cheap to clone.
+/// The operations of the public KV service. Cheap to clone.
 #[derive(Clone)]
 pub struct PublicKv {
-    /// Names, and strong namespaces.
+    /// The namespace registry, and the operations of strong namespaces.
     pub spaces: Spaces,
-    /// Eventual ones.
+    /// The operations of eventual namespaces.
     pub eventual: Arc<Eventual>,
 }
 
 impl PublicKv {
-    /// Makes a namespace; one of that name and mode is fine.
+    /// Creates a namespace. Also succeeds if it already exists in the same mode.
     pub async fn create(&self, name: &str, mode: Mode) -> Result<Namespace, SpaceError> {
         self.spaces.create(name, mode).await
     }
@@ -30,7 +30,7 @@ impl PublicKv {
         self.spaces.list().await
     }
 
-    /// The values of keys, in the order asked. Strong: of one instant.
+    /// Returns the values of the keys, in the requested order. A strong namespace reads them at one instant.
     pub async fn get(&self, name: &str, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, SpaceError> {
         let namespace = self.spaces.find(name).await?;
         match namespace.mode {
@@ -39,7 +39,8 @@ impl PublicKv {
         }
     }
 
-    /// Makes changes. Strong: all or none at one instant, on a quorum. Eventual: accepted on this node.
+    /// Applies `changes`. A strong namespace commits them atomically on a quorum; an eventual one queues them on this
+    /// node.
     pub async fn write(&self, name: &str, changes: &[Change]) -> Result<(), SpaceError> {
         let namespace = self.spaces.find(name).await?;
         match namespace.mode {
@@ -48,7 +49,7 @@ impl PublicKv {
         }
     }
 
-    /// Sets a key if it has the expected value; otherwise its value comes back. Strong namespaces only.
+    /// Sets a key if it has the expected value; otherwise returns its actual value. Strong namespaces only.
     pub async fn compare_and_swap(
         &self,
         name: &str,

@@ -1,4 +1,5 @@
-//! The doors of a node to other nodes. `server` brings them over gRPC, the simulator over its network.
+//! The traits through which a node calls other nodes. `server` implements them over gRPC, and the simulator over its
+//! network.
 
 use async_trait::async_trait;
 use proto::wire::{
@@ -7,40 +8,41 @@ use proto::wire::{
 };
 use raftstore::snapshot::Outgoing;
 
-/// The call did not bring an answer.
+/// The failure of a call that got no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// It was never sent.
+    /// The request was never sent.
     #[error("unreachable: {0}")]
     Unreachable(String),
-    /// It was sent and the answer is lost: it may have been carried out.
+    /// The request was sent but the response was lost. It may have been executed.
     #[error("no answer: {0}")]
     Lost(String),
 }
 
-/// Calls to another node, by the address of its gRPC door. The callee's side is the method of the same name of
-/// [`crate::Node`]. Every call ends: a driver gives up at the latest when the request's deadline has passed, or its own limit.
+/// Calls another node at its gRPC address. Each method is handled by the method of the same name of [`crate::Node`].
+/// Every call ends: an implementation gives up by the request's deadline, or by its own timeout.
 #[async_trait]
 pub trait NodeRpc: Send + Sync + 'static {
-    /// Asks a node who it is.
+    /// Asks a node for its identity.
     async fn probe(&self, address: &str, request: ProbeRequest) -> Result<ProbeResponse, CallError>;
-    /// Hands a founding record over.
+    /// Sends a founding record to a node.
     async fn accept(&self, address: &str, request: AcceptRequest) -> Result<AcceptResponse, CallError>;
-    /// Asks a node as PD.
+    /// Sends a PD request to a node.
     async fn pd(&self, address: &str, request: PdRequest) -> Result<PdResponse, CallError>;
-    /// Reports to a node as PD. Calls to one address keep their order; a driver may use one stream for all.
+    /// Sends a heartbeat to PD's node. Calls to one address keep their order; an implementation may use one stream for
+    /// all.
     async fn heartbeat(&self, address: &str, request: HeartbeatRequest) -> Result<HeartbeatResponse, CallError>;
     /// Calls a node's kv service.
     async fn kv(&self, address: &str, request: KvRequest) -> Result<KvResponse, CallError>;
-    /// Has a node mark a region, or asks what its replica has to say to a mark.
+    /// Asks a node to propose a verification mark in a region, or for its replica's hash at a mark.
     async fn verify(&self, address: &str, request: VerifyRequest) -> Result<VerifyResponse, CallError>;
 }
 
 /// Sends Raft traffic. Lossy: it drops rather than waits, and never blocks.
 pub trait FrameSender: Send + Sync + 'static {
-    /// Sends a frame to the node at `address`, behind those sent to it before.
+    /// Sends a frame to the node at `address`, after the frames sent to it before.
     fn send(&self, address: &str, frame: RaftFrame);
-    /// Carries a snapshot to the node at `address`, on a stream of its own: head and blocks go to
-    /// [`crate::Node::receive_snapshot`] there, and what came of it into [`Outgoing::finish`].
+    /// Sends a snapshot to the node at `address`, on a separate stream. The head and blocks go to that node's
+    /// [`crate::Node::receive_snapshot`], and the result to [`Outgoing::finish`].
     fn send_snapshot(&self, address: &str, head: SnapshotHead, snapshot: Outgoing);
 }

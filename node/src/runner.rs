@@ -1,4 +1,4 @@
-//! Who runs the store core: threads in production, events in the simulator.
+//! Runs the store core: on threads in production, and on events in the simulator.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,35 +12,35 @@ use raftstore::{
 
 use crate::DiskSpace;
 
-/// Tells how much room the disk under the store has.
+/// Returns the size and free space of the store's disk.
 pub type DiskProbe = Arc<dyn Fn() -> DiskSpace + Send + Sync>;
 
-/// Tells the CPU time of this process so far, divided by the cores that it may use.
+/// Returns the CPU time of this process so far, divided by the number of cores that it may use.
 pub type CpuProbe = Arc<dyn Fn() -> Duration + Send + Sync>;
 
-/// Takes the core once its records are on disk, and turns it until the node ends.
+/// Takes over the store core once its records are on disk, and runs it until the node stops.
 pub trait StoreRunner: Send + Sync + 'static {
-    /// Starts to run the core. The reason, when it can't.
+    /// Starts to run the core. Fails with the reason if it cannot.
     fn run(&self, core: StoreCore, handle: StoreHandle, transport: Arc<dyn Transport>) -> Result<(), String>;
 }
 
 /// Runs a store on `raftstore`'s threads.
 pub struct StoreThreads {
-    /// The state.
+    /// The state engine.
     pub engine: Arc<dyn Engine>,
     /// The Raft log.
     pub log: Arc<dyn LogEngine>,
-    /// Time.
+    /// The node's clock.
     pub clock: Arc<dyn kv::Clock>,
-    /// The disk under the store.
+    /// Reports the space of the store's disk.
     pub disk: DiskProbe,
-    /// Called when the store can't go on; the process must end.
+    /// Called with the reason when the store has failed. The process must then exit.
     pub failed: Arc<dyn Fn(String) + Send + Sync>,
     running: Mutex<Option<RunningStore>>,
 }
 
 impl StoreThreads {
-    /// Threads that are not started yet.
+    /// Creates the runner without starting its threads.
     pub fn new(
         engine: Arc<dyn Engine>,
         log: Arc<dyn LogEngine>,
@@ -51,9 +51,9 @@ impl StoreThreads {
         StoreThreads { engine, log, clock, disk, failed, running: Mutex::new(None) }
     }
 
-    /// Stops the threads; whoever waits for the store learns that outcomes are unknown.
+    /// Stops the threads. Callers that wait for the store are told that their outcomes are unknown.
     pub fn stop(&self) {
-        // Taken out first: joining threads under the lock would hold up a second caller.
+        // Take the store out first: joining its threads under the lock would block a second caller.
         let running = self.running.lock().take();
         drop(running);
     }

@@ -1,7 +1,7 @@
-//! Where a region is cut. PURE.
+//! Chooses the keys at which a region is split. PURE.
 //!
-//! By size: `measure::Outliner` hands keys with their bytes to an [`Outline`], which cuts into parts of like size. A
-//! border of a table or index is preferred when it is nearly as good:
+//! By size: `measure::Outliner` passes keys with their bytes to an [`Outline`], which divides them into parts of
+//! similar size. The boundary of a table or index is preferred if it is nearly as good:
 //!
 //! ```text
 //!   bytes     0 ──────────── P ──────────── 2P ──────────── 3P
@@ -9,34 +9,35 @@
 //!   cuts                           t6 (within P/4)   the key at 2P …
 //! ```
 //!
-//! By load: near the median of sampled keys, if the keys on both sides are nearly as many, of those sampled earlier and of those
-//! sampled later: where rows are appended the middle of today has everything behind it tomorrow. A key that many commits span
-//! is no border, because each of them would need two regions.
+//! By load: near the median of the sampled keys, provided it divides both the older and the newer samples about evenly.
+//! That excludes append workloads, where all future load lands after today's median. A key that many commits span is
+//! not chosen, because each of them would then need two regions.
 
 use bytes::Bytes;
 use proto::{KeyRange, keyspace};
 
-/// How far from where it should be a border may lie, in parts of a part.
+/// A table or index boundary is used if it is within one part's size divided by this from the ideal cut.
 const BORDER_TOLERANCE: u64 = 4;
-/// A span of an outline ends at this part of the bytes so far.
+/// A span of an outline ends once it has the bytes so far divided by this.
 const SPAN_PART: u64 = 1024;
-/// Fewer samples than this say nothing.
+/// The minimum number of samples for a split by load.
 const SAMPLES_MIN: usize = 16;
-/// What part of the samples may be on the wrong side of the middle of either half of them.
+/// A split key may be off the median of the older or the newer samples by the number of all samples divided by this.
 const UNEVEN_PART: usize = 6;
-/// At most this part of the sampled commits may span a border.
+/// At most one in this many sampled commits may span a split key.
 const SPANNING_PART: usize = 3;
 
 /// A request that was sampled.
 #[derive(Clone, Debug)]
 pub struct Sample {
-    /// Its first key.
+    /// The request's first key.
     pub first: Bytes,
-    /// Its last key, if it is a prewrite.
+    /// The request's last key, if it is a prewrite.
     pub last: Option<Bytes>,
 }
 
-/// Where a region's bytes lie. The outline grows with the logarithm of the bytes, and with the number of tables and indexes.
+/// The distribution of a region's bytes over its keys. It grows with the logarithm of the bytes, and with the number of
+/// tables and indexes.
 #[derive(Debug, Default)]
 pub struct Outline {
     /// The first key and the bytes of each span of records. A span lies within one index.
@@ -45,7 +46,7 @@ pub struct Outline {
 }
 
 impl Outline {
-    /// The next record in key order, or the first key and the bytes of several.
+    /// Adds the next record in key order, or the first key and total bytes of several records.
     pub fn push(&mut self, key: &[u8], bytes: u64) {
         let index_of = |key: &[u8]| keyspace::split_prefix(key).map(|(space, table, index, _)| (space, table, index));
         match self.spans.last_mut() {
@@ -55,7 +56,7 @@ impl Outline {
         self.total += bytes;
     }
 
-    /// Fewer than `parts` keys, in order, inside `range`.
+    /// Returns up to `parts - 1` ascending split keys inside `range`.
     pub fn cuts(&self, range: KeyRange, parts: usize) -> Vec<Bytes> {
         let mut cutter = Cutter::new(range, self.total, parts);
         self.spans.iter().all(|(key, bytes)| cutter.push(key, *bytes));
@@ -71,25 +72,25 @@ pub fn between(first: &[u8], last: &[u8]) -> Option<Bytes> {
     Some([&last[..at], &[byte][..]].concat().into())
 }
 
-/// Cuts a region into parts of like size.
+/// Divides a region into parts of similar size.
 #[derive(Debug)]
 struct Cutter {
     range: KeyRange,
     /// Bytes of a part.
     part: u64,
-    /// At most so many cuts.
+    /// Maximum number of cuts.
     most: usize,
     seen: u64,
     cuts: Vec<Bytes>,
-    /// Where the next cut should be, and the best border near it: (distance, key).
+    /// The best table or index boundary near the next ideal cut so far, as (distance, key).
     border: Option<(u64, Bytes)>,
-    /// The first key at or behind where the cut should be.
+    /// The first key at or after the next ideal cut.
     at: Option<Bytes>,
     last: Option<Bytes>,
 }
 
 impl Cutter {
-    /// For a region of about `total` bytes into `parts` parts.
+    /// Creates a cutter that divides about `total` bytes into `parts` parts.
     fn new(range: KeyRange, total: u64, parts: usize) -> Self {
         let part = (total / parts.max(1) as u64).max(1);
         Cutter { range, part, most: parts.saturating_sub(1), seen: 0, cuts: vec![], border: None, at: None, last: None }
@@ -99,7 +100,7 @@ impl Cutter {
         self.part * (self.cuts.len() as u64 + 1)
     }
 
-    /// The next record in key order. False: no more are needed.
+    /// Adds the next record in key order. Returns false once no more are needed.
     fn push(&mut self, key: &[u8], bytes: u64) -> bool {
         if self.cuts.len() >= self.most {
             return false;
@@ -143,7 +144,7 @@ impl Cutter {
         }
     }
 
-    /// The border of a table or index that lies between the last key and this one, if one does.
+    /// Returns the table or index boundary between the previous key and `key`, if there is one.
     fn border_before(&self, key: &[u8]) -> Option<Bytes> {
         let (space, table, index, _) = keyspace::split_prefix(key)?;
         let before = self.last.as_deref().and_then(keyspace::split_prefix);
@@ -157,7 +158,8 @@ impl Cutter {
     }
 }
 
-/// Where sampled load (oldest first) divides in two; `None`: it does not, or there are too few samples.
+/// Returns the key that divides the sampled load (oldest first) in two, or `None` if no key does or there are too few
+/// samples.
 pub fn by_load(range: &KeyRange, samples: &[Sample]) -> Option<Bytes> {
     let border = middle(range, samples.iter().map(|sample| sample.first.clone()).collect())?;
     let commits = Vec::from_iter(samples.iter().filter_map(|sample| Some((&sample.first, sample.last.as_ref()?))));
@@ -176,14 +178,14 @@ fn middle(range: &KeyRange, mut samples: Vec<Bytes>) -> Option<Bytes> {
         half.sort_unstable();
         &*half
     });
-    // How far a key is from the middle of either time; each distinct key is a candidate.
+    // A key's larger distance from the medians of the older and the newer samples. Each sampled key is a candidate.
     let uneven = |key: &Bytes| {
         let of = |half: &Vec<Bytes>| half.partition_point(|k| k < key).abs_diff(half.len() / 2);
         times.map(of).into_iter().max()
     };
     let keys = times.into_iter().flatten().filter(|key| **key > range.start);
     let best = keys.min_by_key(|key| (uneven(key), *key))?;
-    // A third of a half is tolerated: one key alone that takes most of the load can't be divided, nor can one that wanders.
+    // Tolerate a third of either half. A single hot key cannot be divided, and neither can a moving hot spot.
     uneven(best).is_some_and(|uneven| uneven * UNEVEN_PART <= count).then(|| best.clone())
 }
 

@@ -1,7 +1,7 @@
-//! Carries out what PD wants done with regions that this store leads.
+//! Runs the steps of PD's operators on the regions that this store leads.
 //!
-//! A step runs beside the others, at most one a region. How it ends PD sees in the region; why it did not, in the next
-//! heartbeat. PD repeats a step until the region shows it, so a step that runs already is simply not begun again.
+//! Steps run concurrently, at most one for each region. PD sees a success in the region's status, and a failure in the
+//! next heartbeat. PD repeats a step until the region shows its result, so a step that is already running is ignored.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -23,11 +23,11 @@ use tokio::sync::watch;
 
 use crate::{load::LoadMeter, measure::Outliner, split_keys, warm_up::WarmUp};
 
-/// Failures that wait for a heartbeat. What is lost beyond, PD learns from its own deadline.
+/// Maximum number of failures queued for the next heartbeat. PD learns of dropped ones through its own deadline.
 const FAILURES_MAX: usize = 1_000;
-/// Steps under way. PD's own limits are far below.
+/// Maximum number of running steps. PD's own limits are far lower.
 const STEPS_MAX: usize = 1_000;
-/// Between two steps of an [`Outliner`].
+/// The pause between two steps of an [`Outliner`].
 const OUTLINE_PAUSE: Duration = Duration::from_millis(1);
 
 /// A step that did not succeed.
@@ -46,7 +46,7 @@ fn refused(reason: impl Into<String>) -> Failed {
     Failed { reason: reason.into(), again: false }
 }
 
-/// Runs steps.
+/// Runs operator steps on this node's store.
 pub struct Steps {
     store: StoreHandle,
     service: kv::Service,
@@ -55,15 +55,15 @@ pub struct Steps {
     load: Arc<LoadMeter>,
     clock: Arc<dyn Clock>,
     spawn: Arc<dyn Spawn>,
-    /// By region, which step of which operator runs.
+    /// The operator id and step index that is running in each region.
     running: Mutex<BTreeMap<RegionId, (u64, u32)>>,
     failures: Mutex<Vec<StepFailure>>,
-    /// Counts ends of steps: a heartbeat is due.
+    /// Counts ended steps, to trigger a heartbeat.
     ended: watch::Sender<u64>,
 }
 
 impl Steps {
-    /// Over this node's store.
+    /// Creates the step runner of this node's store.
     pub fn new(
         (store, service, client): (StoreHandle, kv::Service, kv::Client),
         engine: Arc<dyn Engine>,
@@ -82,12 +82,12 @@ impl Steps {
         self.ended.subscribe()
     }
 
-    /// Why steps failed since the last call.
+    /// Takes the failures of steps since the last call.
     pub fn failures(&self) -> Vec<StepFailure> {
         std::mem::take(&mut *self.failures.lock())
     }
 
-    /// Begins what does not run yet.
+    /// Starts each of `steps` whose region has no running step.
     pub fn begin(self: &Arc<Self>, steps: Vec<RegionStep>) {
         for step in steps {
             let (region, name) = (RegionId(step.region_id), (step.operator_id, step.index));

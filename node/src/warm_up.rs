@@ -1,8 +1,8 @@
-//! Column blocks go ahead of a leadership transfer: the old leader has the new one build the blocks that it has itself.
+//! Warms up a leadership transfer: the old leader makes the new one build the column blocks that it has itself.
 //!
-//! Otherwise each transfer by PD would make the next scan of the region as slow as a first one.
-//! The leader passes over a transfer while its warm-up runs, and PD repeats the step. So a cancelled operator moves no leadership.
-//! A transfer that can't wait is followed by its warm-up.
+//! Otherwise each transfer by PD would make the next scan of the region as slow as a first one. The leader skips a
+//! transfer step while its warm-up runs, and PD repeats the step, so a cancelled operator moves no leadership. An
+//! urgent transfer happens first, and is warmed up afterwards.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -11,9 +11,9 @@ use parking_lot::Mutex;
 use proto::{Region, StoreId};
 use raftstore::Instant;
 
-/// A transfer waits so long at most. The eviction of a leader waits for its operator.
+/// The longest delay of a transfer for its warm-up. An eviction of the leader has to wait for this operator.
 const WAIT_AT_MOST: Duration = Duration::from_secs(5);
-/// PD has ended an operator of this age.
+/// The age at which a warm-up's entry is dropped. PD has ended its operator by then.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(30);
 
 /// One node's warm-ups. Each is a background job.
@@ -22,12 +22,12 @@ pub struct WarmUp {
     client: Client,
     clock: Arc<dyn Clock>,
     spawn: Arc<dyn Spawn>,
-    /// By operator: when its warm-up began, and whether that has ended.
+    /// For each operator: when its warm-up began, and whether it has ended.
     ahead: Mutex<BTreeMap<u64, (Instant, bool)>>,
 }
 
 impl WarmUp {
-    /// For the blocks of `service`.
+    /// Creates the warm-ups for the column blocks of `service`.
     pub fn new(service: Service, client: Client, clock: Arc<dyn Clock>, spawn: Arc<dyn Spawn>) -> Arc<Self> {
         Arc::new(WarmUp { service, client, clock, spawn, ahead: Mutex::default() })
     }
@@ -48,7 +48,7 @@ impl WarmUp {
         true
     }
 
-    /// Has the replica on `store` build its missing blocks in the background, as far as its memory is free.
+    /// Makes the replica on `store` build its missing blocks in the background, as far as it has free memory.
     pub fn begin(self: &Arc<Self>, operator: u64, region: &Arc<Region>, store: StoreId) {
         if self.service.blocks_in(&region.range).is_empty() {
             return;

@@ -1,7 +1,7 @@
-//! What PD's records must become when region 1 goes on with a replica that may lack the last of them (unsafe recovery).
+//! Adjusts PD's records for unsafe recovery, where region 1 continues from a replica that may lack the latest writes.
 //!
-//! What the lost stores had handed out and this replica does not know of must never be handed out again: ids and
-//! timestamps are moved ahead. The lost stores are removed for good: should one come back, it is refused.
+//! Ids and timestamps that the lost stores handed out must never be reused, so both counters are moved ahead. The lost
+//! stores are marked as removed, so that they are refused if they come back.
 
 use std::collections::BTreeMap;
 
@@ -15,12 +15,12 @@ use proto::{
 
 use crate::{MetaError, MetaWrite, ids::Sequence, keys, tso::WINDOW_MS};
 
-/// Ids left out: far more than are drawn between two entries that a replica may lack, and 2,000 recoveries' worth of
-/// table ids (u32).
+/// The number of ids that a recovery skips. It is far more than a replica can have missed, and still leaves enough
+/// table ids (u32) for 2,000 recoveries.
 pub const IDS_SKIPPED: u64 = 1 << 20;
 
-/// What has to be written. `durable`: PD's records as the replica has them; `largest_id`: of any store, region or peer that
-/// was seen anywhere; `wall_ms`: now, Unix milliseconds.
+/// Returns the writes that adjust PD's records. `durable` holds the records as the surviving replica has them,
+/// `largest_id` is the largest store, region or peer id seen anywhere, and `wall_ms` is the Unix time in milliseconds.
 pub fn writes(
     durable: &BTreeMap<Bytes, Bytes>,
     lost: &[StoreId],
@@ -34,7 +34,7 @@ pub fn writes(
     let (callers, cluster) = (keys::next_id(Sequence::Callers), keys::next_id(Sequence::Cluster));
     let next_caller = number(&callers)?.max(FIRST_USER_TABLE.into()).saturating_add(IDS_SKIPPED);
     let next_cluster = number(&cluster)?.max(largest_id).saturating_add(IDS_SKIPPED);
-    // The lost PD followed a wall clock, a window ahead at most.
+    // The lost PD's timestamps were at most one window ahead of the wall clock.
     let bound = number(&keys::window())?.max(wall_ms).saturating_add(WINDOW_MS);
     let mut writes = vec![
         (callers, Some(keys::encode_u64(next_caller))),

@@ -1,4 +1,4 @@
-//! Gateways' leases on catalog versions: when is a DDL done?
+//! Gateways' leases on catalog versions, which determine when a DDL statement is complete.
 //!
 //! A gateway may use the catalog version it acknowledged until its lease ends; its commits carry the lease's
 //! end as a fence. A published version is *settled* when no transaction can commit under an older one:
@@ -9,10 +9,11 @@
 //!                  leases of an older PD, all end before i        wait for PD's time to pass i
 //! ```
 //!
-//! A lease is extended only for a gateway that works with the published version, so the wait is bounded by
-//! [`LEASE_MS`] however long a gateway hangs on to an old one. A new PD does not know its predecessor's
-//! leases, but it knows that none of them can end after the predecessor's timestamp bound + [`LEASE_MS`].
-//! All times here are PD timestamps: no clock of a gateway plays a part. A lease ends earlier when it is certain that its gateway is gone.
+//! A lease is extended only for a gateway that has acknowledged the published version, so the wait is bounded by
+//! [`LEASE_MS`] even if a gateway keeps an old version. A new PD does not know its predecessor's leases, but none of
+//! them can end after the predecessor's timestamp bound + [`LEASE_MS`].
+//!
+//! All times here are PD timestamps; gateway clocks play no part. A lease ends early if its gateway is proven gone.
 
 use std::collections::BTreeMap;
 
@@ -21,39 +22,39 @@ use proto::Timestamp;
 /// How long a lease runs. Long enough for a renewal to survive a fail-over of PD (≤ 3 s), short enough
 /// that a DDL does not wait long for a dead gateway.
 pub const LEASE_MS: u64 = 8_000;
-/// Gateways with a live lease. Past it a new one is refused: far above any cluster, it bounds a bad client.
+/// The maximum number of gateways with a live lease. It is far above any real cluster and bounds a faulty client.
 pub const MAX_GATEWAYS: usize = 4_096;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Lease {
     acknowledged: u64,
-    /// Commits stay below it.
+    /// The gateway's commit timestamps must be below this.
     expires_at: Timestamp,
 }
 
-/// What a gateway is told.
+/// PD's reply to a lease request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Grant {
-    /// The version to work with.
+    /// The catalog version that the gateway should use.
     pub published: u64,
     /// The lease's end; `ZERO` when there is none (acknowledge the published version first).
     pub expires_at: Timestamp,
-    /// PD did not know before that the gateway works with this version: who publishes may be done now.
+    /// Whether this acknowledgement is new to PD. If so, a DDL statement that waits for the gateway may be complete.
     pub news: bool,
 }
 
-/// The core.
+/// The catalog leases of all gateways, and the published catalog version.
 #[derive(Clone, Debug, Default)]
 pub struct CatalogLeases {
     published: u64,
-    /// Every lease of an older PD ends at or below it.
+    /// Every lease granted by an earlier PD ends at or before this timestamp.
     inherited_until: Timestamp,
-    /// By gateway id.
+    /// The leases granted by this PD, by gateway id.
     leases: BTreeMap<u64, Lease>,
 }
 
 impl CatalogLeases {
-    /// A new PD's leases. `durable_bound_ms`: the timestamp bound it found, 0 in a new cluster.
+    /// Creates the state of a new PD. `durable_bound_ms` is the persisted timestamp bound, or 0 in a new cluster.
     pub fn restore(published: u64, durable_bound_ms: u64) -> Self {
         let inherited_until = match durable_bound_ms {
             0 => Timestamp::ZERO,
@@ -67,15 +68,16 @@ impl CatalogLeases {
         self.published
     }
 
-    /// There was a PD before this one.
+    /// Returns whether leases granted by an earlier PD have to be taken into account.
     pub fn is_inherited(&self) -> bool {
         self.inherited_until > Timestamp::ZERO
     }
 
-    /// A gateway acknowledges a version at PD's time `at` and asks for its lease. `None`: too many gateways.
+    /// Records a gateway's acknowledged version at PD's time `at`, and renews its lease if that version is current.
+    /// Returns `None` if too many gateways hold a lease.
     pub fn renew(&mut self, gateway: u64, acknowledged: u64, at: Timestamp) -> Option<Grant> {
         let held = self.leases.get(&gateway).copied().filter(|l| l.expires_at > at);
-        // Versions are acknowledged in order; a late message must not take one back.
+        // A delayed request must not lower the acknowledged version.
         let acknowledged = held.map_or(acknowledged, |l| l.acknowledged.max(acknowledged));
         let current = acknowledged >= self.published && acknowledged > 0;
         let expires_at = match held {
@@ -97,17 +99,17 @@ impl CatalogLeases {
         Some(Grant { published: self.published, expires_at, news })
     }
 
-    /// These gateways are gone, and nothing that they have sent can be committed any more ([`crate::gateways`]).
+    /// Ends the leases of gateways that are gone and whose requests can no longer commit ([`crate::gateways`]).
     pub fn end(&mut self, gateways: &[u64]) {
         self.leases.retain(|gateway, _| !gateways.contains(gateway));
     }
 
-    /// Every gateway that had a lease of an older PD is gone like that, or has one of this PD.
+    /// Stops waiting for an earlier PD's leases, once each of their holders is gone or has a lease from this PD.
     pub fn end_inherited(&mut self) {
         self.inherited_until = Timestamp::ZERO;
     }
 
-    /// A version is committed. Versions only grow.
+    /// Publishes a committed catalog version. The published version never decreases.
     pub fn publish(&mut self, version: u64) {
         self.published = self.published.max(version);
     }
@@ -117,8 +119,9 @@ impl CatalogLeases {
         self.leases.iter().filter(move |(_, lease)| lease.acknowledged >= version).map(|(gateway, _)| *gateway)
     }
 
-    /// Who may still work with something older than `version` at PD's time `at`: gateways, and 0 for the
-    /// leases of an older PD. Empty: settled. `at` must have been handed out, so that every later timestamp is above it.
+    /// Returns the gateways that may still use a version older than `version` at PD's time `at`; id 0 represents the
+    /// leases of an earlier PD. If the result is empty, the version is settled. `at` must be an issued timestamp, so
+    /// that every later one is above it.
     pub fn waiting_for(&self, version: u64, at: Timestamp) -> Vec<u64> {
         let inherited = (self.inherited_until > at).then_some(0);
         let behind = |(&gateway, lease): (&u64, &Lease)| {
@@ -127,7 +130,7 @@ impl CatalogLeases {
         inherited.into_iter().chain(self.leases.iter().filter_map(behind)).collect()
     }
 
-    /// The first PD time at which something that `version` waits for ends by itself.
+    /// Returns the earliest expiry after `at` among the leases that `version` waits for.
     pub fn next_end(&self, version: u64, at: Timestamp) -> Option<Timestamp> {
         let behind = self.leases.values().filter(|l| l.acknowledged < version).map(|l| l.expires_at);
         behind.chain([self.inherited_until]).filter(|&end| end > at).min()
@@ -140,16 +143,17 @@ mod tests {
 
     use super::*;
 
-    /// What may happen, one after the other.
+    /// One event of a random schedule.
     #[derive(Clone, Debug)]
     enum Step {
-        /// A gateway acknowledges this many versions less than the published one, and asks for its lease.
+        /// A gateway (first field) renews its lease while lagging some versions (second field) behind the published
+        /// one.
         Renew(u64, u64),
         /// A DDL publishes the next version.
         Publish,
-        /// Time passes, ms.
+        /// This many milliseconds pass.
         Pass(u64),
-        /// PD is lost. Its successor knows what is durable, and that all timestamps so far lie below a bound.
+        /// PD fails over. Its successor knows only the published version and a bound above all issued timestamps.
         NewPd,
     }
 
@@ -163,12 +167,12 @@ mod tests {
     }
 
     proptest! {
-        /// Once a version is settled, no gateway holds a lease (from whichever PD) with an older one.
+        /// Once a version is settled, no gateway holds a lease on an older version, from any PD.
         #[test]
         fn settled_means_that_nobody_commits_under_an_older_version(steps in prop::collection::vec(step(), 1..120)) {
             let (mut now, mut published) = (1_000_u64, 1_u64);
             let mut pd = CatalogLeases::restore(1, 0);
-            // What each gateway was ever granted: (version it works with, end).
+            // Every lease ever granted: (gateway, version, expiry).
             let mut granted = Vec::new();
             for step in steps {
                 let at = Timestamp::new(now, 1);
@@ -178,7 +182,7 @@ mod tests {
                         let grant = pd.renew(gateway, version, at).expect("few gateways");
                         prop_assert_eq!(grant.published, published);
                         if grant.expires_at > at {
-                            // It may have acknowledged more before; this is what it may at most be behind.
+                            // The gateway may have acknowledged a newer version earlier, so `version` is a lower bound.
                             granted.push((gateway, version, grant.expires_at));
                         }
                     }

@@ -1,4 +1,4 @@
-//! The picture of the cluster: which stores there are, which regions, who leads them.
+//! PD's view of the cluster: the stores, the regions, and their leaders.
 //!
 //! Stores are durable; regions are only what leaders reported (and, until they do, what the founding record
 //! says), kept as a map without overlaps:
@@ -9,8 +9,8 @@
 //!   and is itself ignored when one that overlaps it is as new or newer
 //! ```
 //!
-//! Stale is: an older epoch; the same epoch in an older term. So reports may come late, twice and in any
-//! order, and from a leader that does not know yet that it was deposed.
+//! A report is stale if it has an older epoch, or the same epoch and an older term. Reports may therefore arrive late,
+//! twice, in any order, or from a leader that does not yet know that it was deposed.
 
 mod region_view;
 
@@ -26,23 +26,23 @@ pub use region_view::{CAUGHT_UP_ENTRIES, Load, Progress, RegionView};
 
 use crate::{Now, placement_rules::PlacementRules, rules::DOWN_AFTER_MS, tso::ClockWitness};
 
-/// Silent for longer than this: disconnected. Several heartbeats (1 s) may get lost before.
+/// A store that is silent for longer is disconnected. This tolerates the loss of several heartbeats (one a second).
 pub const DISCONNECTED_AFTER_MS: u64 = 5_000;
-/// A new PD that has heard of a majority of the stores waits so long for the others before it plans anything.
+/// How long a new PD that has heard from a majority of the stores waits for the others before it plans anything.
 pub const SETTLE_MS: u64 = 2 * DISCONNECTED_AFTER_MS;
-/// A store whose disk is as slow as this is not trusted with leaderships.
+/// The slow score from which a store counts as slow and is not given leaders.
 const SLOW_FROM: u32 = 50;
-/// A slow store is trusted again below this score. With one border, a score near it would move leaderships to and fro.
+/// A slow store counts as healthy again below this score. The hysteresis keeps leaders from moving back and forth.
 const WELL_BELOW: u32 = 35;
-/// Regions of one answer.
+/// The maximum number of regions in one response.
 pub const MAX_SCAN: usize = 10_000;
 
-/// What a store's last heartbeat told.
+/// The contents of a store's last heartbeat.
 #[derive(Clone, Debug, PartialEq)]
 struct Report {
-    /// When it came, PD's monotonic clock.
+    /// The arrival time, on PD's monotonic clock.
     at_ms: u64,
-    /// The store's wall clock then.
+    /// The store's wall clock in that heartbeat.
     wall_ms: u64,
     regions: u64,
     capacity_bytes: u64,
@@ -66,48 +66,48 @@ struct StoreView {
 #[derive(Clone, Debug, Default)]
 struct Leaderships {
     regions: BTreeSet<RegionId>,
-    /// The sum of their loads.
+    /// The total load of those regions.
     load: Load,
 }
 
-/// What became of a report.
+/// The result of processing a store's or region's report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Observed {
-    /// The picture follows it.
+    /// The report was applied.
     Taken,
-    /// Something newer is known already.
+    /// The report was ignored, because newer information is known.
     Stale,
     /// The message can't be read.
     Malformed,
 }
 
-/// A store as planners look at it.
+/// A store's state, as input to planning.
 #[derive(Clone, Copy, Debug)]
 pub struct StoreLook<'a> {
-    /// Id, labels.
+    /// The store's persisted record, with its id and labels.
     pub record: &'a wire::Store,
-    /// As judged.
+    /// The state derived from the record and the heartbeats.
     pub state: StoreState,
-    /// This PD has heard of it lately.
+    /// Whether this PD has had a recent heartbeat from the store.
     pub live: bool,
-    /// Capacity and what is available of it, bytes; zeros when it has not reported.
+    /// The disk's capacity and available bytes; zeros if the store has not reported.
     pub disk: (u64, u64),
-    /// Its log's disk is too slow to lead.
+    /// Whether the store's Raft log disk is too slow for it to lead regions.
     pub slow: bool,
-    /// Its process is about to end.
+    /// Whether the store's process is shutting down.
     pub stopping: bool,
-    /// How busy its process is.
+    /// The CPU load of the store's process.
     pub cpu: Cpu,
 }
 
-/// How busy a store's process is. The gap between the two borders keeps a leader from going back and forth.
+/// The CPU load of a store's process. The gap between the two thresholds keeps leaders from moving back and forth.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cpu {
-    /// Below 65 % of its cores: leaders may come for their affinity.
+    /// Below 65 % of the cores: affinity may move leaders to the store.
     Spare,
-    /// Leaders with an affinity neither come nor go.
+    /// From 65 % to 85 %: affinity keeps leaders on the store but moves no more there.
     Busy,
-    /// 85 % or more: an affinity keeps no leader here.
+    /// 85 % or more: affinity no longer keeps leaders on the store.
     Overloaded,
 }
 
@@ -128,32 +128,32 @@ pub struct StoreClocks {
 }
 
 impl StoreClocks {
-    /// The lower median of all that reported, if they are a majority.
+    /// Returns the lower median of the stores' wall clocks, or `Unknown` until a majority of the stores has reported.
     pub fn witness(self, now: Now) -> ClockWitness {
         let median = self.median_offset_ms.map(|offset| now.monotonic_ms.saturating_add_signed(offset));
         median.map_or(ClockWitness::Unknown, ClockWitness::Median)
     }
 }
 
-/// The core.
+/// PD's in-memory view of all stores and regions.
 #[derive(Clone, Debug)]
 pub struct Cluster {
-    /// PD took office then, by its monotonic clock: silence counts from here at the earliest.
+    /// When this PD became leader, on its monotonic clock. A store's silence is measured from then at the earliest.
     since_ms: u64,
     /// A store that is silent for longer is down.
     down_after_ms: u64,
     stores: BTreeMap<StoreId, StoreView>,
     regions: BTreeMap<RegionId, RegionView>,
-    /// When a region's borders were last seen to change, if this PD saw it.
+    /// When this PD last saw each region's key range change.
     reshaped_ms: BTreeMap<RegionId, u64>,
     by_start: BTreeMap<Bytes, RegionId>,
-    /// What each store leads. A store's report then costs no look at the regions of the others.
+    /// The regions that each store leads, so that a store's report is processed without scanning all regions.
     by_leader: BTreeMap<StoreId, Leaderships>,
     placement_rules: PlacementRules,
-    /// The lower median of the stores' wall clocks, less PD's monotonic clock; once a majority has reported. All clocks
-    /// run on alike, so it holds until the next report.
+    /// The lower median of the stores' wall clocks minus PD's monotonic clock, once a majority has reported. All clocks
+    /// advance at the same rate, so the offset stays valid between reports.
     median_offset_ms: Option<i64>,
-    /// Grows whenever a region looks different to planners.
+    /// Incremented whenever a region changes in a way that matters to planning.
     revision: u64,
 }
 
@@ -176,7 +176,7 @@ impl Default for Cluster {
 }
 
 impl Cluster {
-    /// The picture of a new PD: durable stores, and the regions as they were founded.
+    /// Creates a new PD's view from the persisted stores and the regions of the founding record.
     pub fn new(now: Now, stores: Vec<wire::Store>, founded: Vec<Region>) -> Self {
         let mut cluster = Cluster { since_ms: now.monotonic_ms, ..Cluster::default() };
         for record in stores {
@@ -188,7 +188,7 @@ impl Cluster {
         cluster
     }
 
-    /// Stores are called down after so long a silence.
+    /// Sets how long a store may be silent before it counts as down.
     pub fn with_patience(mut self, down_after_ms: u64) -> Self {
         self.down_after_ms = down_after_ms.max(DISCONNECTED_AFTER_MS);
         self
@@ -198,7 +198,7 @@ impl Cluster {
     pub fn placement_rules(&self) -> &PlacementRules {
         &self.placement_rules
     }
-    /// Replaces them.
+    /// Replaces the placement rules.
     pub fn set_placement_rules(&mut self, rules: PlacementRules) {
         self.placement_rules = rules;
         self.revision += 1;
@@ -216,17 +216,17 @@ impl Cluster {
     pub fn store(&self, id: StoreId) -> Option<&wire::Store> {
         self.stores.get(&id).map(|s| &s.record)
     }
-    /// The store of a data directory.
+    /// Returns the store whose data directory has this UUID.
     pub fn store_with_uuid(&self, uuid: &[u8]) -> Option<&wire::Store> {
         self.stores.values().map(|s| &s.record).find(|s| s.uuid == uuid)
     }
-    /// Stores said to be at `address`, and for how long (ms) each has been silent.
+    /// Returns the stores registered at `address`, each with how long it has been silent, in ms.
     pub fn stores_at<'a>(&'a self, now: Now, address: &'a str) -> impl Iterator<Item = (&'a wire::Store, u64)> {
         let here = self.stores.values().filter(move |s| s.record.address == address);
         here.map(move |s| (&s.record, self.silent_ms(now, s)))
     }
 
-    /// A store reported itself.
+    /// Records a store's heartbeat.
     pub fn observe_store(&mut self, now: Now, status: &StoreStatus, wall_ms: u64) -> Observed {
         let id = status.store.as_ref().map_or(StoreId(0), |s| StoreId(s.id));
         let Some(view) = self.stores.get_mut(&id) else { return Observed::Malformed };
@@ -249,7 +249,7 @@ impl Cluster {
         Observed::Taken
     }
 
-    /// A store reported a region that it leads, or has just ceased to lead.
+    /// Records a store's report of a region that it leads or has just stopped leading.
     pub fn observe_region(&mut self, now: Now, status: RegionStatus) -> Observed {
         let Ok(mut view) = RegionView::try_from(status) else { return Observed::Malformed };
         if self.is_stale(&view) {
@@ -277,7 +277,7 @@ impl Cluster {
         Observed::Taken
     }
 
-    /// A full report of `store`: whatever else it was thought to lead, it does not.
+    /// Handles a full report of `store`: clears the leader of each region that it was thought to lead but did not list.
     pub fn retain_led(&mut self, store: StoreId, led: &BTreeSet<RegionId>) {
         let Some(known) = self.by_leader.get_mut(&store) else { return };
         for id in known.regions.extract_if(.., |id| !led.contains(id)) {
@@ -289,8 +289,8 @@ impl Cluster {
         }
     }
 
-    /// Another number than before: some region looks different to planners, for whom only time and the stores may have
-    /// changed otherwise.
+    /// Returns a counter that grows whenever a region or the placement rules change in a way that matters to planning.
+    /// It does not reflect changes of stores or the passage of time.
     pub fn revision(&self) -> u64 {
         self.revision
     }
@@ -301,8 +301,8 @@ impl Cluster {
             if said.version < known.version || said.conf_ver < known.conf_ver {
                 return true;
             }
-            // Within a term "nobody leads" says less than a leader; a leader that lost its office says so by
-            // leaving the region out of its next full report.
+            // Within a term, a report without a leader does not override one with a leader. A deposed leader instead
+            // omits the region from its next full report.
             let age = |v: &RegionView| (v.term, v.leader.is_some());
             if known == said && age(new) < age(old) {
                 return true;
@@ -320,7 +320,7 @@ impl Cluster {
             .collect()
     }
 
-    /// Regions from the one that holds `key` (or the first behind it) on, in key order.
+    /// Iterates in key order, starting at the region that contains `key` or else at the first region after it.
     fn from<'a>(&'a self, key: &[u8]) -> impl Iterator<Item = &'a RegionView> {
         let key = Bytes::copy_from_slice(key);
         let holder = self
@@ -356,7 +356,7 @@ impl Cluster {
     pub fn region_of(&self, key: &[u8]) -> Option<&RegionView> {
         self.from(key).next().filter(|v| v.region.range.contains(key))
     }
-    /// Up to `limit` (at most [`MAX_SCAN`]; 0: that) regions that touch `range`, in key order.
+    /// Returns up to `limit` regions that overlap `range`, in key order. [`MAX_SCAN`] is the cap, and the limit for 0.
     pub fn regions(&self, range: &KeyRange, limit: usize) -> Vec<&RegionView> {
         let limit = if limit == 0 { MAX_SCAN } else { limit.min(MAX_SCAN) };
         self.from(&range.start)
@@ -372,7 +372,7 @@ impl Cluster {
     pub fn store_count(&self) -> usize {
         self.stores.len()
     }
-    /// All stores, also those that were removed: their processes may still be ending.
+    /// Returns the ids of all stores, including removed ones, whose processes may still be running.
     pub fn store_ids(&self) -> impl Iterator<Item = StoreId> {
         self.stores.keys().copied()
     }
@@ -430,8 +430,7 @@ impl Cluster {
         self.stores.iter().map(status).collect()
     }
 
-    /// What planners look at: every store with its state, whether it was heard of lately, and its last report's disk
-    /// (capacity, available; bytes) and slowness.
+    /// Returns each store's state, liveness, disk space and load, as input to planning.
     pub fn store_looks(&self, now: Now) -> impl Iterator<Item = StoreLook<'_>> {
         self.stores.values().map(move |view| StoreLook {
             record: &view.record,
@@ -448,22 +447,22 @@ impl Cluster {
         view.report.is_some() && self.silent_ms(now, view) <= DISCONNECTED_AFTER_MS
     }
 
-    /// Whether the store was heard of lately by this very PD.
+    /// Returns whether this PD has had a recent heartbeat from the store.
     pub fn is_live(&self, now: Now, store: StoreId) -> bool {
         self.stores.get(&store).is_some_and(|view| self.is_heard(now, view))
     }
 
-    /// How a store is judged.
+    /// Returns the store's state, derived from its record and heartbeats.
     pub fn store_state(&self, now: Now, store: StoreId) -> Option<StoreState> {
         self.stores.get(&store).map(|view| self.state(now, view))
     }
 
-    /// Regions with a peer on the store.
+    /// Counts the regions with a peer on the store.
     pub fn replicas_on(&self, store: StoreId) -> usize {
         self.regions.values().filter(|v| v.is_on(store)).count()
     }
 
-    /// Whether every key belongs to a region that a leader has reported to this PD: nothing can be hidden from it.
+    /// Returns whether every key belongs to a region that a leader has reported to this PD.
     pub fn is_complete(&self) -> bool {
         self.covers_all_keys() && self.regions.values().all(|v| v.term.0 > 0)
     }
@@ -478,20 +477,20 @@ impl Cluster {
         self.by_leader.get(&store).into_iter().flat_map(|led| &led.regions).filter_map(|id| self.regions.get(id))
     }
 
-    /// The region that begins where this one ends.
+    /// Returns the region that starts where `view` ends.
     pub fn right_of(&self, view: &RegionView) -> Option<&RegionView> {
         let id = self.by_start.get(&view.region.range.end).filter(|_| !view.region.range.end.is_empty())?;
         self.regions.get(id)
     }
 
-    /// For how long this PD has seen the region's borders as they are, ms.
+    /// Returns for how many milliseconds this PD has seen the region's key range unchanged.
     pub fn shaped_for_ms(&self, now: Now, region: RegionId) -> u64 {
         now.monotonic_ms.saturating_sub(self.reshaped_ms.get(&region).copied().unwrap_or(self.since_ms))
     }
 
-    /// Enough is known to plan by: all stores have reported to this PD, or a majority of them and the others had time
-    /// to, or those that have not have been silent for so long that they count as down (more may be lost than live: after an
-    /// unsafe recovery). Of regions only those that were reported are planned for.
+    /// Returns whether PD knows enough to plan: all stores have reported, or a majority has and `SETTLE_MS` has passed,
+    /// or the silent stores count as down (they can be the majority after an unsafe recovery). Only reported regions
+    /// are planned for.
     pub fn has_settled(&self, now: Now) -> bool {
         let members: Vec<_> = self.stores.values().filter(|s| s.record.state() != StoreState::Removed).collect();
         let heard = members.iter().filter(|s| s.report.is_some()).count();
@@ -499,7 +498,7 @@ impl Cluster {
         heard == members.len() || now.monotonic_ms.saturating_sub(self.since_ms) >= patience
     }
 
-    /// Regions nobody is known to lead, or whose leader's store has fallen silent.
+    /// Counts the regions that have no known leader, or whose leader's store is disconnected, down or removed.
     pub fn without_leader(&self, now: Now) -> usize {
         let led = |v: &RegionView| {
             v.leader
@@ -509,7 +508,7 @@ impl Cluster {
         self.regions.values().filter(|v| !led(v)).count()
     }
 
-    /// PD has heard enough of the stores, the known regions cover all keys, and each region has a connected leader.
+    /// Returns whether enough stores have reported, the known regions cover all keys, and each has a connected leader.
     pub fn is_ready(&self, now: Now) -> bool {
         self.has_settled(now) && self.covers_all_keys() && self.without_leader(now) == 0
     }
@@ -526,7 +525,7 @@ impl Cluster {
         !self.by_start.is_empty() && next.is_none()
     }
 
-    /// What the stores' clocks say.
+    /// Returns the stores' median wall clock, against which the TSO checks PD's own.
     pub fn clocks(&self) -> StoreClocks {
         StoreClocks { median_offset_ms: self.median_offset_ms }
     }
@@ -534,7 +533,7 @@ impl Cluster {
     fn median_offset(&self) -> Option<i64> {
         let voting: Vec<_> = self.stores.values().filter(|s| s.record.state() != StoreState::Removed).collect();
         let reports = voting.iter().filter_map(|s| s.report.as_ref());
-        // Both are milliseconds of the same order as now: far from the ends of i64, unless a store talks nonsense.
+        // Both values are far from the limits of i64, unless a store reports a bogus time.
         let mut offsets: Vec<_> = reports.map(|r| (r.wall_ms as i64).saturating_sub(r.at_ms as i64)).collect();
         if offsets.len() * 2 <= voting.len() {
             return None;

@@ -1,19 +1,19 @@
-//! Which gateways may still believe that they hold a lease: what their sessions hold beyond transactions (advisory locks) is
-//! somebody else's only when they do not. PURE.
+//! Tracks which gateways may still believe that they hold a lease. Session-level resources of a gateway (advisory
+//! locks) may be given to others only once it no longer can. A pure core.
 //!
-//! A gateway measures its lease by its own monotonic clock, and so does PD here. PD's timestamps are no measure: they
-//! may step forward when another node, whose wall clock is ahead, becomes PD. An older PD may have granted a
-//! lease until the moment when this one took office.
+//! A gateway measures its lease on its own monotonic clock, and so does PD here. PD's timestamps are unsuitable: they
+//! can jump forward when a node with a faster wall clock becomes PD. An earlier PD may have granted leases up to the
+//! moment when this one became leader.
 //!
-//! A gateway whose process is gone need not be waited for, once that is certain:
+//! PD need not wait for a gateway whose process is proven to have ended:
 //!
 //! ```text
-//!   process 6 of store 2, gateway 41 ✝       its data directory was locked: process 7 runs, so 6 has ended
-//!   process 7, gateway 57: "I have outlived"  every store refuses what 6 has sent, and has done with what it had begun
+//!   process 6 of store 2, gateway 41 ✝        the data directory is locked, so if process 7 runs, 6 has ended
+//!   process 7, gateway 57: "I have outlived"  every store refuses the requests of 6 and has finished those in flight
 //! ```
 //!
-//! The proof comes with each request for a lease, since every PD hears it anew. When the gateways of all stores have a lease of this
-//! PD, and have said so, none of an older PD's time is left that this one does not know.
+//! Every lease request repeats this proof, because each new PD needs it. Once the gateways of all stores have a lease
+//! from this PD and have sent the proof, no unknown gateway can still hold a lease from an earlier PD.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,15 +21,16 @@ use proto::StoreId;
 
 use crate::catalog_lease::{LEASE_MS, MAX_GATEWAYS};
 
-/// A lease, the second for which its grant may be on the way to a gateway that waits for news, and clocks that drift.
+/// How long a gateway may believe in its lease after a request: the lease, plus a second of long polling and clock
+/// drift.
 const BELIEF_MS: u64 = LEASE_MS + 2_000;
 
-/// One start of a store's process.
+/// Identifies one run of a store's process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Process {
-    /// Of this store; 0: of none.
+    /// The store's id, or 0 for none.
     pub store: StoreId,
-    /// Grows with every start.
+    /// A counter that grows with every start of the store.
     pub boot_id: u64,
 }
 
@@ -37,28 +38,29 @@ pub struct Process {
 struct Heard {
     at_ms: u64,
     process: Process,
-    /// Its process has ended, and nothing that it has sent can be written.
+    /// Whether the gateway's process has ended and none of its requests can still be written.
     over: bool,
 }
 
-/// When each was heard of last.
+/// The time of each gateway's last lease request.
 #[derive(Clone, Debug, Default)]
 pub struct Gateways {
     since_ms: u64,
     heard: BTreeMap<u64, Heard>,
-    /// Stores whose gateway has a lease of this PD, and whose earlier processes are over.
+    /// The stores whose gateway has a lease from this PD, and whose earlier processes are proven to have ended.
     known: BTreeSet<StoreId>,
-    /// No gateway of an older PD's time is left that was not heard of.
+    /// Whether all stores are in `known`, so that no unknown gateway can hold a lease from an earlier PD.
     knows_all: bool,
 }
 
 impl Gateways {
-    /// PD takes office.
+    /// Creates the state of a PD that became leader at `now_ms`.
     pub fn new(now_ms: u64) -> Self {
         Gateways { since_ms: now_ms, ..Gateways::default() }
     }
 
-    /// A gateway of this process asks for its lease. `false`: it is over, and the request comes late.
+    /// Records a gateway's lease request. Returns `false` for a delayed request of a process that is known to have
+    /// ended.
     pub fn hear(&mut self, gateway: u64, process: Process, now_ms: u64) -> bool {
         if self.heard.len() >= MAX_GATEWAYS {
             self.heard.retain(|_, heard| now_ms.saturating_sub(heard.at_ms) < BELIEF_MS);
@@ -70,7 +72,8 @@ impl Gateways {
         !over
     }
 
-    /// Nothing that earlier processes of the store have sent can be written any more: their gateways, which are over from now on.
+    /// Marks the gateways of the store's processes before `by` as ended, and returns those that were newly marked. The
+    /// caller has proof that none of their requests can still be written.
     pub fn outlived(&mut self, by: Process) -> Vec<u64> {
         let earlier = |heard: &Heard| heard.process.store == by.store && heard.process.boot_id < by.boot_id;
         let ended = self.heard.iter_mut().filter(|(_, heard)| earlier(heard) && !heard.over);
@@ -81,8 +84,8 @@ impl Gateways {
         ended.map(over).collect()
     }
 
-    /// The gateway of a store that has outlived its earlier processes has got a lease of this PD. Whether that was the last of `stores`,
-    /// which are all there are.
+    /// Records that the gateway of `store` has a lease from this PD and has outlived the store's earlier processes.
+    /// Returns `true` once: when this first holds for all of `stores`, the cluster's stores.
     pub fn knows(&mut self, store: StoreId, stores: impl IntoIterator<Item = StoreId>) -> bool {
         self.known.insert(store);
         let knows_all = stores.into_iter().all(|store| self.known.contains(&store));
@@ -94,7 +97,8 @@ impl Gateways {
         self.heard.get(&gateway).map(|heard| heard.process.store)
     }
 
-    /// Whether it may believe that it holds one. "No" is for good: it has noticed, or is over.
+    /// Returns whether the gateway may still believe that it holds a lease. After `false` it has noticed the expiry, or
+    /// its process has ended.
     pub fn is_alive(&self, gateway: u64, now_ms: u64) -> bool {
         let heard = self.heard.get(&gateway);
         let since = if self.knows_all { None } else { Some(self.since_ms) };
@@ -102,7 +106,7 @@ impl Gateways {
         !heard.is_some_and(|heard| heard.over) && last.is_some_and(|last| now_ms.saturating_sub(last) < BELIEF_MS)
     }
 
-    /// Those that may; 0 stands for those that an older PD may have heard of.
+    /// Returns the gateways that may believe that they hold a lease. Id 0 represents unknown gateways of an earlier PD.
     pub fn alive(&self, now_ms: u64) -> Vec<u64> {
         let older = (!self.knows_all && now_ms.saturating_sub(self.since_ms) < BELIEF_MS).then_some(0);
         let believes = |heard: &Heard| !heard.over && now_ms.saturating_sub(heard.at_ms) < BELIEF_MS;

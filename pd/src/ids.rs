@@ -1,24 +1,24 @@
-//! Ids that are never given twice.
+//! Allocates ids that are never reused.
 //!
-//! A request's ids are made durable before they are handed out, exactly as many as were asked for: ids are
-//! asked for rarely (a table, a store), and a caller who spreads things by id gets them without gaps. An id
-//! whose write's outcome is unknown is lost.
+//! Exactly the requested ids are persisted before they are handed out, without batching: requests are rare (a table, a
+//! store), and callers that distribute things by id get no gaps. If the write's outcome is unknown, its ids are
+//! skipped.
 
 use proto::keyspace::FIRST_USER_TABLE;
 
-/// Ids of one request.
+/// The maximum number of ids in one request.
 pub const MAX_COUNT: u32 = 1 << 20;
 
-/// Who draws from which row of numbers. The values are stored.
+/// The independent id sequences. The discriminants are part of persisted keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sequence {
-    /// Callers' own: tables and the like.
+    /// Ids that PD's clients request, for tables and the like.
     Callers = 0,
-    /// Stores, regions and peers.
+    /// Ids of stores, regions and peers.
     Cluster = 1,
 }
 
-/// Where a sequence starts when nothing is durable yet.
+/// The next id of each sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NextIds {
     callers: u64,
@@ -26,15 +26,15 @@ pub struct NextIds {
 }
 
 impl NextIds {
-    /// What is durable. `founded` is the largest id of a store, region or peer in the founding record.
+    /// Restores the counters from their persisted values. `founded` is the largest id in the founding record.
     pub fn restore(callers: Option<u64>, cluster: Option<u64>, founded: u64) -> Self {
         NextIds {
             callers: callers.unwrap_or(u64::from(FIRST_USER_TABLE)),
             cluster: cluster.unwrap_or(0).max(founded + 1),
         }
     }
-    /// Takes `count` ids: the first of them, and what must be durable before anybody learns it.
-    /// `None` when the sequence has no such many left.
+    /// Takes `count` ids. Returns the first one and the sequence's new next id, which must be persisted before the ids
+    /// are handed out. Returns `None` if the sequence would overflow.
     pub fn take(&mut self, sequence: Sequence, count: u32) -> Option<(u64, u64)> {
         let next = match sequence {
             Sequence::Callers => &mut self.callers,

@@ -8,7 +8,7 @@
 //! kind 2  id 1         next id for stores, regions and peers: u64 BE
 //! kind 3  id 0         oldest catalog version that gets a lease: u64 BE
 //! kind 4  id store id  a store: wire::Store
-//! kind 5  id 0         what people have set: wire::PdSettings
+//! kind 5  id 0         the administrator's settings: wire::PdSettings
 //! kind 6  id 0         the GC safe point: u64 BE, a timestamp; older snapshots are refused
 //! kind 7  id 0         the placement rules: wire::PlacementRules
 //! ```
@@ -18,7 +18,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use proto::{KeyRange, StoreId, keyspace};
 
-/// Of every key.
+/// The length of every key, in bytes.
 const LEN: usize = 16;
 const KIND_WINDOW: u32 = 1;
 const KIND_IDS: u32 = 2;
@@ -36,35 +36,35 @@ fn key(kind: u32, id: u64) -> Bytes {
     key.freeze()
 }
 
-/// The timestamp window's upper bound.
+/// The key of the timestamp window's upper bound.
 pub fn window() -> Bytes {
     key(KIND_WINDOW, 0)
 }
-/// The next id of a sequence.
+/// The key of a sequence's next id.
 pub fn next_id(sequence: crate::ids::Sequence) -> Bytes {
     key(KIND_IDS, sequence as u64)
 }
-/// The oldest catalog version that gets a lease.
+/// The key of the oldest catalog version that gets a lease.
 pub fn catalog_version() -> Bytes {
     key(KIND_CATALOG, 0)
 }
-/// A store's record.
+/// The key of a store's record.
 pub fn store(id: StoreId) -> Bytes {
     key(KIND_STORE, id.0)
 }
-/// What people have set.
+/// The key of the administrator's settings.
 pub fn settings() -> Bytes {
     key(KIND_SETTINGS, 0)
 }
-/// The GC safe point.
+/// The key of the GC safe point.
 pub fn safe_point() -> Bytes {
     key(KIND_SAFE_POINT, 0)
 }
-/// The placement rules.
+/// The key of the placement rules.
 pub fn placement_rules() -> Bytes {
     key(KIND_PLACEMENT_RULES, 0)
 }
-/// Everything PD keeps.
+/// The range of all of PD's keys.
 pub fn all() -> KeyRange {
     keyspace::keyspace_range(keyspace::PD_KEYSPACE)
 }
@@ -73,7 +73,7 @@ pub fn is_store(key: &[u8]) -> bool {
     key.len() == LEN && key[4..8] == KIND_STORE.to_be_bytes()
 }
 
-/// A counter's value.
+/// Encodes a counter as eight big-endian bytes.
 pub fn encode_u64(value: u64) -> Bytes {
     Bytes::copy_from_slice(&value.to_be_bytes())
 }

@@ -1,7 +1,7 @@
-//! The placement driver: the cluster's picture, its timestamps and ids, and the leases of its gateways.
+//! The placement driver (PD): cluster metadata, timestamps, ids, and the gateways' catalog leases.
 //!
-//! PD is no process and has no consensus of its own. It is a *role* of whoever leads region 1, whose keys
-//! are PD's memory:
+//! PD is not a separate process and has no consensus of its own. It is a *role* of the leader of region 1, which stores
+//! PD's durable state:
 //!
 //! ```text
 //!   stores ──heartbeats──▶ ┌───────────────────────── Service (while leading) ────────┐
@@ -12,35 +12,35 @@
 //!                                  └── MetaStore: read, and write fenced by the term ──▶ region 1
 //! ```
 //!
-//! The cores are pure: time comes in as [`Now`], what must be durable goes out as a value that
-//! [`Service`] writes before it answers. Only few things are durable: the stores, the upper bound of
-//! handed-out timestamps, the next ids, the published catalog version, the GC safe point, the switched-off schedulers, the placement rules. Everything else is
-//! rebuilt from what stores and gateways report to a new PD at once.
+//! The cores are pure: time comes in as [`Now`], and state to persist goes out as a value that [`Service`] writes
+//! before it responds. Only a few things are durable: the stores, the upper bound of issued timestamps, the next ids,
+//! the published catalog version, the GC safe point, the disabled schedulers and the placement rules. A new PD rebuilds
+//! everything else from the reports of stores and gateways.
 //!
 //! # Placement
 //!
-//! Once a second PD looks at the picture and decides what should change:
+//! Once a second PD examines the cluster and decides what should change:
 //!
 //! ```text
-//!   Cluster + Operators + Rules ──▶ Survey ──▶ checkers (mend), schedulers (improve) ──▶ Plans
+//!   Cluster + Operators + Rules ──▶ Survey ──▶ checkers (fix), schedulers (optimize) ──▶ Plans
 //!     reported     under way         counted                                              │ admitted, ids durable
 //!                                                                                         ▼
 //!   leader's store ◀── steps, in the heartbeat's answer ──────────────────────────── Operators
 //!        └──────────── the region as it is now, in the next heartbeat ────────────────────▲
 //! ```
 //!
-//! [`survey`] counts what is under way as done, so that nothing is moved twice; [`planner`] runs the [`checker`]s region by
-//! region and the [`scheduler`]s over all; [`operator`] takes a plan through its steps, and judges by the region itself
-//! whether one is done. A new PD knows nothing of its predecessor's operators and plans anew from what it sees, but
-//! not before the stores have reported to it.
-//! [`placement_rules`] say for each key how many replicas it has and which stores may hold and lead them; every plan obeys them.
+//! [`survey`] counts running operators as done, so that nothing is moved twice. [`planner`] runs the [`checker`]s
+//! region by region and the [`scheduler`]s over the whole cluster. [`operator`] takes a plan through its steps, and
+//! judges from the region's reports whether a step is done. A new PD does not know its predecessor's operators; it
+//! plans from scratch once the stores have reported.
+//! [`placement_rules`] give each key's replica count and the stores that may hold and lead it; every plan obeys them.
 //!
-//! Why two PDs at the same instant do no harm: an answer leaves only after region 1's leadership was
-//! confirmed *behind* the work ([`MetaStore::confirm`]), and every durable change is fenced by the term. So an
-//! older PD that does not know it yet can neither answer nor write.
+//! Two simultaneous PDs do no harm: a response is sent only after region 1's leadership was confirmed *after* the work
+//! ([`MetaStore::confirm`]), and every durable change is fenced by the term. A deposed PD can therefore neither respond
+//! nor write.
 //!
-//! What it does not do: it opens no connection (stores and clients call it), it executes nothing on stores,
-//! and it knows neither Raft nor the way region 1 is reached: that is `node`'s [`MetaStore`].
+//! PD opens no connections (stores and clients call it) and executes nothing on stores. It knows neither Raft nor how
+//! region 1 is reached; `node` provides that as a [`MetaStore`].
 
 pub mod after_loss;
 pub mod catalog_lease;
@@ -73,7 +73,7 @@ pub use service::{Answer, Counts, Service, Settings};
 pub use survey::Survey;
 pub use tso::Tso;
 
-/// A reading of both clocks of PD's node, handed in by the caller: the cores read none.
+/// A reading of both clocks of PD's node. The caller passes it in, because the cores read no clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Now {
     /// Milliseconds of a clock that never steps back; only differences mean something.
@@ -87,7 +87,7 @@ pub struct Now {
 pub enum Planted {
     /// The timestamp window is used without being persisted first: a new PD may go backward.
     TsoWindowNotPersisted,
-    /// Where one voter is silent another one is demoted and removed, and nobody asks whether those left are a quorum.
+    /// While one voter is silent, another one is demoted and removed without checking that a quorum remains.
     RemovalBelowQuorum,
 }
 

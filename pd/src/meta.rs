@@ -1,4 +1,4 @@
-//! PD's memory: a few keys of region 1, reached through `node` and, in tests, a map.
+//! The interface to PD's durable state: keys of region 1, implemented by `node` and, in tests, by a map.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -7,35 +7,35 @@ use proto::{KeyRange, wire::RegionError};
 /// One durable change: set a key, or remove it when there is no value.
 pub type MetaWrite = (Bytes, Option<Bytes>);
 
-/// PD's memory did not answer.
+/// An error from reading or writing PD's durable state.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum MetaError {
-    /// This node leads region 1 no longer in the term this `MetaStore` stands for, or can't prove it.
+    /// This node no longer leads region 1 in this `MetaStore`'s term, or cannot prove that it does.
     #[error("no longer PD: {0}")]
     NotLeading(Box<RegionError>),
-    /// The write's outcome is unknown; the role must start anew and read what became of it.
+    /// The write's outcome is unknown. The PD service must restart and reread its durable state.
     #[error("the outcome of a write to region 1 is unknown: {0}")]
     Unknown(String),
     /// A record of region 1 does not decode.
     #[error("corrupt PD record {key:02x?}: {reason}")]
     Corrupt {
-        /// Which.
+        /// The record's key.
         key: Bytes,
-        /// Why.
+        /// The decoding error.
         reason: String,
     },
 }
 
-/// Region 1 in one term of its leadership. Every call fails once that term has ended.
+/// Access to region 1 during one leadership term. Every call fails once that term has ended.
 #[async_trait]
 pub trait MetaStore: Send + Sync + 'static {
-    /// Pairs of `range` in key order, at least as new as every write acknowledged before the call.
+    /// Returns the key-value pairs of `range` in key order, including every write acknowledged before the call.
     async fn scan(&self, range: &KeyRange) -> Result<Vec<(Bytes, Bytes)>, MetaError>;
     /// Replicates the changes, all or none, only if the term still holds.
     async fn write(&self, writes: Vec<MetaWrite>) -> Result<(), MetaError>;
-    /// Whether the lease of this very term holds right now. Cheap; `false` is not a proof of the contrary.
+    /// Returns whether this term's leader lease is valid. Cheap; `false` does not prove that the leadership is lost.
     fn holds_lease(&self) -> bool;
-    /// Proves that at some instant after the call began no newer term was served: by the lease, otherwise
-    /// by asking the quorum.
+    /// Confirms that this term was still the current one at some instant after the call began, by the lease or else by
+    /// asking a quorum.
     async fn confirm(&self) -> Result<(), MetaError>;
 }

@@ -1,4 +1,4 @@
-//! Where should a replica go, and who should lead?
+//! Chooses the stores for a region's replicas and leader.
 
 use proto::StoreId;
 
@@ -9,8 +9,8 @@ use crate::{
     survey::{Site, Survey},
 };
 
-/// For each label, the widest first, how many pairs of stores share its value. Less is better, compared from the left: two
-/// replicas in one zone are worse than any number in one rack each of different zones.
+/// For each label level, widest first, the number of pairs of stores that share its value. Lower is better, compared
+/// lexicographically: a shared zone is worse than any number of shared racks.
 pub type Crowding = [usize; LABEL_LEVELS];
 
 /// The crowding of a set of stores.
@@ -23,13 +23,13 @@ fn crowding_of(sites: &[&Site]) -> Crowding {
     (0..sites.len()).map(|at| added_crowding(&sites[..at], sites[at])).fold(Crowding::default(), add)
 }
 
-/// The pairs that `new` forms with `others`.
+/// Counts, for each label level, the stores of `others` that share their label with `new`.
 fn added_crowding(others: &[&Site], new: &Site) -> Crowding {
     let sharing = |level: usize| others.iter().filter(|other| other.labels[level] == new.labels[level]).count();
     std::array::from_fn(|level| new.labels[level].map_or(0, |_| sharing(level)))
 }
 
-/// `replicas` of the sites, each as far from the earlier ones as can be. Among equally far ones the first is taken.
+/// Greedily picks `replicas` of the sites, each sharing the fewest labels with those before. Ties go to the first.
 pub fn spread(mut open: Vec<&Site>, replicas: usize) -> Vec<&Site> {
     let mut chosen = Vec::new();
     while chosen.len() < replicas
@@ -45,8 +45,8 @@ pub fn least_crowding(open: Vec<&Site>, replicas: usize) -> Crowding {
     crowding_of(&spread(open, replicas))
 }
 
-/// The best allowed store for one more replica of the region beside those on `kept`, none of `taken`: a preferred one if none
-/// is kept, then the least crowding one, then the lightest.
+/// Returns the best allowed store, outside `taken`, for a new replica beside those on `kept`. It ranks by leader
+/// preference (if `kept` has no preferred store), then by added crowding, then by weight.
 pub fn best_store(survey: &Survey<'_>, view: &RegionView, kept: &[StoreId], taken: &[StoreId]) -> Option<StoreId> {
     let eligibility = survey.eligibility(view);
     let has_preferred = eligibility.prefers_any(kept);
@@ -59,8 +59,8 @@ pub fn best_store(survey: &Survey<'_>, view: &RegionView, kept: &[StoreId], take
     survey.sites().filter(fits).min_by_key(price).map(|s| s.store)
 }
 
-/// Who should lead when `leaving` may not: a live voter that has caught up, on a preferred store, or else an allowed one, that
-/// leads least.
+/// Returns the best new leader outside `leaving`: a live, caught-up voter. It ranks preferred stores first, then
+/// allowed ones, then those with the fewest leaders.
 pub fn best_leader(survey: &Survey<'_>, view: &RegionView, leaving: &[StoreId]) -> Option<StoreId> {
     let (live, eligibility) = (|store| survey.is_live(store), survey.eligibility(view));
     let fits = |store: &StoreId| survey.site(*store).is_some_and(Site::takes_leaders) && !leaving.contains(store);
@@ -71,8 +71,8 @@ pub fn best_leader(survey: &Survey<'_>, view: &RegionView, leaving: &[StoreId]) 
         .min_by_key(|s| (!eligibility.prefers(*s), !eligibility.allows(*s), survey.site(*s).map(|s| s.leaders), *s))
 }
 
-/// The steps from a region's peers to those on other stores: learners first, the leadership off those that leave, then all
-/// voters at once, then out with the old. `None`: somebody must lead who can't.
+/// Returns the steps that replace the peers on `leaving` by peers on `arriving`: add learners, move the leader off a
+/// leaving store, swap the voters in one joint change, remove the old peers. `None` if no peer can take over as leader.
 pub fn replace(survey: &Survey<'_>, view: &RegionView, arriving: &[StoreId], leaving: &[StoreId]) -> Option<Vec<Step>> {
     let mut steps: Vec<_> = arriving.iter().map(|&store| Step::AddLearner { store, peer: proto::PeerId(0) }).collect();
     if view.leader.is_some_and(|l| leaving.contains(&l.store)) {
@@ -80,7 +80,7 @@ pub fn replace(survey: &Survey<'_>, view: &RegionView, arriving: &[StoreId], lea
         let preferred = arriving.iter().copied().find(|store| eligibility.prefers(*store));
         match best_leader(survey, view, leaving).filter(|to| eligibility.prefers(*to) || preferred.is_none()) {
             Some(to) => steps.push(Step::TransferLeader { to }),
-            // A lone replica, or the only preferred one: the new one must vote before it can lead.
+            // The only candidate, or the only preferred one, is a new replica, which must vote before it can lead.
             None => {
                 let to = preferred.or(arriving.first().copied())?;
                 steps.push(Step::Joint { promote: arriving.to_vec(), demote: vec![] });
@@ -99,7 +99,7 @@ pub fn replace(survey: &Survey<'_>, view: &RegionView, arriving: &[StoreId], lea
     Some(steps)
 }
 
-/// A plan for the region as it is seen.
+/// Builds a plan for the region at its current epoch.
 pub fn plan(view: &RegionView, kind: Kind, rule: &'static str, steps: Vec<Step>, reason: String) -> Plan {
     Plan { region: view.id(), epoch: view.epoch(), kind, steps, rule, reason }
 }

@@ -24,7 +24,8 @@ pub struct PlacementRules {
     pub catalog_version: u64,
     /// All distinct policies; the default is the first.
     policies: Vec<PlacementPolicy>,
-    /// Where each stretch of one policy begins, in key order. The first begins at the empty key; neighbours differ.
+    /// The start key of each run of one policy, in key order. The first is the empty key; adjacent runs differ in
+    /// policy.
     starts: Vec<(Bytes, PolicyId)>,
 }
 

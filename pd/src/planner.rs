@@ -17,9 +17,8 @@ use crate::{
     survey::{Survey, is_full},
 };
 
-/// What plans depend on, besides operators under way and the age of borders and leaderships: two rounds that see the same
-/// find the same.
-/// With 10,000 regions a round takes milliseconds, and a cluster at rest needs none.
+/// A fingerprint of the inputs to planning, apart from running operators and the age of splits and leaderships. While
+/// it is unchanged an idle cluster skips its rounds, which take milliseconds with 10,000 regions.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Sight {
     revision: u64,
@@ -29,7 +28,7 @@ pub struct Sight {
 }
 
 impl Sight {
-    /// As it is now.
+    /// Returns the cluster's current fingerprint.
     pub fn of(cluster: &Cluster, rules: &Rules, now: Now) -> Sight {
         let stores = cluster.store_looks(now);
         Sight {
@@ -45,10 +44,10 @@ impl Sight {
 
 /// The plans of a round so far.
 struct Round<'a> {
-    /// Counts them as done.
+    /// A survey that counts the round's plans as done.
     survey: Survey<'a>,
     plans: Vec<Plan>,
-    /// The regions that they change.
+    /// The regions that the round's plans change.
     busy: BTreeSet<RegionId>,
 }
 
@@ -57,7 +56,7 @@ impl Round<'_> {
         self.survey.operators.running().len() + self.plans.len() >= self.survey.rules.limits.operators
     }
 
-    /// Takes a plan, unless the round is full or another plan has one of its regions.
+    /// Adds a plan, unless the round is full or an earlier plan changes one of its regions.
     fn offer(&mut self, plan: Plan) {
         let regions = || plan.neighbour().into_iter().chain([plan.region]);
         if !self.is_full() && !regions().any(|region| self.busy.contains(&region)) {
@@ -68,7 +67,7 @@ impl Round<'_> {
     }
 }
 
-/// What should be done now, the urgent first. Nothing before the stores have reported.
+/// Returns one round's plans, checkers' before schedulers'. Returns none until enough stores have reported.
 pub fn plan(survey: &Survey<'_>) -> Vec<Plan> {
     if !survey.cluster.has_settled(survey.now) {
         return Vec::new();
@@ -90,15 +89,15 @@ pub fn plan(survey: &Survey<'_>) -> Vec<Plan> {
     round.plans
 }
 
-/// The first finding of the checkers in a region, if it fits the limits.
+/// Returns the first plan that a checker makes for the region, if it fits the limits.
 fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
-    // A repair may take a region from an improvement.
+    // A repair may preempt a running improvement.
     let held = survey.operators.of_region(view.id()).map(|op| op.plan.kind);
     if view.leader.is_none() || view.term.0 == 0 || held >= Some(Kind::Repair) {
         return None;
     }
     let checkers = if held.is_some() { URGENT } else { CHECKERS };
-    // An improvement that keeps failing must not hide the findings behind it.
+    // An improvement that keeps failing must not block the plans of later checkers.
     let counts = |plan: &Plan| {
         plan.kind > Kind::Improve || !survey.has_room(plan) || !survey.operators.is_cooling(survey.now, plan)
     };

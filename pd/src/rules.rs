@@ -1,65 +1,65 @@
-//! What PD strives for: replicas, borders of size and load, patience, and how much may be under way at once.
+//! PD's configuration: replica count, size and load thresholds, timeouts, and concurrency limits.
 
 use std::collections::BTreeSet;
 
 use crate::scheduler;
 
-/// The labels that a store can have: region, zone, rack, host.
+/// The number of label levels of a store: region, zone, rack, host.
 pub const LABEL_LEVELS: usize = 4;
 
-/// The rules of a cluster. Every node is started with the same ones: any may become PD.
+/// The cluster's scheduling configuration. Every node must be started with the same one, since any may become PD.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Rules {
-    /// Voters of a region, when there are stores enough and its placement policy names no number.
+    /// The number of voters of a region whose placement policy names none, provided there are enough stores.
     pub replicas: usize,
     /// Labels of stores, the widest first, over whose values a region's replicas are spread.
     pub spread_over: [String; LABEL_LEVELS],
-    /// A store that is silent for longer than this is down for good: its replicas are made anew elsewhere.
+    /// A store that is silent for longer than this is down, and its replicas are recreated elsewhere.
     pub down_after_ms: u64,
-    /// A region above is split.
+    /// A region larger than this is split.
     pub split_bytes: u64,
-    /// A region that has more to do than this (see [`crate::cluster::Load::score`]) is split.
+    /// A region with a higher load (see [`crate::cluster::Load::score`]) is split.
     pub split_load: u64,
-    /// Two neighbours that are together below, and idle, are merged; 0: none ever are but by hand. Well below
+    /// Two idle neighbours whose total size is below this are merged; 0 disables automatic merges. It is well below
     /// `split_bytes`, so that a merged region is far from the next split.
     pub merge_bytes: u64,
-    /// Borders that are younger are left alone: what was just split, or emptied to be filled again, is not merged.
+    /// A region whose range changed more recently is not merged: it may have just been split ahead of a bulk load.
     pub merge_after_ms: u64,
     /// Schedulers that are switched off.
     pub disabled: BTreeSet<String>,
-    /// How much is done at a time.
+    /// The limits on concurrent operators.
     pub limits: Limits,
-    /// When old versions go.
+    /// The garbage collection settings.
     pub gc: GcRules,
 }
 
-/// When versions that were written over go.
+/// Settings for the garbage collection of old MVCC versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GcRules {
-    /// So old a version's successor is at least, ms: so far back one can read.
+    /// How long a version is kept after it is overwritten, in ms. Reads can go this far into the past.
     pub retention_ms: u64,
-    /// Between two safe points, ms. Each costs one look at every region.
+    /// The interval between safe points, in ms. Each safe point costs a check of every region.
     pub every_ms: u64,
-    /// A node that is silent for longer holds nothing back any more, ms. Above [`COMMIT_MEMORY_MS`]: until then a lost commit's
-    /// outcome is still asked for.
+    /// A node that is silent for longer no longer holds the safe point back, in ms. It exceeds [`COMMIT_MEMORY_MS`],
+    /// during which the node may still query the outcome of a lost commit.
     pub silent_ms: u64,
-    /// How long a store may trust what it was told of the safe point, ms: several heartbeats, and a fail-over of PD (≤ 3 s).
-    /// The same on every node: a new PD waits out its predecessor's leases.
+    /// How long a store may rely on the last safe point from PD, in ms: several heartbeats plus a PD fail-over (≤ 3 s).
+    /// It must be the same on every node, because a new PD waits for its predecessor's leases to expire.
     pub lease_ms: u64,
     /// The longest that a transaction holds old versions back, ms; then its snapshot is refused.
     pub hold_max_ms: u64,
 }
 
-/// What `kv` looks for the outcome of a commit at most, ms, and a margin.
+/// The longest time for which `kv` tries to learn a commit's outcome, plus a margin, in ms.
 pub const COMMIT_MEMORY_MS: u64 = 24_000;
-/// Long enough to look at a mistake of a few minutes ago, short enough that hot rows stay quick to read.
+/// The default retention: long enough to inspect a mistake of minutes ago, short enough to keep hot rows fast to read.
 pub const GC_RETENTION_MS: u64 = 10 * 60 * 1_000;
-/// Of the retention, between two safe points. Each time every region is asked for old locks, and woken for it when it
-/// sleeps: seldom, in a cluster with thousands of them.
+/// The interval between safe points is the retention divided by this. It is long because each safe point checks every
+/// region for old locks, which can wake hibernating regions.
 pub const GC_EVERY_PART: u64 = 2;
 
 impl GcRules {
-    /// With this retention, and the rest as it suits it.
+    /// Returns settings with this retention, a matching safe point interval, and defaults for the rest.
     pub fn with_retention(retention_ms: u64) -> GcRules {
         GcRules {
             retention_ms,
@@ -77,18 +77,18 @@ impl Default for GcRules {
     }
 }
 
-/// Bounds of what is under way at once: each step costs stores work that clients wait behind.
+/// Limits on concurrent operators, whose steps compete with client requests for the stores' resources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// New replicas on their way to one store: each is a snapshot to receive and to ingest.
+    /// Replicas being added to one store. Each is a snapshot to receive and ingest.
     pub arriving_per_store: usize,
-    /// Replicas on their way away from one store that is not down: each may be a snapshot it makes.
+    /// Replicas being moved off one store that is not down. Each may require it to build a snapshot.
     pub leaving_per_store: usize,
-    /// Leaderships on their way to or from one store: each is a moment without a lease.
+    /// Leader transfers to or from one store. Each leaves a region briefly without a lease.
     pub leaders_per_store: usize,
-    /// Splits and merges in the cluster: each changes routes that every client keeps.
+    /// Splits and merges in the whole cluster. Each invalidates routes that clients have cached.
     pub borders: usize,
-    /// Operators in the cluster, those of people excepted: it bounds PD's memory and a plan gone wrong.
+    /// Operators in the whole cluster; manual ones are exempt. This bounds PD's memory and the damage of bad planning.
     pub operators: usize,
 }
 
@@ -98,15 +98,15 @@ impl Default for Limits {
     }
 }
 
-/// Above any restart of a machine.
+/// The default of `Rules::down_after_ms`: longer than any reboot of a machine.
 pub const DOWN_AFTER_MS: u64 = 30 * 60 * 1_000;
-/// A snapshot of it takes about a second, and a table of a terabyte still has no more than 10,000 of them.
+/// The default region size limit. A snapshot of it takes about a second, and a terabyte is about 10,000 regions.
 pub const SPLIT_BYTES: u64 = 96 << 20;
-/// What one region's log can be asked to do on small machines, about; two regions share it.
+/// The default load limit: roughly what one region's Raft log can sustain on small machines.
 pub const SPLIT_LOAD: u64 = 20_000;
-/// A fifth of a full one, so that a merged region is far from the next split.
+/// `merge_bytes` defaults to `split_bytes` divided by this, so that a merged region is far from the next split.
 pub const MERGE_PART: u64 = 5;
-/// Long enough for a bulk load between its beginning and its first large region, and for a daily peak to come again.
+/// The default of `Rules::merge_after_ms`: long enough for a bulk load to fill its regions, or a load peak to recur.
 pub const MERGE_AFTER_MS: u64 = 60 * 60 * 1_000;
 
 impl Default for Rules {
@@ -127,7 +127,7 @@ impl Default for Rules {
 }
 
 impl Rules {
-    /// Whether that scheduler is on.
+    /// Returns whether the scheduler is enabled.
     pub fn has(&self, scheduler: &scheduler::Scheduler) -> bool {
         !self.disabled.contains(scheduler.name)
     }

@@ -1,20 +1,20 @@
-//! The GC safe point: from when on are old versions kept? PURE.
+//! Chooses the GC safe point, below which old MVCC versions may be deleted. A pure core.
 //!
-//! Nobody may read what is gone. So a safe point goes through three steps, one after the other for the whole cluster:
+//! No read may need a deleted version. Each safe point therefore passes three cluster-wide phases in order:
 //!
 //! ```text
-//!   chosen      now − retention, or just below the oldest snapshot in use; durable before anybody hears of it
-//!   refused     every store refuses reads and prewrites below it, or has no lease on an older one any more
-//!               ─► then no transaction can begin to commit below it: locks below it are looked for everywhere, and ended
-//!   collected   versions that nobody at or above it sees go
+//!   chosen      now − retention, or the oldest snapshot in use; persisted before any store learns it
+//!   refused     every store refuses reads and prewrites below it, or its lease on an older one has expired
+//!               ─► no transaction can start to commit below it, so all locks below it are found and resolved
+//!   collected   versions that no snapshot at or above it can see are deleted
 //! ```
 //!
-//! What keeps a reader safe is the refusal alone. What nodes report of their snapshots keeps it from being refused: a node
-//! that is silent, or a transaction that is open for too long, holds nothing back, and then its reads fail.
+//! Safety rests on the refusal alone. Nodes report their oldest snapshots only so that those are not refused. A silent
+//! node, or a transaction that is open for too long, does not hold the safe point back, and its reads then fail.
 //!
-//! A store's word "I refuse below S" lives in its memory. So a store serves old snapshots only under a lease: what
-//! PD told it last holds for [`GcRules::lease_ms`] from when it asked. A new PD does not know its predecessor's leases and waits one out.
-//! All times are of PD's monotonic clock, and of PD's timestamps.
+//! A store keeps the safe point only in memory, so it serves old snapshots under a lease: PD's last response is valid
+//! for [`GcRules::lease_ms`] from the time of the request. A new PD does not know its predecessor's leases and waits
+//! for one lease period. All times are PD's monotonic clock or PD's timestamps.
 
 use std::collections::BTreeMap;
 
@@ -22,73 +22,73 @@ use proto::{StoreId, Timestamp};
 
 use crate::GcRules;
 
-/// What a node tells.
+/// A node's GC report to PD.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// The oldest timestamp in use there; zero: none.
+    /// The oldest timestamp in use on the node, or zero if there is none.
     pub oldest: Timestamp,
-    /// It refuses what is below.
+    /// The safe point below which the node refuses requests.
     pub known: Timestamp,
-    /// There is something to collect, or may be.
+    /// Whether the node may have garbage to collect.
     pub garbage: bool,
 }
 
-/// What a store is told.
+/// The safe points that PD sends to a store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Grant {
-    /// Refuse what is below.
+    /// The store must refuse reads and prewrites below this timestamp.
     pub refuse_below: Timestamp,
-    /// Collect what nobody at or above sees.
+    /// The store may delete versions that no snapshot at or above this timestamp can see.
     pub collect_below: Timestamp,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Heard {
     at_ms: u64,
-    /// PD's time then: what began at the node later is younger.
+    /// PD's timestamp when the report arrived. Transactions that start on the node later have larger timestamps.
     at: Timestamp,
     report: Report,
 }
 
-/// The core.
+/// The state of the cluster's GC safe point.
 #[derive(Clone, Debug)]
 pub struct SafePoint {
     rules: GcRules,
     grant: Grant,
-    /// When this PD took office.
+    /// When this PD became leader.
     since_ms: u64,
-    /// When the last one was chosen.
+    /// When the last safe point was chosen.
     chosen_ms: Option<u64>,
     heard: BTreeMap<StoreId, Heard>,
-    /// When each store was granted something last.
+    /// When each store last received a `Grant`.
     granted_ms: BTreeMap<StoreId, u64>,
 }
 
 impl SafePoint {
-    /// A new PD's, from what is durable.
+    /// Creates a new PD's state from the persisted safe point.
     pub fn restore(rules: GcRules, durable: Timestamp, now_ms: u64) -> Self {
         let grant = Grant { refuse_below: durable, collect_below: Timestamp::ZERO };
         let (heard, granted_ms) = (BTreeMap::new(), BTreeMap::new());
         SafePoint { rules, grant, since_ms: now_ms, chosen_ms: None, heard, granted_ms }
     }
 
-    /// As it is.
+    /// Returns the current safe points, without granting a lease.
     pub fn now(&self) -> Grant {
         self.grant
     }
 
-    /// A node reports, at PD's time `at`.
+    /// Records a node's report, received at PD's time `at`.
     pub fn report(&mut self, store: StoreId, now_ms: u64, at: Timestamp, report: Report) {
         self.heard.insert(store, Heard { at_ms: now_ms, at, report });
     }
 
-    /// What a store is told; it may trust it for [`GcRules::lease_ms`].
+    /// Returns the current safe points for a store, which may rely on them for [`GcRules::lease_ms`].
     pub fn grant(&mut self, store: StoreId, now_ms: u64) -> Grant {
         self.granted_ms.insert(store, now_ms);
         self.grant
     }
 
-    /// The safe point to make durable and to refuse from next, at PD's time `at`, in a cluster of `stores`. `None`: none yet.
+    /// Returns the next safe point to persist, at PD's time `at` in a cluster of `stores`, or `None` if none is due.
     pub fn next(&self, now_ms: u64, at: Timestamp, stores: &[StoreId]) -> Option<Timestamp> {
         let under_way = self.grant.collect_below < self.grant.refuse_below;
         let early = self.chosen_ms.is_some_and(|ms| now_ms < ms.saturating_add(self.rules.every_ms));
@@ -108,18 +108,18 @@ impl SafePoint {
                 None => return None,
             }
         }
-        // Nobody holds it back for ever.
+        // No transaction may hold the safe point back for longer than `hold_max_ms`.
         let next = next.max(before(at, self.rules.hold_max_ms));
         (next > self.grant.refuse_below).then_some(next)
     }
 
-    /// It is durable: stores are told.
+    /// Records that `next` has been persisted, so that stores may learn it.
     pub fn chosen(&mut self, next: Timestamp, now_ms: u64) {
         self.grant.refuse_below = self.grant.refuse_below.max(next);
         self.chosen_ms = Some(now_ms);
     }
 
-    /// Nobody serves what is below it any more, but locks may stand there: they are to be ended now.
+    /// Returns the safe point if all stores refuse requests below it and the locks below it are still to be resolved.
     pub fn refused(&self, now_ms: u64) -> Option<Timestamp> {
         let Grant { refuse_below, collect_below } = self.grant;
         let over = |since_ms: u64| now_ms > since_ms.saturating_add(self.rules.lease_ms);
@@ -128,7 +128,7 @@ impl SafePoint {
         (collect_below < refuse_below && all && self.is_wanted()).then_some(refuse_below)
     }
 
-    /// No lock of a transaction that began below `safe_point` stands anywhere, nor ever will.
+    /// Allows collection below `safe_point`, once no transaction that started before it has or can get a lock.
     pub fn cleared(&mut self, safe_point: Timestamp) {
         if safe_point <= self.grant.refuse_below {
             self.grant.collect_below = self.grant.collect_below.max(safe_point);
@@ -160,7 +160,7 @@ mod tests {
         Report { oldest: ts(oldest), known: ts(known), garbage: true }
     }
 
-    /// PD's time is its clock and a million.
+    /// PD's timestamp in these tests: its monotonic clock plus 1,000,000 ms.
     fn of(now_ms: u64) -> Timestamp {
         ts(1_000_000 + now_ms)
     }

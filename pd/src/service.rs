@@ -1,9 +1,8 @@
-//! PD while it leads: requests in, durable writes, answers out.
+//! The PD service, which handles requests while this node leads region 1.
 //!
-//! Every request goes the same way: decide in a core → write what must be durable (one writer at a time) →
-//! confirm that region 1 is still ours → answer. What has to wait (a gateway for a new catalog version, a DDL
-//! for gateways) is given back as [`Answer::Wait`]; whoever owns time calls again when
-//! [`Service::changes`] fires or the time is over.
+//! Every request takes the same path: decide in a core → persist (one writer at a time) → confirm that this node still
+//! leads region 1 → respond. A request that has to wait (a gateway for a new catalog version, a DDL for gateways)
+//! returns [`Answer::Wait`]; the caller repeats it when [`Service::changes`] fires or its timer expires.
 
 mod admin;
 mod catalog;
@@ -42,47 +41,47 @@ use crate::{
     violations,
 };
 
-/// What a term of PD starts from.
+/// The settings with which the service starts in a term.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The cluster.
+    /// The cluster's id.
     pub cluster: ClusterId,
     /// This node's peer of region 1.
     pub me: Peer,
-    /// The term in which it leads.
+    /// The term in which this node leads region 1.
     pub term: Term,
     /// The founders, as the founding record has them.
     pub founders: Vec<wire::Store>,
     /// The regions, as the founding record has them.
     pub founded: Vec<Region>,
-    /// What to strive for; what people have switched off comes on top of it.
+    /// The scheduling configuration. Schedulers that an administrator has disabled are added at start.
     pub rules: Rules,
-    /// An invariant to break.
+    /// The bug to plant, for tests.
     #[cfg(feature = "planted-bugs")]
     pub planted: Option<crate::Planted>,
 }
 
-/// What comes of a call.
+/// The result of a call to the service.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Answer {
-    /// Send it.
+    /// The response is ready to send.
     Done(PdResponse),
     /// Call again on a change, or after `recheck_ms`; when the caller's own wait is over, send `otherwise`.
     Wait {
-        /// The answer when nothing happens in time.
+        /// The response to send if the caller's wait times out.
         otherwise: PdResponse,
-        /// Something ends by itself then, if anything does.
+        /// The time until a lease that the call waits for expires, if there is one.
         recheck_ms: Option<u64>,
     },
 }
 
-/// Why a request is not answered with its own body.
+/// The reason why a request gets an error response.
 enum Failure {
-    /// PD is (perhaps) elsewhere.
+    /// Access to region 1 failed, so this node may no longer be PD.
     Meta(MetaError),
-    /// Understood, and refused.
+    /// The request was refused; retrying does not help.
     Refused(String),
-    /// Not yet; the caller tries again.
+    /// The request cannot be served yet; the caller should retry.
     Busy(String),
 }
 
@@ -92,7 +91,7 @@ impl From<MetaError> for Failure {
     }
 }
 
-/// What a PD has done since it took office, for people's graphs.
+/// PD's metrics since it became leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Operators under way, by rule.
@@ -101,16 +100,16 @@ pub struct Counts {
     pub operators_ended: BTreeMap<(&'static str, &'static str), u64>,
     /// Requests for timestamps that were answered.
     pub timestamp_requests: u64,
-    /// Timestamps they took.
+    /// Timestamps issued for those requests.
     pub timestamps: u64,
 }
 
-/// The cores but that of timestamps, always locked together and never across a wait.
+/// All cores except the timestamp oracle. They share one lock, which is never held across an `await`.
 struct State {
     cluster: Cluster,
     ids: NextIds,
     catalog: CatalogLeases,
-    /// What leads to the published catalog version, if its publisher has sent that.
+    /// The journal entry that produced the published catalog version, if the publisher sent it.
     catalog_change: Option<proto::wire::CatalogChange>,
     /// The catalog version that the next PD finds. No gateway with an older version gets a lease.
     durable_catalog: u64,
@@ -118,29 +117,29 @@ struct State {
     operators: Operators,
     safe_point: SafePoint,
     rules: Rules,
-    /// When there was planned last, by PD's monotonic clock.
+    /// The time of the last planning round, on PD's monotonic clock.
     planned_ms: Option<u64>,
-    /// Nothing was found to do, when that was looked for last: since when, and what was seen.
+    /// The time and fingerprint of the last planning round, if it found nothing to do.
     at_rest: Option<(u64, Sight)>,
 }
 
-/// PD in one term.
+/// The PD service for one term of region 1.
 pub struct Service {
     settings: Settings,
     meta: Arc<dyn MetaStore>,
     state: Mutex<State>,
-    /// May be locked while `state` is, never the other way round.
+    /// The timestamp oracle. Lock order: `state` first, then `oracle`.
     oracle: Mutex<Oracle>,
-    /// One durable change at a time, so that what is written never goes backward.
+    /// Serializes durable changes, so that a persisted value never goes backward.
     writer: tokio::sync::Mutex<()>,
-    /// A write's outcome was lost: what is durable must be read anew.
+    /// Set when the service has resigned, or a write's outcome is unknown and the durable state must be reread.
     failed: AtomicBool,
-    /// Counts what waiting calls may wait for.
+    /// Incremented on every change that a waiting call may be waiting for.
     changes: watch::Sender<u64>,
 }
 
 impl Service {
-    /// Reads what is durable and takes office. In a new cluster, writes the founders first.
+    /// Loads the durable state and starts the service. In a new cluster, it first persists the founders' store records.
     pub async fn start(meta: Arc<dyn MetaStore>, settings: Settings, now: Now) -> Result<Service, MetaError> {
         let durable: BTreeMap<_, _> = meta.scan(&keys::all()).await?.into_iter().collect();
         let bound = number(&durable, keys::window())?.unwrap_or(0);
@@ -189,7 +188,7 @@ impl Service {
     pub fn term(&self) -> Term {
         self.settings.term
     }
-    /// Set once it has resigned, or a write's outcome was lost: end this service and start another one.
+    /// Returns whether the service has resigned or lost a write's outcome. The caller must then start a new service.
     pub fn has_failed(&self) -> bool {
         self.failed.load(Ordering::Acquire)
     }
@@ -197,12 +196,12 @@ impl Service {
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
     }
-    /// Ends the service: calls that wait are woken, and everybody is sent elsewhere.
+    /// Stops the service: wakes waiting calls, and answers all further calls with a not-leader error.
     pub fn resign(&self) {
         self.failed.store(true, Ordering::Release);
         self.changed();
     }
-    /// What this PD has done since it took office.
+    /// Returns PD's metrics since it became leader.
     pub fn counts(&self) -> Counts {
         let state = self.state.lock();
         let mut running = BTreeMap::new();
@@ -285,7 +284,7 @@ impl Service {
         Ok(AllocIdsResponse { first, count })
     }
 
-    /// Takes ids and makes that durable together with `more`. The caller holds `writer`.
+    /// Allocates ids and persists the new counter in one write with `more`. The caller holds `writer`.
     async fn take_ids(&self, from: Sequence, count: u32, more: Vec<MetaWrite>) -> Result<u64, Failure> {
         let taken = self.state.lock().ids.take(from, count);
         let (first, next) = taken.ok_or_else(|| Failure::Refused("the ids are used up".into()))?;
@@ -349,14 +348,14 @@ impl Service {
     }
 }
 
-/// What a caller waits before it asks again for something PD can't do yet.
+/// The backoff that PD suggests to a caller whose request it cannot serve yet.
 const BUSY_BACKOFF_MS: u64 = 50;
 
 fn done(body: pd_response::Body) -> Answer {
     Answer::Done(PdResponse { body: Some(body), ..PdResponse::default() })
 }
 
-/// Ids of the founding record were not drawn from PD: its own start above them.
+/// Returns the largest id in the founding record. PD did not allocate those ids, so its own must start above them.
 fn largest_founded_id(settings: &Settings) -> u64 {
     let peers = settings.founded.iter().flat_map(|r| r.peers.iter().map(|p| p.id.0).chain([r.id.0]));
     peers.chain(settings.founders.iter().map(|s| s.id)).max().unwrap_or(0)

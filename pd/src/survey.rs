@@ -1,7 +1,7 @@
-//! The cluster as planners see it: the picture, with what is under way counted as if it were done.
+//! The input to planning: the reported cluster state, with running operators counted as already done.
 //!
-//! A scheduler that looked at the bare picture would move too much: a move takes seconds, and until it is seen the full
-//! store still looks full.
+//! A scheduler that used only the reported state would move too much: a move takes seconds, and until it is reported
+//! the full store still looks full.
 
 mod eligibility;
 
@@ -19,89 +19,89 @@ use crate::{
     scheduler::colocate_leader,
 };
 
-/// What an empty region weighs: its log, its snapshots, its share of attention.
+/// The fixed weight of every replica, which accounts for its log, snapshots and bookkeeping.
 pub const EMPTY_REGION_BYTES: u64 = 8 << 20;
-/// A store with less of its disk free, in percent and in bytes, gets no more replicas: far above the reserve below which
-/// it refuses writes, and a large disk is not full because little of it is left.
+/// A store gets no more replicas when its free space is below both this percentage and `FREE_BYTES_MIN`. That is far
+/// above the reserve at which it refuses writes; the byte limit keeps large disks from counting as full too early.
 const FREE_PERCENT_MIN: u64 = 5;
 const FREE_BYTES_MIN: u64 = 4 << 30;
 
-/// A store in numbers.
+/// A store's state and totals, for planning.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Site {
-    /// Which.
+    /// The store's id.
     pub store: StoreId,
-    /// As judged.
+    /// The state derived from the store's record and heartbeats.
     pub state: StoreState,
-    /// Heard of lately.
+    /// Whether PD has had a recent heartbeat from the store.
     pub live: bool,
-    /// Its disk is nearly full.
+    /// Whether the store's disk is nearly full.
     pub full: bool,
-    /// Its disk is too slow to lead.
+    /// Whether the store's disk is too slow for it to lead regions.
     pub slow: bool,
-    /// Its process is about to end.
+    /// Whether the store's process is shutting down.
     pub stopping: bool,
-    /// How busy its process is.
+    /// The CPU load of the store's process.
     pub cpu: Cpu,
-    /// Values of the labels that replicas are spread over, as numbers; `None` where it has none.
+    /// The store's values of the `Rules::spread_over` labels, interned as numbers; `None` for a missing label.
     pub labels: [Option<u32>; LABEL_LEVELS],
-    /// Replicas on it.
+    /// The number of replicas on the store.
     pub replicas: u64,
-    /// Their bytes, empty regions counted with what they cost.
+    /// The total bytes of those replicas, plus `EMPTY_REGION_BYTES` for each.
     pub weight: u64,
-    /// Regions it leads.
+    /// The number of regions that the store leads.
     pub leaders: u64,
-    /// What it has to do for those.
+    /// The total load score of the regions that the store leads.
     pub load: u64,
-    /// Replicas on their way to it.
+    /// The number of replicas being added to the store.
     pub arriving: usize,
-    /// Replicas on their way away from it.
+    /// The number of replicas being removed from the store.
     pub leaving: usize,
-    /// Leaderships on their way to or from it.
+    /// The number of leader transfers in progress to or from the store.
     pub leaders_moving: usize,
 }
 
 impl Site {
-    /// Whether replicas may come here.
+    /// Returns whether the store may receive new replicas.
     pub fn takes_replicas(&self) -> bool {
         self.state == StoreState::Up && self.live && !self.full
     }
-    /// Whether leaderships may come here.
+    /// Returns whether the store may receive leaders.
     pub fn takes_leaders(&self) -> bool {
         self.state == StoreState::Up && self.live && !self.slow && !self.stopping
     }
 }
 
-/// The picture for one round of planning.
+/// The cluster state for one planning round.
 #[derive(Clone, Debug)]
 pub struct Survey<'a> {
-    /// What was reported.
+    /// The reported stores and regions.
     pub cluster: &'a Cluster,
-    /// What is under way.
+    /// The running operators.
     pub operators: &'a Operators,
-    /// What to strive for.
+    /// The scheduling configuration.
     pub rules: &'a Rules,
-    /// When.
+    /// The time of the round.
     pub now: Now,
     sites: BTreeMap<StoreId, Site>,
-    /// By policy id.
+    /// The stores that each placement policy admits, indexed by policy id.
     eligibilities: Arc<[Eligibility]>,
-    /// Border changes under way.
+    /// The number of splits and merges in progress.
     pub borders: usize,
 }
 
-/// Whether a disk of that capacity with so much available (bytes) takes no more replicas.
+/// Returns whether a disk with this capacity and available space, in bytes, is too full for more replicas.
 pub fn is_full((capacity, available): (u64, u64)) -> bool {
     available < FREE_BYTES_MIN && available < capacity.saturating_mul(FREE_PERCENT_MIN) / 100
 }
 
-/// What a replica of the region weighs.
+/// Returns the weight of one replica of the region, in bytes.
 pub fn weight(view: &RegionView) -> u64 {
     view.approximate_bytes + EMPTY_REGION_BYTES
 }
 
 impl<'a> Survey<'a> {
-    /// Looks at everything once.
+    /// Computes the totals of all stores in one pass over the regions and the running operators.
     pub fn new(cluster: &'a Cluster, operators: &'a Operators, rules: &'a Rules, now: Now) -> Self {
         let mut numbers = BTreeMap::new();
         let mut number_of = |value: &'a String| {
@@ -155,7 +155,7 @@ impl<'a> Survey<'a> {
         survey
     }
 
-    /// From now on the plan counts as if it were carried out.
+    /// Updates the stores' totals as if the plan had been executed.
     pub fn count(&mut self, plan: &Plan) {
         self.borders += usize::from(plan.changes_borders());
         let Some(view) = self.cluster.region(plan.region) else { return };
@@ -196,11 +196,11 @@ impl<'a> Survey<'a> {
     pub fn sites(&self) -> impl Iterator<Item = &Site> {
         self.sites.values()
     }
-    /// One of them.
+    /// Returns a store by id.
     pub fn site(&self, store: StoreId) -> Option<&Site> {
         self.sites.get(&store)
     }
-    /// Whether the store was heard of lately.
+    /// Returns whether PD has had a recent heartbeat from the store.
     pub fn is_live(&self, store: StoreId) -> bool {
         self.sites.get(&store).is_some_and(|s| s.live)
     }
@@ -209,7 +209,7 @@ impl<'a> Survey<'a> {
         let rules = self.cluster.placement_rules();
         &rules.policies()[rules.policy_at(&view.region.range.start)]
     }
-    /// The stores that this policy admits.
+    /// Returns the stores that the region's placement policy admits.
     pub fn eligibility(&self, view: &RegionView) -> &Eligibility {
         &self.eligibilities[self.cluster.placement_rules().policy_at(&view.region.range.start)]
     }
@@ -223,20 +223,22 @@ impl<'a> Survey<'a> {
         let can_lead = |store| eligibility.prefers(store) && self.site(store).is_some_and(Site::takes_leaders);
         eligibility.prefers(store) || !view.voters().any(|peer| can_lead(peer.store))
     }
-    /// Whether one more replica may come to the store now.
+    /// Returns whether the store may receive one more replica now.
     pub fn may_arrive(&self, site: &Site) -> bool {
         site.takes_replicas() && site.arriving < self.rules.limits.arriving_per_store
     }
-    /// Whether one more replica may leave the store now. A store that is down has no work with that, so all others repair its loss at once.
+    /// Returns whether one more replica may move off the store now. A store that is down does no work for that and has
+    /// no limit, so all other stores repair its loss in parallel.
     pub fn may_leave(&self, store: StoreId) -> bool {
         self.site(store)
             .is_none_or(|site| site.state == StoreState::Down || site.leaving < self.rules.limits.leaving_per_store)
     }
-    /// Whether nobody has the region, and it was reported.
+    /// Returns whether the region has a reported leader and no operator holds it.
     pub fn is_free(&self, view: &RegionView) -> bool {
         view.leader.is_some() && view.term.0 > 0 && !self.operators.holds(view.id())
     }
-    /// Whether an improvement may touch the region: nobody has it, and nothing about it is to be mended.
+    /// Returns whether an improvement may change the region: no operator holds it, it needs no repair, and it is not
+    /// PD's.
     pub fn is_movable(&self, view: &RegionView) -> bool {
         let eligibility = self.eligibility(view);
         self.is_free(view)
@@ -245,7 +247,8 @@ impl<'a> Survey<'a> {
             && view.id() != proto::PD_REGION
             && view.region.peers.iter().all(|p| self.is_live(p.store) && eligibility.allows(p.store))
     }
-    /// The store that should lead the region by its affinity: that of its gateway, or else the one that leads most of its commits' primary keys.
+    /// Returns the store that should lead the region by its affinity: its gateway's store, or else the store that leads
+    /// two thirds of its commits' primary keys.
     pub fn home(&self, view: &RegionView) -> Option<StoreId> {
         let affinity = view.affinity.as_ref()?;
         if affinity.gateway_store != 0 {
@@ -266,7 +269,7 @@ impl<'a> Survey<'a> {
         };
         holds && self.may_lead(view, home.store) && !self.rules.disabled.contains(colocate_leader::RULE)
     }
-    /// Whether one more plan fits the limits.
+    /// Returns whether the plan fits the concurrency limits.
     pub fn has_room(&self, plan: &Plan) -> bool {
         let limits = &self.rules.limits;
         let site = |store: StoreId| self.sites.get(&store);

@@ -1,34 +1,34 @@
-//! The timestamp oracle: strictly growing 64-bit timestamps that survive the loss of whoever hands them out.
+//! The timestamp oracle (TSO): strictly increasing 64-bit timestamps, also across a fail-over of PD.
 //!
 //! ```text
 //!            handed out                    window, persisted ahead
 //!  ──────────────────────────●─────────────────────────┤bound
-//!                            last                       no timestamp at or above it leaves
+//!                            last                       no timestamp at or above it is issued
 //! ```
 //!
-//! A timestamp is physical milliseconds << 18 | logical. Before any at or above `bound` leaves, a larger
-//! bound is durable in region 1; a new PD starts at the durable bound, so above whatever the old one may
-//! have handed out. The wall clock only pulls the physical part forward: when it steps back, or when the
-//! bound of 2^18 a millisecond is reached, the count simply goes on.
+//! A timestamp is physical milliseconds << 18 | logical. Before one at or above `bound` is issued, a larger bound is
+//! persisted in region 1. A new PD starts at the persisted bound, and so above everything that the old one may have
+//! issued. The wall clock only moves the physical part forward: if it steps back, or a millisecond's 2^18 timestamps
+//! are used up, the counter simply continues.
 //!
-//! A broken wall clock must not pull the whole cluster into the future, for there is no way back. So the
-//! physical part follows it at most [`MAX_AHEAD_MS`] beyond the median of the stores' clocks; and before a
-//! majority of the stores has reported its clock, at most that far beyond the last median, or the durable bound.
+//! A broken wall clock must not move the cluster's time into the future, because that cannot be undone. The physical
+//! part therefore follows it to at most [`MAX_AHEAD_MS`] beyond the median of the stores' clocks. Until a majority has
+//! reported, the last known median or the persisted bound takes the median's place.
 
 use proto::{Timestamp, timestamp::LOGICAL_BITS};
 
-/// How much is persisted ahead. Short, so that after a fail-over (which takes an election) the wall clock has
-/// already passed the old bound and physical time does not stand still; long against a slow write.
+/// How far ahead the window's bound is persisted. It is shorter than a fail-over, so that the new PD's wall clock has
+/// passed the old bound and physical time does not stall, but longer than a slow write.
 pub const WINDOW_MS: u64 = 1_500;
-/// With less than this left of the window a busy PD extends it in the background.
+/// A busy PD extends the window in the background when less than this is left.
 pub const REFRESH_BELOW_MS: u64 = 1_000;
 /// How far physical time may run ahead of the stores' median clock: far above honest drift (NTP keeps
 /// machines within tens of milliseconds), far below what would do lasting harm.
 pub const MAX_AHEAD_MS: u64 = 10_000;
-/// Timestamps of one request: a quarter of what a millisecond holds.
+/// The maximum number of timestamps in one request: a quarter of one millisecond's logical range.
 pub const MAX_COUNT: u32 = 1 << 16;
 
-/// What bounds the wall clock's pull.
+/// The stores' reference time, which limits how far the TSO follows PD's wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClockWitness {
     /// The lower median of the clocks that a majority of the stores reported, brought forward to now.
@@ -37,32 +37,32 @@ pub enum ClockWitness {
     Unknown,
 }
 
-/// Why there is no timestamp yet.
+/// The reason why timestamps cannot be allocated yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shortage {
     /// Persist this window bound (milliseconds), call [`Tso::extended`], then ask again.
     Extend(u64),
-    /// A new cluster has no past to hold on to: first a majority of the stores must tell their clocks.
+    /// A new cluster has no persisted bound to check the clock against, so a majority of the stores must report first.
     ClocksUnknown,
 }
 
-/// The core. Hands out nothing before its first [`Tso::extended`].
+/// The timestamp oracle. It issues nothing before the first call of [`Tso::extended`].
 #[derive(Clone, Debug)]
 pub struct Tso {
-    /// Physical time does not follow the wall clock beyond it. `None`: a new cluster, and no clock reported.
+    /// The limit up to which physical time follows the wall clock. `None` in a new cluster until clocks are reported.
     ceiling_ms: Option<u64>,
-    /// Durable: timestamps stay below `bound_ms << 18`.
+    /// The persisted bound: timestamps stay below `bound_ms << 18`.
     bound_ms: u64,
-    /// The last one handed out, or the last the old PD may have.
+    /// The last timestamp issued, or the last that the previous PD may have issued.
     last: u64,
-    /// Whether any was handed out since the last look of [`Tso::refresh`].
+    /// Whether a timestamp was issued since the last call of [`Tso::refresh`].
     used: bool,
-    /// Requests answered, and timestamps they took.
+    /// The number of requests served, and of timestamps issued.
     served: (u64, u64),
 }
 
 impl Tso {
-    /// A new PD's oracle over the durable bound (0 when there is none yet).
+    /// Creates a new PD's oracle from the persisted bound (0 if there is none yet).
     pub fn restore(durable_bound_ms: u64) -> Self {
         Tso {
             ceiling_ms: (durable_bound_ms > 0).then_some(durable_bound_ms + MAX_AHEAD_MS),
@@ -73,7 +73,7 @@ impl Tso {
         }
     }
 
-    /// Physical time that may be used now: the wall clock, held back by its witness.
+    /// Returns the physical time to use: the wall clock, capped at `MAX_AHEAD_MS` beyond the stores' median.
     fn physical_ms(&mut self, wall_ms: u64, witness: ClockWitness) -> Option<u64> {
         if let ClockWitness::Median(median) = witness {
             self.ceiling_ms = Some(median.saturating_add(MAX_AHEAD_MS));
@@ -97,15 +97,15 @@ impl Tso {
         Ok(Timestamp(last))
     }
 
-    /// The bound to persist now so that busy callers never meet the end of the window; `None` when nobody
-    /// asked since the last look, or enough is left.
+    /// Returns the bound to persist now so that requests never reach the end of the window. Returns `None` if enough of
+    /// the window is left, or no timestamp was issued since the last call.
     pub fn refresh(&mut self, wall_ms: u64, witness: ClockWitness) -> Option<u64> {
         let physical = self.physical_ms(wall_ms, witness)?.max(self.last >> LOGICAL_BITS);
         let used = std::mem::take(&mut self.used);
         (used && physical + REFRESH_BELOW_MS > self.bound_ms).then_some(physical + WINDOW_MS)
     }
 
-    /// A bound is durable. Bounds only grow; an older one changes nothing.
+    /// Records that a bound has been persisted. A bound below the current one is ignored.
     pub fn extended(&mut self, bound_ms: u64) {
         self.bound_ms = self.bound_ms.max(bound_ms);
     }
@@ -114,7 +114,7 @@ impl Tso {
     pub fn last(&self) -> Timestamp {
         Timestamp(self.last)
     }
-    /// Requests answered since this PD took office, and the timestamps they took.
+    /// The number of requests served and of timestamps issued by this PD.
     pub fn served(&self) -> (u64, u64) {
         self.served
     }
@@ -130,14 +130,14 @@ mod tests {
 
     use super::*;
 
-    /// What may happen to PD, one after the other.
+    /// One event of a random schedule.
     #[derive(Clone, Debug)]
     enum Step {
-        /// A request at this wall clock (milliseconds), with this many timestamps; the stores' clocks are known or not.
+        /// A request: the wall clock in ms, the number of timestamps, and whether the stores' clocks are known.
         Ask(u64, u32, bool),
         /// The window is extended in the background.
         Refresh(u64),
-        /// PD is lost; whether a write on its way becomes durable all the same.
+        /// PD crashes. `lands` tells whether an in-flight write still becomes durable.
         Crash { lands: bool },
     }
 
@@ -150,7 +150,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever clocks say and whenever PD is lost, timestamps grow and stay below the durable bound.
+        /// Timestamps increase and stay below the persisted bound, for any clock readings and crashes.
         #[test]
         fn timestamps_only_grow(steps in prop::collection::vec(step(), 1..200)) {
             let (mut durable, mut on_its_way, mut newest) = (0, None, Timestamp::ZERO);
@@ -168,7 +168,7 @@ mod tests {
                             }
                             Err(Shortage::Extend(bound)) => {
                                 prop_assert!(bound > durable);
-                                // Either the write completes before anything else, or PD may be lost under it.
+                                // The write either completes at once, or stays in flight while PD may crash.
                                 on_its_way = Some(bound);
                                 if wall % 3 > 0 {
                                     durable = bound;

@@ -1,4 +1,4 @@
-//! How a region differs from its placement policy, for people.
+//! Describes, for administrators, how a region violates its placement policy.
 
 use proto::{
     PeerRole, StoreId,
@@ -8,7 +8,7 @@ use proto::{
 
 use crate::{Cluster, Now, Rules, cluster::RegionView};
 
-/// The policy of the region's first key, with the number of replicas filled in, and all that breaks it.
+/// Returns the policy of the region's first key, with the replica count filled in, and the region's violations of it.
 pub fn placement_of(view: &RegionView, cluster: &Cluster, rules: &Rules, now: Now) -> RegionPlacement {
     let (placement_rules, range) = (cluster.placement_rules(), &view.region.range);
     let policy = &placement_rules.policies()[placement_rules.policy_at(&range.start)];
@@ -42,7 +42,7 @@ pub fn placement_of(view: &RegionView, cluster: &Cluster, rules: &Rules, now: No
     }
 }
 
-/// The voters of a region whose policy names no number: PD's default, or the largest odd number that there are stores for.
+/// Returns the voter count for a policy that names none: PD's default, or the largest odd count the stores allow.
 fn default_replicas(cluster: &Cluster, rules: &Rules) -> usize {
     let is_member = |id: &StoreId| cluster.store(*id).is_some_and(|store| store.state() != StoreState::Removed);
     let members = cluster.store_ids().filter(is_member).take(rules.replicas).count();

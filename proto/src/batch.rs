@@ -1,4 +1,4 @@
-//! What one proposal changes: an ordered list of operations on a region's keys.
+//! The changes of one proposal: an ordered list of operations on a region's keys.
 //!
 //! The wire form is `wire::Op`; this module only gives it a name and short constructors.
 
@@ -21,12 +21,12 @@ impl wire::Ingest {
 /// Mutations of one proposal, applied in order and all at once.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Batch {
-    /// In the order they apply.
+    /// The operations, in the order in which they are applied.
     pub ops: Vec<wire::Op>,
 }
 
 impl Batch {
-    /// Nothing to do.
+    /// Returns whether the batch has no operations.
     pub fn is_empty(&self) -> bool {
         self.ops.is_empty()
     }
@@ -42,8 +42,8 @@ impl Batch {
     pub fn delete_range(&mut self, cf: Cf, start_key: Bytes, end_key: Bytes) {
         self.push(Kind::DeleteRange(wire::DeleteRange { cf: cf as i32, start_key, end_key }));
     }
-    /// `to := prefix ‖ from[offset..]`, and removes `from`: a value that went through the log once is not
-    /// sent through it again at commit.
+    /// Sets `to` to `prefix ‖ from[offset..]` and removes `from`, so that a value written at prewrite does not pass
+    /// through the log again at commit.
     pub fn move_value(&mut self, from: (Cf, Bytes), offset: u64, to: (Cf, Bytes), prefix: Bytes) {
         self.push(Kind::Move(wire::Move {
             from_cf: from.0 as i32,
@@ -54,11 +54,11 @@ impl Batch {
             prefix,
         }));
     }
-    /// Has every replica ingest a sorted file, whose user keys go from `first_key` to `last_key`.
+    /// Makes every replica ingest a sorted file, whose user keys range from `first_key` to `last_key`.
     pub fn ingest(&mut self, cf: Cf, first_key: Bytes, last_key: Bytes, file: Bytes) {
         self.push(Kind::Ingest(wire::Ingest { cf: cf as i32, first_key, last_key, file }));
     }
-    /// Has every replica hash the region as it is at this entry; `id` names the mark.
+    /// Makes every replica hash the region's state at this entry; `id` identifies the mark.
     pub fn mark(&mut self, id: u64) {
         self.push(Kind::Mark(wire::Mark { id }));
     }

@@ -1,4 +1,4 @@
-//! Short constructors for the wire errors, and how people read them.
+//! Constructors and `Display` for the wire type `RegionError`.
 
 use std::fmt;
 
@@ -12,7 +12,7 @@ impl RegionError {
     fn of(kind: Kind, message: String) -> Self {
         RegionError { kind: Some(kind), message }
     }
-    /// Somebody else leads, or nobody yet.
+    /// This store does not lead the region. `leader` is the current leader, if known.
     pub fn not_leader(region: RegionId, leader: Option<Peer>, term: Term) -> Self {
         let who = leader.map_or("nobody yet".to_string(), |p| format!("{} on {}", p.id, p.store));
         Self::of(
@@ -20,7 +20,7 @@ impl RegionError {
             format!("not the leader of region {}: leader is {who} in term {}", region.0, term.0),
         )
     }
-    /// The caller's picture of borders or peers is another one.
+    /// The caller's epoch of the region is outdated. `regions` are the current ones.
     pub fn epoch_mismatch(regions: &[&Region]) -> Self {
         let now: Vec<_> = regions.iter().map(|r| format!("{}@{}", r.id, r.epoch)).collect();
         Self::of(
@@ -49,19 +49,19 @@ impl RegionError {
     pub fn server_busy(what: &str, backoff_ms: u64) -> Self {
         Self::of(Kind::ServerBusy(wire::ServerBusy { backoff_ms }), format!("{what} is full"))
     }
-    /// Another region is about to take this one over: it will be found there, or serve again.
+    /// The region is being merged. On retry its keys belong to the target, or the merge has been rolled back.
     pub fn merging(region: RegionId) -> Self {
-        // Where it is asked for again that is waited for.
+        // The backoff is minimal, because the retried request waits for the merge on the store.
         Self::of(
             Kind::ServerBusy(wire::ServerBusy { backoff_ms: 1 }),
             format!("region {} is being merged into its neighbour", region.0),
         )
     }
-    /// Proposed in a term that has ended; certainly not applied.
+    /// The proposal's term has ended, so it was certainly not applied.
     pub fn stale_command() -> Self {
         Self::of(Kind::StaleCommand(wire::StaleCommand {}), "the term of the proposal has ended".into())
     }
-    /// The caller stopped waiting.
+    /// The caller's deadline passed while doing `what`.
     pub fn deadline_exceeded(what: &str) -> Self {
         Self::of(Kind::DeadlineExceeded(wire::DeadlineExceeded {}), format!("deadline passed while {what}"))
     }
@@ -69,18 +69,18 @@ impl RegionError {
     pub fn outcome_unknown(message: String) -> Self {
         Self::of(Kind::OutcomeUnknown(wire::OutcomeUnknown {}), message)
     }
-    /// Below the disk reserve writes are refused.
+    /// The write was refused because the store's free disk space is below the reserve.
     pub fn disk_full(message: String) -> Self {
         Self::of(Kind::DiskFull(wire::DiskFull {}), message)
     }
-    /// From another cluster.
+    /// The message came from another cluster.
     pub fn cluster_mismatch(expected: crate::ClusterId, actual: crate::ClusterId) -> Self {
         Self::of(
             Kind::ClusterMismatch(wire::ClusterMismatch { expected: expected.0, actual: actual.0 }),
             format!("message of cluster {:x}, this node belongs to {:x}", actual.0, expected.0),
         )
     }
-    /// Whether it may be over in a moment: nobody is known to lead yet, a merge is under way, or a queue was full.
+    /// Returns whether the error is transient: no leader is known yet, a merge is in progress, or a queue was full.
     pub fn is_passing(&self) -> bool {
         match &self.kind {
             Some(Kind::NotLeader(_)) => self.leader_hint().is_none(),

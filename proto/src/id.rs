@@ -27,7 +27,7 @@ macro_rules! id {
 }
 
 id!(
-    /// A cluster, random, from its founding record.
+    /// A cluster's id, chosen at random and stored in its founding record.
     ClusterId, "c"
 );
 id!(
@@ -39,7 +39,7 @@ id!(
     RegionId, "r"
 );
 id!(
-    /// A membership of one store in one region; a store that comes back after removal gets a new one. Never 0.
+    /// The id of one store's membership in one region. A store that rejoins after removal gets a new id. Never 0.
     PeerId, "p"
 );
 id!(

@@ -1,4 +1,4 @@
-//! How the space of user keys is cut up.
+//! The layout of the user key space.
 //!
 //! ```text
 //! key := keyspace u32 BE ‖ table u32 BE ‖ index u32 BE ‖ …
@@ -6,11 +6,11 @@
 //! keyspace 0   PD's own small state; all of it is region 1, which never splits or merges
 //! keyspace 1   SQL: table ids below FIRST_USER_TABLE are system tables, index 0 is a table's rows
 //! keyspace 2   names of the public KV service's namespaces
-//! keyspace 100…  those namespaces; their ids are drawn as those of tables are
+//! keyspace 100…  those namespaces; their ids come from the same sequence as table ids
 //! ```
 //!
-//! Everything behind the prefix is the owner's, as long as its encoding is prefix-free: no key may be a
-//! proper prefix of another one, because `kv` appends a timestamp. PD sees table borders as opaque prefixes.
+//! The rest of a key is up to its owner, as long as its encoding is prefix-free: no key may be a proper prefix of
+//! another one, because `kv` appends a timestamp. PD treats table boundaries as opaque prefixes.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -22,7 +22,7 @@ pub const PD_KEYSPACE: u32 = 0;
 pub const SQL_KEYSPACE: u32 = 1;
 /// The keyspace in which the public KV service records its namespaces.
 pub const NAMESPACES_KEYSPACE: u32 = 2;
-/// Table ids below are system tables (the catalog).
+/// The first id of user tables. Lower ids are system tables (the catalog).
 pub const FIRST_USER_TABLE: u32 = 100;
 /// Length of keyspace ‖ table ‖ index.
 pub const PREFIX_LEN: usize = 12;

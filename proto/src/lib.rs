@@ -1,37 +1,37 @@
-//! The nouns of FlareDB: ids, keys, regions, timestamps, messages. No behaviour, no other workspace crate.
+//! FlareDB's shared types: ids, keys, regions, timestamps, messages. No behaviour, and no workspace dependencies.
 //!
-//! # Glossary: one noun per thing
+//! # Glossary
 //!
-//! | word | is |
+//! | term | meaning |
 //! | --- | --- |
 //! | **Cluster** | all nodes that share a founding record; [`ClusterId`] |
 //! | **Node** | one process |
 //! | **Store** | all replicas of one node, and its engines; [`StoreId`] |
 //! | **Region** | a range of keys + an [`Epoch`] + [`Peer`]s; [`Region`] |
-//! | **Epoch** | versions of a region's peers and borders; every request carries the one it knows |
+//! | **Epoch** | the versions of a region's membership and key range; every request carries its sender's epoch |
 //! | **Peer** | a membership record: peer id, store id, role |
 //! | **Replica** | the live object of one region on one store |
-//! | **Driver** | does I/O for a core |
+//! | **Driver** | the code that does I/O for a core, which is a pure state machine |
 //! | **Entry** | one record of a region's Raft log |
-//! | **Proposal** | what one caller wants replicated; an entry carries several |
+//! | **Proposal** | one caller's write to be replicated; an entry can carry several |
 //! | **Batch** | the mutations of a proposal; [`Batch`] |
-//! | **Term, index** | Raft's; [`Term`], [`LogIndex`] |
-//! | **Lease** | the time in which a leader may serve reads without asking; also a gateway's right to use a catalog version |
+//! | **Term, index** | as in Raft; [`Term`], [`LogIndex`] |
+//! | **Lease** | the time in which a leader may serve reads locally; also a gateway's right to use a catalog version |
 //! | **PD** | the placement driver: a role of region 1's leader |
 //! | **TSO** | PD's timestamp oracle; [`Timestamp`] |
 //! | **Gateway** | the SQL side of a node: sessions and the catalog cache |
-//! | **Operator, step** | PD's plan for a region |
+//! | **Operator, step** | a change to a region that PD is executing, and one stage of it |
 //! | **Placement policy, rule** | the number of replicas, the allowed stores and the preferred leaders; a policy with its key ranges |
-//! | **Affinity** | the gateway that sends most of a region's short requests, or the regions that it commits with; its leader goes there |
+//! | **Affinity** | the gateway that uses a region most, or the regions it commits with; attracts the region's leader |
 //! | **Merge: source, target** | one region taken over by its neighbour; the target keeps its id |
 //! | **Mark** | an entry at which every replica hashes its state, so that replicas can be compared |
 //! | **Founder, founding record** | the nodes that made the cluster, and what they agreed on |
-//! | **Prewrite, commit, primary, lock** | Percolator's; see `kv` |
+//! | **Prewrite, commit, primary, lock** | as in Percolator; see `kv` |
 //! | **Row lock** | keeps other transactions off a row until its owner ends; in the leader's memory. (Prewrite's *lock* is stored.) |
-//! | **Wait, deadlock** | one transaction at a row lock of another; a circle of them, whose youngest gives way |
-//! | **Validation** | the look, at a serializable transaction's commit timestamp, whether what it has read (its spans) is as it was |
-//! | **Async commit** | a transaction over regions that is committed when locks stand on all its keys; the rest are its secondaries |
-//! | **Safe point** | older snapshots are refused; what only they see goes |
+//! | **Wait, deadlock** | a transaction blocked on a row lock; a cycle of waits, whose youngest transaction aborts |
+//! | **Validation** | a serializable transaction's check that the spans it read are unchanged at its commit timestamp |
+//! | **Async commit** | a multi-region commit that takes effect once all keys (primary and secondaries) are locked |
+//! | **Safe point** | the timestamp below which snapshots are refused; versions that only they can see are deleted |
 //! | **Namespace** | a named part of the key space for the public KV service, strong or eventual; see `kv::space` |
 //! | **Spare follower** | a follower that the leader's next quorum does not need; it gets its appends in batches |
 //! | **Segment** | a key range in the row cache, with the newest version of each key |

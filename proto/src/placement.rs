@@ -20,7 +20,7 @@ pub const RULES_BYTES_MAX: usize = 1 << 20;
 pub struct LabelSelector(BTreeMap<String, BTreeSet<String>>);
 
 impl LabelSelector {
-    /// Whether it names no label.
+    /// Returns whether the selector names no label, and so matches every store.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -30,7 +30,7 @@ impl LabelSelector {
         self.0.iter().all(|(key, values)| labels.get(key).is_some_and(|value| values.contains(value)))
     }
 
-    /// Its keys and values, sorted.
+    /// The selector's key-value pairs, sorted.
     pub fn labels(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().flat_map(|(key, values)| values.iter().map(move |value| (key.as_str(), value.as_str())))
     }
@@ -71,7 +71,7 @@ pub struct PlacementPolicy {
     pub replicas: Option<u32>,
     /// The stores that may hold replicas.
     pub constraints: LabelSelector,
-    /// The stores that lead, as long as one of them can.
+    /// The stores that should hold the leader, as long as one of them can lead.
     pub leader_preference: LabelSelector,
 }
 

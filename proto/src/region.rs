@@ -11,7 +11,7 @@ use crate::{PeerId, RegionId, StoreId, wire};
 pub struct KeyRange {
     /// First key inside.
     pub start: Bytes,
-    /// First key outside; empty: none.
+    /// The first key after the range; empty for no upper bound.
     pub end: Bytes,
 }
 
@@ -42,7 +42,7 @@ impl KeyRange {
         };
         (end.is_empty() || start < end).then_some(KeyRange { start, end })
     }
-    /// The parts between ascending `borders`. Borders outside of the range, or at its start, cut nothing.
+    /// Splits the range at the ascending `borders`. Keys outside the range, or at its start, are ignored.
     pub fn cut_at<'a>(mut self, borders: impl IntoIterator<Item = &'a Bytes>) -> Vec<KeyRange> {
         let mut parts = Vec::new();
         for border in borders {
@@ -88,24 +88,24 @@ pub enum PeerRole {
 /// A membership record: which store holds a replica, under which peer id, in which role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Peer {
-    /// Unique in the cluster, never used again.
+    /// The peer's id, unique in the cluster and never reused.
     pub id: PeerId,
     /// Where the replica lives.
     pub store: StoreId,
-    /// What it may do.
+    /// The peer's role in Raft.
     pub role: PeerRole,
 }
 
-/// Range + epoch + peers.
+/// A region's metadata: its key range, epoch and peers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Region {
-    /// Unique in the cluster, never used again.
+    /// The region's id, unique in the cluster and never reused.
     pub id: RegionId,
-    /// User keys (no timestamps).
+    /// The region's range of user keys (without timestamps).
     pub range: KeyRange,
     /// Version of range and peers.
     pub epoch: Epoch,
-    /// At most one per store.
+    /// The region's members, at most one per store.
     pub peers: Vec<Peer>,
 }
 
@@ -120,7 +120,7 @@ impl Region {
     }
 }
 
-/// A message from the wire lacks something it must have.
+/// A message from the wire lacks a required field or has an invalid one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed message: {0}")]
 pub struct Malformed(pub &'static str);

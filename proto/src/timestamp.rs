@@ -1,4 +1,4 @@
-//! The only clock that orders transactions.
+//! Timestamps from PD, the only clock that orders transactions.
 
 use std::fmt;
 
@@ -15,7 +15,7 @@ impl Timestamp {
     /// After every timestamp PD hands out.
     pub const MAX: Timestamp = Timestamp(u64::MAX);
 
-    /// From its two parts; `logical` must be below 2^18.
+    /// Builds a timestamp from its two parts; `logical` must be below 2^18.
     pub fn new(physical_ms: u64, logical: u64) -> Self {
         debug_assert!(logical < 1 << LOGICAL_BITS);
         Timestamp(physical_ms << LOGICAL_BITS | logical)
@@ -28,11 +28,11 @@ impl Timestamp {
     pub fn logical(self) -> u64 {
         self.0 & ((1 << LOGICAL_BITS) - 1)
     }
-    /// The next one in the order; `MAX` stays.
+    /// Returns the next timestamp, saturating at `MAX`.
     pub fn next(self) -> Self {
         Timestamp(self.0.saturating_add(1))
     }
-    /// The one before; `ZERO` stays.
+    /// Returns the previous timestamp, saturating at `ZERO`.
     pub fn prev(self) -> Self {
         Timestamp(self.0.saturating_sub(1))
     }

@@ -1,4 +1,4 @@
-//! What users of a store say and get.
+//! The request, response and error types of a store's public API.
 
 use std::sync::Arc;
 
@@ -7,37 +7,37 @@ use proto::{Epoch, LogIndex, Peer, PeerId, Region, RegionId, Term, wire::RegionE
 
 use crate::engine::Snapshot;
 
-/// Which region a request means, as the caller knows it.
+/// The region that a request addresses, as the caller knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Target {
     /// The region.
     pub region: RegionId,
-    /// Its epoch; another one is refused with `EpochMismatch`.
+    /// The expected epoch. If the region has another one, the request fails with `EpochMismatch`.
     pub epoch: Epoch,
-    /// When set: only if this store leads the region in exactly this term.
+    /// If set, the request succeeds only if this store leads the region in exactly this term.
     pub term: Option<Term>,
 }
 
 /// A consistent view of a region that was current (linearizable) at some instant between call and answer.
 #[derive(Clone)]
 pub struct RegionSnapshot {
-    /// The engine's view; not restricted to the region's range, the reader keeps inside it.
+    /// The engine snapshot. It covers the whole store, so the reader must stay inside the region's range.
     pub engine: Arc<dyn Snapshot>,
-    /// The region as of the view.
+    /// The region's metadata at the time of the snapshot.
     pub region: Arc<Region>,
-    /// The term in which this store leads it.
+    /// The term in which this store leads the region.
     pub term: Term,
-    /// What had been applied at least.
+    /// The snapshot includes at least the entries up to this index.
     pub applied: LogIndex,
 }
 
 /// Why a proposal was not acknowledged.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum ProposeError {
-    /// Certainly not applied, now or later: safe to try again elsewhere.
+    /// The proposal was not applied and never will be, so it is safe to retry.
     #[error(transparent)]
     Region(#[from] RegionError),
-    /// It may have been applied or may still be: leadership was lost or the deadline passed on the way.
+    /// The proposal may have been applied, or may still be: leadership was lost or the deadline passed meanwhile.
     #[error("the outcome of the proposal is unknown: {0}")]
     Unknown(String),
 }
@@ -45,51 +45,51 @@ pub enum ProposeError {
 /// One change of a region's membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerChange {
-    /// A new peer (an id that was never used, a store that has no peer of the region) begins to receive the log. Its
-    /// role must be [`proto::PeerRole::Learner`].
+    /// Adds a peer that starts to receive the log. It needs an unused id, a store that has no peer of the region, and
+    /// the role [`proto::PeerRole::Learner`].
     AddLearner(Peer),
     /// A learner that has caught up becomes a voter.
     Promote(PeerId),
     /// A voter becomes a learner.
     Demote(PeerId),
-    /// A peer is no member any more; its replica destroys itself.
+    /// Removes a peer, whose replica then destroys itself.
     Remove(PeerId),
 }
 
-/// A region that a split makes, out of the part of its parent from `start` to the next new region's or the parent's end.
+/// A region to create by a split. It covers the keys from `start` to the next new region's start or the parent's end.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewRegion {
-    /// Its first key.
+    /// The new region's first key.
     pub start: Bytes,
-    /// An id that was never used.
+    /// The new region's id, which must be unused.
     pub id: RegionId,
-    /// Ids that were never used, in the order of the parent's peers: on the same stores, in the same roles.
+    /// Unused peer ids, in the order of the parent's peers. The new peers get the same stores and roles.
     pub peers: Vec<PeerId>,
 }
 
 /// Why a change of a region was not acknowledged.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum AdminError {
-    /// Not carried out: another store leads, or the caller's picture of the region is old.
+    /// The change was not made: another store leads the region, or the caller's epoch is outdated.
     #[error(transparent)]
     Region(#[from] RegionError),
-    /// Not carried out, and why not; the same request can succeed later only if the reason goes away.
+    /// The change was refused for this reason. A retry can succeed only once the reason is gone.
     #[error("{0}")]
     Refused(String),
-    /// It may have been carried out, wholly or in part: look at the region.
+    /// The change may have been made, wholly or in part. Check the region's metadata.
     #[error("the outcome is unknown: {0}")]
     Unknown(String),
 }
 
-/// How far a peer is, as the leader knows.
+/// A peer's replication progress, as the leader knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerProgress {
-    /// Which peer.
+    /// The peer's id.
     pub peer: PeerId,
-    /// Its log agrees with the leader's up to here.
+    /// The peer's log matches the leader's up to this index.
     pub matched: LogIndex,
-    /// It was heard of within the last election timeout. The leader itself is.
+    /// Whether the peer responded within the last election timeout. Always true for the leader.
     pub active: bool,
-    /// It waits for, or receives, a snapshot.
+    /// Whether the peer is waiting for a snapshot or receiving one.
     pub needs_snapshot: bool,
 }

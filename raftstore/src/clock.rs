@@ -1,4 +1,4 @@
-//! Time as leases see it.
+//! The monotonic clock that leases are measured on.
 
 use std::{ops::Add, time::Duration};
 
@@ -8,7 +8,7 @@ use std::{ops::Add, time::Duration};
 pub struct Instant(pub Duration);
 
 impl Instant {
-    /// How long after `earlier` this is; zero when it is not after it.
+    /// Returns the time since `earlier`, or zero if `earlier` is later.
     pub fn since(self, earlier: Instant) -> Duration {
         self.0.saturating_sub(earlier.0)
     }
@@ -21,8 +21,8 @@ impl Add<Duration> for Instant {
     }
 }
 
-/// The driver that reads the clock; the simulator's is virtual.
+/// A source of `Instant`s. The simulator provides a virtual one.
 pub trait MonotonicClock: Send + Sync + 'static {
-    /// Now.
+    /// Returns the current time.
     fn now(&self) -> Instant;
 }

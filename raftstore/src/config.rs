@@ -1,4 +1,4 @@
-//! How a store behaves.
+//! A store's configuration.
 
 use std::time::Duration;
 
@@ -7,34 +7,34 @@ use proto::StoreId;
 /// Settings of a store core.
 #[derive(Clone, Debug)]
 pub struct StoreConfig {
-    /// Which store this is.
+    /// The store's id.
     pub store: StoreId,
     /// Raft's unit of time. Ticks are never closer together; missed ones are dropped.
     pub tick: Duration,
-    /// A follower that heard nothing for this many ticks stands for election when its turn has come (1 to 1.6 times of it, with
-    /// five voters up to 1.9). Above `heartbeat_ticks`.
+    /// The election timeout in ticks; must exceed `heartbeat_ticks`. Voters campaign in turn, after 1 to 1.6 times this
+    /// (up to 1.9 times with five voters) without a message from the leader.
     pub election_ticks: u32,
-    /// A leader makes itself heard every so many ticks.
+    /// The interval between a leader's heartbeats, in ticks.
     pub heartbeat_ticks: u32,
-    /// How much the clocks of two stores may run apart during an election timeout; comes off the lease.
+    /// The maximum drift between two stores' clocks during one election timeout. It is subtracted from the lease.
     pub clock_drift: Duration,
-    /// Tells the starts of a store's process apart.
+    /// Distinguishes the starts of a store's process.
     pub boot_id: u64,
-    /// Whether regions that nobody uses go to sleep.
+    /// Whether idle regions hibernate.
     pub hibernates: bool,
     /// A follower that the quorum does not need gets one frame of appends in this time. Zero sends each append at once.
     pub spare_pause: Duration,
     /// How much log is kept.
     pub log: LogBounds,
-    /// What was applied may stay unsynced in the state engine for this long; a restart replays it from the log, which
-    /// is not cut further.
+    /// How long applied writes may stay unsynced in the state engine. A restart replays them from the log, which is not
+    /// truncated past the last sync.
     pub sync_every: Duration,
-    /// Makes the election jitter of this store; equal seeds repeat equal runs.
+    /// The seed of this store's election jitter. Equal seeds give equal runs.
     pub seed: u64,
-    /// Bytes that are to stay free on the disk. With less a store hands its leaderships over: what it still has to write
-    /// (entries of others, what is in memory) needs the rest.
+    /// The free disk space to keep, in bytes. Below it the store transfers its leaders away, and uses the reserve for
+    /// what it still has to write (other leaders' entries, data in memory).
     pub disk_reserve: u64,
-    /// How much may wait.
+    /// The limits on the store's queues.
     pub limits: Limits,
     /// A bug to be found by the simulator; without effect unless the `planted-bugs` feature is on.
     pub planted: Planted,
@@ -61,8 +61,8 @@ impl StoreConfig {
         }
     }
 
-    /// How long after a heartbeat was sent its acknowledgement by a quorum lets the leader serve reads. No voter
-    /// that got it votes for another one before (election ticks − 1) ticks: the first tick may follow at once.
+    /// Returns how long the leader may serve reads after sending a heartbeat that a quorum acknowledged. A voter that
+    /// received it votes for no other candidate for `election_ticks` − 1 ticks, since the first tick may come at once.
     pub fn lease(&self) -> Duration {
         (self.tick * self.election_ticks.saturating_sub(1)).saturating_sub(self.clock_drift)
     }
@@ -77,15 +77,15 @@ impl StoreConfig {
     }
 }
 
-/// How much of a region's log is kept for peers that lack it.
+/// Limits on how much of a region's log is kept for lagging peers.
 #[derive(Clone, Copy, Debug)]
 pub struct LogBounds {
-    /// Entries beyond which the log is cut although a peer that is away needs it. raft-engine keeps an index of all
-    /// entries in memory.
+    /// Above this many entries the log is truncated even if an absent peer still needs it, because raft-engine keeps an
+    /// index of all entries in memory.
     pub entries: u64,
-    /// The same for bytes: from about a region's size on a snapshot is the cheaper way to catch up.
+    /// The same limit in bytes. From about a region's size on, a snapshot is the cheaper way to catch up.
     pub bytes: u64,
-    /// A cut waits until so many entries can go: it costs a log write.
+    /// The minimum number of entries per truncation, because each truncation costs a log write.
     pub cut_entries: u64,
 }
 
@@ -95,7 +95,7 @@ impl Default for LogBounds {
     }
 }
 
-/// Bounds of what waits in a store. Past them callers are told `ServerBusy`.
+/// Limits on a store's queues. Beyond them, callers get `ServerBusy`.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// Bytes of proposals of one region between propose and apply. Bounds the memory of a region whose quorum is slow.
@@ -126,10 +126,10 @@ pub const ENTRY_BYTES_ABOUT: usize = 1 << 20;
 /// Proposals in one entry at most.
 pub const ENTRY_PROPOSALS_AT_MOST: usize = 512;
 
-/// Mistakes the simulator must find, one for each invariant this crate keeps.
+/// Bugs that can be planted for the simulator to find, one for each invariant of this crate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Planted {
-    /// None.
+    /// No bug is planted.
     #[default]
     Nothing,
     /// Append responses and votes leave before the log is synced.
@@ -146,30 +146,30 @@ pub enum Planted {
     TornApply,
     /// Requests are served and proposals applied although the region has changed since they were made.
     StaleEpoch,
-    /// A region that is split off speaks before it is durable: a split that is applied again after a crash gives it an empty
-    /// log, although it has voted.
+    /// A new region's replica sends messages before the split is durable. If the split is applied again after a crash,
+    /// the replica gets an empty log although it has voted.
     SplitUnsynced,
-    /// A leader that hands over goes on serving reads under its lease.
+    /// A leader keeps serving reads under its lease during a leader transfer.
     TransferKeepsLease,
     /// A leader changes the membership although too few of the new voters are alive.
     RemoveBelowQuorum,
-    /// A snapshot is taken without the marker that has it taken again after a crash.
+    /// A snapshot is installed without the marker that makes the installation restart after a crash.
     UnmarkedSnapshot,
-    /// The source of a merge goes on being read while its target may have taken it over.
+    /// The source of a merge keeps serving reads although its target may have taken it over.
     MergeSourceStillRead,
-    /// The log of a merge's source goes before it is durable that the target has its data.
+    /// The log of a merge's source is deleted before the merge is durable in the state engine.
     MergePurgesUnsynced,
-    /// Sleeping regions do not wake when their leader's store falls silent or is restarted.
+    /// Hibernating regions do not wake when their leader's store falls silent or restarts.
     SleepThroughRestart,
-    /// Replicas are compared as they are before the round in which the mark is applied.
+    /// A replica is hashed as it was before the apply round that contains the mark.
     EarlyMark,
-    /// The past is read from a replica that has not applied what belongs to it yet.
+    /// A follower read is served before the replica has applied all entries up to its timestamp.
     ReadUnapplied,
-    /// The past is read from a replica while a snapshot replaces its state.
+    /// A follower read is served while a snapshot is replacing the replica's state.
     ReadRestoring,
-    /// The source of a merge is said to be readable up to ever later timestamps, and read, while its target may have taken it
-    /// over.
+    /// The source of a merge keeps advancing its resolved timestamp and serving follower reads, although its target may
+    /// have taken it over.
     ResolveMerging,
-    /// A store whose disk is full, or does not answer, keeps its leaderships.
+    /// A store whose disk is full or hangs keeps its leaders.
     LeadWithoutRoom,
 }

@@ -1,8 +1,8 @@
-//! What goes into a store core and what comes out: the whole vocabulary between core and driver.
+//! The interface between a store core and its driver: events go in, effects come out.
 //!
-//! Storage is somebody one sends messages to: a [`LogWrite`] or [`ApplyTask`] goes out as an effect, its completion
-//! comes back as an event, and what had to wait for it (acknowledgements, votes, replies) leaves in that turn.
-//! So "durable before acknowledged" is an order of events and not a discipline of the driver's.
+//! Storage is asynchronous: a [`LogWrite`] or [`ApplyTask`] goes out as an effect, and its completion comes back as an
+//! event. Whatever had to wait for it (acknowledgements, votes, replies) is sent in that turn. The core therefore
+//! enforces "durable before acknowledged" itself and does not rely on the driver for it.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -17,24 +17,24 @@ use crate::{
     snapshot::{Content, Outcome, TakeTask},
 };
 
-/// Names a request that waits for an answer; given out by the handle, never by the core.
+/// Identifies a request that waits for an answer. Tickets are issued by the handle, never by the core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
-/// What happened.
+/// An input to the store core.
 #[derive(Debug)]
 pub enum Event {
-    /// Raft messages of any regions arrived from other stores. Lost, repeated, reordered and even hostile ones are fine.
+    /// Raft messages from other stores, for any regions. They may be lost, repeated, reordered or even hostile.
     Received(Vec<wire::RaftMessage>),
-    /// Somebody wants operations replicated.
+    /// A caller proposes operations for replication.
     Propose(ProposeRequest),
-    /// Somebody wants to read and has no lease: answered when what was committed by now is applied.
+    /// A read without a lease (ReadIndex). It is answered once everything committed before it is applied.
     Read(Ticket, Target),
-    /// Somebody wants to see all replicas as they are by now.
+    /// A caller wants the current state of all replicas published to the handles.
     Look(Ticket),
-    /// Somebody wants a region itself changed.
+    /// A caller requests a split, merge, membership change or leader transfer.
     Admin(AdminRequest),
-    /// Stand for election in a region now.
+    /// Start an election in the region now.
     Campaign(RegionId),
     /// Messages to a store were lost, as far as the transport knows.
     Unreachable(StoreId),
@@ -44,92 +44,92 @@ pub enum Event {
     Applied(Vec<Applied>),
     /// The upkeep of [`Effects::upkeep`] is done.
     UpkeepDone,
-    /// A snapshot was made, or why not.
+    /// A snapshot has been built, or building it failed for this reason.
     SnapshotMade(SnapshotId, Result<Content, String>),
     /// A transfer of a snapshot has ended.
     SnapshotSent {
-        /// Of which one.
+        /// The snapshot that was sent.
         id: SnapshotId,
-        /// To whom.
+        /// The receiving peer.
         peer: PeerId,
-        /// `Ok`: all of it is on the other store's disk.
+        /// `Ok` if the whole snapshot is on the receiver's disk.
         outcome: Outcome,
     },
     /// All parts of a snapshot have arrived and are durable.
     SnapshotArrived(Box<ArrivedSnapshot>),
-    /// A snapshot is the region's state now, durably.
+    /// A received snapshot has been durably installed as the region's state.
     SnapshotTaken(RegionId),
-    /// So many bytes are free on the disk.
+    /// The number of free bytes on the disk.
     DiskFree(u64),
-    /// Nothing that is proposed to these regions from now on is visible at a timestamp: see [`crate::region::resolved`].
+    /// No later proposal to these regions will be visible at this timestamp; see [`crate::region::resolved`].
     Resolve(Timestamp, Vec<(RegionId, Epoch)>),
 }
 
-/// A batch on its way into the log.
+/// A request to replicate a batch of operations.
 #[derive(Debug)]
 pub struct ProposeRequest {
-    /// Who waits.
+    /// The ticket of the waiting caller.
     pub ticket: Ticket,
     /// The region as the proposer knows it.
     pub target: Target,
-    /// What to apply.
+    /// The operations to apply.
     pub ops: Vec<wire::Op>,
-    /// Their encoded size.
+    /// The encoded size of `ops`.
     pub bytes: usize,
 }
 
-/// A change of a region that somebody asks for.
+/// A request to change a region.
 #[derive(Debug)]
 pub struct AdminRequest {
-    /// Who waits.
+    /// The ticket of the waiting caller.
     pub ticket: Ticket,
     /// The region as the caller knows it.
     pub target: Target,
-    /// What is asked for.
+    /// The requested change.
     pub change: AdminChange,
 }
 
-/// What can be asked of the leader of a region.
+/// The changes that can be requested from a region's leader.
 #[derive(Debug)]
 pub enum AdminChange {
-    /// Split it; in key order.
+    /// Split these new regions off, which are in key order.
     Split(Vec<NewRegion>),
-    /// Change who its peers are.
+    /// Change the region's membership.
     Peers(Vec<PeerChange>),
-    /// Hand its leadership over to the peer on a store.
+    /// Transfer the leadership to the peer on this store.
     Transfer(StoreId),
-    /// Let its neighbour take it over.
+    /// Merge the region into this neighbour.
     Merge(Box<Region>),
 }
 
-/// What a turn of the core wants done. The order of the fields is the order of doing.
+/// The output of one turn of the core. The driver executes the fields in their order of declaration.
 #[derive(Debug, Default)]
 pub struct Effects {
-    /// How replicas look now, for handles.
+    /// The replicas' current state, to publish to handles.
     pub seen: Vec<Seen>,
-    /// Replicas that are not here any more.
+    /// The regions whose replica was removed from this store.
     pub gone: Vec<RegionId>,
-    /// Of those, the ones whose region was merged, and into which one.
+    /// The (source, target) pairs of the regions in `gone` that were merged away.
     pub merged: Vec<(RegionId, RegionId)>,
-    /// Of replicas here, what is readable of the past.
+    /// New resolved timestamps of local replicas, for follower reads.
     pub resolved: Vec<(RegionId, Mark)>,
     /// Answers to requests.
     pub replies: Vec<(Ticket, Answer)>,
-    /// Messages that may leave now, by store.
+    /// The messages that may be sent now, by destination store.
     pub sends: BTreeMap<StoreId, Vec<wire::RaftMessage>>,
     /// At most one log write; writes are done in order.
     pub log: Option<LogWrite>,
-    /// What happens to the state, done in order.
+    /// The tasks for the applier, to run in order.
     pub apply: Vec<ApplyTask>,
-    /// A leader is among the replicas that apply, so callers may wait for that.
+    /// Whether `apply` has entries of a leader, for which callers may be waiting.
     pub leader_applies: bool,
-    /// Sync the state engine, then purge the log, in the background; one at a time.
+    /// Whether to sync the state engine and then purge the log, in the background. Only one such round runs at a time.
     pub upkeep: bool,
-    /// What to do about snapshots, in the background.
+    /// The snapshot tasks, to run in the background.
     pub snapshots: Vec<SnapshotTask>,
-    /// How slow the log's disk is (0 to 100), when it was looked at.
+    /// The log disk's slow score (0 to 100), if this turn computed it.
     pub slow_score: Option<u32>,
-    /// How much room is on the disk.
+    /// The free space on the disk.
     pub room: wire::DiskRoom,
 }
 
@@ -147,176 +147,176 @@ impl Effects {
     }
 }
 
-/// How a request ended.
+/// The result of a request.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Answer {
-    /// Of a proposal.
+    /// The result of a proposal.
     Proposed(Result<(), ProposeError>),
-    /// Of a read: the engine now shows everything that was committed when it was asked.
+    /// The result of a read. On `Ok`, the engine has everything that was committed before the request.
     Readable(Result<(), wire::RegionError>),
-    /// Handles show the replicas as they were when it was asked, or later.
+    /// The answer to `Event::Look`: handles show the replicas' state as of the request, or later.
     Seen,
-    /// Of a change of a region: what came out of it, in key order (nothing, of a transfer).
+    /// The result of a region change: the resulting regions in key order (none for a leader transfer).
     Admin(Result<Vec<Region>, AdminError>),
 }
 
 /// One write to the Raft log, for all regions that have something to write.
 #[derive(Debug, PartialEq)]
 pub struct LogWrite {
-    /// Grows by one.
+    /// The write's sequence number, which grows by one per write.
     pub sequence: u64,
     /// What to write.
     pub batch: LogBatch,
-    /// Whether it must be durable before [`Event::LogWritten`].
+    /// Whether the write must be durable before [`Event::LogWritten`].
     pub sync: bool,
 }
 
-/// Something that happens to the state of one region. Tasks are done in order.
+/// Work for the applier on one region's state. Tasks run in order.
 #[derive(Clone, Debug)]
 pub struct ApplyTask {
-    /// The region as the core knows it. The applier may know better: an entry before these has changed it.
+    /// The region as the core knows it. The applier may have newer metadata from an earlier entry.
     pub region: Arc<Region>,
-    /// What happens.
+    /// The work to do.
     pub work: ApplyWork,
 }
 
-/// What happens to the state of a region.
+/// The kinds of work that the applier does.
 #[derive(Clone, Debug)]
 pub enum ApplyWork {
-    /// Committed entries are applied; consecutive.
+    /// Apply these consecutive committed entries.
     Entries(Vec<Entry>),
-    /// This store's replica goes: data, region state, apply state, and a synced tombstone in their place.
+    /// Destroy the local replica: delete its data, region state and apply state, and write a synced tombstone.
     Destroy(Tombstone),
 }
 
-/// What became of an [`ApplyTask`].
+/// The result of an [`ApplyTask`].
 #[derive(Clone, Debug, PartialEq)]
 pub enum Applied {
-    /// Of entries.
+    /// Entries were applied.
     Entries {
-        /// Whose.
+        /// The entries' region.
         region: RegionId,
         /// The last applied entry.
         position: Position,
-        /// Of every entry, what it did.
+        /// The outcome of each entry.
         outcomes: Vec<EntryOutcome>,
     },
-    /// The state is gone and the tombstone durable: the log may go.
+    /// The replica's state is deleted and its tombstone is durable, so its log may be deleted.
     Destroyed(RegionId),
 }
 
-/// What one entry did.
+/// The outcome of applying one entry.
 #[derive(Clone, Debug, PartialEq)]
 pub struct EntryOutcome {
-    /// The entry.
+    /// The entry's position in the log.
     pub position: Position,
-    /// How its proposals ended, in their order. `Err`: refused at apply, without effect.
+    /// The results of the entry's proposals, in order. `Err` means refused at apply, without effect.
     pub proposals: Vec<Result<(), wire::RegionError>>,
-    /// Of an entry that changes the region: what it is now. `Err`: refused at apply, without effect.
+    /// The result of the entry's region change, if it has one. `Err` means refused at apply, without effect.
     pub change: Option<Result<RegionChange, wire::RegionError>>,
 }
 
-/// What an entry has made of a region.
+/// A change that an applied entry made to a region.
 #[derive(Clone, Debug, PartialEq)]
 pub enum RegionChange {
-    /// It was split.
+    /// The region was split.
     Split {
-        /// All that came out of it, in key order; the first one is the region itself.
+        /// All resulting regions in key order; the first is the parent itself.
         regions: Vec<Arc<Region>>,
-        /// Those of which this store has got a replica by it.
+        /// The new regions of which this store now has a replica.
         born: Vec<RegionId>,
     },
-    /// Its membership changed; this store may not be in it any more.
+    /// The region's membership changed. This store may no longer be a member.
     Peers {
-        /// The region from now on.
+        /// The region's new metadata.
         region: Arc<Region>,
-        /// For Raft.
+        /// The change to pass to raft-rs.
         change: ConfChangeV2,
     },
-    /// A merge has come on, or will not.
+    /// A merge advanced or was called off.
     Merge {
-        /// The region from now on.
+        /// The region's new metadata.
         region: Arc<Region>,
-        /// How far.
+        /// The merge step that was applied.
         step: MergeStep,
     },
 }
 
-/// What an entry has made of a merge.
+/// The step of a merge that an entry applied.
 #[derive(Clone, Debug, PartialEq)]
 pub enum MergeStep {
-    /// The region is a source: it waits for its target and serves nobody.
+    /// The region is a prepared source: it waits for its target and serves no requests.
     Prepared {
-        /// The target as it must be when it takes over.
+        /// The target's metadata, which must be unchanged when the merge commits.
         into: Region,
     },
     /// The region was a source, and serves again.
     RolledBack,
-    /// The region has taken over a source; its replica here is no more.
+    /// The region has taken over a source, whose local replica is destroyed.
     Absorbed {
-        /// Which one.
+        /// The source region.
         source: RegionId,
     },
-    /// The region will take over none that was prepared before.
+    /// The target has advanced its epoch, so no merge prepared earlier can commit.
     Abandoned,
 }
 
-/// A replica at the end of a turn.
+/// A replica's state at the end of a turn, as published to handles.
 #[derive(Clone, Debug)]
 pub struct Seen {
-    /// What readers and PD see of it.
+    /// The state that readers and PD see.
     pub view: ReplicaView,
-    /// Applied up to here.
+    /// The applied index.
     pub applied: LogIndex,
-    /// Known committed up to here.
+    /// The highest index known to be committed.
     pub committed: LogIndex,
-    /// Of a leader: how far every peer is.
+    /// Every peer's progress, if the replica is the leader.
     pub progress: Vec<PeerProgress>,
 }
 
-/// One snapshot that a store makes; within a process no two have the same.
+/// Identifies an outgoing snapshot, uniquely within a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SnapshotId {
-    /// Of which region.
+    /// The snapshot's region.
     pub region: RegionId,
-    /// Which one.
+    /// The snapshot's serial number.
     pub number: u64,
 }
 
-/// A snapshot whose parts are in a folder.
+/// A received snapshot whose parts are stored in a folder.
 #[derive(Clone, Debug)]
 pub struct ArrivedSnapshot {
-    /// For the replica.
+    /// The Raft message to deliver to the replica.
     pub message: wire::RaftMessage,
-    /// Where.
+    /// The folder with the parts.
     pub folder: String,
 }
 
 /// One transfer of a snapshot.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SendTask {
-    /// Of which one.
+    /// The snapshot to send.
     pub id: SnapshotId,
-    /// Where to.
+    /// The receiving store.
     pub to: StoreId,
-    /// Which replica there.
+    /// The receiving peer.
     pub peer: PeerId,
-    /// For it.
+    /// The Raft message that accompanies the snapshot.
     pub message: wire::RaftMessage,
 }
 
-/// Something to do about a snapshot. Nobody waits for it but who gets its event.
+/// Background work on a snapshot. Its completion, where it matters, comes back as an event.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SnapshotTask {
-    /// Make one: [`Event::SnapshotMade`].
+    /// Build a snapshot; completes with [`Event::SnapshotMade`].
     Make(SnapshotId),
-    /// Send one that is made: [`Event::SnapshotSent`].
+    /// Send a built snapshot; completes with [`Event::SnapshotSent`].
     Send(Box<SendTask>),
-    /// Remove one that is made, when it is not being sent any more.
+    /// Delete a built snapshot that is no longer being sent.
     Discard(SnapshotId),
-    /// Make one that has arrived the region's state: [`Event::SnapshotTaken`]. The core writes nothing of the region
-    /// until then.
+    /// Install a received snapshot as the region's state; completes with [`Event::SnapshotTaken`]. Until then the core
+    /// writes nothing for the region.
     Take(Box<TakeTask>),
-    /// Remove the folder of one that has arrived and that nobody wants.
+    /// Delete the folder of a received snapshot that is not needed.
     Refuse(String),
 }

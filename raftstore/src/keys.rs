@@ -1,4 +1,4 @@
-//! The store's own records, byte by byte. All integers are big-endian; every record starts with its version.
+//! The on-disk layout of the store's own records. All integers are big-endian; every record starts with its version.
 //!
 //! ```text
 //! RocksDB, column family `meta`
@@ -7,8 +7,8 @@
 //!   'A' region u64                        1u8 ‖ index u64 ‖ term u64 ‖ commit u64    apply state
 //!   'T' region u64                        1u8 ‖ peer u64 ‖ conf_ver u64 ‖ version u64   tombstone of a destroyed replica
 //!                                         [‖ target u64 ‖ version u64]        of a region that was merged into another
-//!   'M' region u64                        1u8 ‖ wire::MergeRecord (protobuf)  where a region is in its merges, if in any
-//!   'S' region u64                        1u8 ‖ wire::SnapshotMarker (protobuf)      a snapshot is being taken
+//!   'M' region u64                        1u8 ‖ wire::MergeRecord (protobuf)  the region's merge state, if it has one
+//!   'S' region u64                        1u8 ‖ wire::SnapshotMarker (protobuf)      a snapshot is being installed
 //!
 //! RocksDB, column families `data`, `lock`
 //!   the users' keys as they are: a region's records are those inside its range
@@ -25,8 +25,8 @@
 //! context of a heartbeat and its response  sent_ns u64 ‖ raft's own context   see region::lease
 //! ```
 //!
-//! The apply state goes into the very batch that changes the data. Its commit index is that of the last applied
-//! entry: raft-rs panics when it starts with applied > commit, and the hard state's commit is not synced.
+//! The apply state is written in the same batch as the data. Its commit index is that of the last applied entry,
+//! because raft-rs panics when it starts with applied > commit, and the hard state's commit index is not synced.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message;
@@ -44,8 +44,8 @@ const TOMBSTONE: u8 = b'T';
 const SNAPSHOT: u8 = b'S';
 const MERGES: u8 = b'M';
 
-/// Where every bootstrapped region's log starts: as if entries up to here had been applied and cut. It is not 0, so
-/// that an empty replica can't be brought up by appends alone and needs a snapshot.
+/// The position at which a new region's log starts, as if earlier entries had been applied and truncated. It is not 0,
+/// so that an empty replica cannot catch up by appends alone and needs a snapshot.
 pub const INITIAL: Position = Position { index: LogIndex(5), term: Term(5) };
 
 /// How far a replica has applied.
@@ -53,18 +53,18 @@ pub const INITIAL: Position = Position { index: LogIndex(5), term: Term(5) };
 pub struct ApplyState {
     /// The last applied entry.
     pub applied: Position,
-    /// Known committed when this was written; at least `applied`.
+    /// An index known to be committed when this was written; at least `applied`.
     pub commit: LogIndex,
 }
 
-/// What stays of a replica that was destroyed: who it was, so that no late message brings it back.
+/// The record of a destroyed replica, which keeps delayed messages from recreating it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tombstone {
-    /// The peer; a replica here later has another id.
+    /// The destroyed peer's id. A later replica of the region on this store has another one.
     pub peer: PeerId,
-    /// The epoch of the region in which it was a peer no more.
+    /// The region's epoch in which the peer was no longer a member.
     pub epoch: Epoch,
-    /// Of a region that is no more: which one took it over, and that one's version since.
+    /// If the region was merged away: the target region, and its epoch version after the merge.
     pub merged: Option<(RegionId, u64)>,
 }
 
@@ -72,9 +72,9 @@ pub struct Tombstone {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{what}: {why}")]
 pub struct BadRecord {
-    /// Which kind of record.
+    /// The kind of record.
     pub what: &'static str,
-    /// What is wrong with it.
+    /// The decoding error.
     pub why: String,
 }
 
@@ -120,17 +120,17 @@ pub fn region_of_key(key: &[u8]) -> Result<RegionId, BadRecord> {
     id.map(RegionId).ok_or_else(|| bad("key of a region's record", format!("{} bytes long", key.len())))
 }
 
-/// Key of the marker of a snapshot that a region is taking, in `meta`.
+/// Key of the marker of a snapshot that a region is installing, in `meta`.
 pub fn snapshot_key(region: RegionId) -> Bytes {
     key(SNAPSHOT, region)
 }
 
-/// Key of what is known of a region's merges, in `meta`.
+/// Key of a region's merge state in `meta`.
 pub fn merges_key(region: RegionId) -> Bytes {
     key(MERGES, region)
 }
 
-/// First key of all such markers in `meta`, and the first key after them.
+/// First key of all snapshot markers in `meta`, and the first key after them.
 pub fn snapshot_keys() -> (Bytes, Bytes) {
     (Bytes::from_static(&[SNAPSHOT]), Bytes::from_static(&[SNAPSHOT + 1]))
 }
@@ -144,7 +144,7 @@ fn versioned<'a>(what: &'static str, bytes: &'a [u8], body: Option<usize>) -> Re
     }
 }
 
-/// A region state's value.
+/// Encodes a region state record.
 pub fn encode_region(region: &Region) -> Bytes {
     let region = wire::Region::from(region);
     let mut value = BytesMut::with_capacity(1 + region.encoded_len());
@@ -160,7 +160,7 @@ pub fn decode_region(bytes: &[u8]) -> Result<Region, BadRecord> {
     Region::try_from(region).map_err(|e| bad(what, e.to_string()))
 }
 
-/// An apply state's value.
+/// Encodes an apply state record.
 pub fn encode_apply(state: ApplyState) -> Bytes {
     let mut value = BytesMut::with_capacity(25);
     value.put_u8(VERSION);
@@ -181,7 +181,7 @@ pub fn decode_apply(bytes: &[u8]) -> Result<ApplyState, BadRecord> {
     Ok(ApplyState { applied, commit })
 }
 
-/// A tombstone's value.
+/// Encodes a tombstone record.
 pub fn encode_tombstone(tombstone: Tombstone) -> Bytes {
     let mut value = BytesMut::with_capacity(41);
     value.put_u8(VERSION);
@@ -208,7 +208,7 @@ pub fn decode_tombstone(bytes: &[u8]) -> Result<Tombstone, BadRecord> {
     Ok(Tombstone { peer, epoch, merged })
 }
 
-/// The value of what is known of a region's merges.
+/// Encodes a region's merge state record.
 pub fn encode_merges(merges: &Merges) -> Bytes {
     let record = merges.to_wire();
     let mut value = BytesMut::with_capacity(1 + record.encoded_len());
@@ -224,7 +224,7 @@ pub fn decode_merges(bytes: &[u8]) -> Result<Merges, BadRecord> {
     Merges::from_wire(record).map_err(|e| bad(what, e))
 }
 
-/// A log position's value.
+/// Encodes a log position.
 pub fn encode_position(position: Position) -> Bytes {
     let mut value = BytesMut::with_capacity(17);
     value.put_u8(VERSION);

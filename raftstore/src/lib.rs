@@ -1,7 +1,7 @@
 //! A replicated, range-partitioned, ordered byte map: one Raft group per region, all groups of a process in one store.
 //!
-//! Whoever has a [`StoreHandle`] can propose batches of operations to a region and take current snapshots of it, on
-//! the store whose replica leads. Underneath, a proposal takes this way:
+//! Through a [`StoreHandle`], callers propose batches of operations to a region and take linearizable snapshots of it,
+//! on the store that leads the region. Requests take these paths:
 //!
 //! ```text
 //!   propose(target, batch)                               snapshot(target)
@@ -14,22 +14,23 @@
 //!   turn ──► committed ──► Applier: data and apply state in one engine batch ──► answer
 //! ```
 //!
-//! Two cores without I/O, clock or randomness of their own, and what drives them:
+//! The crate has two cores, without I/O, clock or randomness of their own, and the modules around them:
 //!
 //! - [`region`]: one replica. raft-rs, batching, the leader's lease, ReadIndex, elections, log truncation.
-//! - [`store`]: all replicas of a process. One log write a turn, promises held until it is durable, boot.
-//!   [`StoreHandle`] stands in front of it, for any thread.
-//! - [`snapshot`]: a region's state as files, made, carried and taken by drivers of both kinds.
-//! - [`verify`]: whether the replicas of a region hold the same, by marks in its log.
-//! - [`driver`]: threads, in production. In the simulator events call the same [`StoreCore::turn`].
+//! - [`store`]: all replicas of a process. It makes one log write per turn, holds acknowledgements and votes until that
+//!   is durable, and loads replicas at startup. Other threads reach it through [`StoreHandle`].
+//! - [`snapshot`]: building, sending and installing a region's state as files, in production and in the simulator.
+//! - [`verify`]: checks that a region's replicas hold the same data, at marks in its log.
+//! - [`driver`]: the production threads. The simulator instead calls the same [`StoreCore::turn`] from its events.
 //!
-//! Regions are split, moved and merged while they serve: [`region`] says how, with the proofs in `region::merge` and its
-//! neighbours.
+//! Regions are split, moved and merged online; see [`region`], and `region::merge` and its sibling modules for the
+//! correctness arguments.
 //!
-//! Disk is behind two traits, [`engine::Engine`] (RocksDB, memory) for the state and [`log::LogEngine`] (raft-engine,
-//! memory) for the Raft log; [`keys`] draws what they hold. Only the log is synced on the commit path. The state
-//! recovers to a prefix of what was applied, and the log, which is never cut further than that, is replayed behind it.
-//! Peers that are away hold the log only up to a bound: whoever comes back later gets a snapshot, as a new peer does.
+//! The disk is behind two traits: [`engine::Engine`] (RocksDB, memory) for the state and [`log::LogEngine`]
+//! (raft-engine, memory) for the Raft log; [`keys`] documents their layout. Only the log is synced on the commit path.
+//! After a crash the state is a prefix of what was applied, and the rest is replayed from the log, which is never
+//! truncated past the synced state. The log is kept for absent peers only up to a limit; a peer that returns later gets
+//! a snapshot, like a new peer.
 //!
 //! What it does not do: transactions, versions, locks (`kv`); deciding where regions live (`pd`); sockets
 //! (`server`, behind [`Transport`]).

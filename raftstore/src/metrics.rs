@@ -1,8 +1,8 @@
-//! What a store counts: written by handles and drivers, read by whoever is asked for numbers. Cores count nothing.
+//! A store's Prometheus metrics. Handles and drivers update them; the cores do not.
 //!
-//! Counters and histograms are atomics, so that counting waits for nobody. What has a value only at an instant (leaders,
-//! queues) is taken from the replicas' views when somebody looks ([`crate::StoreHandle::metrics`]). Regions are counted
-//! by class and not one by one: a store may hold 10,000.
+//! Counters and histograms are atomics, so updating them never blocks. Gauges of current state (leaders, queues) are
+//! computed from the replicas' views on each scrape ([`crate::StoreHandle::metrics`]). Regions are labelled by class
+//! and not by id, because a store may hold 10,000.
 
 use prometheus::{
     Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
@@ -10,30 +10,30 @@ use prometheus::{
 };
 use proto::{PD_REGION, RegionId, StoreId};
 
-/// From a wake-up to a disk that is in trouble, seconds.
+/// Histogram buckets for durations, in seconds: from a thread wake-up to a failing disk.
 const SECONDS: &[f64] = &[1e-4, 2.5e-4, 5e-4, 1e-3, 2.5e-3, 5e-3, 1e-2, 2.5e-2, 5e-2, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0];
-/// From one to as many as a store's regions.
+/// Histogram buckets for numbers of regions.
 const COUNTS: &[f64] = &[1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0, 1024.0];
-/// From an empty entry to a frame.
+/// Histogram buckets for sizes: from an empty entry to a full frame.
 const BYTES: &[f64] = &[256.0, 1024.0, 4096.0, 16_384.0, 65_536.0, 262_144.0, 1_048_576.0, 4_194_304.0];
 
-/// Region 1, and all others.
+/// The region classes: `meta` for region 1 (PD's), `user` for all others.
 const CLASSES: [&str; 2] = ["meta", "user"];
 
 fn class(region: RegionId) -> usize {
     usize::from(region != PD_REGION)
 }
 
-/// Of regions of one class.
+/// The proposal metrics of one region class.
 pub(crate) struct Proposals {
     pub(crate) applied: IntCounter,
     pub(crate) refused: IntCounter,
     pub(crate) unknown: IntCounter,
-    /// From the proposal to its effect on the leader.
+    /// The time from a proposal until it is applied on the leader.
     pub(crate) seconds: Histogram,
 }
 
-/// Of snapshots in one direction.
+/// The metrics of snapshot transfers in one direction.
 pub(crate) struct Transfers {
     pub(crate) running: IntGauge,
     pub(crate) done: IntCounter,
@@ -41,22 +41,22 @@ pub(crate) struct Transfers {
     pub(crate) bytes: IntCounter,
 }
 
-/// What a store has done with snapshots since its start.
+/// A store's snapshot transfers in progress, and its totals since it started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotCounts {
-    /// Being sent.
+    /// The number of snapshots being sent.
     pub sending: u64,
-    /// Being received.
+    /// The number of snapshots being received.
     pub receiving: u64,
-    /// Arrived whole at other stores.
+    /// The number of snapshots completely sent.
     pub sent: u64,
-    /// Arrived whole here.
+    /// The number of snapshots completely received.
     pub received: u64,
-    /// Bytes of those.
+    /// The total size of the completed transfers, in both directions.
     pub bytes: u64,
 }
 
-/// What is read off the replicas when somebody looks.
+/// The gauges that are computed from the replicas on each scrape.
 struct Instants {
     replicas: IntGaugeVec,
     leaders: IntGaugeVec,
@@ -82,7 +82,7 @@ pub struct Metrics {
     instants: Instants,
 }
 
-/// One replica, as it is counted.
+/// The facts about one replica that go into the gauges.
 pub(crate) struct Counted {
     pub(crate) region: RegionId,
     pub(crate) leads: bool,
@@ -145,7 +145,7 @@ impl Metrics {
         }
     }
 
-    /// Of the class a region belongs to.
+    /// Returns the proposal metrics of the region's class.
     pub(crate) fn proposals(&self, region: RegionId) -> &Proposals {
         &self.proposals[class(region)]
     }
@@ -154,7 +154,7 @@ impl Metrics {
         self.applied_entries[class(region)].inc_by(entries as u64);
     }
 
-    /// What is so right now; `queues` by name.
+    /// Sets the gauges from the current replicas and the named queue lengths.
     pub(crate) fn observe(&self, replicas: &[Counted], queues: &[(&str, usize)]) {
         let Instants { replicas: all, leaders, hibernating, unapplied, queues: lengths } = &self.instants;
         for (of, name) in CLASSES.iter().enumerate() {
@@ -168,12 +168,12 @@ impl Metrics {
         queues.iter().for_each(|(name, length)| lengths.with_label_values(&[name]).set(*length as i64));
     }
 
-    /// Everything, in the order of names.
+    /// Returns all metric families, sorted by name.
     pub fn gather(&self) -> Vec<MetricFamily> {
         self.registry.gather()
     }
 
-    /// What was done with snapshots.
+    /// Returns the counts of snapshots sent and received.
     pub fn snapshots(&self) -> SnapshotCounts {
         let Metrics { sent, received, .. } = self;
         let running = |t: &Transfers| t.running.get().max(0) as u64;
@@ -188,12 +188,12 @@ impl Metrics {
 }
 
 impl Transfers {
-    /// A transfer begins.
+    /// Counts the start of a transfer.
     pub(crate) fn begin(&self) {
         self.running.inc();
     }
 
-    /// It has ended; `bytes` when all of it arrived.
+    /// Counts the end of a transfer: its size if it succeeded, `None` if it failed.
     pub(crate) fn end(&self, bytes: Option<u64>) {
         self.running.dec();
         match bytes {
@@ -206,7 +206,7 @@ impl Transfers {
     }
 }
 
-/// Makes metrics and enters them; names and labels are this file's own, so that nothing can fail.
+/// Creates and registers metrics. Registration cannot fail, because each name is a unique constant of this file.
 struct Maker<'a>(&'a Registry);
 
 impl Maker<'_> {

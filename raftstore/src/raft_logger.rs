@@ -1,4 +1,4 @@
-//! raft-rs's log (slog) into ours (tracing): warnings and worse. Its informative lines tell what `region` says itself.
+//! Forwards raft-rs's warnings and errors from slog to tracing. Its info lines only repeat what `region` logs itself.
 
 use std::fmt::{self, Write};
 
@@ -32,7 +32,7 @@ impl Drain for Bridge {
         let (region, peer) = (self.region.0, self.peer.id.0);
         match record.level() {
             Level::Critical | Level::Error => error!(region, peer, "raft: {}", line.0),
-            // Such as a leader that steps down: nothing that an operator has to look at.
+            // raft-rs warns of routine events, such as a leader stepping down, which need no administrator's attention.
             Level::Warning => info!(region, peer, "raft: {}", line.0),
             _ => {}
         }

@@ -4,12 +4,12 @@ use proto::{StoreId, wire::RaftMessage};
 
 use crate::snapshot::Outgoing;
 
-/// Sends Raft messages. Never blocks; may lose, repeat and reorder, which Raft repairs. What is handed over in one
-/// call goes in one frame; one stream a pair of stores keeps them in order where it can.
+/// Sends Raft messages without blocking. It may lose, repeat and reorder them, which Raft tolerates. The messages of
+/// one call travel in one frame, and one stream per pair of stores normally keeps frames in order.
 pub trait Transport: Send + Sync + 'static {
     /// Sends `messages` to a store.
     fn send(&self, to: StoreId, messages: Vec<RaftMessage>);
-    /// Carries a snapshot to its store, at its pace, beside other traffic: there message and blocks go to
-    /// [`crate::StoreHandle::receive_snapshot`]. How it ended is told with [`Outgoing::finish`].
+    /// Sends a snapshot, rate-limited and alongside other traffic, to [`crate::StoreHandle::receive_snapshot`] on its
+    /// store. The transport reports the outcome with [`Outgoing::finish`].
     fn send_snapshot(&self, snapshot: Outgoing);
 }

@@ -1,4 +1,4 @@
-//! What a node is told: flags of `flaredb start`, over a TOML file, over defaults.
+//! A node's configuration. Flags of `flaredb start` override the TOML file, which overrides the defaults.
 
 use std::{
     collections::BTreeMap,
@@ -15,39 +15,40 @@ use serde::Deserialize;
 
 use crate::memory::Budget;
 
-/// Sessions a node accepts. A session is a task and some buffers, so the bound is about the memory of their
-/// queries; PostgreSQL's default is 100 because it forks.
+/// The default limit on a node's sessions. A session is only a task and some buffers, so the limit is about their
+/// queries' memory. PostgreSQL's default is 100 because it forks.
 pub const MAX_CONNECTIONS: usize = 1000;
 
-/// Regions for user tables that a new cluster starts with: one a node in the usual cluster of three.
+/// The default number of user regions in a new cluster: one per node in the usual cluster of three.
 pub const USER_REGIONS: u32 = 3;
 
-/// Seconds between two regions whose replicas are compared: a thousand regions in most of a day, and little to read.
+/// The default interval between two regions' replica comparisons. It covers a thousand regions in under a day.
 pub const VERIFY_EVERY_S: u64 = 60;
 
-/// Longest `--gc-retention`, seconds: every version of a hot row is read past until then.
+/// The maximum `--gc-retention`, in seconds. Until then, reads have to skip every old version of a hot row.
 pub const GC_RETENTION_MAX_S: u64 = 30 * 24 * 60 * 60;
 
 /// Flags of `start`; the same names are the keys of `--config`. A flag wins over the file.
 #[derive(Args, Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct StartOptions {
-    /// Where everything is kept; one directory a node. Made when missing.
+    /// The node's data directory, one per node. It is created if missing.
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
-    /// gRPC: other nodes and tools [default: 127.0.0.1:26257]
+    /// The gRPC address for other nodes and tools [default: 127.0.0.1:26257]
     #[arg(long, value_name = "HOST:PORT")]
     pub listen: Option<String>,
-    /// PostgreSQL clients [default: 127.0.0.1:5433]
+    /// The address for PostgreSQL clients [default: 127.0.0.1:5433]
     #[arg(long, value_name = "HOST:PORT")]
     pub sql_listen: Option<String>,
-    /// /healthz, /readyz, /metrics and a status page [default: 127.0.0.1:8080]
+    /// The HTTP address for /healthz, /readyz, /metrics and a status page [default: 127.0.0.1:8080]
     #[arg(long, value_name = "HOST:PORT")]
     pub http_listen: Option<String>,
-    /// The founders' addresses, the same list on every founder; a node that is not in it joins their cluster.
+    /// The addresses of the cluster's founding nodes, the same list on each. A node that is not listed joins their
+    /// cluster.
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',')]
     pub join: Option<Vec<String>>,
-    /// The address other nodes reach this one at, when it is not --listen.
+    /// The address at which other nodes reach this one, if it differs from --listen.
     #[arg(long, value_name = "HOST:PORT")]
     pub advertise: Option<String>,
     /// Listens anywhere without TLS, and asks for no password until a role has one. Any client that reaches the ports can do anything.
@@ -59,16 +60,16 @@ pub struct StartOptions {
     /// The memory limit of the process, such as 4GiB [default: a quarter of the machine's]
     #[arg(long, value_name = "SIZE")]
     pub memory: Option<Budget>,
-    /// Sessions at most; more are refused with 53300 [default: 1000]
+    /// The maximum number of sessions; more are refused with SQLSTATE 53300 [default: 1000]
     #[arg(long, value_name = "N")]
     pub max_connections: Option<usize>,
-    /// Regions for user tables that a new cluster starts with [default: 3]
+    /// The number of regions for user tables that a new cluster starts with [default: 3]
     #[arg(long, value_name = "N")]
     pub user_regions: Option<u32>,
-    /// While this node is PD it compares the replicas of one region every so many seconds; 0: never [default: 60]
+    /// While this node is PD, it compares one region's replicas at this interval; 0 disables that [default: 60]
     #[arg(long, value_name = "SECONDS")]
     pub verify_every: Option<u64>,
-    /// Where replicas go.
+    /// Replica placement.
     #[command(flatten)]
     #[serde(flatten)]
     pub placement: PlacementOptions,
@@ -78,20 +79,20 @@ pub struct StartOptions {
     pub sql_tls: SqlTlsOptions,
 }
 
-/// Flags about where replicas go.
+/// Flags for replica placement.
 #[derive(Args, Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct PlacementOptions {
-    /// Where this node is, for replicas to be spread: of region, zone, rack and host those there are.
+    /// This node's location, for spreading replicas. The keys are region, zone, rack and host; each is optional.
     #[arg(long, value_name = "KEY=VALUE,…", value_delimiter = ',')]
     pub labels: Option<Vec<String>>,
-    /// Seconds of silence after which a node's replicas are made anew elsewhere; the same on every node [default: 1800]
+    /// Seconds of silence after which a node's replicas are recreated elsewhere; the same on every node [default: 1800]
     #[arg(long, value_name = "SECONDS")]
     pub down_after: Option<u64>,
     /// MiB above which a region is split; the same on every node [default: 96]
     #[arg(long, value_name = "MIB")]
     pub split_size: Option<u64>,
-    /// Seconds that old versions of rows can be read for at least; the same on every node [default: 600]
+    /// Seconds for which old versions of rows stay readable; the same on every node [default: 600]
     #[arg(long, value_name = "SECONDS")]
     pub gc_retention: Option<u64>,
 }
@@ -100,13 +101,13 @@ pub struct PlacementOptions {
 #[derive(Args, Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct SqlTlsOptions {
-    /// PostgreSQL clients: a certificate and its chain in place of node.crt, PEM; read again when it changes.
+    /// A PEM certificate chain for the SQL port, instead of node.crt. It is reloaded when it changes.
     #[arg(long, value_name = "FILE")]
     pub sql_tls_cert: Option<PathBuf>,
-    /// PostgreSQL clients: the certificate's private key, PEM; read again when it changes.
+    /// The PEM private key of --sql-tls-cert. It is reloaded when it changes.
     #[arg(long, value_name = "FILE")]
     pub sql_tls_key: Option<PathBuf>,
-    /// PostgreSQL clients: refuse those without TLS [default: true with --certs-dir]
+    /// Refuses PostgreSQL clients that do not use TLS [default: true with --certs-dir]
     #[arg(long, num_args = 0..=1, default_missing_value = "true")]
     pub sql_tls_required: Option<bool>,
 }
@@ -135,13 +136,13 @@ impl SqlTlsOptions {
 /// How a node's ports are protected.
 #[derive(Clone, Debug)]
 pub struct Security {
-    /// For the gRPC and HTTP ports, and for calls to other nodes.
+    /// The certificate files for the gRPC and HTTP ports, and for calls to other nodes.
     pub node_tls: Option<TlsFiles>,
-    /// For the SQL port.
+    /// The certificate files for the SQL port.
     pub sql_tls: Option<TlsFiles>,
     /// SQL sessions without TLS are refused.
     pub sql_tls_required: bool,
-    /// `--insecure`.
+    /// Whether `--insecure` is set.
     pub insecure: bool,
 }
 
@@ -166,45 +167,45 @@ impl Security {
     }
 }
 
-/// What a node runs with, checked.
+/// A node's validated settings, with defaults filled in.
 #[derive(Clone, Debug)]
 pub struct NodeSettings {
-    /// Where everything is kept.
+    /// The data directory.
     pub data_dir: PathBuf,
-    /// gRPC.
+    /// The address of the gRPC listener.
     pub listen: SocketAddr,
-    /// PostgreSQL clients.
+    /// The address of the listener for PostgreSQL clients.
     pub sql_listen: SocketAddr,
-    /// HTTP.
+    /// The address of the HTTP listener.
     pub http_listen: SocketAddr,
-    /// What other nodes call.
+    /// The address at which other nodes reach this one.
     pub advertise: String,
-    /// The founders.
+    /// The addresses of the cluster's founding nodes.
     pub join: Vec<String>,
-    /// Sessions at most.
+    /// The maximum number of SQL sessions.
     pub max_connections: usize,
-    /// For founding.
+    /// The number of user regions that a newly founded cluster starts with.
     pub user_regions: u32,
-    /// Where replicas go.
+    /// The node's labels, and PD's placement settings.
     pub placement: Placement,
     /// TLS and logins.
     pub security: Security,
-    /// Of the process.
+    /// The memory limit of the process.
     pub memory: Budget,
-    /// Between two regions whose replicas are compared; zero: never.
+    /// The interval between two regions' replica comparisons; zero disables them.
     pub verify_every: Duration,
 }
 
-/// What a node knows of where replicas go: where it stands itself, and the rules it would have as PD.
+/// A node's placement settings: its own location, and the rules that it applies while it is PD.
 #[derive(Clone, Debug)]
 pub struct Placement {
-    /// Of this node.
+    /// This node's location labels.
     pub labels: BTreeMap<String, String>,
-    /// Seconds.
+    /// The silence after which a store counts as down, in seconds.
     pub down_after: u64,
-    /// MiB.
+    /// The size above which a region is split, in MiB.
     pub split_size: u64,
-    /// Seconds.
+    /// How long old versions stay readable, in seconds.
     pub gc_retention: u64,
 }
 
@@ -221,7 +222,7 @@ impl Placement {
             by_name.insert(key.to_string(), value.to_string());
         }
         let down_after = down_after.unwrap_or(defaults.down_after_ms / 1_000);
-        // A restart, an election and a few lost heartbeats must fit in.
+        // The value must cover a restart, an election and a few lost heartbeats.
         ensure!(down_after >= 10, "--down-after must be 10 seconds or more");
         let split_size = split_size.unwrap_or(defaults.split_bytes >> 20);
         ensure!((1..=16_384).contains(&split_size), "--split-size must be between 1 and 16384 MiB");
@@ -230,7 +231,7 @@ impl Placement {
         Ok(Placement { labels: by_name, down_after, split_size, gc_retention })
     }
 
-    /// As PD takes them.
+    /// Converts the settings to PD's `Rules`.
     pub fn rules(&self) -> node::Rules {
         let split_bytes = self.split_size << 20;
         let down_after_ms = self.down_after * 1_000;
@@ -241,7 +242,7 @@ impl Placement {
 }
 
 impl StartOptions {
-    /// Reads `--config` and lays the flags over it.
+    /// Reads the `--config` file, and overrides its values with the flags that are set.
     pub fn over_file(self, file: Option<&Path>) -> anyhow::Result<StartOptions> {
         let Some(path) = file else { return Ok(self) };
         let text = fs::read_to_string(path).with_context(|| format!("config file {}", path.display()))?;
@@ -264,7 +265,7 @@ impl StartOptions {
         })
     }
 
-    /// Fills in defaults and checks that what is asked for is possible.
+    /// Fills in the defaults and validates the settings.
     pub fn settle(self) -> anyhow::Result<NodeSettings> {
         let security = Security::settle(self.insecure.unwrap_or(false), self.certs_dir, self.sql_tls)?;
         let data_dir = self.data_dir.context("--data-dir is missing: where should the data be kept?")?;
@@ -313,7 +314,7 @@ impl StartOptions {
     }
 }
 
-/// `host:port` → the first address it has.
+/// Resolves `host:port` to its first address. `flag` names the option in error messages.
 pub fn resolve(flag: &str, text: &str) -> anyhow::Result<SocketAddr> {
     let mut addresses = text.to_socket_addrs().with_context(|| format!("{flag} {text:?} is not HOST:PORT"))?;
     addresses.next().with_context(|| format!("{flag} {text:?} has no address"))

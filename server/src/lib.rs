@@ -1,29 +1,29 @@
 //! The process around a node: configuration, sockets, threads, clocks, files, wiring, the command line.
 //!
 //! ```text
-//!   psql, drivers          other nodes, ctl            browsers, Prometheus
-//!        │                       │                             │
-//!  ┌─────▼──────┐         ┌──────▼──────┐               ┌──────▼─────┐
-//!  │   pgwire   │         │     rpc     │               │    http    │
-//!  │ one session│         │ gRPC, both  │               │            │
-//!  │ a task     │         │ directions  │               │            │
-//!  └─────┬──────┘         └──────┬──────┘               └──────┬─────┘
-//!        │ session::Session          │ node::Node, NodeRpc         │
-//!  ┌─────▼──────┐         ┌──────▼──────────────────────┐      │
-//!  │session::Gateway├─────────▶ node (raftstore, kv, pd)    ◀──────┘
-//!  └────────────┘ client  └──────┬──────────────────────┘
-//!                                │ engines on disk (data_dir), clock, tasks
-//!                            process: opens, starts and drains all of it
+//!   psql, drivers                other nodes, ctl            browsers, Prometheus
+//!          │                            │                             │
+//!  ┌───────▼────────┐            ┌──────▼──────┐               ┌──────▼─────┐
+//!  │     pgwire     │            │     rpc     │               │    http    │
+//!  │ one task per   │            │ gRPC, both  │               │            │
+//!  │ session        │            │ directions  │               │            │
+//!  └───────┬────────┘            └──────┬──────┘               └──────┬─────┘
+//!          │ session::Session           │ node::Node, NodeRpc         │
+//!  ┌───────▼────────┐            ┌──────▼──────────────────────┐      │
+//!  │session::Gateway├────────────▶ node (raftstore, kv, pd)    ◀──────┘
+//!  └────────────────┘  client    └──────┬──────────────────────┘
+//!                                       │ engines on disk (data_dir), clock, tasks
+//!                                   process: opens, starts and drains all of it
 //! ```
 //!
-//! Everything that touches the world is here or in `platform`: sockets ([`pgwire`], [`rpc`], [`http`]), clocks and tasks
-//! ([`platform::clock`]), the data directory ([`platform::data_dir`]), settings ([`config`]), signals and exit codes ([`cli`]). The crates
-//! below run unchanged in the simulator, over simulated doors.
+//! All I/O is here or in `platform`: sockets ([`pgwire`], [`rpc`], [`http`]), clocks and tasks ([`platform::clock`]),
+//! the data directory ([`platform::data_dir`]), settings ([`config`]), signals and exit codes ([`cli`]). The crates
+//! below run unchanged in the simulator, which replaces these parts.
 //!
-//! Not done here: decisions. What a statement means is `sql`'s, where a key lives is `kv`'s, who leads is
-//! `raftstore`'s, what should move is `pd`'s.
+//! This crate makes no decisions. The SQL crates interpret statements, `kv` routes keys, `raftstore` elects leaders,
+//! and `pd` places regions.
 //!
-//! Every connection waits in its port's [`lobby`] until [`platform::tls`] or a login has shown who the client is.
+//! A new connection counts against its port's [`lobby`] limit until [`platform::tls`] or a login has authenticated it.
 
 // A session holds syntax trees, whose types nest deeply; the compiler walks them to prove that its task is `Send`.
 #![recursion_limit = "256"]

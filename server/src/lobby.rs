@@ -1,6 +1,7 @@
-//! The connections of a port that have not shown who they are. Their number is bounded, and they cannot keep other clients out.
+//! Limits a port's unauthenticated connections, in a way that a flood of them cannot lock other clients out.
 //!
-//! A full lobby does not refuse the newcomer. The lobby closes a connection of the address that has the most: the oldest silent one first.
+//! At the limit, a new connection is not refused. Instead, a connection from the IP address that has the most is
+//! closed, starting with the oldest one that has sent nothing.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -16,13 +17,13 @@ use platform::clock::SystemClock;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 
-/// A client that has not said who it is by then is sent away.
+/// The time within which a new connection must authenticate, or be closed.
 pub const DEADLINE: Duration = Duration::from_secs(15);
 
-/// Between attempts to accept when the process is out of file descriptors.
+/// The pause after a failed `accept`, for example when the process is out of file descriptors.
 const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(50);
 
-/// A port and its unidentified connections.
+/// A listener and its unauthenticated connections.
 pub struct Lobby {
     listener: TcpListener,
     capacity: usize,
@@ -30,13 +31,13 @@ pub struct Lobby {
     waiting: Arc<Mutex<Waiting>>,
 }
 
-/// By address; then by whether the client has sent anything, and by arrival.
+/// The connections' eviction tokens by IP address, ordered by whether the client has sent anything, then by arrival.
 type Waiting = HashMap<IpAddr, BTreeMap<(bool, u64), CancellationToken>>;
 
-/// A connection's place in the lobby.
+/// The registration of one unauthenticated connection, which is released on drop.
 #[derive(Debug)]
 pub struct Guest {
-    /// Where the client comes from.
+    /// The client's address.
     pub address: SocketAddr,
     number: u64,
     evicted: CancellationToken,
@@ -44,12 +45,12 @@ pub struct Guest {
 }
 
 impl Lobby {
-    /// For `capacity` connections at most.
+    /// Wraps a listener that may have at most `capacity` unauthenticated connections.
     pub fn new(listener: TcpListener, capacity: usize) -> Lobby {
         Lobby { listener, capacity, last_number: 0, waiting: Arc::default() }
     }
 
-    /// The next connection. Safe to cancel.
+    /// Accepts the next connection, evicting another one if at the limit. Cancel-safe.
     pub async fn accept(&mut self) -> (TcpStream, Guest) {
         loop {
             match self.listener.accept().await {
@@ -82,7 +83,7 @@ impl Lobby {
 }
 
 impl Guest {
-    /// Runs `talk` until it ends, or until the lobby needs the place.
+    /// Runs `talk` to completion, or fails if the connection is evicted first.
     pub async fn unless_evicted<T>(&self, talk: impl Future<Output = io::Result<T>>) -> io::Result<T> {
         self.evicted
             .run_until_cancelled(talk)
@@ -90,7 +91,7 @@ impl Guest {
             .unwrap_or_else(|| Err(io::Error::other("too many connections wait for their login")))
     }
 
-    /// Waits for the client's first byte, which stays unread. Small messages leave at once from now on.
+    /// Waits for the client's first byte and returns it without consuming it. Also sets `TCP_NODELAY`.
     pub async fn first_byte(&self, stream: &TcpStream) -> io::Result<u8> {
         let mut first = [0];
         if stream.peek(&mut first).await? == 0 {
@@ -105,7 +106,7 @@ impl Guest {
         Ok(first[0])
     }
 
-    /// Gives the place back. The connection cannot be evicted any more.
+    /// Unregisters the connection, so that it can no longer be evicted.
     pub fn leave(&self) {
         let mut waiting = self.waiting.lock();
         let Some(guests) = waiting.get_mut(&self.address.ip()) else { return };

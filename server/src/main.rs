@@ -1,10 +1,10 @@
-//! The binary `flaredb`: everything is in the library, here is only the allocator and the exit code.
+//! The `flaredb` binary. It only sets the allocator and the exit code; everything else is in the library.
 
 use std::process::ExitCode;
 
 use clap::Parser;
 
-/// Many threads allocate small things of different lifetimes; the system's allocator would keep and fragment memory.
+/// jemalloc, because the system allocator fragments when many threads allocate small objects of mixed lifetimes.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

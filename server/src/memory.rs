@@ -1,6 +1,6 @@
-//! `--memory`: one limit for the process, and its shares.
+//! `--memory`: the process's memory limit, and how it is divided.
 //!
-//! | share | of the limit | beyond it |
+//! | use | share of the limit | when exceeded |
 //! |---|---|---|
 //! | sorts, aggregates, joins, cursors, trigger queues | 1/4 | spill to disk |
 //! | column blocks | 1/4 | scans read the row store |
@@ -29,15 +29,16 @@ use raftstore::engine::rocks::RocksOptions;
 use serde::Deserialize;
 use table::memory::MemoryPressure;
 
-/// Below this the fixed needs of a node leave nothing to share.
+/// The minimum limit. Below it, a node's fixed needs leave nothing to divide.
 const LEAST_BYTES: usize = 512 << 20;
-/// Growing transactions are refused from so many eighths of the limit on. The rest is for what grows between two checks.
+/// Growing transactions are refused from this many eighths of the limit. The rest covers growth between two checks.
 const REFUSE_AT_EIGHTHS: usize = 7;
 
-/// Large statements grow in turns from so many eighths of the limit on, without the caches. The pressure is critical from the second number on.
+/// The memory use without caches, in eighths of the limit, from which pressure is high and critical. Under pressure,
+/// large statements take turns to grow.
 const PRESSURE_AT_EIGHTHS: (usize, usize) = (3, 5);
 
-/// Between two checks by [`watch`].
+/// The interval between the checks of [`watch`].
 const WATCH_PAUSE: Duration = Duration::from_millis(250);
 
 /// The memory of one process, in bytes, and the number of nodes that share it.
@@ -51,7 +52,7 @@ pub struct Budget {
 impl FromStr for Budget {
     type Err = String;
 
-    /// A number with MiB, GiB or TiB. MB, GB, M and G mean the same, as in PostgreSQL.
+    /// Parses a number with MiB, GiB or TiB. MB, GB, M and G mean the same, as in PostgreSQL.
     fn from_str(text: &str) -> Result<Budget, String> {
         let number = text.trim_end_matches(char::is_alphabetic);
         let shift = match text[number.len()..].to_ascii_lowercase().as_str() {
@@ -90,7 +91,7 @@ impl Default for Budget {
 }
 
 impl Budget {
-    /// The same limit for a process with several nodes.
+    /// Returns the same limit, divided among `nodes` nodes in one process.
     pub fn shared_by(self, nodes: usize) -> Budget {
         Budget { nodes, ..self }
     }
@@ -102,7 +103,7 @@ impl Budget {
     pub fn queries(self) -> usize {
         self.bytes / 4
     }
-    /// For one node.
+    /// The limits of one node's column blocks and row cache.
     pub fn caches(self) -> kv::CacheLimits {
         let own = self.bytes / self.nodes;
         kv::CacheLimits {
@@ -110,7 +111,7 @@ impl Budget {
             rows: kv::RowCacheLimits { memory_bytes: own / 16, ..Default::default() },
         }
     }
-    /// For one node.
+    /// The sizes of one node's RocksDB block cache and memtables.
     pub fn rocks(self) -> RocksOptions {
         let (own, default) = (self.bytes / self.nodes, RocksOptions::default());
         RocksOptions { block_cache_bytes: own / 8, memtable_bytes: default.memtable_bytes.min(own / 32), ..default }
@@ -120,7 +121,8 @@ impl Budget {
         self.bytes / 8 / self.nodes
     }
 
-    /// From now on large statements grow in turns while memory is short. They get 53200 near the limit, after `node` has dropped its column blocks and its row cache.
+    /// Starts enforcing the limit. Under memory pressure, large statements take turns to grow. Near the limit they fail
+    /// with SQLSTATE 53200, after `node` has dropped its column blocks and row cache.
     pub fn enforce(self, node: &Arc<Node>) {
         PROCESS.limit.store(self.bytes, Ordering::Relaxed);
         PROCESS.nodes.lock().push(Arc::downgrade(node));
@@ -128,7 +130,7 @@ impl Budget {
     }
 }
 
-/// Keeps the process below its limit while no transaction of its own asks: a node also grows by the work of other gateways.
+/// Checks the limit periodically, because a node also grows through other gateways' requests, which do not check it.
 pub async fn watch() {
     loop {
         kv::Clock::sleep(&platform::clock::SystemClock, WATCH_PAUSE).await;
@@ -151,7 +153,7 @@ pub fn resident_bytes() -> usize {
 }
 
 impl Process {
-    /// So many eighths of the limit, in bytes.
+    /// Returns `count` eighths of the limit, in bytes.
     fn eighths(&self, count: usize) -> usize {
         self.limit.load(Ordering::Relaxed) / 8 * count
     }
@@ -210,7 +212,7 @@ fn thread_counter(name: &CStr) -> Option<*const u64> {
     (failed == 0).then_some(counter)
 }
 
-/// Has jemalloc give the free pages of all arenas back to the system.
+/// Makes jemalloc return the free pages of all arenas to the operating system.
 #[allow(unsafe_code)]
 fn purge() {
     // SAFETY: the command takes and returns no value. 4096 is MALLCTL_ARENAS_ALL.

@@ -1,7 +1,7 @@
-//! `/metrics`: what the process, its store and, while it is here, PD have counted, in Prometheus' text format.
+//! `/metrics`: the metrics of the process, its store and, if this node is PD, of PD, in Prometheus' text format.
 //!
-//! Counters live where they are counted; what belongs to nobody's registry is put into a fresh one for the look.
-//! raft-engine counts into a registry of the process, which the nodes of a `demo` share.
+//! Counters live in the components that update them. Values without a registry of their own are copied into a fresh one
+//! for each scrape. raft-engine uses the process-wide registry, which the nodes of a `demo` share.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -9,7 +9,7 @@ use prometheus::{IntCounterVec, IntGaugeVec, Opts, Registry, TextEncoder, core::
 
 use crate::{memory, process::Server};
 
-/// All numbers of a node.
+/// Renders all metrics of a node.
 pub fn exposition(server: &Server) -> String {
     let look = Look::default();
     process(&look, server);
@@ -115,7 +115,7 @@ fn past(look: &Look, counts: &kv::PastReads) {
     look.counters("past_reads_total", what, &["outcome"], &values);
 }
 
-/// One scrape. Names are this file's own and each is used once, so that nothing can fail.
+/// The registry of one scrape. Registration cannot fail, because each metric name is a unique constant of this file.
 #[derive(Default)]
 struct Look(Registry);
 

@@ -1,4 +1,4 @@
-//! One node with its sockets, threads and files, from start to drained end.
+//! One node with its sockets, threads and files, from startup to graceful shutdown.
 //!
 //! ```text
 //!   data directory ── lock ── engines ─┐
@@ -7,8 +7,8 @@
 //!                                        answers probes   in a cluster   catalog loaded
 //! ```
 //!
-//! The ports are open from the beginning: a founder has to be asked before it is in a cluster, and a SQL client is
-//! told that the node is starting.
+//! The ports open first, because founders probe each other before they form a cluster, and SQL clients should be told
+//! that the node is starting.
 
 use std::{
     io::Write,
@@ -43,33 +43,34 @@ use crate::{
     rpc::{client::GrpcRpc, server, services::Services, streams::RaftStreams},
 };
 
-/// The node is not ready when PD has not renewed its catalog lease for so long. An election of PD's leader fits in.
+/// The node is not ready if PD has not renewed its catalog lease for this long, which covers a PD election.
 const LEASE_AGE_MAX: Duration = Duration::from_millis(4500);
 
 /// PostgreSQL's default of `superuser_reserved_connections`.
 const RESERVED_CONNECTIONS: usize = 3;
 
-/// Sessions in a transaction get this long to end by themselves when the node drains.
+/// How long sessions in a transaction may continue when the node drains.
 const SESSION_GRACE: Duration = Duration::from_secs(5);
 
-/// Leaderships move within an election timeout or two; a region without another live replica never does.
+/// How long a drain waits for leader transfers. They take one or two election timeouts, if a live replica exists.
 const LEADER_GRACE: Duration = Duration::from_secs(5);
 
-/// How often a start tries to upgrade stored definitions. Then SQL is served without that, and the next start of any node tries again.
+/// The attempts to upgrade stored definitions at startup. After that SQL is served anyway, and the next node start
+/// retries.
 const UPGRADE_ATTEMPTS: u32 = 20;
-/// Between attempts to load the catalog while no PD answers.
+/// The pause between attempts to load the catalog while PD is unavailable.
 const GATEWAY_AGAIN_AFTER: Duration = Duration::from_millis(500);
 
-/// The exit code when the disk failed: something was promised that may not be there. EX_IOERR of sysexits.
+/// The exit code after a disk failure, when acknowledged data may be missing: EX_IOERR of sysexits.
 const DISK_FAILED: i32 = 74;
 
-/// A node and everything around it.
+/// A running node, with its ports, tasks and settings.
 pub struct Server {
     /// The node itself.
     pub node: Arc<Node>,
     /// The SQL port.
     pub door: Arc<SqlDoor>,
-    /// Raft traffic on its way out.
+    /// The outgoing Raft streams.
     pub streams: Arc<RaftStreams>,
     /// Background work of the node.
     pub tasks: Tasks,
@@ -77,9 +78,9 @@ pub struct Server {
     stopping: watch::Sender<bool>,
     /// The node's certificate.
     pub tls: Option<Arc<Tls>>,
-    /// What the node runs with.
+    /// The node's settings.
     pub settings: NodeSettings,
-    /// For the gateway.
+    /// The columnar engine and the spill space, kept for the gateway.
     engines: (columnar::Engine, SpillSpace),
     _data_dir: DataDir,
 }
@@ -91,7 +92,7 @@ struct Ports {
 }
 
 impl Server {
-    /// Opens data and ports and serves; the node is in no cluster yet. Must be called on a tokio runtime.
+    /// Opens the data directory and the ports, without joining a cluster yet. Must be called on a tokio runtime.
     pub async fn open(settings: NodeSettings) -> anyhow::Result<Arc<Server>> {
         let tls = settings.security.node_tls.clone().map(Tls::open).transpose().context("--certs-dir")?;
         if let Some(tls) = &tls {
@@ -173,7 +174,7 @@ impl Server {
         self.tasks.run("HTTP port", http::serve(self.clone(), http));
     }
 
-    /// Finds or founds the cluster, loads the catalog, serves SQL. Returns when that is done.
+    /// Joins or founds the cluster and loads the catalog. Returns once SQL is served.
     pub async fn start(&self) -> anyhow::Result<()> {
         self.node.start().await?;
         let gateway = Gateway::new(GatewayConfig {
@@ -200,18 +201,18 @@ impl Server {
             self.explain_first_password();
         }
         self.node.serve_gateway(gateway.clone());
-        // Started once: nobody else sets it.
+        // `start` runs once, and nothing else sets the gateway.
         let _ = self.door.gateway.set(gateway);
         tracing::info!(sql = %self.settings.sql_listen, "SQL is served");
         Ok(())
     }
 
-    /// On standard output, so that no log filter hides it.
+    /// Prints how to set the first password, on standard output so that no log filter hides it.
     fn explain_first_password(&self) {
         let dir = self.settings.security.node_tls.as_ref().and_then(|files| files.certificate.parent());
         let certs = dir.map(|dir| format!(" --certs-dir {}", dir.display())).unwrap_or_default();
         let command = format!("flaredb ctl --endpoint {}{certs} login set-password postgres", self.settings.advertise);
-        // The node also runs with a closed standard output.
+        // Ignore errors, because standard output may be closed.
         let _ = writeln!(
             std::io::stdout(),
             "No SQL client can log in yet. Set the first password with:\n\n    {command}\n"
@@ -242,7 +243,7 @@ impl Server {
         }
     }
 
-    /// Ends in good order: sessions, leaderships, calls, threads.
+    /// Shuts down gracefully: ends sessions, transfers leaders away, then stops gRPC and the threads.
     pub async fn drain(&self) {
         let address = &self.settings.advertise;
         tracing::info!(address, "draining: sessions end, leaderships move");
@@ -260,7 +261,7 @@ impl Server {
     }
 }
 
-/// The columnar engine, and the memory and the files of all queries. Several nodes in one process share the first one's space.
+/// Creates the columnar engine and the queries' spill space. Several nodes in one process share the first one's space.
 fn query_engines(settings: &NodeSettings, data_dir: &DataDir) -> anyhow::Result<(columnar::Engine, SpillSpace)> {
     static SPACE: OnceLock<SpillSpace> = OnceLock::new();
     let background = background::runtime(session::THREAD_STACK_BYTES).context("starting background threads")?;
@@ -296,13 +297,13 @@ fn node_config(settings: &NodeSettings) -> NodeConfig {
     }
 }
 
-/// Tells how much room the disk under a folder has; when it can't be asked, what it had last.
+/// Returns a probe of the disk space under `path`. If a measurement fails, the probe returns the last known value.
 fn disk_probe(path: std::path::PathBuf) -> std::io::Result<DiskProbe> {
     let ask = move || {
         rustix::fs::statvfs(&path)
             .map(|s| DiskSpace { capacity_bytes: s.f_blocks * s.f_frsize, available_bytes: s.f_bavail * s.f_frsize })
     };
-    // And whether the last question was answered.
+    // The last known disk space, and whether the last `statvfs` call succeeded.
     let last = Mutex::new((ask()?, true));
     Ok(Arc::new(move || {
         let mut last = last.lock();

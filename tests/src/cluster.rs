@@ -14,7 +14,7 @@ use tokio_postgres::{Client, NoTls};
 
 use crate::{ports::Port, power::Power, source, wait};
 
-/// A cluster of three loopback processes founds itself in about a second; a busy two-core machine needs longer.
+/// The time limit for a cluster to become ready. Three local processes need about a second, a busy machine much longer.
 pub const READY_LIMIT: Duration = Duration::from_secs(60);
 
 /// The binary under test: `FLAREDB_BIN`, or what cargo builds for the profile of this test.
@@ -52,7 +52,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// `127.0.0.1:port` of gRPC.
+    /// The node's gRPC address, `127.0.0.1:port`.
     pub fn address(&self) -> String {
         self.listen.address()
     }
@@ -60,19 +60,20 @@ impl Node {
     pub fn sql_port(&self) -> u16 {
         self.sql.number()
     }
-    /// `127.0.0.1:port` of HTTP.
+    /// The node's HTTP address, `127.0.0.1:port`.
     pub fn http_address(&self) -> String {
         self.http.address()
     }
-    /// Its data directory.
+    /// The node's data directory.
     pub fn data_dir(&self) -> &Path {
         &self.data_dir
     }
-    /// Of a cluster that was launched with power: what syncs of this node's disk do from now on, see [`Power::suffer`].
+    /// Sets the fault for this node's future disk syncs; see [`Power::suffer`]. The cluster must be launched with
+    /// `power`.
     pub fn suffer(&self, fault: Option<&str>) {
         self.power.as_ref().expect("launched with power").suffer(fault);
     }
-    /// What it has logged so far, all its runs.
+    /// Returns everything that the node has logged so far, across restarts.
     pub fn log(&self) -> String {
         fs::read_to_string(&self.log).unwrap_or_default()
     }
@@ -80,7 +81,7 @@ impl Node {
     pub fn pid(&self) -> Option<u32> {
         self.process.as_ref().map(Child::id)
     }
-    /// What a driver needs to connect as postgres.
+    /// Returns the connection string for the user postgres.
     pub fn connection(&self) -> String {
         format!("host=127.0.0.1 port={} user=postgres dbname=postgres connect_timeout=5", self.sql_port())
     }
@@ -107,7 +108,8 @@ impl Node {
         fs::write(&file, password)?;
         output(self.command("ctl").args(["login", "set-password", role]).stdin(File::open(file)?)).map(drop)
     }
-    /// Asks the HTTP port with curl: the body, or the body and the reason after a status from 400 on.
+    /// Requests `path` from the HTTP port with curl, and returns the body. A status of 400 or more is an error with the
+    /// body.
     pub fn get(&self, scheme: &str, path: &str, flags: &[&str]) -> Result<String> {
         let url = format!("{scheme}://{}{path}", self.http_address());
         let out = Command::new("curl")
@@ -118,7 +120,8 @@ impl Node {
         ensure!(out.status.success(), "{body}{}", String::from_utf8_lossy(&out.stderr));
         Ok(body)
     }
-    /// `ctl region verify` of one region, whether its replicas are equal or not (the exit code says that too).
+    /// Runs `ctl region verify` for one region and returns its result row. Checks that the exit code matches the
+    /// outcome.
     pub fn verify(&self, region: &str) -> Result<serde_json::Value> {
         let mut command = Command::new(binary());
         command.args(["ctl", "--endpoint", &self.address(), "--output", "json", "region", "verify", region]);
@@ -140,14 +143,14 @@ fn folder() -> tempfile::TempDir {
     tempfile::Builder::new().prefix("flaredb-test-").tempdir().expect("temporary folder")
 }
 
-/// Runs a command to its end: its standard output, or its standard error after a failure.
+/// Runs a command and returns its standard output. If it fails, the error has its standard error.
 pub fn output(command: &mut Command) -> Result<String> {
     let out = command.output()?;
     ensure!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr).trim());
     Ok(String::from_utf8_lossy(&out.stdout).trim().to_owned())
 }
 
-/// Connects and lets the connection run beside.
+/// Connects a client, and runs its connection in a background task.
 pub async fn connect(connection: &str) -> Result<Client> {
     let (client, connection) = tokio_postgres::connect(connection, NoTls).await?;
     #[allow(clippy::disallowed_methods, reason = "a real client on a real runtime")]
@@ -155,7 +158,7 @@ pub async fn connect(connection: &str) -> Result<Client> {
     Ok(client)
 }
 
-/// The rows of statements as text: `|` between columns, a line for each row.
+/// Runs `sql` and returns its rows as text, one line per row with `|` between columns. Panics on an error.
 pub async fn rows(client: &Client, sql: &str) -> String {
     let messages = client.simple_query(sql).await.unwrap_or_else(|error| panic!("{sql}: {error:?}"));
     let line = |message| match message {
@@ -167,16 +170,16 @@ pub async fn rows(client: &Client, sql: &str) -> String {
     Vec::from_iter(messages.into_iter().filter_map(line)).join("\n")
 }
 
-/// The SQLSTATE of statements that must fail.
+/// Runs `sql`, which must fail, and returns its SQLSTATE.
 pub async fn refusal(client: &Client, sql: &str) -> String {
     let error = client.batch_execute(sql).await.expect_err(sql);
     error.code().unwrap_or_else(|| panic!("{sql}: {error:?}")).code().to_owned()
 }
 
-/// A cluster; its processes end with it. Its folder stays when the test panics, and is named.
+/// A cluster of real processes, which are killed on drop. If the test panics, its folder is kept and its path printed.
 pub struct Cluster {
     nodes: Vec<Node>,
-    /// The first so many nodes are in the `--join` list.
+    /// The number of leading nodes that are in the `--join` list.
     founders: usize,
     dir: tempfile::TempDir,
     extra_args: Vec<String>,
@@ -192,7 +195,7 @@ impl Cluster {
         Self::launch_with(nodes, &[], false)
     }
 
-    /// The same, with more arguments to each `flaredb start`; with `power` its power can fail.
+    /// Like `launch`, with extra arguments for each `flaredb start`. `power` enables simulated power failures.
     pub fn launch_with(nodes: usize, extra_args: &[&str], power: bool) -> Cluster {
         let extra_args = extra_args.iter().map(|&a| a.into()).collect();
         Self::found(Cluster {
@@ -220,7 +223,8 @@ impl Cluster {
         })
     }
 
-    /// A cluster with TLS on all ports, which serves and has no password yet. Its certificates are `node` and `client.admin`.
+    /// Starts a cluster with TLS on all ports, and waits until it serves. It has no passwords yet. Its certificates are
+    /// `node` and `client.admin`.
     pub fn start_secured(nodes: usize) -> Cluster {
         let dir = folder();
         let certs = dir.path().join("certs").display().to_string();
@@ -273,7 +277,7 @@ impl Cluster {
         }
     }
 
-    /// Starts one more node, which joins the founders' cluster; its index.
+    /// Starts one more node, which joins the cluster, and returns its index.
     pub fn join(&mut self) -> usize {
         let index = self.nodes.len();
         self.nodes.push(self.node(index + 1));
@@ -335,7 +339,8 @@ impl Cluster {
         self.kill_all(&[index]);
     }
 
-    /// The power of some nodes fails at one instant: they die, then lose what they had not synced. How many bytes.
+    /// Simulates a simultaneous power failure: the nodes are killed and lose their unsynced data. Returns the bytes
+    /// lost.
     pub fn cut_power(&mut self, indexes: &[usize]) -> u64 {
         for &index in indexes {
             self.nodes[index].signal(Signal::KILL);
@@ -361,14 +366,14 @@ impl Cluster {
         child.wait().expect("our own child is reaped");
     }
 
-    /// SIGTERM, and waits for its end; the exit status.
+    /// Sends SIGTERM to a node, waits for it to exit, and returns its exit status.
     pub fn terminate(&mut self, index: usize) -> std::process::ExitStatus {
         self.nodes[index].signal(Signal::TERM);
         let mut child = self.nodes[index].process.take().expect("the node runs");
         child.wait().expect("our own child is reaped")
     }
 
-    /// How the process of a node has ended, if it has by itself.
+    /// Returns a node's exit status if its process has exited by itself.
     pub fn ended(&mut self, index: usize) -> Option<std::process::ExitStatus> {
         let process = &mut self.nodes[index].process;
         let status = process.as_mut()?.try_wait().expect("our own child is asked")?;
@@ -376,12 +381,12 @@ impl Cluster {
         Some(status)
     }
 
-    /// SIGSTOP.
+    /// Pauses a node with SIGSTOP.
     pub fn pause(&self, index: usize) {
         self.nodes[index].signal(Signal::STOP);
     }
 
-    /// SIGCONT.
+    /// Resumes a paused node with SIGCONT.
     pub fn resume(&self, index: usize) {
         self.nodes[index].signal(Signal::CONT);
     }
@@ -402,7 +407,7 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         for node in &mut self.nodes {
             if let Some(mut child) = node.process.take() {
-                // A stopped process does not die before it goes on, except by SIGKILL.
+                // Use SIGKILL: no other signal ends a process that is stopped.
                 let _ = child.kill();
                 let _ = child.wait();
             }

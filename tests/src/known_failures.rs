@@ -1,4 +1,5 @@
-//! Reads `tests/known_failures.txt`: the kinds of statement that FlareDB is known to answer otherwise than PostgreSQL.
+//! Reads `tests/known_failures.txt`: the kinds of statement that FlareDB is known to answer differently from
+//! PostgreSQL.
 
 use crate::source;
 

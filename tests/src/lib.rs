@@ -1,20 +1,20 @@
-//! Tests that need more than one crate: the rules of the house, and real processes.
+//! Support for tests that span several crates: repository-wide code checks, and tests on real processes.
 //!
 //! ```text
-//! tests/it/tidy/   the rules of the house: sizes, arrows between crates, banned calls and words
+//! tests/it/tidy/   code rules: size limits, dependencies between crates, banned calls and words
 //! tests/it/…       a few clusters of real `flaredb` processes: kill -9, pause, restart; real clients
-//! src/source       what tidy reads: the tree's files, with comments, strings and inline tests told apart
-//! src/cluster      starts, kills and asks real processes
+//! src/source       the input of tidy: source files, split into code, comments, strings and inline tests
+//! src/cluster      starts, kills and queries real processes
 //! src/postgres     a real PostgreSQL, the oracle of tests/slt
-//! src/diff         random statements and programs on both, and the smallest that differ
-//! src/power        takes away what a killed process had not synced
+//! src/diff         runs random statements and programs on both servers, and shrinks the differences
+//! src/power        simulates power loss by discarding a killed process's unsynced writes
 //! ```
 //!
-//! Nothing here sleeps for a time that should be long enough: [`wait::until`] asks again and again until a
-//! condition holds, and fails with what it saw last when its deadline passes.
+//! No test sleeps for a fixed time. [`wait::until`] polls until a condition holds, and fails with the last observed
+//! state when its deadline passes.
 //!
-//! What it does not do: faults that real processes cannot show on demand (reordered messages, torn writes, a
-//! lease that runs out in between). Those are the simulator's, `tests/sim`.
+//! Faults that real processes cannot produce on demand (reordered messages, torn writes, a lease that expires at a
+//! particular moment) are tested by the simulator, `tests/sim`.
 
 pub mod cluster;
 pub mod diff;

@@ -1,4 +1,4 @@
-//! Ports on the loopback interface that no other test of this machine gets.
+//! Reserves loopback ports, exclusively among all tests on this machine.
 
 use std::{
     fs::{self, File},
@@ -8,15 +8,15 @@ use std::{
 
 use rustix::fs::{FlockOperation, flock};
 
-/// Below Linux's range for outgoing connections (32768 and up): no client socket takes the port of a node
-/// that is down for a moment.
+/// The ports lie below Linux's ephemeral range (32768 and up), so that no client socket takes the port of a node that
+/// is briefly down.
 const FIRST: u16 = 14_000;
 const LAST: u16 = 31_000;
 
-/// A port that is ours until this value is dropped, whether or not a process listens there.
+/// A port that stays reserved until this value is dropped, whether or not a process listens on it.
 pub struct Port {
     number: u16,
-    // The lock on this file is the reservation; the kernel gives it back even after a kill.
+    // The lock on this file is the reservation. The kernel releases it even if the process is killed.
     _lock: File,
 }
 
@@ -36,12 +36,12 @@ impl Port {
         panic!("no free port between {FIRST} and {LAST}");
     }
 
-    /// Its number.
+    /// Returns the port number.
     pub fn number(&self) -> u16 {
         self.number
     }
 
-    /// `127.0.0.1:port`.
+    /// Returns the address, `127.0.0.1:port`.
     pub fn address(&self) -> String {
         format!("127.0.0.1:{}", self.number)
     }

@@ -1,4 +1,4 @@
-//! A real PostgreSQL on a loopback port: the oracle of what a statement should answer.
+//! Runs a real PostgreSQL on a loopback port, as the oracle for what statements should return.
 
 use std::{
     fs,
@@ -12,27 +12,27 @@ use tokio_postgres::Client;
 
 use crate::{cluster::connect, ports::Port};
 
-/// The version whose behaviour FlareDB has; another one may answer otherwise.
+/// The PostgreSQL version that FlareDB matches. Other versions may answer differently.
 pub const VERSION: &str = "15";
 
-/// So many transactions end while one runs, at most, times ten: PostgreSQL remembers ten serializable transactions for each
-/// connection that it could have. The reads of those that it has to summarise it forgets: it looks for them with
-/// `finishedBefore` of the summary, which is no transaction's (`CheckTargetForConflictsIn` in predicate.c), and lets write skew
-/// pass. Seen with 15.18: after 1,500 commits beside a transaction, not after 1,000, with the usual 100 connections. Whether it
-/// came to that `pg_stat_slru` tells: blocks of `Serial`.
+/// The server's `max_connections`, set high to keep SERIALIZABLE correct. PostgreSQL tracks ten serializable
+/// transactions per possible connection, and summarises older ones. It then misses their reads, because it checks the
+/// summary's `finishedBefore`, which belongs to no transaction (`CheckTargetForConflictsIn` in predicate.c), and so
+/// allows write skew. With 15.18 and the default of 100 connections, this occurs after 1,500 commits during one
+/// transaction, but not after 1,000. Blocks of `Serial` in `pg_stat_slru` show that summarising has happened.
 const CONNECTIONS_MAX: u32 = 2000;
 
 const INITDB_ARGUMENTS: [&str; 9] =
     ["-A", "trust", "-U", "postgres", "--no-sync", "--locale=C", "--lc-ctype=C.UTF-8", "-E", "UTF8"];
 
-/// A server with an empty database; it ends with this value.
+/// A server with an empty database. It is stopped when this value is dropped.
 pub struct Postgres {
     dir: tempfile::TempDir,
     port: Port,
 }
 
 impl Postgres {
-    /// Starts a server with FlareDB's settings: UTF-8, collation C, letters of Unicode, time zone UTC.
+    /// Starts a server with FlareDB's settings: UTF-8, collation C, Unicode character classes, time zone UTC.
     pub fn start() -> Postgres {
         let dir = tempfile::Builder::new().prefix("postgres-test-").tempdir().expect("temporary folder");
         if is_root() {
@@ -51,7 +51,8 @@ impl Postgres {
         server
     }
 
-    /// Copies the template, which takes a tenth of initdb's time. Without a template, runs initdb and leaves one.
+    /// Copies the template directory, which takes a tenth of initdb's time. If there is none, runs initdb and saves
+    /// one.
     fn create_data_directory(&self) {
         let (data, template) = (self.dir.path().join("data"), template_path());
         if template.is_dir() {
@@ -61,23 +62,23 @@ impl Postgres {
         if let Some(Ok(staging)) = template.parent().map(tempfile::tempdir_in)
             && copy_folder(&data, staging.path())
         {
-            // The rename fails if another test has left its template first.
+            // The rename fails if another test has saved its template first.
             let _ = fs::rename(staging.path().join("data"), template);
         }
     }
 
-    /// `127.0.0.1:port`.
+    /// Returns the address, `127.0.0.1:port`.
     pub fn address(&self) -> String {
         self.port.address()
     }
 
-    /// For sessions whose deadlocks are found at once, so that no transaction waits a second beside thousands of others: the server
-    /// would have to summarise those, and forgets what they have read.
+    /// Returns a connection string with a 10 ms `deadlock_timeout`. During the default wait of a second, thousands of
+    /// other transactions would commit, and the server would summarise them and lose track of their reads.
     pub fn impatient(&self) -> String {
         format!("host=127.0.0.1 port={} user=postgres options='-c deadlock_timeout=10ms'", self.port.number())
     }
 
-    /// What a driver needs to connect as postgres to one of its databases.
+    /// Returns the connection string for the user postgres and the given database.
     pub fn connection(&self, database: &str) -> String {
         format!("host=127.0.0.1 port={} user=postgres dbname={database}", self.port.number())
     }
@@ -92,7 +93,7 @@ impl Postgres {
         assert!(done.is_ok_and(|status| status.success()), "{program} of PostgreSQL {VERSION}");
     }
 
-    /// The server refuses to run as root.
+    /// Builds the command for a PostgreSQL program. The server refuses to run as root, so root runs it as postgres.
     fn command(&self, program: &str, arguments: &[&str]) -> Command {
         let program = programs().join(program);
         let mut command = match is_root() {
@@ -104,7 +105,7 @@ impl Postgres {
             false => Command::new(program),
         };
         command.arg("-D").arg(self.dir.path().join("data")).args(arguments);
-        // What the server inherits it keeps open: it must not be a pipe that somebody reads to its end.
+        // The server keeps inherited descriptors open, which would block anyone reading such a pipe to its end.
         command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         command
     }
@@ -116,7 +117,8 @@ impl Drop for Postgres {
     }
 }
 
-/// The place of a fresh data directory beside the test's binary. Its name depends on the user, initdb and its arguments.
+/// Returns the path of the template data directory, next to the test binary. The name depends on the user, initdb and
+/// its arguments.
 fn template_path() -> PathBuf {
     let installed = fs::metadata(programs().join("initdb")).and_then(|file| file.modified()).ok();
     let mut hasher = DefaultHasher::new();

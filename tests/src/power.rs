@@ -1,11 +1,11 @@
-//! Power failures of real processes: what was written and not synced is taken away.
+//! Simulates power failures for real processes by discarding data that was written but not synced.
 //!
-//! `kill -9` leaves the page cache alone, so a process that forgets a sync passes every kill test. A shim under
-//! the process (`tests/shim/disk.c`, LD_PRELOAD) notes what was synced; after the kill [`Power::fail`] cuts
-//! every file to that. Directory entries are not lost, and bytes are lost from the end of a file only: both
-//! engines write their files from front to back.
+//! `kill -9` leaves the page cache intact, so a process that forgets a sync passes every kill test. A preloaded shim
+//! (`tests/shim/disk.c`, LD_PRELOAD) records what was synced, and after the kill [`Power::fail`] truncates every file
+//! to that length. Directory entries are not lost, and bytes are lost only from the end of a file, since both storage
+//! engines write their files sequentially.
 //!
-//! The same shim makes a disk slow, has it hang, or breaks it: [`Power::suffer`].
+//! The same shim can make a disk slow, hang or fail: see [`Power::suffer`].
 
 use std::{
     collections::BTreeMap,
@@ -17,7 +17,7 @@ use std::{
 
 use crate::source;
 
-/// The shim, and what it noted of one node.
+/// The shim, and its journal of one node's syncs.
 pub struct Power {
     shim: PathBuf,
     journal: PathBuf,
@@ -25,7 +25,7 @@ pub struct Power {
 }
 
 impl Power {
-    /// Compiles the shim into `dir`; `name` tells nodes apart.
+    /// Compiles the shim into `dir`. `name` identifies the node.
     pub fn new(dir: &Path, name: &str) -> Power {
         let shim = dir.join("disk.so");
         if !shim.exists() {
@@ -42,9 +42,9 @@ impl Power {
         Power { shim, journal: dir.join(format!("{name}.syncs")), fault: dir.join(format!("{name}.fault")) }
     }
 
-    /// What every sync of the node does from now on, as the shim's head says (`slow MS`, `stall`, `fail`); `None`: it works.
+    /// Sets the fault for all further syncs of the node: `slow MS`, `stall` or `fail` (see the shim). `None` clears it.
     pub fn suffer(&self, fault: Option<&str>) {
-        // At once, for who reads it meanwhile.
+        // Write and rename, so that the shim never reads a partial file.
         let made = self.fault.with_extension("next");
         match fault {
             Some(fault) => fs::write(&made, fault).and_then(|()| fs::rename(&made, &self.fault)),
@@ -53,13 +53,14 @@ impl Power {
         .expect("our own file");
     }
 
-    /// Puts the shim under a process.
+    /// Makes `command` run with the shim preloaded.
     pub fn wire(&self, command: &mut Command) {
         command.env("LD_PRELOAD", &self.shim);
         command.env("FLAREDB_SYNC_JOURNAL", &self.journal).env("FLAREDB_DISK_FAULT", &self.fault);
     }
 
-    /// Cuts every file under `data_dir` to what was synced; how many bytes went. The process must be dead.
+    /// Truncates every file under `data_dir` to its synced length, and returns the bytes lost. The process must be
+    /// dead.
     pub fn fail(&self, data_dir: &Path) -> u64 {
         let synced = synced_bytes(&fs::read_to_string(&self.journal).expect("the shim kept a journal"));
         // A sync holds for every hard link of a file. RocksDB ingests a file through a second link, and syncs only that.
@@ -81,7 +82,7 @@ impl Power {
     }
 }
 
-/// The journal's last word on every file.
+/// Returns the last synced length of every file in the journal.
 fn synced_bytes(journal: &str) -> BTreeMap<PathBuf, u64> {
     let mut synced = BTreeMap::new();
     for line in journal.lines() {

@@ -1,4 +1,4 @@
-//! The tree's own files, read for the rules of the house.
+//! Reads the repository's source files for the `tidy` checks.
 
 use std::{
     fs,
@@ -10,12 +10,12 @@ use std::{
 pub struct SourceFile {
     /// Path from the root, with `/`.
     pub path: String,
-    /// All of it.
+    /// The file's contents.
     pub text: String,
 }
 
-/// The repository's root. Cargo says at run time where this crate lies: the clone that compiled it, into a target directory that is
-/// shared, may be gone.
+/// Returns the repository's root. Prefers the run-time `CARGO_MANIFEST_DIR`, because with a shared target directory the
+/// clone that compiled this crate may no longer exist.
 pub fn root() -> PathBuf {
     let here = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or_else(|| env!("CARGO_MANIFEST_DIR").into());
     let root = Path::new(&here).ancestors().find(|folder| folder.join("Cargo.lock").exists());
@@ -73,7 +73,7 @@ impl SourceFile {
     }
 }
 
-/// Blanks what is not code.
+/// Replaces comments and string and character literals with spaces, keeping line breaks.
 pub fn blank(text: &str) -> String {
     let bytes = text.as_bytes();
     let mut out = Vec::with_capacity(bytes.len());
@@ -91,7 +91,7 @@ pub fn blank(text: &str) -> String {
     String::from_utf8_lossy(&out).into_owned()
 }
 
-/// Where the comment or literal that starts at `at` ends; `at` itself when none starts there.
+/// Returns the end of the comment or literal that starts at `at`, or `at` itself if none starts there.
 fn literal_end(bytes: &[u8], at: usize) -> usize {
     let rest = &bytes[at..];
     let find = |from: usize, what: &[u8]| {
@@ -113,7 +113,7 @@ fn literal_end(bytes: &[u8], at: usize) -> usize {
     }
     match rest[0] {
         b'"' => quoted_end(bytes, at, b'"'),
-        // A lifetime has no closing quote near.
+        // Unlike a character literal, a lifetime has no closing quote nearby.
         b'\''
             if rest.get(1) == Some(&b'\\')
                 || rest.iter().skip(1).take(5).any(|&b| b == b'\'') && !is_lifetime(rest) =>
@@ -124,7 +124,7 @@ fn literal_end(bytes: &[u8], at: usize) -> usize {
     }
 }
 
-/// `'a` followed by something that is not a closing quote.
+/// Returns whether `rest` starts with a lifetime: `'a` without a closing quote.
 fn is_lifetime(rest: &[u8]) -> bool {
     rest.get(1).is_some_and(|b| b.is_ascii_alphabetic() || *b == b'_') && rest.get(2) != Some(&b'\'')
 }

@@ -1,21 +1,21 @@
-//! Waiting for a condition, with a deadline, never for a time.
+//! Waits for conditions with a deadline, instead of sleeping for a fixed time.
 
 use std::{future::Future, time::Duration};
 
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
-/// How often a condition is asked again. Short beside an election, long beside a look-up.
+/// The polling interval: short compared with an election, long compared with a lookup.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Measures real time.
 pub struct Stopwatch(Instant);
 
 impl Stopwatch {
-    /// From now.
+    /// Starts measuring.
     pub fn start() -> Stopwatch {
         Stopwatch(now())
     }
-    /// Until now.
+    /// Returns the time since the start.
     pub fn elapsed(&self) -> Duration {
         now().duration_since(self.0)
     }
@@ -26,23 +26,23 @@ fn now() -> Instant {
     Instant::now()
 }
 
-/// Paces attempts that would otherwise spin: one each `POLL_INTERVAL`.
+/// Limits a retry loop to one attempt per `POLL_INTERVAL`.
 pub struct Pace(tokio::time::Interval);
 
 impl Pace {
-    /// The first attempt comes at once.
+    /// Creates a pacer that allows the first attempt at once.
     pub fn start() -> Pace {
         let mut ticks = interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Pace(ticks)
     }
-    /// Until the next attempt.
+    /// Waits until the next attempt is due.
     pub async fn next(&mut self) {
         self.0.tick().await;
     }
 }
 
-/// Asks `probe` until it answers `Ok`, at most `limit` long; then fails with `what` and the last answer.
+/// Polls `probe` until it returns `Ok`. After `limit`, panics with `what` and the last error.
 pub async fn until<T, F>(what: &str, limit: Duration, mut probe: impl FnMut() -> F) -> T
 where
     F: Future<Output = anyhow::Result<T>>,

@@ -1,7 +1,8 @@
-//! Who must have come before whom, and why.
+//! The dependency graph of a history: which transaction must precede which, and why.
 //!
-//! Real time would have an edge from each transaction to nearly every later one. Instead there is a chain of the moments at
-//! which transactions returned: each leads to the moment it returned, the last moment before another began leads to that one.
+//! Real-time order would need an edge from each transaction to nearly every later one. Instead, the graph has a chain
+//! of extra vertices ("moments"), one for each time a transaction returned. Each transaction has an edge to the moment
+//! of its return, and an edge from the last moment before it began.
 //!
 //! ```text
 //!   T1 ──► ● ──► ● ──► ● ──► T4      T4 began after the third had returned
@@ -14,18 +15,18 @@ use std::collections::BTreeMap;
 use super::versions::Versions;
 use crate::show;
 
-/// Why one comes before the other.
+/// The kind of an edge: why its source transaction precedes its target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Why {
-    /// It wrote the value before the other's.
+    /// The source appended the value that precedes the target's value in a list.
     WriteWrite,
-    /// The other saw its value.
+    /// The target read the source's value.
     WriteRead,
-    /// It did not see the other's value.
+    /// The source read a list without the target's value (an anti-dependency).
     ReadWrite,
-    /// The same session did it first.
+    /// The same session ran the source before the target.
     Process,
-    /// It had returned before the other began.
+    /// The source returned before the target began.
     Realtime,
 }
 
@@ -34,15 +35,15 @@ pub(super) enum Why {
 pub(super) struct Edge {
     pub(super) to: u32,
     pub(super) why: Why,
-    /// The list and the value in it that say so; 0 for orders of time.
+    /// The list key and the value that prove the dependency; both 0 for session and real-time edges.
     key: u64,
     value: u64,
 }
 
-/// Transactions that happened, and behind them the moments of real time.
+/// The dependency graph. Its vertices are the transactions that took effect, followed by the real-time moments.
 pub(super) struct Graph<'a> {
     versions: &'a Versions<'a>,
-    /// Which transaction a vertex is; moments are behind all of these.
+    /// The index in the history of each transaction vertex. Vertices beyond this vector are moments.
     transactions: Vec<usize>,
     edges: Vec<Vec<Edge>>,
 }
@@ -120,7 +121,7 @@ impl<'a> Graph<'a> {
             one.sort_unstable();
             for pair in one.windows(2) {
                 let (from, to) = (pair[0].1, pair[1].1);
-                // Of unknown outcome: it may have happened after the next.
+                // A transaction with an unknown outcome may have taken effect after the session's next one.
                 if self.done(from).is_some_and(|done| done <= pair[1].0) {
                     self.add(from, to, Why::Process, (0, 0));
                 }
@@ -156,7 +157,7 @@ impl<'a> Graph<'a> {
         self.transaction(v).done_ns()
     }
 
-    /// Transactions and moments.
+    /// Returns the number of vertices: transactions and moments.
     pub(super) fn len(&self) -> usize {
         self.edges.len()
     }
@@ -169,7 +170,7 @@ impl<'a> Graph<'a> {
         &self.edges[v as usize]
     }
 
-    /// The transactions of a circle, then its steps with their reasons.
+    /// Describes a cycle: first its transactions, then each edge with its reason.
     pub(super) fn tell(&self, circle: &[(u32, Edge)]) -> String {
         let mut lines = Vec::new();
         for &(v, _) in circle {

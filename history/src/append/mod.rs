@@ -1,18 +1,18 @@
-//! Lists to which transactions append, after Elle (Kingsbury and Alvaro, VLDB 2020).
+//! The list-append checker, after Elle (Kingsbury and Alvaro, VLDB 2020).
 //!
-//! A list shows how it came about: whoever reads `[1 2 3]` has seen that 1 came before 2 before 3, and no two reads may
-//! disagree. From the longest read of each key follow, for all transactions that happened,
+//! A list reveals its own history: a read of `[1 2 3]` shows that 1 was appended before 2 and 2 before 3, and no two
+//! reads may disagree. The longest read of each key yields these edges between the transactions that took effect:
 //!
 //! ```text
 //!   ww   the next value in the list is the other's        wr   the last value I saw is the other's
 //!   rw   the first value I did not see is the other's     and the order of sessions and of real time
 //! ```
 //!
-//! and what of that goes round in a circle can't have happened one after the other. Which circles are forbidden depends
-//! on the level ([`crate::Promise`]); they are looked for from the worst kind to the mildest (`search`).
+//! A cycle of such edges means that no serial order exists. The isolation level ([`crate::Promise`]) decides which
+//! cycles are forbidden. `search` looks for them from the most severe kind to the mildest.
 //!
-//! A transaction of unknown outcome is one of those that happened when somebody who happened saw a value of it. A value
-//! that was acknowledged and that nobody saw stands behind all that was seen.
+//! A transaction with an unknown outcome counts as having taken effect if a transaction that took effect read one of
+//! its values. An acknowledged value that was never read is ordered after all values that were read.
 
 mod graph;
 mod search;
@@ -20,7 +20,7 @@ mod versions;
 
 use crate::{Anomaly, Malformed, Transaction};
 
-/// All that is wrong, at any level. Cycles that share transactions are told once, by the worst of them.
+/// Returns all anomalies, at any isolation level. Of cycles that share transactions, only the most severe is reported.
 ///
 /// # Errors
 /// One value was appended twice to one key.

@@ -1,27 +1,29 @@
-//! Circles, from the worst kind to the mildest.
+//! Finds cycles in the dependency graph, from the most severe kind to the mildest.
 //!
-//! Each kind is a rule of which step may follow which. A circle by a rule is a strongly connected component of the graph
-//! whose vertices are (vertex, last step), so that Tarjan's algorithm finds all of them in linear time, "no two
-//! anti-dependencies in a row" included. In each component the shortest circle through a few of its vertices is told.
+//! Each kind of cycle is a rule that says which edge may follow which. Cycles that obey a rule are strongly connected
+//! components of the graph whose nodes are (vertex, last edge kind). So Tarjan's algorithm finds them all in linear
+//! time, even for "no two anti-dependencies in a row". For each component, the shortest cycle through a few of its
+//! vertices is reported.
 //!
-//! | rule | steps | a circle by it is forbidden from |
+//! | rule | allowed edges | lowest level that forbids such a cycle |
 //! |---|---|---|
 //! | Writes | ww | read committed: G0 |
 //! | Dependencies | and wr | read committed: G1c |
-//! | Stale | and rw right behind a step of time | read committed in real time: what was there when it began was not seen |
-//! | Skew | rw not behind rw | snapshot isolation: G-single, G-nonadjacent |
+//! | Stale | and rw right after a session or real-time edge | read committed in real time: a stale read |
+//! | Skew | rw, but not right after rw | snapshot isolation: G-single, G-nonadjacent |
 //! | All | rw anywhere | serializable: G2 |
 //!
-//! A component that shares transactions with a circle that is worse, or as bad with less of time's help, is not told again.
+//! A component is skipped if it shares a transaction with a reported cycle that is at least as severe and relies no
+//! more on session or real-time order.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
 use super::graph::{Edge, Graph, Why};
 use crate::{Anomaly, Kind, Order};
 
-/// In a component so many vertices are tried for a short circle.
+/// Maximum number of start vertices per component that the search for a short cycle tries.
 const STARTS_MAX: usize = 8;
-/// Of one rule so many circles are told.
+/// Maximum number of cycles reported per rule and order.
 const CIRCLES_MAX: usize = 16;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,7 +38,7 @@ enum Rule {
 const RULES: [Rule; 5] = [Rule::Writes, Rule::Dependencies, Rule::Stale, Rule::Skew, Rule::All];
 const ORDERS: [Order; 3] = [Order::Data, Order::Process, Order::Realtime];
 
-/// The last step, as far as rules ask for it.
+/// Search states: the kind of the last edge, as far as the rules distinguish kinds.
 const AFTER_DEPENDENCY: u32 = 0;
 const AFTER_READ_WRITE: u32 = 1;
 const AFTER_TIME: u32 = 2;
@@ -50,12 +52,12 @@ fn order_of(why: Why) -> Order {
     }
 }
 
-/// A rule over a graph: which vertices of (vertex, last step) follow which.
+/// The graph as one rule sees it: nodes are (vertex, last edge kind), and only edges that the rule allows exist.
 struct Walk<'a> {
     graph: &'a Graph<'a>,
     rule: Rule,
     order: Order,
-    /// Only among these.
+    /// For each vertex, whether the search may visit it.
     within: &'a [bool],
 }
 
@@ -72,7 +74,8 @@ impl Walk<'_> {
         node / self.states()
     }
 
-    /// The `n`th step from here, if there are so many: where it leads, `None` if the rule forbids it.
+    /// Returns the target and the `n`th edge of `node`. `None`: there is no such edge. `Some(None)`: the rule forbids
+    /// it.
     fn step(&self, node: u32, n: usize) -> Option<Option<(u32, Edge)>> {
         let edge = *self.graph.edges(self.vertex(node)).get(n)?;
         let last = node % self.states();
@@ -97,7 +100,7 @@ impl Walk<'_> {
         Some(allowed.then_some((edge.to * self.states() + state, edge)))
     }
 
-    /// Tarjan's components of more than one vertex, with a stack of its own.
+    /// Returns the strongly connected components of more than one node (Tarjan's algorithm, with an explicit stack).
     fn components(&self) -> Vec<Vec<u32>> {
         let mut tarjan = Tarjan::new(self.len() as usize);
         for root in 0..self.len() {
@@ -108,7 +111,7 @@ impl Walk<'_> {
         tarjan.components
     }
 
-    /// A short circle in a component.
+    /// Returns a short cycle in a strongly connected component.
     fn circle(&self, component: &[u32]) -> Vec<(u32, Edge)> {
         let members: HashSet<u32> = component.iter().copied().collect();
         let mut starts: Vec<u32> =
@@ -119,7 +122,7 @@ impl Walk<'_> {
         circles.min_by_key(Vec::len).unwrap_or_default()
     }
 
-    /// The shortest way from a vertex to itself. What passes through moments of real time counts as one step.
+    /// Returns the shortest cycle through `start`. A path through real-time moments counts as one edge.
     fn shortest(&self, start: u32, members: &HashSet<u32>) -> Option<Vec<(u32, Edge)>> {
         let mut came_from: HashMap<u32, (u32, Edge)> = HashMap::new();
         let mut settled: HashSet<u32> = HashSet::new();
@@ -139,7 +142,7 @@ impl Walk<'_> {
                 let Some((to, edge)) = step.filter(|(to, _)| members.contains(to) && !settled.contains(to)) else {
                     continue;
                 };
-                // Leaving a moment is free: the step was paid when real time was entered.
+                // An edge out of a moment has length 0, because the edge into the chain of moments was already counted.
                 match self.graph.is_moment(self.vertex(node)) {
                     true => queue.push_front((to, Some((node, edge)))),
                     false => queue.push_back((to, Some((node, edge)))),
@@ -239,12 +242,12 @@ impl Tarjan {
     }
 }
 
-/// All circles, worst first.
+/// Returns the cycles of the graph as anomalies, the most severe first.
 pub(super) fn cycles(graph: &Graph<'_>) -> Vec<Anomaly> {
     let everywhere = vec![true; graph.len()];
     let all = Walk { graph, rule: Rule::All, order: Order::Realtime, within: &everywhere };
     let components = all.components();
-    // The usual case, and most of the graph in any case: no circle at all.
+    // Restrict the search to vertices that lie on some cycle. Usually there are none.
     let mut within = vec![false; graph.len()];
     components.iter().flatten().for_each(|&v| within[v as usize] = true);
     let mut anomalies = Vec::new();
@@ -273,7 +276,7 @@ pub(super) fn cycles(graph: &Graph<'_>) -> Vec<Anomaly> {
     anomalies
 }
 
-/// What a circle is called says the circle itself, not the rule it was found by.
+/// Classifies a cycle by its own edges, not by the rule that found it.
 fn anomaly(graph: &Graph<'_>, circle: &[(u32, Edge)]) -> Anomaly {
     let order = circle.iter().map(|(_, edge)| order_of(edge.why)).max().unwrap_or(Order::Data);
     let why = |n: usize| circle[n % circle.len()].1.why;

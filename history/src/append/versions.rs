@@ -1,4 +1,4 @@
-//! In which order values came into each list, and what is wrong with single reads.
+//! Infers the order of the values in each list, and finds the anomalies that need no cycle search.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -7,16 +7,16 @@ use crate::{Anomaly, Kind, Malformed, Operation, Outcome, Transaction, show};
 /// Key and value.
 pub(super) type Element = (u64, u64);
 
-/// What is known of all lists.
+/// The inferred version order of all lists.
 pub(super) struct Versions<'a> {
     pub(super) transactions: &'a [Transaction],
-    /// Whose values are whose, of failed transactions as well.
+    /// The transaction that appended each value, including failed transactions.
     appenders: HashMap<Element, usize>,
-    /// Which transactions happened.
+    /// For each transaction, whether it took effect.
     happened: Vec<bool>,
     /// The longest read of each key, and its reader.
     longest: BTreeMap<u64, (usize, &'a [u64])>,
-    /// Values of transactions that happened which are in no longest read: somewhere behind it.
+    /// For each key, the appended values that took effect but are missing from the longest read, and so come after it.
     behind: BTreeMap<u64, Vec<u64>>,
 }
 
@@ -55,7 +55,7 @@ impl<'a> Versions<'a> {
         self.happened[at]
     }
 
-    /// Who appended this, if it happened.
+    /// Returns the transaction that appended `element`, if it took effect.
     pub(super) fn writer(&self, element: Element) -> Option<usize> {
         self.appenders.get(&element).copied().filter(|&at| self.happened[at])
     }
@@ -65,29 +65,29 @@ impl<'a> Versions<'a> {
         self.longest.iter().map(|(&key, &(_, values))| (key, values))
     }
 
-    /// What is behind the longest read of a key.
+    /// Returns the values that were appended to `key` after its longest read.
     pub(super) fn behind(&self, key: u64) -> &[u64] {
         self.behind.get(&key).map_or(&[], Vec::as_slice)
     }
 
-    /// The longest read of a key, if this read is a beginning of it.
+    /// Returns the longest read of `key`, if `read` is a prefix of it.
     pub(super) fn compatible(&self, key: u64, read: &[u64]) -> Option<&'a [u64]> {
         let (_, longest) = self.longest.get(&key)?;
         longest.starts_with(read).then_some(longest)
     }
 
-    /// Reads of those who happened: (who, key, what).
+    /// Returns the reads of the transactions that took effect, as (transaction, key, values).
     pub(super) fn reads(&self) -> impl Iterator<Item = (usize, u64, &'a [u64])> {
         reads(self.transactions, &self.happened)
     }
 
-    /// A read without the reader's own values at its end: what it found.
+    /// Returns `read` without the reader's own appends at its end.
     pub(super) fn found(&self, reader: usize, key: u64, read: &'a [u64]) -> &'a [u64] {
         let own = read.iter().rev().take_while(|&&value| self.appenders.get(&(key, value)) == Some(&reader)).count();
         &read[..read.len() - own]
     }
 
-    /// What is wrong with reads by themselves.
+    /// Returns the anomalies that show in the reads alone, without the dependency graph.
     pub(super) fn anomalies(&self) -> Vec<Anomaly> {
         let mut found = Vec::new();
         for (&key, &(reader, longest)) in &self.longest {
@@ -142,7 +142,7 @@ impl<'a> Versions<'a> {
         }
     }
 
-    /// A read that ends in the middle of another transaction.
+    /// Detects G1b: the read sees only some of another transaction's appends to the key.
     fn intermediate(&self, reader: usize, key: u64, read: &[u64]) -> Option<Anomaly> {
         let &last = read.last()?;
         let writer = *self.appenders.get(&(key, last))?;
@@ -159,7 +159,7 @@ impl<'a> Versions<'a> {
         Some(Anomaly::new(Kind::G1b, story))
     }
 
-    /// Several that found the same list and appended to it.
+    /// Finds lost updates: several transactions read the same version of a list and appended to it.
     fn lost_updates(&self) -> Vec<Anomaly> {
         let mut by_version: BTreeMap<(u64, usize), BTreeSet<usize>> = BTreeMap::new();
         for (reader, key, read) in self.reads() {
@@ -202,7 +202,8 @@ fn reads<'a>(transactions: &'a [Transaction], happened: &[bool]) -> impl Iterato
     those.flat_map(|(at, transaction)| lists(transaction).map(move |(key, values)| (at, key, values)))
 }
 
-/// Who committed, and of the unknown who was seen by somebody who happened.
+/// Marks the transactions that took effect: the committed ones, and those of unknown outcome that a marked transaction
+/// read from.
 fn happened(transactions: &[Transaction], appenders: &HashMap<Element, usize>) -> Vec<bool> {
     let mut happened: Vec<bool> = transactions.iter().map(|t| t.outcome == Outcome::Ok).collect();
     let mut to_ask: Vec<usize> = (0..transactions.len()).filter(|&at| happened[at]).collect();
@@ -220,7 +221,7 @@ fn happened(transactions: &[Transaction], appenders: &HashMap<Element, usize>) -
     happened
 }
 
-/// Every read must end in what the transaction itself had appended until then.
+/// Checks that every read ends with the transaction's own earlier appends. Describes the first read that does not.
 fn own_writes_missing(transaction: &Transaction) -> Option<String> {
     let mut own: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
     for operation in &transaction.operations {

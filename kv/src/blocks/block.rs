@@ -16,16 +16,16 @@ use crate::{
     run::shared_len,
 };
 
-/// Bytes of stored rows after which a block ends. Its columns have to fit into a message.
+/// A block ends after this many bytes of stored rows, so that its columns fit into a message.
 const ROW_BYTES: usize = 4 << 20;
 
-/// The rows of a key range at one timestamp. Never changes.
+/// The rows of a key range at one timestamp, in columnar form. Immutable.
 pub struct Block {
-    /// All keys of the range were looked at.
+    /// The key range that the block covers completely.
     pub range: KeyRange,
     /// Reads at this timestamp or later may use the block.
     pub ts: Timestamp,
-    /// The push-down that the columns answer.
+    /// The push-down spec that the columns were built for.
     pub spec: Bytes,
     /// Memory, in bytes.
     pub bytes: usize,
@@ -34,27 +34,28 @@ pub struct Block {
     statistics: Vec<Interval>,
 }
 
-/// What a read of blocks works with.
+/// The context of a read from column blocks.
 pub struct Read<'a> {
     /// The row store.
     pub snapshot: &'a dyn Snapshot,
-    /// The store-side half of scans.
+    /// The SQL layer's implementation of pushed-down scans, which builds the columns.
     pub scan: &'a dyn StoreScan,
     /// The read's timestamp.
     pub ts: Timestamp,
 }
 
-/// Changed keys in key order, with their values; `None` for a key without a row.
+/// An overlay of a block's changed keys, in key order, with their values; `None` for a key without a row.
 pub struct Layer(Vec<(Bytes, Option<Bytes>)>);
 
-/// Consecutive rows of a block with a layer over it.
+/// A piece of a page: either consecutive rows from the block, or one newer row from the overlay.
 enum Piece<'a> {
     Kept(Range<usize>),
     Newer(&'a [u8], &'a [u8]),
 }
 
 impl Layer {
-    /// Reads `keys` from the row store, or returns the first lock in the way. `None`: the values are too large for one page.
+    /// Reads `keys` from the row store, or returns the first blocking lock. Returns `None` if the values are too large
+    /// for one page.
     pub fn read(read: &Read<'_>, keys: &[Bytes], seen: &Seen) -> Result<Result<Option<Layer>, LockRecord>, Fault> {
         let reader = Reader::for_keys(read.snapshot, keys);
         let (mut rows, mut bytes) = (Vec::with_capacity(keys.len()), 0);
@@ -74,7 +75,8 @@ impl Layer {
 }
 
 impl Block {
-    /// Builds the block at the start of `range`, and finds its changed keys. `None`: too many keys are changed.
+    /// Builds the block at the start of `range`, and returns it with its changed keys. Returns `None` if too many keys
+    /// have changed.
     pub fn build(
         read: &Read<'_>,
         range: &KeyRange,
@@ -102,7 +104,7 @@ impl Block {
         keys: Keys,
         columns: ScanChunk,
     ) -> Result<Block, Fault> {
-        // The request's bytes may be views of a large buffer.
+        // Copy the request's bytes: they may be slices that keep a large buffer alive.
         let (range, spec) = (KeyRange::new(range.start.to_vec(), range.end.to_vec()), Bytes::from(spec.to_vec()));
         let keys = keys.packed(shared_len(&range.start, &range.end));
         let bytes = read.scan.bytes(&columns) + keys.bytes() + spec.len();
@@ -110,15 +112,16 @@ impl Block {
         Ok(Block { range, ts, spec, bytes, keys, columns, statistics })
     }
 
-    /// The block is neither too small to pay, nor has it grown too large by folding.
+    /// Returns whether the block is large enough to be worth caching, and has not grown too large by folding.
     pub(super) fn is_worth_keeping(&self, limits: BlockLimits) -> bool {
         let rows = self.keys.len();
         (limits.least_rows()..=2 * limits.rows).contains(&rows) && self.bytes <= 4 * ROW_BYTES
     }
 
-    /// The rows of `part` as `spec` wants them, and their number. `layer` has all changed keys of `part`.
+    /// Returns the rows of `part` as `spec` projects them, and their count. `layer` must have all changed keys of
+    /// `part`.
     ///
-    /// When the block's statistics rule out an interval of `wanted`, only the layer's rows come.
+    /// If the block's statistics rule out an interval of `wanted`, only the layer's rows are returned.
     pub fn page(
         &self,
         read: &Read<'_>,
@@ -133,7 +136,7 @@ impl Block {
         self.assemble(read.scan, spec, &pieces).map_err(Fault::Pushdown)
     }
 
-    /// Whether no row of the block lies in all of `wanted`, by the statistics.
+    /// Returns whether the statistics prove that no row of the block lies in all intervals of `wanted`.
     pub fn rules_out(&self, wanted: &[Interval]) -> bool {
         wanted.iter().any(|wanted| {
             let held = self.statistics.iter().find(|held| held.column == wanted.column);
@@ -141,12 +144,14 @@ impl Block {
         })
     }
 
-    /// The block at the read's timestamp, and the keys that stay changed. `layer` has all changed keys.
+    /// Merges `layer`, which must have all changed keys, into a new block at the read's timestamp. Also returns the
+    /// keys that still count as changed.
     pub fn fold(&self, read: &Read<'_>, layer: &Layer) -> Result<(Block, Vec<Bytes>), Fault> {
         let reader = Reader::new(read.snapshot);
         let mut changed = Vec::new();
         for (key, _) in &layer.0 {
-            // The layer may hold the reader's own writes. Those have locks, so no other reader takes them from the block.
+            // The layer may hold the reader's own writes. Those keys are locked, so they stay marked as changed and no
+            // other reader takes them from the block.
             if reader.lock(key)?.is_some() || reader.newest(key)?.is_some_and(|newest| newest.commit_ts > read.ts) {
                 changed.push(key.clone());
             }

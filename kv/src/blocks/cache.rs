@@ -16,14 +16,14 @@ use crate::{codec, mvcc::lock};
 
 /// A block that was read within this time is not evicted. Otherwise a table larger than the cache would evict its own blocks before their next use.
 const PROTECTED_FOR: Duration = Duration::from_secs(30);
-/// Memory of a changed key beside its bytes.
+/// Memory overhead of a changed key, in addition to its bytes.
 const KEY_OVERHEAD_BYTES: usize = 64;
 
-/// What the cache has at the start of a range.
+/// The result of a cache lookup at the start of a range.
 pub enum Found {
     /// A block, and its changed keys inside of the range.
     Block(Arc<Block>, Vec<Bytes>),
-    /// No block in this first part of the range.
+    /// The first part of the range, which has no block.
     Gap(KeyRange),
 }
 
@@ -40,7 +40,7 @@ pub struct BlockCache {
     limits: BlockLimits,
     entries: BTreeMap<Bytes, Entry>,
     bytes: usize,
-    /// The keys that were written in a range since the watch began. A watch that overflows is removed.
+    /// The active watches by id: each has a range, and the keys written in it since. A watch that overflows is removed.
     watches: BTreeMap<u64, (KeyRange, Vec<Bytes>)>,
     last_watch: u64,
 }
@@ -54,7 +54,7 @@ impl BlockCache {
     pub fn new(limits: BlockLimits) -> Self {
         BlockCache { limits, ..BlockCache::default() }
     }
-    /// The bounds.
+    /// Returns the cache's limits.
     pub fn limits(&self) -> BlockLimits {
         self.limits
     }
@@ -63,7 +63,8 @@ impl BlockCache {
         self.bytes
     }
 
-    /// Whether blocks may be built that no query has asked for yet. They fill three quarters of the memory at most, so they evict none.
+    /// Returns whether blocks may be built ahead of queries. Such blocks fill at most three quarters of the memory, so
+    /// they cause no eviction.
     pub fn has_spare_room(&self) -> bool {
         self.bytes < self.limits.memory_bytes / 4 * 3
     }
@@ -86,7 +87,7 @@ impl BlockCache {
         entry.block.range.contains(key).then_some(entry)
     }
 
-    /// Looks at the start of `range`.
+    /// Returns the block at the start of `range`, or the gap before the next block.
     pub fn find(&mut self, range: &KeyRange, now: Instant) -> Found {
         if let Some(entry) = self.holding(&range.start) {
             entry.used = now;
@@ -100,7 +101,8 @@ impl BlockCache {
         ))
     }
 
-    /// Keeps a block that was made under `watch`, in place of the blocks that it overlaps. Without room the block is not kept.
+    /// Caches a block that was built under `watch`, replacing the blocks that it overlaps. The block is dropped if
+    /// there is no memory for it.
     pub fn offer(&mut self, watch: u64, block: &Arc<Block>, changed: &[Bytes], now: Instant) {
         let Some((_, since)) = self.watches.remove(&watch).filter(|(range, _)| range.covers(&block.range)) else {
             return;
@@ -115,13 +117,14 @@ impl BlockCache {
         changed.iter().chain(&since).for_each(|key| self.mark(key));
     }
 
-    /// Whether a write of a key from `first` to `last` may concern the cache.
+    /// Returns whether a write of a key from `first` to `last` may affect a block or a watch.
     pub fn follows(&self, first: &[u8], last: &[u8]) -> bool {
         let end = self.entries.range::<[u8], _>(up_to(last)).next_back().map(|(_, entry)| &entry.block.range.end);
         !self.watches.is_empty() || end.is_some_and(|end| end.is_empty() || *first < **end)
     }
 
-    /// The engine has written a batch. A removed lock marks nothing: its key has been marked since the lock was written.
+    /// Marks the keys of a batch that the engine has written. Removing a lock marks nothing: the key was marked when
+    /// the lock was written.
     pub fn written(&mut self, ops: &[WriteOp]) {
         if self.entries.is_empty() && self.watches.is_empty() {
             return;
@@ -138,7 +141,7 @@ impl BlockCache {
         }
     }
 
-    /// Any key of `range` may have changed.
+    /// Drops the blocks and watches that overlap `range`, because any of its keys may have changed.
     pub fn forget(&mut self, range: &KeyRange) {
         self.remove_in(range);
         self.watches.retain(|_, (watched, _)| watched.intersect(range).is_none());

@@ -2,7 +2,7 @@
 
 use std::{cmp::Ordering, ops::Range};
 
-/// Integer keys take two or three bytes each.
+/// Sorted keys, stored without their common prefix. Integer keys take two or three bytes each.
 pub(super) struct Keys {
     shared: usize,
     suffixes: Vec<u8>,
@@ -12,7 +12,7 @@ pub(super) struct Keys {
 }
 
 impl Keys {
-    /// For keys whose first `shared` bytes are the same.
+    /// Creates an empty list for keys whose first `shared` bytes are the same.
     pub(super) fn new(shared: usize) -> Keys {
         Keys { shared, suffixes: Vec::new(), count: 0, ends: Vec::new() }
     }
@@ -48,7 +48,7 @@ impl Keys {
         &self.suffixes[at.checked_sub(1).map_or(0, |before| self.ends[before] as usize)..self.ends[at] as usize]
     }
 
-    /// The same keys in as little memory as possible, once they are known to share `shared` bytes.
+    /// Returns the same keys in as little memory as possible, given that they share their first `shared` bytes.
     pub(super) fn packed(mut self, shared: usize) -> Keys {
         if shared > self.shared {
             let mut shorter = Keys::new(shared);
@@ -60,7 +60,7 @@ impl Keys {
         self
     }
 
-    /// The row of a key of the range; an empty range at the key's place when there is none.
+    /// Returns the row of `key` as a range of length one, or an empty range at its insertion point if it is absent.
     pub(super) fn find(&self, key: &[u8]) -> Range<usize> {
         let (mut low, mut high) = (0, self.count);
         while low < high {

@@ -1,4 +1,4 @@
-//! Column blocks: what pushed-down scans have decoded, kept in a store's memory for the next scan. PURE.
+//! Column blocks: the decoded results of pushed-down scans, cached in a store's memory for later scans. PURE.
 //!
 //! ```text
 //!   block     keys  a b c d e     columns (opaque to kv)     the rows of a key range at the block's timestamp
@@ -6,13 +6,14 @@
 //!   a read          a B c d e F                              B and F come from the row store, with the usual rules for locks
 //! ```
 //!
-//! The first scan of a range builds its blocks; `sql` sends such a scan after a bulk load and after ANALYZE, and `node` to a region's next leader.
-//! A scan that finds many changed keys folds them into a new block.
+//! The first scan of a range builds its blocks. The SQL layer sends such a scan after a bulk load and after ANALYZE,
+//! and `node` sends one to a region's next leader. A scan that finds many changed keys folds them into a new block.
 //!
-//! Invariant: for a key that is not among the changed keys, the block has what every later snapshot has.
+//! Invariant: for a key that is not marked as changed, the block has the same value as every later snapshot.
 //!
 //! - The engine reports every write of this store, so a block outlives splits, merges and changes of the leader.
-//! - A write marks its keys before it counts as applied, so before its latches and in-memory locks go. No read must see the write earlier.
+//! - A write marks its keys before it counts as applied, and so before its latches and in-memory locks are released. No
+//!   read is required to see the write earlier.
 //! - A scan opens a watch before it takes its snapshot. The watch collects the writes that the snapshot may lack.
 //! - Garbage collection marks nothing, because it changes nothing that a permitted read can see.
 //!
@@ -30,22 +31,23 @@ pub use cache::{BlockCache, Found};
 /// Bounds of a store's column blocks.
 #[derive(Clone, Copy, Debug)]
 pub struct BlockLimits {
-    /// Bytes of all blocks; 0 keeps none.
+    /// Maximum bytes of all blocks; 0 disables the cache.
     pub memory_bytes: usize,
-    /// Rows of a new block at most.
+    /// Maximum number of rows in a new block.
     pub rows: usize,
 }
 
 impl BlockLimits {
-    /// A block of fewer rows is not kept: the row store reads them about as fast.
+    /// The minimum rows of a cached block. The row store reads fewer rows about as fast.
     fn least_rows(self) -> usize {
         self.rows / 64
     }
-    /// With more changed keys a scan folds them in. The copy of a block costs about as much as reading that many keys twice.
+    /// The number of changed keys above which a scan folds them into a new block. Copying a block costs about as much
+    /// as reading that many keys twice.
     pub(crate) fn fold_above(self) -> usize {
         (self.rows / 512).max(1)
     }
-    /// With more changed keys a block is dropped: a new walk over its range is faster.
+    /// The number of changed keys above which a block is dropped, because scanning its range again is faster.
     fn most_changed(self) -> usize {
         (self.rows / 8).max(4)
     }

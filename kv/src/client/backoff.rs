@@ -18,14 +18,15 @@ impl Jitter {
         z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
         z ^ (z >> 31)
     }
-    /// Between half of `pause` and all of it: callers that failed together don't come back together.
+    /// Returns a random duration between half of `pause` and all of it, so that callers that failed together do not
+    /// retry together.
     fn spread(&self, pause: Duration) -> Duration {
         let half = pause / 2;
         half + Duration::from_nanos(self.next() % (half.as_nanos() as u64 + 1))
     }
 }
 
-/// The pauses of one operation, and its patience.
+/// The retry state of one operation: its next pause and its request timeout.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Backoff {
     next: Duration,
@@ -33,42 +34,43 @@ pub(crate) struct Backoff {
     lost: u32,
 }
 
-/// How long the first attempt waits for its answer. A store that hangs is given up for its successor well within the
-/// service level for fail-over; one that is only slow is waited for longer the next time.
+/// The timeout of the first attempt. It is short enough to leave a hung store for its successor well within the
+/// failover target. A store that is only slow gets a longer timeout on the next attempt.
 const FIRST_PATIENCE: Duration = Duration::from_secs(1);
 
-/// How long an attempt waits after `lost` ones whose answers did not come.
+/// Returns the timeout of an attempt after `lost` unanswered ones.
 pub(crate) fn patience(lost: u32) -> Duration {
     FIRST_PATIENCE * (1 << lost.min(5))
 }
 
-/// A write of so many keys is large.
+/// A write with at least this many keys counts as large.
 pub(crate) const MANY_KEYS: usize = 512;
 
-/// The patience with a write of so many keys. To repeat a large one early only adds to the load that has made it slow.
+/// Returns the timeout for a write of `keys` keys. Retrying a large write early only adds to the load that made it
+/// slow.
 pub(crate) fn patience_for(keys: usize, usual: Duration) -> Duration {
     if keys >= MANY_KEYS { usual.max(patience(2)) } else { usual }
 }
 
 impl Backoff {
-    /// While a leader is sought: an election takes on the order of a second, so up to a tenth of that.
+    /// Backoff while searching for a leader. An election takes about a second, so pauses grow to a tenth of that.
     pub(crate) const ROUTING: Backoff =
         Backoff { next: Duration::from_millis(2), max: Duration::from_millis(100), lost: 0 };
-    /// While another transaction's lock is waited for: most are gone within one commit.
+    /// Backoff while waiting for another transaction's lock. Most locks are gone within the time of one commit.
     pub(crate) const LOCK: Backoff =
         Backoff { next: Duration::from_millis(1), max: Duration::from_millis(40), lost: 0 };
 
-    /// How long the next attempt waits.
+    /// Returns the timeout of the next attempt.
     pub(crate) fn patience(&self) -> Duration {
         patience(self.lost)
     }
 
-    /// How many answers did not come.
+    /// Returns the number of unanswered attempts.
     pub(crate) fn losses(&self) -> u32 {
         self.lost
     }
 
-    /// An answer did not come.
+    /// Records an unanswered attempt.
     pub(crate) fn lost(&mut self) {
         self.lost += 1;
     }

@@ -1,9 +1,11 @@
-//! What a transaction has written and not yet committed.
+//! The write buffer: a transaction's uncommitted writes.
 //!
-//! Writes have generations: each place that something may go back to, or that a statement reads at, begins a new one. What is held
-//! here is taken out when it is committed, or, with its generations, when it becomes too much for this memory ([`super::spill`]).
+//! Writes are numbered by generation. Each savepoint, and each point at which a statement reads, starts a new
+//! generation. The buffer is emptied at commit, or when it grows too large and is spilled to the stores with its
+//! generations ([`super::spill`]).
 //!
-//! A statement's view reads the writes up to one generation. A write that replaces one of those keeps it while the view is held.
+//! A statement's view reads the writes up to one generation. If such a write is overwritten, the old value is retained
+//! while the view is held.
 
 use std::{
     collections::{BTreeMap, VecDeque, btree_map::Entry},
@@ -20,20 +22,21 @@ use crate::Error;
 
 use super::marks::{Mark, Marks};
 
-/// Bytes of keys and values at most: a transaction that makes room stays far below.
+/// Maximum bytes of buffered keys and values. A transaction that calls `make_room` stays far below this.
 const MAX_BYTES: usize = 64 << 20;
-/// Bytes of one key with its value at most: both travel in one message and one proposal, with room to spare.
+/// Maximum bytes of one key with its value. Both must fit into one message and one proposal, with a margin.
 const MAX_ROW_BYTES: usize = 8 << 20;
-/// Writes at most, for the same reason.
+/// Maximum number of buffered writes. A transaction that calls `make_room` stays far below this.
 const MAX_WRITES: usize = 1_000_000;
 
-/// What a write costs besides its bytes, roughly.
+/// Approximate memory overhead of a write, in addition to its bytes.
 const WRITE_OVERHEAD: usize = 128;
 
 /// The generation of a reader that sees all writes.
 pub(crate) const NEWEST: u64 = u64::MAX;
 
-/// Stands for the `seen_ts` of a covered write until a timestamp above all that the transaction has seen is known.
+/// Placeholder for the `seen_ts` of a covered write (see `Txn::put_covered`), until a timestamp above all the
+/// transaction's reads is known.
 const COVERED: u64 = u64::MAX - 1;
 
 /// One key's pending change.
@@ -43,27 +46,27 @@ pub(crate) enum Write {
     Put(Bytes),
     /// A new value for a key that must not have one.
     Insert(Bytes),
-    /// Gone.
+    /// A deletion.
     Delete,
-    /// Inserted and deleted again here: no change, but the key still conflicts.
+    /// Inserted and then deleted by this transaction. Changes nothing, but the key is still checked for conflicts.
     Undone,
-    /// No change, but conflicts as a write does.
+    /// Changes nothing, but is checked for conflicts like a write.
     Lock,
 }
 
-/// What the buffer says about a key.
+/// The transaction's own value of a key, according to the buffer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Own {
-    /// This value.
+    /// The transaction has written this value.
     Value(Bytes),
-    /// No value.
+    /// The transaction has deleted the key.
     Gone,
-    /// Nothing: ask the store.
+    /// The buffer has no value for the key: read it from the store.
     Unknown,
 }
 
 impl Write {
-    /// What this transaction reads under the key.
+    /// Returns the value that the transaction itself reads after this write.
     pub(crate) fn own(&self) -> Own {
         match self {
             Write::Put(value) | Write::Insert(value) => Own::Value(value.clone()),
@@ -72,7 +75,8 @@ impl Write {
         }
     }
 
-    /// As a spill leaves it. What was inserted and deleted again is seen as gone there.
+    /// Returns the mutation kind and value for a spill. A key that was inserted and deleted again is spilled as a
+    /// delete.
     fn spilled(&self) -> (MutationKind, Bytes) {
         match self {
             Write::Put(value) => (MutationKind::Put, value.clone()),
@@ -90,16 +94,16 @@ impl Write {
     }
 }
 
-/// A place in a transaction's writes to which it can go back.
+/// A savepoint in a transaction's writes.
 #[derive(Clone, Debug)]
 pub(crate) struct Place {
-    /// Writes that could be taken back, counted from the transaction's beginning.
+    /// The number of undo records before the savepoint, counted from the transaction's start.
     undo: usize,
-    /// Of the writes before it.
+    /// Holds the generation of the writes before the savepoint.
     pub(crate) mark: Mark,
 }
 
-/// A write, and how many places came before it.
+/// A write with its generation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Dated {
     generation: u64,
@@ -111,21 +115,22 @@ struct Dated {
     is_covered: bool,
 }
 
-/// Which rows a key has had, where it is more than one row that was inserted, updated or deleted.
+/// The history of the rows under a key. Only recorded if more has happened than the insert, update or delete of a
+/// single row.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Lineage {
-    /// How the key's stored row has left it, and in which generation.
+    /// How the key's committed row was removed from it, and in which generation.
     departure: Option<(Departure, u64)>,
-    /// The key under which the present row is stored.
+    /// The key under which the current row is committed, if the row was moved here.
     origin: Option<Bytes>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Departure {
     Deleted,
-    /// To the key that names this one as its origin. Without such a key the row was deleted later.
+    /// The row moved to the key whose `origin` is this key. If there is no such key, the row was deleted later.
     Moved,
-    /// To a key that nobody may follow it to.
+    /// The row moved to a key that waiting transactions may not follow it to.
     Untraceable,
 }
 
@@ -142,7 +147,7 @@ impl Dated {
         self.lineage.as_ref()?.origin.as_ref()
     }
 
-    /// The lineage of the key after `write` has replaced this one.
+    /// Returns the key's row history after `write` has replaced this write.
     fn lineage_after(&self, write: &Write) -> Option<Box<Lineage>> {
         let has_row = matches!(write, Write::Put(_) | Write::Insert(_));
         let replaced = (has_row && self.write == Write::Delete).then_some((Departure::Deleted, self.generation));
@@ -157,7 +162,7 @@ impl Dated {
         all.rev().find(|(at, _)| *at <= generation)
     }
 
-    /// The writes that views at these ascending generations read.
+    /// Returns the writes that are visible to views at the ascending generations `views`.
     fn seen_by(&self, views: &[u64]) -> Vec<(u64, Write)> {
         let mut seen = Vec::from_iter(views.iter().filter_map(|view| self.at(*view)));
         seen.dedup_by_key(|(at, _)| *at);
@@ -174,39 +179,42 @@ impl Dated {
 pub(crate) struct Buffer {
     writes: BTreeMap<Bytes, Dated>,
     bytes: usize,
-    /// What each write since the first savepoint replaced, oldest first.
+    /// The undo log: the entry that each write since the first savepoint replaced, oldest first.
     undo: VecDeque<(Bytes, Option<Dated>)>,
-    /// Those that can't be undone here any more: nobody wants to, or they were spilled.
+    /// The number of undo records that were discarded, because no savepoint needed them or their writes were spilled.
     undone: usize,
     undo_bytes: usize,
-    /// Places to go back to, and those that something reads at.
+    /// All held generations: those of savepoints and those of readers.
     marks: Marks,
     savepoints: Marks,
     views: Marks,
-    /// The generation of the last write, and the place of the statement that made it.
+    /// The generation of the last write, and the starting generation of the statement that made it.
     last_writer: (u64, Option<u64>),
-    /// Rows that have left their key and not yet reached the new one: origin and generation, by the new key.
+    /// Rows that were deleted under their old key and not yet written under the new one. Maps the new key to the origin
+    /// and the generation.
     moving: BTreeMap<Bytes, (Bytes, u64)>,
 }
 
 impl Buffer {
-    /// From now on every write can be taken back. Costs the memory of what is overwritten, while the place is held.
+    /// Creates a savepoint. While it is held, overwritten values stay in memory.
     pub(crate) fn savepoint(&mut self) -> Place {
         self.forget_undo();
         Place { undo: self.undone + self.undo.len(), mark: self.savepoints.hold_with(&self.marks) }
     }
 
-    /// A place that something reads at: later writes are of another generation.
+    /// Marks the current point for a reader. Later writes get a newer generation.
     pub(crate) fn mark(&self) -> Mark {
         self.marks.hold()
     }
 
-    /// A place whose writes stay readable here, whatever replaces them. Costs their memory while the place is held.
+    /// Creates a view of the writes so far. While it is held, they stay readable in memory even if they are
+    /// overwritten.
     pub(crate) fn view(&self) -> Mark {
         self.views.hold_with(&self.marks)
     }
 
-    /// The next write is made by this statement, or outside of any. All writes of one generation have the same maker.
+    /// Attributes the next write to `statement`, or to no statement. All writes of one generation belong to the same
+    /// statement.
     pub(crate) fn attribute(&mut self, statement: Option<&Mark>) {
         let (generation, writer) = (self.marks.next(), statement.map(Mark::generation));
         if self.last_writer == (generation, writer) {
@@ -221,17 +229,18 @@ impl Buffer {
         }
     }
 
-    /// Generations that are still wanted, sorted.
+    /// Returns the generations that savepoints or readers still hold, sorted.
     pub(crate) fn marks(&self) -> Vec<u64> {
         self.marks.held()
     }
 
-    /// The number of the generation of the next write; from here on a place that is gone back to lies before it.
+    /// Returns the generation of the next write, which is above those of all existing savepoints.
     pub(crate) fn next_generation(&self) -> u64 {
         self.marks.next()
     }
 
-    /// Takes back the writes since `savepoint`, and with them the savepoints since then. What was spilled meanwhile is not its affair.
+    /// Undoes the writes since `savepoint`, which invalidates later savepoints. Writes that were spilled meanwhile are
+    /// not undone here.
     pub(crate) fn roll_back_to(&mut self, savepoint: &Place) {
         while self.undone + self.undo.len() > savepoint.undo {
             let Some((key, old)) = self.undo.pop_back() else { break };
@@ -250,7 +259,7 @@ impl Buffer {
         self.marks.advance();
     }
 
-    /// Nobody can go back any more.
+    /// Discards the undo log if no savepoint is held.
     fn forget_undo(&mut self) {
         if !self.undo.is_empty() && self.savepoints.is_empty() {
             self.undone += self.undo.len();
@@ -259,12 +268,12 @@ impl Buffer {
         }
     }
 
-    /// Memory it takes, roughly.
+    /// Returns the buffer's approximate memory use, in bytes.
     pub(crate) fn weight(&self) -> usize {
         self.bytes + self.undo_bytes + WRITE_OVERHEAD * (self.writes.len() + self.undo.len())
     }
 
-    /// Takes everything out to be spilled. Generations go on.
+    /// Moves all writes into a new buffer, to be spilled. Generation numbers continue.
     pub(crate) fn split(&mut self) -> Buffer {
         self.forget_undo();
         let rest = Buffer {
@@ -278,9 +287,10 @@ impl Buffer {
         std::mem::replace(self, rest)
     }
 
-    /// The changes as they are spilled, in key order, each with what it replaced and somebody may want again.
+    /// Returns the mutations for a spill, in key order. Each includes the key's earlier writes that a savepoint or view
+    /// may still need.
     pub(crate) fn spilled(&self) -> Vec<Mutation> {
-        // Of one generation the last write counts.
+        // Within one generation, only the last write of a key is retained.
         let mut replaced: BTreeMap<&Bytes, BTreeMap<u64, &Write>> = BTreeMap::new();
         for (key, old) in self.undo.iter().filter_map(|(key, old)| Some((key, old.as_ref()?))) {
             replaced.entry(key).or_default().insert(old.generation, &old.write);
@@ -295,7 +305,7 @@ impl Buffer {
             earlier.extend(dated.viewed.iter().map(|(generation, write)| (*generation, write)));
             let earlier = earlier.range(..dated.generation).map(earlier_write).collect();
             let (kind, key, generation) = (kind as i32, key.clone(), dated.generation);
-            // The row may move again when its origin is no longer known here, so a spill names no new key.
+            // The row may move again after the buffer has forgotten its origin, so a spill records no new key.
             let row_end = dated.departure().map(|(departure, generation)| {
                 Box::new(RowEnd { moved: departure != Departure::Deleted, new_key: Bytes::new(), generation })
             });
@@ -304,7 +314,7 @@ impl Buffer {
         self.writes.iter().map(mutation).collect()
     }
 
-    /// Whether the key had no value before this transaction inserted it.
+    /// Returns whether this transaction has inserted the key, which therefore had no value before.
     pub(crate) fn is_inserted(&self, key: &Bytes) -> bool {
         matches!(self.write(key), Some(Write::Insert(_) | Write::Undone))
     }
@@ -331,7 +341,7 @@ impl Buffer {
         })
     }
 
-    /// Sets or removes a key whose conflicts are those of another key.
+    /// Sets or removes a key that is covered by another key's conflict check (see `Txn::put_covered`).
     pub(crate) fn set_covered(&mut self, key: Bytes, value: Option<Bytes>) -> Result<(), Error> {
         self.set(key, true, |_| Some(value.map_or(Write::Delete, Write::Put)))
     }
@@ -366,7 +376,8 @@ impl Buffer {
         self.writes.get(key).map(|dated| &dated.write)
     }
 
-    /// `change` gives the write that follows the key's present one; `None` for [`Error::AlreadyExists`].
+    /// Records a write. `change` maps the key's current write to the new one, or to `None` for
+    /// [`Error::AlreadyExists`].
     fn set(
         &mut self,
         key: Bytes,
@@ -416,7 +427,7 @@ impl Buffer {
         Ok(())
     }
 
-    /// The generation of the key's last change, and the value that it has left.
+    /// Returns the generation of the key's last write, and the resulting value.
     pub(crate) fn newest_write(&self, key: &[u8]) -> Option<(u64, Option<Bytes>)> {
         let dated = self.writes.get(key)?;
         match dated.write.own() {
@@ -426,7 +437,7 @@ impl Buffer {
         }
     }
 
-    /// What a reader of the writes up to a generation finds under a key.
+    /// Returns the transaction's own value of `key`, considering only writes up to `generation`.
     pub(crate) fn own(&self, key: &[u8], generation: u64) -> Own {
         self.writes.get(key).and_then(|dated| dated.at(generation)).map_or(Own::Unknown, |(_, write)| write.own())
     }
@@ -439,7 +450,8 @@ impl Buffer {
         self.bytes
     }
 
-    /// The same for the written keys in `range`, in order.
+    /// Returns the transaction's own values of the keys in `range`, in key order, considering only writes up to
+    /// `generation`.
     pub(crate) fn range<'a>(
         &'a self,
         range: &'a KeyRange,
@@ -451,7 +463,7 @@ impl Buffer {
         inside.filter_map(move |(key, dated)| dated.at(generation).map(|(_, write)| (key.clone(), write.own())))
     }
 
-    /// The changes as they are prewritten, in key order; the buffer is empty afterwards.
+    /// Empties the buffer, and returns its writes as mutations for a prewrite, in key order.
     pub(crate) fn take(&mut self) -> Vec<Mutation> {
         let writes = std::mem::take(&mut self.writes);
         (self.bytes, self.undo, self.undone, self.undo_bytes, self.moving) = Default::default();
@@ -476,7 +488,7 @@ impl Buffer {
     }
 }
 
-/// Lets the covered writes pass all versions up to `ts`.
+/// Sets the `seen_ts` of covered writes to `ts`, so that versions up to `ts` do not conflict with them.
 pub(crate) fn cover_up_to(mutations: &mut [Mutation], ts: Timestamp) {
     mutations.iter_mut().filter(|mutation| mutation.seen_ts == COVERED).for_each(|mutation| mutation.seen_ts = ts.0);
 }
@@ -524,7 +536,7 @@ mod tests {
         buffer.put(b("a"), b("333")).unwrap();
         buffer.roll_back_to(&second);
         assert_eq!((buffer.writes.clone(), buffer.bytes()), middle);
-        // A savepoint stays when it is gone back to.
+        // A savepoint stays valid after a rollback to it.
         buffer.put(b("d"), b("4")).unwrap();
         buffer.roll_back_to(&second);
         assert_eq!((buffer.writes.clone(), buffer.bytes()), middle);
@@ -549,7 +561,7 @@ mod tests {
         assert_eq!((a.kind(), a.value.clone()), (MutationKind::Insert, b("3")));
         assert_eq!(earlier, [(place.mark.generation(), MutationKind::Insert)]);
         assert!(a.generation > place.mark.generation());
-        // What was spilled is not undone here, what came afterwards is.
+        // The buffer does not undo spilled writes, but it undoes those made after the spill.
         buffer.put(b("c"), b("1")).unwrap();
         buffer.roll_back_to(&place);
         assert_eq!(buffer.len(), 0);

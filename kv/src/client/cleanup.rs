@@ -1,4 +1,5 @@
-//! Passes over many regions that end old locks or delete dropped keys. Each is a [`Job`], and repeats a batch until it succeeds.
+//! Passes over many regions that resolve old locks or delete dropped keys. Each pass is a [`Job`], and retries a batch
+//! until it succeeds.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -17,20 +18,20 @@ use super::{
 };
 use crate::{Error, Job, JobKind, error::Refusal};
 
-/// Between two regions that are asked for old locks. A region that sleeps is woken by that: with fifty a second few are
-/// awake at a time, and ten thousand take some minutes.
+/// The pause between two regions of a scan for old locks. The request wakes a hibernating region. At fifty regions a
+/// second few are awake at a time, and ten thousand take a few minutes.
 const OLDER_PAUSE: Duration = Duration::from_millis(20);
 
-/// After so many of those regions (five seconds) the stores are asked again which regions sleep. Otherwise all that have
-/// fallen asleep or were split off since would be woken, one by one.
+/// The list of hibernating regions is refreshed after this many pages (five seconds). Otherwise the scan would wake
+/// every region that has hibernated or was split off since.
 const PAGES_PER_SLEEPER_LIST: usize = 256;
 
 /// A pass over the locks of a range.
 struct LockScan<F> {
-    /// What is not known to be free of such locks yet.
+    /// The part of the range that is not yet known to be free of the sought locks.
     rest: KeyRange,
     sought: FindLocksRequest,
-    /// Which of the locks that are found have to end.
+    /// Selects the found locks that must be resolved.
     matters: F,
     wait: LockWait,
 }
@@ -40,7 +41,7 @@ impl<F> LockScan<F> {
         LockScan { rest, sought, matters, wait: LockWait::on_range() }
     }
 
-    /// Goes on at `key`. Returns whether the range has keys from there on.
+    /// Continues the scan at `key`. Returns whether any of the range is left.
     fn move_to(&mut self, key: Bytes) -> bool {
         let has_more = !sleepers::is_beyond(&key, &self.rest);
         self.rest.start = key;
@@ -49,20 +50,21 @@ impl<F> LockScan<F> {
 }
 
 impl Client {
-    /// Waits until no lock in `range` needs a key of `dropped` to learn its transaction's outcome, and resolves the locks of finished and
-    /// dead transactions. No transaction with such a key may begin to commit any more. The locks of `range` are scanned once for all of `dropped`.
+    /// Waits until no lock in `range` needs a key of `dropped` to be resolved, and resolves the locks of finished and
+    /// dead transactions. No transaction with a dropped key may start to commit after this call. `range` is scanned
+    /// once for all of `dropped`.
     pub async fn finish_transactions(&self, dropped: &[KeyRange], range: &KeyRange, job: &Job) {
         let sought = FindLocksRequest { primaries: Some(range.into()), ..Default::default() };
-        // A lock asks its primary, and the primary of an async commit asks all its locks.
+        // A lock is resolved through its primary, and the primary of an async commit through all its secondaries.
         let is_dropped = |key: &[u8]| dropped.iter().any(|keys| keys.contains(key));
         let needs_dropped = |lock: &LockRecord| is_dropped(&lock.primary) || is_dropped(&lock.key);
         let mut scan = LockScan::new(range.clone(), sought, needs_dropped);
         while self.finish_page(&mut scan, job).await {}
     }
 
-    /// Waits until no lock of a transaction that began before `safe_point` is left anywhere, and gets those of finished and dead
-    /// ones out of the way. `safe_point` must be durable at PD, and refused by every store that has not just taken over.
-    /// Regions that sleep without such locks sleep on.
+    /// Waits until no transaction that started before `safe_point` has a lock anywhere, and resolves the locks of
+    /// finished and dead ones. `safe_point` must be durable at PD, and enforced by every store that has not just taken
+    /// over. Hibernating regions without such locks are not woken.
     pub async fn finish_older(&self, safe_point: Timestamp) {
         let all = KeyRange::new(keyspace::keyspace_range(keyspace::PD_KEYSPACE).end, Bytes::new());
         let older = FindLocksRequest { started_before: safe_point.0, ..Default::default() };
@@ -89,19 +91,20 @@ impl Client {
         job.succeed();
     }
 
-    /// Ends the locks of the scan's next page. Returns whether another page follows.
+    /// Resolves the locks of the scan's next page. Returns whether another page follows.
     async fn finish_page(&self, scan: &mut LockScan<impl Fn(&LockRecord) -> bool>, job: &Job) -> bool {
         loop {
             match job.batch(self.clear_page(scan)).await {
                 Ok(Some(next)) => return scan.move_to(next),
-                // Some of the locks may live on for a while.
+                // The page had locks, whose owners may still be running. Scan it again.
                 Ok(None) => {}
                 Err(error) => job.retry_after(error).await,
             }
         }
     }
 
-    /// Resolves the locks of the next page, or waits a little for their owners. Returns the end of a page that had none.
+    /// Resolves the locks of the next page, or waits briefly for their owners. Returns the page's end key if it had no
+    /// locks.
     async fn clear_page(&self, scan: &mut LockScan<impl Fn(&LockRecord) -> bool>) -> Result<Option<Bytes>, Error> {
         let sought = &scan.sought;
         let body = |part: KeyRange| Body::FindLocks(FindLocksRequest { range: Some((&part).into()), ..sought.clone() });
@@ -112,7 +115,7 @@ impl Client {
         if let Some(error) = found.error {
             return Err(unexpected(Refusal::from(error)));
         }
-        // The first lock of each transaction is resolved together with those behind it.
+        // Resolving the first lock of a transaction also resolves its following locks.
         let mut first_locks = BTreeMap::new();
         for lock in found.locks.iter().filter(|lock| (scan.matters)(lock)) {
             first_locks.entry(lock.start_ts).or_insert(lock);
@@ -126,9 +129,10 @@ impl Client {
         Ok(None)
     }
 
-    /// Drops every version and lock in `range`, region by region, outside of any transaction. Only for key
-    /// spaces nobody reads or writes any more (the table id of a dropped or truncated table), [`super::COMMIT_MEMORY`] after the last
-    /// commit there and after [`Client::finish_transactions`]. May be repeated.
+    /// Deletes every version and lock in `range`, region by region, outside of any transaction. Idempotent.
+    ///
+    /// Only for ranges that are no longer read or written, such as a dropped or truncated table. Call it after
+    /// [`Client::finish_transactions`], and at least [`super::COMMIT_MEMORY`] after the last commit in the range.
     pub async fn delete_range_unsafe(&self, range: &KeyRange, job: &Job) {
         let mut rest = range.clone();
         let body = |part: KeyRange| Body::UnsafeDeleteRange(UnsafeDeleteRangeRequest { range: Some((&part).into()) });

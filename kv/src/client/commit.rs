@@ -1,4 +1,4 @@
-//! Does what the committer decides: sends, waits, sleeps.
+//! The driver of the `Committer` state machine: sends its requests, waits for responses, and sleeps between retries.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -39,45 +39,48 @@ use super::{
     validate::Validation,
 };
 
-/// Bytes of mutations in one request at most: an entry of the Raft log should not hold up the entries behind it.
+/// Maximum bytes of mutations in one request, so that its Raft log entry does not delay later entries for long.
 pub(crate) const MAX_REQUEST_BYTES: usize = 512 << 10;
-/// Keys in one request at most, for the same reason.
+/// Maximum number of keys in one request, so that its Raft log entry does not delay later entries for long.
 pub(crate) const MAX_REQUEST_KEYS: usize = 2048;
-/// A transaction that writes no more keys than this meets another one's locks one by one.
+/// A transaction that writes at most this many keys resolves other transactions' locks one by one, not in batches.
 const FEW_KEYS: usize = 16;
-/// Requests of one commit under way at once.
+/// Maximum number of concurrent requests of one commit.
 const MAX_PARALLEL: usize = 16;
-/// The same for full requests. More would only queue in a store's loop, before the heartbeats of its regions.
+/// Maximum number of concurrent full-size requests. More would only queue in a store's loop and delay the heartbeats of
+/// its regions.
 pub(crate) const MAX_PARALLEL_FULL: usize = 4;
 
-/// What the requests of one commit share.
+/// The parameters of one commit, shared by its requests.
 pub(crate) struct CommitJob {
     pub(crate) client: Client,
     pub(crate) start_ts: Timestamp,
-    /// commit_ts is at least this.
+    /// The lower bound of the commit timestamp.
     pub(crate) floor: Timestamp,
-    /// commit_ts is below this.
+    /// The exclusive upper bound of the commit timestamp.
     pub(crate) max_commit_ts: Option<CommitBound>,
-    /// Of the locks, from start_ts.
+    /// The TTL of the locks, counted from `start_ts`.
     pub(crate) ttl: Duration,
     pub(crate) mutations: Vec<Mutation>,
-    /// Rows that are locked and not written, sorted: the locks must have stood until all writes are prewritten.
+    /// Rows that are locked but not written, sorted. Their row locks must be held until all writes are prewritten.
     pub(crate) proven: Vec<Proof>,
-    /// These locks have stood after `floor` was issued, so their next owner reads above it. A commit at one above `floor` then needs no
-    /// other proof: that owner sees it, or has read first and so made this timestamp impossible.
+    /// Whether the row locks of `proven` were still held after `floor` was issued, so that their next owner reads above
+    /// `floor`. A commit at `floor` + 1 then needs no further lock check: the next owner either sees the commit, or has
+    /// read first and so made that timestamp impossible.
     pub(crate) only_above_floor: bool,
-    /// PD was not asked for `floor`: each leader asks before it prewrites.
+    /// Whether `floor` did not come from PD, so that each leader must fetch a timestamp before it prewrites.
     pub(crate) leader_takes_floor: bool,
-    /// Of a serializable transaction.
+    /// The reads to validate. Empty unless the transaction is serializable.
     pub(crate) reads: Reads,
-    /// What stores had told before `floor` was taken.
+    /// The stores' counts of reads without a timestamp, as known before `floor` was taken.
     pub(crate) known: Arc<KnownReads>,
-    /// It has spilled: all of it is locked, and the mutations are its primary alone.
+    /// Whether the transaction has spilled. Then all its keys are already prewritten, and `mutations` has only the
+    /// primary.
     pub(crate) spilled: bool,
 }
 
 impl CommitJob {
-    /// The state machine of this commit, which takes the mutations over.
+    /// Creates the state machine of this commit, and moves the mutations into it.
     fn committer(&mut self) -> Committer {
         let mutations = std::mem::take(&mut self.mutations);
         let (one_pc, reads) = (self.proven.is_empty() || self.only_above_floor, !self.reads.spans.is_empty());
@@ -88,23 +91,23 @@ impl CommitJob {
     }
 }
 
-/// What a serializable transaction has read; of others nothing.
+/// The reads of a serializable transaction. Empty at other isolation levels.
 #[derive(Default)]
 pub(crate) struct Reads {
-    /// Sorted, apart.
+    /// The key ranges that were read, sorted and disjoint.
     pub(crate) spans: Vec<KeyRange>,
-    /// The timestamp at which they were read.
+    /// The timestamp at which the spans were read.
     pub(crate) snapshot: Timestamp,
-    /// A timestamp that PD gave it when it was about to commit, and nobody else.
+    /// A timestamp that PD issued to this transaction alone at the start of its commit.
     pub(crate) fresh: Option<Timestamp>,
-    /// Of the versions it saw when it locked rows, the newest.
+    /// The newest version that the transaction saw when it locked rows.
     pub(crate) newest: Timestamp,
-    /// Its entry in the conflict tracker.
+    /// The transaction's entry in the conflict tracker.
     pub(crate) tracked: Option<Box<TrackedReads>>,
 }
 
 impl Reads {
-    /// Of a transaction that begins to commit `mutations`, and has locked the rows of `proven`.
+    /// Collects the reads of a transaction that starts to commit `mutations` and has locked the rows of `proven`.
     pub(crate) fn new(
         txn: &super::Txn,
         tracked: Option<Box<TrackedReads>>,
@@ -117,13 +120,14 @@ impl Reads {
         };
         let mut spans = tracked.begin_commit();
         tracked.add_locked(proven.iter().map(|proof| &proof.key));
-        // As the snapshot has it, and not only as it was when it was locked.
+        // The prewrite validates a written key, but only if it checks from the snapshot and not from a later row lock.
         let unchanged = |mutation: &&Mutation| mutation.seen_ts <= txn.start_ts().0;
         mutations.iter().filter(unchanged).for_each(|mutation| spans.forget(&mutation.key));
         Reads { spans: spans.take(), snapshot, tracked: Some(tracked), ..Reads::default() }
     }
 
-    /// It must commit above a new timestamp, and so behind every reordered transaction that it may have missed.
+    /// Returns whether the transaction may not be reordered. It must then commit above a new timestamp, and so after
+    /// every reordered transaction that it may have missed.
     pub(crate) fn keeps_commit_order(&self) -> bool {
         self.tracked.as_ref().is_some_and(|tracked| !tracked.may_reorder)
     }
@@ -138,8 +142,9 @@ impl Reads {
 }
 
 impl Client {
-    /// Whether a commit of these sorted writes leaves the request to PD to their leaders. That saves a round trip when their store
-    /// is PD's, and costs nothing otherwise, as long as one store leads all keys: its requests to PD go together.
+    /// Returns whether the leaders, rather than this client, should fetch the commit's lower bound from PD. `mutations`
+    /// must be sorted. This saves a round trip if the leaders are on PD's store. It costs nothing otherwise, provided
+    /// one store leads all keys, because that store batches its requests to PD.
     pub(super) fn leader_should_ask_pd(&self, mut mutations: &[Mutation]) -> bool {
         if !self.inner.pd.is_remote() || mutations.len() >= MANY_KEYS {
             return false;
@@ -156,12 +161,13 @@ impl Client {
 
 /// How long a commit that holds locks waits for one lock of a younger transaction.
 ///
-/// Prewrites go to all regions at once, so commits can wait for each other in a circle. In each circle one waits for a younger transaction.
+/// Prewrites are sent to all regions at once, so commits can deadlock. Every such cycle includes a wait for a younger
+/// transaction.
 const WAIT_FOR_YOUNGER: Duration = Duration::from_secs(1);
 
 type Doing = BoxFuture<'static, Option<Event>>;
 
-/// Commits, or says why not.
+/// Runs a commit to its end. Returns the commit timestamp.
 pub(crate) async fn run(mut job: CommitJob) -> Result<Timestamp, Error> {
     let mut committer = job.committer();
     let job = Arc::new(Job { keys: committer.mutations().to_vec(), job, is_declined: false.into() });
@@ -191,7 +197,7 @@ pub(crate) async fn run(mut job: CommitJob) -> Result<Timestamp, Error> {
                 Effect::Rollback { runs } => job.roll_back(runs),
                 Effect::AskPrimary { .. } if !asked => {
                     asked = true;
-                    // After that the primary may have forgotten: what it says then means nothing.
+                    // After `latest` the primary's commit record may be gone, so its answer could not be trusted.
                     deadline = Deadline(
                         (deadline.0.max(client.inner.clock.now()) + client.inner.config.outcome_grace).min(latest),
                     );
@@ -230,12 +236,13 @@ pub(crate) async fn run(mut job: CommitJob) -> Result<Timestamp, Error> {
     }
 }
 
-/// The next of several requests that is answered. Those to the store of this process reach it together.
+/// Waits for the next of several requests to complete. Requests to this process's own store are submitted as one batch.
 async fn next<S: Stream + Unpin>(requests: &mut S) -> Option<S::Item> {
     poll_fn(|cx| raftstore::together(|| requests.poll_next_unpin(cx))).await
 }
 
-/// Queues what follows from an event; what was queued before and is not wanted any more goes.
+/// Passes `event` to the committer and queues its effects. Once prewriting is over, effects that are still queued are
+/// dropped.
 fn step(committer: &mut Committer, waiting: &mut VecDeque<Effect>, event: Event) {
     let effects = committer.step(event);
     if !committer.is_prewriting() {
@@ -246,7 +253,8 @@ fn step(committer: &mut Committer, waiting: &mut VecDeque<Effect>, event: Event)
 
 struct Job {
     job: CommitJob,
-    /// A leader has declined the 1PC with the reads. It may have passed `Reads::fresh` by then.
+    /// Whether a leader has declined the 1PC that included the reads. That leader's `max_ts` may be above
+    /// `Reads::fresh` by then.
     is_declined: AtomicBool,
     keys: Vec<Mutation>,
 }
@@ -296,14 +304,14 @@ impl Job {
         }
     }
 
-    /// The timestamp to commit at, with all writes prewritten.
+    /// Takes the commit timestamp after all writes are prewritten, and checks it against the upper bound.
     async fn take_timestamp(&self, deadline: Deadline) -> Result<Timestamp, Error> {
         let at = self.take_proven_timestamp(deadline).await?;
-        // Prewrites may have taken longer than the lease had left when they began.
+        // The lease may have expired during the prewrites.
         if self.job.max_commit_ts.as_ref().is_some_and(|bound| at >= bound.now()) { Err(Error::Fenced) } else { Ok(at) }
     }
 
-    /// The same, whatever its bound.
+    /// Takes a commit timestamp, then validates the reads and row locks at it. Does not check the upper bound.
     async fn take_proven_timestamp(&self, deadline: Deadline) -> Result<Timestamp, Error> {
         let (client, rows) = (&self.job.client, self.job.proven.clone());
         if client.has(Planted::ProveBeforeTimestamp) {
@@ -311,12 +319,13 @@ impl Job {
             return client.timestamp().await;
         }
         let ts = client.timestamp().await?;
-        // The row locks stand after the timestamp was issued: whoever gets one of them next reads above it, and so sees the writes.
+        // Check the row locks after the timestamp was issued. Their next owner then reads above it, and so sees the
+        // writes.
         let proven = client.check_rows(self.job.start_ts, rows, deadline);
         try_join(self.validate(ts, true, deadline), proven).await.map(|_| ts)
     }
 
-    /// Whether its reads allow a commit at `at`. `holds_locks`: some of its own may stand.
+    /// Validates the transaction's reads for a commit at `at`. `holds_locks` is true if it may have prewritten locks.
     async fn validate(&self, at: Timestamp, holds_locks: bool, deadline: Deadline) -> Result<(), Error> {
         let CommitJob { client, start_ts, reads, .. } = &self.job;
         if reads.spans.is_empty() {
@@ -331,7 +340,8 @@ impl Job {
         }
     }
 
-    /// The same before anything is written, at a timestamp that is the transaction's alone.
+    /// Validates the reads before any prewrite, at a timestamp issued to this transaction alone. Returns that
+    /// timestamp.
     async fn validate_first(&self, deadline: Deadline) -> Result<Timestamp, Error> {
         let client = &self.job.client;
         let at = match self.job.reads.fresh.filter(|_| !self.is_declined.load(Ordering::Relaxed)) {
@@ -352,7 +362,7 @@ impl Job {
         }
     }
 
-    /// The longest run from the start of `run` that fits into one request to one region, and that region.
+    /// Returns the longest prefix of `run` that fits into one request to one region, and the route to that region.
     async fn head(&self, run: &Run, deadline: Deadline) -> Result<(Route, Run), Error> {
         let route = self.job.client.locate(&self.keys[run.start].key, deadline).await?;
         let (mut end, mut bytes) = (run.start, 0);
@@ -368,7 +378,7 @@ impl Job {
         Ok((route, run.start..end))
     }
 
-    /// Cuts a run for one request each.
+    /// Splits `run` into runs that each fit into one request to one region.
     async fn cut(&self, mut run: Run, deadline: Deadline) -> Result<Vec<Run>, Error> {
         let mut runs = Vec::new();
         while !run.is_empty() {
@@ -379,7 +389,8 @@ impl Job {
         Ok(runs)
     }
 
-    /// What a prewrite has to stay below. With reads also the horizon, which gives them a position if the answer is lost.
+    /// Returns the upper bound of a prewrite's commit timestamp. With reads it includes the commit horizon, which
+    /// bounds their position if the response is lost.
     fn bound(&self, has_reads: bool) -> Option<Timestamp> {
         let horizon = has_reads.then(|| commit_horizon(self.job.floor));
         self.job.max_commit_ts.iter().map(CommitBound::now).chain(horizon).min()
@@ -448,7 +459,7 @@ impl Job {
                 self.is_declined.store(true, Ordering::Relaxed);
                 Ok(Event::ReadsElsewhere(id))
             }
-            // Its own row locks would have kept that one off: it has none there, or has lost them.
+            // Another transaction holds the row lock, so this one never locked the row or has lost its lock.
             Some(Refusal::Error(Error::RowLocked { key })) => Err(Error::Conflict { key }),
             Some(refusal) => Err(unexpected(refusal)),
         }
@@ -489,7 +500,7 @@ impl Job {
         })
     }
 
-    /// Sorts out attempts that brought no answer.
+    /// Returns the reply of an attempt, or the committer's event if it got no reply.
     fn unanswered(&self, id: SendId, attempt: Attempt) -> Result<Result<Reply, Event>, Error> {
         match attempt {
             Attempt::Answer(reply) => Ok(Ok(reply)),
@@ -518,7 +529,7 @@ impl Job {
         }
     }
 
-    /// Rolls back keys of one region. `Some`: they are committed, at that timestamp.
+    /// Rolls back keys of one region. Returns their commit timestamp if they turn out to be committed.
     async fn roll_back_run(&self, run: &Run, deadline: Deadline) -> Result<Option<Timestamp>, Error> {
         let keys: Vec<Bytes> = self.keys[run.clone()].iter().map(|m| m.key.clone()).collect();
         let request = || Body::Rollback(RollbackRequest { keys: keys.clone(), start_ts: self.job.start_ts.0 });
@@ -532,7 +543,7 @@ impl Job {
         response.error.map_or(Ok(None), |error| Err(unexpected(Refusal::from(error))))
     }
 
-    /// Starts what is left to do after the outcome is known.
+    /// Spawns the cleanup that follows a known outcome, as bulk work if the transaction is large.
     fn spawn(&self, task: BoxFuture<'static, ()>) {
         let spawn = &self.job.client.inner.spawn;
         if self.keys.len() >= MANY_KEYS { spawn.spawn_bulk(task) } else { spawn.spawn(task) }
@@ -544,7 +555,7 @@ impl Job {
             let deadline = job.job.client.deadline();
             for run in runs {
                 if let Err(error) = job.roll_back_all(run, deadline).await {
-                    // Whoever meets the locks asks the primary after their TTL.
+                    // Other transactions resolve the remaining locks through the primary, after their TTL.
                     tracing::info!(start_ts = %job.job.start_ts, %error, "locks are left for their TTL");
                     return;
                 }
@@ -567,7 +578,7 @@ impl Job {
         let job = self.clone();
         let task = async move {
             if let Err(error) = job.commit_runs(runs, commit_ts).await {
-                // Whoever meets the locks learns the outcome from the primary.
+                // Other transactions resolve the remaining locks through the primary.
                 tracing::info!(start_ts = %job.job.start_ts, %error, "locks are left to be resolved");
             }
         };
@@ -604,7 +615,7 @@ impl Job {
         Ok(())
     }
 
-    /// Sleeps a third of the TTL, then prolongs it.
+    /// Sleeps for a third of the lock TTL, then extends the TTL of the primary lock.
     async fn heartbeat(self: Arc<Self>, deadline: Deadline) -> Option<Event> {
         let client = &self.job.client;
         let lock_ttl = client.inner.config.lock_ttl;

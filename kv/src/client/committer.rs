@@ -3,7 +3,7 @@
 //! ```text
 //!            all keys in one region, leader agrees
 //!   Start ─► Prewriting ───────────────────────────────────────────────► Finish(commit_ts)
-//!               │ │      several regions (Split): async commit, all locks stand   ▲  all in background
+//!               │ │      several regions (Split): async commit, all keys locked  ▲  all in background
 //!               │ ├──────────────────────────────────────────────────────────────┤
 //!               │ │      too many keys for that, or no 1PC: locks                │
 //!               │ └─► Timestamp ─► Committing the primary's region ──────────────┤  the rest in background
@@ -15,26 +15,27 @@
 //!                                            └ no answer: Finish(CommitUnknown)
 //! ```
 //!
-//! A serializable transaction has its reads looked at as well. If all of them and all of its writes are in one region the 1PC
-//! does it. Otherwise:
+//! The reads of a serializable transaction are also validated. If all its reads and writes are in one region, the 1PC
+//! validates them. Otherwise:
 //!
 //! ```text
 //!   Start, Split or ReadsElsewhere ─► Validating at C ─► prewrites that commit at C, and at nothing else ─► Finish(C)
 //!                                          │                   └ one could not: as with two phases, where
-//!                                          └ refused: Finish     the reads are looked at with the last timestamp
+//!                                          └ refused: Finish     the reads are validated at the last timestamp
 //! ```
 //!
-//! An async commit is committed when all its locks stand, whoever sees it first: the last prewrite's answer is the
-//! commit. When the last of its answers are missing others may see, or have seen, what was not heard here: then the
-//! primary is asked, as for a lost 1PC.
+//! An async commit is committed as soon as all its locks are written, whichever client notices that first. If the last
+//! prewrite responses are missing, other clients may already consider it committed. The committer then asks the
+//! primary, as for a lost 1PC.
 //!
-//! A lost answer is never taken for a failure. A request whose answer was lost is sent again, since the store
-//! recognises it. A 1PC whose answer was once lost, or a commit still unanswered at the deadline, ends by rolling
-//! back the primary: that either reports the commit, or makes it impossible.
+//! A lost response never counts as a failure. The request is sent again, which is safe because the store recognises
+//! duplicates. If a 1PC fails after one of its responses was lost, or a commit is still unanswered at the deadline, the
+//! committer rolls back the primary. That either reports the commit or makes it impossible.
 //!
-//! A transaction that has spilled comes with all its locks, and goes on at Timestamp.
+//! A transaction that has spilled already has all its locks, and starts at Timestamp.
 //!
-//! It does not know regions: it hands out runs of keys, and the driver answers `Split` when a run has to be cut.
+//! The committer knows nothing of regions. It emits runs of keys, and the driver answers `Split` when a run has to be
+//! divided.
 
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
@@ -45,134 +46,137 @@ use proto::{
 
 use crate::Error;
 
-/// Keys of an async commit at most: the primary's lock lists them, and whoever resolves it has to ask them all.
+/// Maximum number of keys in an async commit. The primary lock lists them all, and a resolver has to check each.
 const ASYNC_KEYS: usize = 256;
-/// And bytes of these keys, for the same reason.
+/// Maximum total bytes of an async commit's keys, which the primary lock lists.
 const ASYNC_KEY_BYTES: usize = 16 << 10;
 
-/// Names a request, so that its answer finds its way back.
+/// Identifies a request, so that its response can be matched to it.
 pub type SendId = u32;
 
 /// A run of the transaction's sorted mutations, by position.
 pub type Run = Range<usize>;
 
-/// How often something was sent before, and the least pause the callee asked for.
+/// The retry state of a request: its earlier attempts, and the minimum pause that the store asked for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Repeat {
-    /// 0: the first time; no pause.
+    /// The number of earlier attempts. The first attempt has no pause.
     pub count: u32,
     /// Pause at least this long.
     pub least: Duration,
 }
 
-/// What a prewrite is part of.
+/// The commit protocol that a prewrite belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
-    /// One round for all keys of the transaction in one region.
+    /// One-phase commit: a single request with all keys of the transaction, in one region.
     OnePc,
-    /// Committed when all its locks stand.
+    /// Async commit: committed once all locks are written.
     Async,
-    /// Committed when its primary is.
+    /// Two-phase commit: committed once the primary is committed.
     TwoPc,
 }
 
-/// What the driver does for the committer.
+/// An action that the committer asks its driver to perform.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
     /// Prewrite a run, in one request to one region, or answer `Split`.
     Prewrite {
-        /// Names the answer.
+        /// The id to report the result under.
         id: SendId,
         /// The keys.
         run: Run,
-        /// Part of which protocol.
+        /// The commit protocol.
         protocol: Protocol,
-        /// Commit at this, at which the reads were looked at. None: with 1PC they are part of the request, or there are none.
+        /// The timestamp at which the reads were validated, and at which to commit. `None` if there are no reads, or if
+        /// the 1PC request validates them.
         validated: Option<Timestamp>,
-        /// Pause first.
+        /// Determines the pause before sending.
         repeat: Repeat,
     },
-    /// Take a timestamp from PD and see whether what the transaction has read is the same at it; then `Validated`.
+    /// Take a timestamp from PD and validate the transaction's reads at it; then report `Validated`.
     Validate,
-    /// Get a lock out of the way, or wait for it a while; then `Cleared`.
+    /// Resolve a blocking lock, or wait briefly for it; then report `Cleared`.
     ClearLock {
-        /// The prewrite that met it.
+        /// The prewrite that was blocked.
         id: SendId,
         /// The lock.
         lock: LockRecord,
     },
-    /// Take a timestamp from PD, at which what has to be sure before the commit is sure; it is below the commit's bound.
+    /// Take a commit timestamp from PD, and check the reads, the row locks and the upper bound against it.
     TakeTimestamp,
     /// Commit a run that holds the primary, in one request to one region, or answer `Split`.
     CommitPrimary {
-        /// Names the answer.
+        /// The id to report the result under.
         id: SendId,
         /// The keys.
         run: Run,
-        /// At.
+        /// The commit timestamp.
         commit_ts: Timestamp,
-        /// Pause first.
+        /// Determines the pause before sending.
         repeat: Repeat,
     },
     /// Roll back the primary, which tells whether it was committed.
     AskPrimary {
-        /// Pause first.
+        /// Determines the pause before sending.
         repeat: Repeat,
     },
-    /// In the background, answered to nobody: commit these keys too.
+    /// Commit the remaining keys in the background. No event is reported.
     CommitRest {
         /// The keys.
         runs: Vec<Run>,
-        /// At.
+        /// The commit timestamp.
         commit_ts: Timestamp,
     },
-    /// In the background, answered to nobody: remove what may have been locked.
+    /// Roll back the keys that may be locked, in the background. No event is reported.
     Rollback {
         /// The keys.
         runs: Vec<Run>,
     },
-    /// The outcome; nothing follows.
+    /// The outcome of the commit. This is the last effect.
     Finish(Result<Timestamp, Error>),
 }
 
-/// What the driver reports.
+/// An event that the driver reports to the committer.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Event {
     /// Begin.
     Start,
     /// The run lies in several regions (or is too big for a request); nothing was sent.
     Split(SendId, Vec<Run>),
-    /// The 1PC cannot validate the reads: some lie in another region, or its leader has declined. This sending wrote nothing.
+    /// The 1PC cannot validate the reads: some lie in another region, or the leader has declined. This attempt wrote
+    /// nothing.
     ReadsElsewhere(SendId),
-    /// What was read stands at this timestamp.
+    /// The result of `Validate`: the timestamp at which the reads are still unchanged.
     Validated(Result<Timestamp, Error>),
-    /// Locked; these locks commit at this or later.
+    /// The keys are locked, with this minimum commit timestamp.
     Prewritten(SendId, Timestamp),
-    /// Locked, but only the primary's commit decides, whatever was asked for.
+    /// The keys are locked, but the leader fell back to two-phase commit: only the primary's commit decides.
     Undecided(SendId),
-    /// Committed: by 1PC, now or by an earlier sending of the same request; or by somebody who met its locks.
+    /// The transaction is committed: by this 1PC request or an earlier attempt of it, or by a client that resolved its
+    /// locks.
     IsCommitted(SendId, Timestamp),
     /// A lock of another transaction is in the way; nothing was written.
     Locked(SendId, LockRecord),
-    /// The lock is gone, or was waited for.
+    /// The blocking lock was resolved, or the wait for it is over.
     Cleared(SendId),
-    /// Refused for good; this sending wrote nothing.
+    /// The request failed permanently. This attempt wrote nothing.
     Refused(SendId, Error),
-    /// Certainly not carried out; send again after a pause of at least this.
+    /// The request was certainly not executed. Send it again after at least this pause.
     Again(SendId, Duration),
-    /// It may have been carried out, or may still be.
+    /// The response was lost. The request may have been executed, or may still be.
     Lost(SendId),
-    /// PD's answer.
+    /// The result of `TakeTimestamp`.
     Timestamp(Result<Timestamp, Error>),
     /// The primary is committed.
     Committed(SendId),
     /// The primary's lock demands a later timestamp; nothing was written.
     CommitTsTooLow(SendId),
-    /// What the primary says: committed at, or rolled back for good.
+    /// The primary's outcome: its commit timestamp, or `None` if it is rolled back.
     Outcome(Option<Timestamp>),
-    /// The primary did not say; ask again after a pause of at least this.
+    /// The primary did not answer. Ask again after at least this pause.
     NoOutcome(Duration),
-    /// Time is up: nothing that was waiting is sent any more.
+    /// The deadline has passed. Queued requests are no longer sent.
     Deadline(String),
 }
 
@@ -181,14 +185,15 @@ struct Sending {
     run: Run,
     protocol: Protocol,
     sent: u32,
-    /// An earlier sending may have been carried out, or may still be.
+    /// Whether an earlier attempt may have been executed, or may still be.
     lost: bool,
 }
 
 #[derive(Debug)]
 enum Phase {
     Prewriting,
-    /// Before the prewrites of these runs, of which one may have been sent with other borders before.
+    /// Validating the reads before `runs` are prewritten. `lost`: an earlier request for these keys may have been
+    /// executed.
     Validating {
         runs: Vec<Run>,
         lost: bool,
@@ -216,28 +221,28 @@ pub struct Committer {
     phase: Phase,
     pending: BTreeMap<SendId, Sending>,
     locked: Vec<Run>,
-    /// When it does not fit into one region.
+    /// The protocol to use if the transaction does not fit into one request to one region.
     otherwise: Protocol,
-    /// Prewrites of an async commit were sent, and all of them together decide.
+    /// Whether async-commit prewrites were sent, so that the transaction is committed once all of them succeed.
     asynchronous: bool,
-    /// A lock stands that decides nothing by itself.
+    /// Whether a leader fell back to two-phase commit for some lock.
     undecided: bool,
-    /// What it has read has to be looked at.
+    /// Whether the transaction has reads to validate.
     reads: bool,
-    /// It was, at this.
+    /// The timestamp at which the reads were validated.
     validated: Option<Timestamp>,
-    /// The highest of the locks that stand.
+    /// The highest minimum commit timestamp of the locks written so far.
     min_commit_ts: Timestamp,
     /// A 1PC whose answer was lost may commit at any time until the primary is rolled back.
     one_pc_lost: bool,
-    /// All in one round, if all keys are in one region.
+    /// Whether 1PC may be used if all keys are in one region.
     one_pc: bool,
     next_id: SendId,
 }
 
 impl Committer {
-    /// For mutations sorted by key, at least one; the first is the primary. Without `one_pc` something is to be done between
-    /// prewrite and commit. With `reads` it has read what must not have changed.
+    /// Creates the committer for a non-empty list of mutations, sorted by key; the first is the primary. `one_pc` is
+    /// false if checks are needed between prewrite and commit. `reads` is true if there are reads to validate.
     pub fn new(mutations: Vec<Mutation>, one_pc: bool, reads: bool) -> Self {
         assert!(!mutations.is_empty(), "a transaction without writes needs no commit");
         let key_bytes: usize = mutations.iter().map(|m| m.key.len()).sum();
@@ -260,7 +265,8 @@ impl Committer {
         }
     }
 
-    /// For a transaction that has spilled: all its locks stand, that of `primary` (one mutation) among them; it goes on with the timestamp.
+    /// Creates the committer for a spilled transaction, whose locks are all written. `primary` holds the primary's
+    /// mutation only. The commit starts by taking a timestamp.
     pub fn spilled(primary: Vec<Mutation>) -> Self {
         let all = 0..primary.len();
         Committer { phase: Phase::Timestamp, locked: vec![all], ..Self::new(primary, false, false) }
@@ -271,7 +277,7 @@ impl Committer {
         &self.mutations
     }
 
-    /// Whether some of its locks stand, so that their TTL has to be kept up.
+    /// Returns whether the transaction has prewritten locks, whose TTL must be extended by heartbeats.
     pub fn holds_locks(&self) -> bool {
         match self.phase {
             Phase::Prewriting | Phase::Timestamp => !self.locked.is_empty(),
@@ -280,12 +286,12 @@ impl Committer {
         }
     }
 
-    /// Whether prewrites are still wanted; afterwards those not sent yet need not be.
+    /// Returns whether the commit is in its prewrite phase. After that phase, unsent prewrites can be dropped.
     pub fn is_prewriting(&self) -> bool {
         matches!(self.phase, Phase::Prewriting)
     }
 
-    /// Takes an event; returns what to do now.
+    /// Handles an event, and returns the effects to perform.
     pub fn step(&mut self, event: Event) -> Vec<Effect> {
         let mut effects = Vec::new();
         match self.phase {
@@ -362,7 +368,8 @@ impl Committer {
         effects.push(Effect::TakeTimestamp);
     }
 
-    /// Nothing stands yet; a 1PC may have been sent and lost.
+    /// Starts to validate the reads. No lock is known to be written yet, but a 1PC may have been sent and its response
+    /// lost.
     fn validate(&mut self, runs: Vec<Run>, lost: bool, effects: &mut Vec<Effect>) {
         self.phase = Phase::Validating { runs, lost };
         effects.push(Effect::Validate);
@@ -434,7 +441,7 @@ impl Committer {
                 *sent += 1;
                 effects.push(Effect::CommitPrimary { id, run: run.clone(), commit_ts, repeat });
             }
-            // An earlier sending is refused for the same reason, whenever it arrives.
+            // An earlier attempt is refused for the same reason, whenever it arrives.
             Event::CommitTsTooLow(of) if of == id => {
                 self.locked.push(run.clone());
                 self.phase = Phase::Timestamp;
@@ -503,13 +510,14 @@ impl Committer {
         effects.push(Effect::Prewrite { id, run, protocol, validated, repeat });
     }
 
-    /// The transaction is committed; what is locked follows, and so does what must be locked although nobody has said so.
+    /// Finishes a committed transaction. Its remaining locks are committed in the background, including those of an
+    /// async commit's unanswered prewrites.
     fn committed(&mut self, commit_ts: Timestamp, effects: &mut Vec<Effect>) {
         let mut runs = std::mem::take(&mut self.locked);
         if self.asynchronous {
             runs.extend(std::mem::take(&mut self.pending).into_values().map(|sending| sending.run));
         }
-        // The primary first: from then on whoever meets another lock need not wait.
+        // Commit the primary first, so that clients that find another lock can resolve it without waiting.
         runs.sort_by_key(|run| run.start);
         if !runs.is_empty() {
             effects.push(Effect::CommitRest { runs, commit_ts });
@@ -517,7 +525,8 @@ impl Committer {
         self.finish(Ok(commit_ts), effects);
     }
 
-    /// It can't commit, unless a lost 1PC has done so, or still does, or all locks of an async commit stand.
+    /// Fails the commit. Asks the primary first if a lost 1PC or a fully written async commit may have committed
+    /// anyway.
     fn fail(&mut self, error: Error, effects: &mut Vec<Effect>) {
         let pending = self.pending.values().map(|sending| &sending.run);
         let may_be_locked: usize = self.locked.iter().chain(pending).map(Run::len).sum();
@@ -527,7 +536,7 @@ impl Committer {
         self.abort(error, effects);
     }
 
-    /// It does not commit any more.
+    /// Finishes a transaction that can no longer commit, and rolls back the keys that may be locked.
     fn abort(&mut self, error: Error, effects: &mut Vec<Effect>) {
         let mut runs = std::mem::take(&mut self.locked);
         runs.extend(std::mem::take(&mut self.pending).into_values().map(|s| s.run));

@@ -1,7 +1,9 @@
-//! What one node's serializable transactions have read, and the notices of reordered transactions. `reorder.rs` has the rules.
+//! Tracks the reads of one node's serializable transactions, and the notices that reordered transactions send about
+//! their writes. `reorder.rs` has the rules.
 //!
-//! A reader records its span and then looks for notices. A notice is announced and then compared with the recorded spans. So whichever
-//! comes second finds the other. The tracker's mutex is taken before that of a [`ReadSet`], never after it.
+//! A reader records its span and then checks for notices. A notice is announced and then compared with the recorded
+//! spans. So whichever comes second finds the other. The tracker's mutex is taken before that of a [`ReadSet`], never
+//! after it.
 
 use std::{
     collections::BTreeMap,
@@ -16,27 +18,28 @@ use proto::{KeyRange, Timestamp, wire::ReorderRequest};
 
 use super::reads::{ReadSpans, SpanList};
 
-/// Memory for the reads of committed transactions, in bytes: some 30,000 short ones. The oldest are forgotten.
+/// Memory for the reads of committed transactions, in bytes: about 30,000 short transactions. The oldest are evicted.
 const MAX_COMMITTED_BYTES: usize = 8 << 20;
-/// Memory for notices, in bytes: some thousands of short ones, which an old snapshot passes at each read.
+/// Memory for notices, in bytes: a few thousand short ones. Each read at an old snapshot scans them.
 const MAX_NOTICE_BYTES: usize = 1 << 20;
 /// How far a leader may commit a transaction with reads above its client's timestamp, in milliseconds.
 const HORIZON_MS: u64 = 5000;
 
-/// A bound for the commits of a client whose last timestamp is `issued`, also if it never learns of them.
+/// Returns an upper bound on the commit timestamps of a client whose last timestamp is `issued`, including commits
+/// whose outcome it never learns.
 pub(super) fn commit_horizon(issued: Timestamp) -> Timestamp {
     Timestamp::new(issued.physical_ms() + HORIZON_MS, 0)
 }
 
-/// How far an open transaction has come.
+/// The phase of an open serializable transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// Its position is its snapshot, unless it writes.
+    /// Its position in the serial order is its snapshot, unless it writes.
     #[default]
     Reading,
-    /// It must not fail, so nobody is reordered past its snapshot.
+    /// Its reads must not fail, so no writer may be reordered to before its snapshot.
     SafeSnapshot,
-    /// It commits writes, at a position that is not known yet.
+    /// It is committing writes, at a position in the serial order that is not known yet.
     Committing,
 }
 
@@ -72,23 +75,24 @@ impl Notice {
 
 #[derive(Default)]
 struct State {
-    /// By start timestamp.
+    /// The reads of open transactions, by start timestamp.
     open: BTreeMap<Timestamp, Arc<Mutex<ReadSet>>>,
-    /// By position and start timestamp.
+    /// The reads of committed transactions, by position and start timestamp.
     committed: BTreeMap<(Timestamp, Timestamp), SpanList>,
     committed_bytes: usize,
-    /// Reads with a position up to this may be unknown.
+    /// Reads with a position up to this timestamp may be missing from the tracker.
     low_water: Timestamp,
-    /// The node has run before, and has no timestamp yet to bound what it did then.
+    /// Whether the node has restarted and has no timestamp yet that bounds the previous process's reads.
     has_unknown_past: bool,
     /// How many removed stores `low_water` accounts for.
     removed_stores: usize,
-    /// Reads without a snapshot: those whose timestamp is being asked for, and later ones. `None`: no task asks.
+    /// Reads without a snapshot, which wait for a position: those covered by the pending timestamp request, and later
+    /// ones. `None` if no task is fetching timestamps.
     unstamped: Option<[ReadSpans; 2]>,
-    /// By commit timestamp and start timestamp.
+    /// The accepted notices, by commit timestamp and start timestamp.
     notices: BTreeMap<(Timestamp, Timestamp), Notice>,
     notice_bytes: usize,
-    /// The highest commit timestamp of a notice that was dropped for lack of room.
+    /// The highest commit timestamp of a notice that was dropped for lack of memory.
     dropped_notices: Timestamp,
 }
 
@@ -122,7 +126,7 @@ impl State {
             || committed.any(|(_, spans)| notice.writes.overlaps_any(spans.iter()))
     }
 
-    /// Drops the oldest notices that no open snapshot needs. `false` if `bytes` more still do not fit.
+    /// Drops the oldest notices that no open snapshot needs. Returns `false` if `bytes` more still do not fit.
     fn make_room(&mut self, bytes: usize) -> bool {
         while self.notice_bytes + bytes > MAX_NOTICE_BYTES {
             let is_needed = |notice: &Notice| self.open.values().any(|set| notice.is_hidden_from(set.lock().snapshot));
@@ -142,12 +146,13 @@ impl State {
 #[derive(Default)]
 pub(crate) struct ConflictTracker {
     state: Mutex<State>,
-    /// The highest commit timestamp of any notice. A snapshot at or above it needs no look at `state`.
+    /// The highest commit timestamp of any notice. A snapshot at or above it need not lock `state`.
     newest_notice: AtomicU64,
 }
 
 impl ConflictTracker {
-    /// Accepts and keeps a notice, or refuses it. A request without writes withdraws the notices of its transaction.
+    /// Stores a notice unless it conflicts, and returns whether it was accepted. A request without writes withdraws its
+    /// transaction's notices.
     pub(crate) fn receive(&self, request: ReorderRequest) -> bool {
         let (writer, commit_ts) = (Timestamp(request.start_ts), Timestamp(request.commit_ts));
         let mut writes = ReadSpans::default();
@@ -173,7 +178,8 @@ impl ConflictTracker {
         is_accepted
     }
 
-    /// Registers a transaction that has read nothing, at `snapshot`. `false`: notices for it are gone, so it needs a newer one.
+    /// Registers a transaction at `snapshot`, before its first read. Returns `false` if notices that concern this
+    /// snapshot were dropped, so that it needs a newer one.
     pub(super) fn open(&self, start_ts: Timestamp, reads: &Arc<Mutex<ReadSet>>, snapshot: Timestamp) -> bool {
         let mut state = self.state.lock();
         let mut set = reads.lock();
@@ -182,7 +188,8 @@ impl ConflictTracker {
         snapshot >= state.dropped_notices
     }
 
-    /// Ends a transaction: with its position and reads if it may have committed. Only the first call counts.
+    /// Unregisters a transaction. `committed` has its position and reads if it may have committed. Only the first call
+    /// counts.
     pub(super) fn close(&self, start_ts: Timestamp, committed: Option<(Timestamp, SpanList)>) {
         let mut state = self.state.lock();
         if let (Some(_), Some((position, spans))) = (state.open.remove(&start_ts), committed) {
@@ -210,7 +217,8 @@ impl ConflictTracker {
         }
     }
 
-    /// Records a read without a snapshot. `true`: the caller has to start the task that gives such reads their positions.
+    /// Records a read without a snapshot. Returns `true` if the caller has to start the task that fetches timestamps
+    /// for such reads.
     pub(super) fn add_unstamped(&self, key: &[u8]) -> bool {
         let mut state = self.state.lock();
         let is_first = state.unstamped.is_none();
@@ -218,7 +226,8 @@ impl ConflictTracker {
         is_first
     }
 
-    /// That task is about to ask for a timestamp. `false`: no read needs one, and the task ends.
+    /// Starts a timestamp request for the reads without a snapshot. Returns `false` if there are none; the task then
+    /// ends.
     pub(super) fn begin_stamp(&self) -> bool {
         let mut state = self.state.lock();
         let [mut asked, later] = state.unstamped.take().unwrap_or_default();
@@ -228,7 +237,7 @@ impl ConflictTracker {
         has_reads
     }
 
-    /// Gives the reads from before [`Self::begin_stamp`] their position.
+    /// Assigns `position` in the serial order to the reads recorded before [`Self::begin_stamp`].
     pub(super) fn stamp(&self, position: Timestamp) {
         let mut state = self.state.lock();
         if let Some(spans) = state.unstamped.as_mut().map(|[asked, _]| std::mem::take(asked)) {
@@ -236,23 +245,23 @@ impl ConflictTracker {
         }
     }
 
-    /// Whether no read with a position from `position` on is known to be lost.
+    /// Returns whether the tracker has all reads whose position is at or above `position`.
     pub(super) fn knows_reads_from(&self, position: Timestamp) -> bool {
         self.state.lock().knows_reads_from(position)
     }
 
-    /// The reads of a process whose last timestamp was at most `issued` are out of reach.
+    /// Records that the reads of a process whose last timestamp was at most `issued` can no longer be checked.
     pub(super) fn lose_reads(&self, issued: Timestamp) {
         let mut state = self.state.lock();
         state.low_water = state.low_water.max(commit_horizon(issued));
     }
 
-    /// An earlier process of this node may have run transactions.
+    /// Records that an earlier process of this node may have run transactions.
     pub(crate) fn note_restart(&self) {
         self.state.lock().has_unknown_past = true;
     }
 
-    /// The first timestamp of this process, which is above all of its predecessor's.
+    /// Records this process's first timestamp, which is above all those of the node's previous process.
     pub(super) fn note_first_timestamp(&self, ts: Timestamp) {
         let mut state = self.state.lock();
         if std::mem::take(&mut state.has_unknown_past) {
@@ -260,12 +269,12 @@ impl ConflictTracker {
         }
     }
 
-    /// Whether [`Self::note_removed`] was told of so many stores.
+    /// Returns whether [`Self::note_removed`] has recorded at least `stores` removed stores.
     pub(super) fn knows_removed(&self, stores: usize) -> bool {
         self.state.lock().removed_stores >= stores
     }
 
-    /// So many stores were removed before `issued`. Their nodes end with their next heartbeat.
+    /// Records that `stores` stores were removed before `issued`. Their nodes stop at their next heartbeat.
     pub(super) fn note_removed(&self, stores: usize, issued: Timestamp) {
         self.lose_reads(issued);
         self.state.lock().removed_stores = stores;

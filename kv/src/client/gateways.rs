@@ -1,4 +1,4 @@
-//! Asking the SQL side of every node, and whatever else no region can be asked.
+//! Requests that are sent to every node instead of a region, mostly to the nodes' SQL gateways.
 
 use std::time::Duration;
 
@@ -15,10 +15,11 @@ use proto::{
 use super::{Client, read::wrong_answer};
 use crate::Error;
 
-/// A store that has not answered by then is taken for one that is down.
+/// A store that has not answered within this time is treated as down.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// How long the list of stores serves table locks. A lock that misses a new store's gateway asks again after a longer pause.
+/// How long table locks may use the cached list of stores. A lock that misses a new store's gateway retries after a
+/// longer pause.
 const STORES_RECENT: Duration = Duration::from_millis(150);
 
 fn of_gateways(answers: Vec<(StoreId, kv_response::Body)>) -> Result<Vec<GatewayResponse>, Error> {
@@ -34,7 +35,8 @@ fn is_outlived(answer: &kv_response::Body) -> bool {
 }
 
 impl Client {
-    /// Asks every store the same, at once: the answers of those that answer. One that is down is left out.
+    /// Sends the same request to all stores in parallel, and returns the responses. Stores that do not answer are left
+    /// out.
     pub(crate) async fn ask_all(&self, body: kv_request::Body) -> Result<Vec<(StoreId, kv_response::Body)>, Error> {
         Ok(self.ask_stores(self.store_ids().await?, body).await)
     }
@@ -57,7 +59,7 @@ impl Client {
         of_gateways(self.ask_stores(stores, kv_request::Body::Gateway(GatewayRequest { body: Some(body) })).await)
     }
 
-    /// Asks these stores at once: the answers of those that answer.
+    /// Sends the same request to `stores` in parallel, and returns the responses that arrive.
     pub(super) async fn ask_stores(
         &self,
         stores: Vec<StoreId>,
@@ -79,8 +81,8 @@ impl Client {
         answers
     }
 
-    /// Whether nothing that earlier processes of this client's node have sent can be written any more: every store has said so. Those
-    /// that were removed have nothing to write to.
+    /// Returns whether every store has confirmed that no request from an earlier process of this node can still be
+    /// written. Removed stores need not confirm.
     pub async fn outlive(&self) -> Result<bool, Error> {
         let stores = self.inner.pd.stores().await?.into_iter().filter_map(|status| status.store);
         let members: Vec<_> = stores.filter(|store| store.state() != StoreState::Removed).collect();
@@ -89,7 +91,7 @@ impl Client {
         Ok(members.iter().all(said))
     }
 
-    /// The SQL sessions of all nodes that answer, node by node, and what they use of tables.
+    /// Returns the SQL sessions and their table use for each node that answers.
     pub async fn gateways(&self) -> Result<Vec<(StoreId, GatewayResponse)>, Error> {
         let list = gateway_request::Body::ListSessions(ListSessionsRequest {});
         let answers = self.ask_all(kv_request::Body::Gateway(GatewayRequest { body: Some(list) })).await?;
@@ -100,24 +102,25 @@ impl Client {
         answers.into_iter().map(gateway).collect()
     }
 
-    /// Cancels a session's statement, or ends the session, on whichever node it is. `false`: no node that answers has it.
+    /// Cancels a session's statement, or terminates the session, on whichever node it runs. Returns `false` if no
+    /// answering node has the session.
     pub async fn signal(&self, signal: SignalRequest) -> Result<bool, Error> {
         let request = GatewayRequest { body: Some(gateway_request::Body::Signal(signal)) };
         let answers = self.ask_all(kv_request::Body::Gateway(request)).await?;
         Ok(answers.iter().any(|(_, answer)| matches!(answer, kv_response::Body::Gateway(answer) if answer.signalled)))
     }
 
-    /// Has gateways call a table back for a session: the answers of those that answer.
+    /// Asks the gateways to give up a table so that a session can lock it. Returns the responses that arrive.
     pub async fn call_back(&self, call_back: CallBackRequest) -> Result<Vec<GatewayResponse>, Error> {
         self.ask_recent_gateways(gateway_request::Body::CallBack(call_back)).await
     }
 
-    /// Asks all gateways: the answers of those that answer.
+    /// Sends a request to all gateways, and returns the responses that arrive.
     pub async fn ask_gateways(&self, body: gateway_request::Body) -> Result<Vec<GatewayResponse>, Error> {
         of_gateways(self.ask_all(kv_request::Body::Gateway(GatewayRequest { body: Some(body) })).await?)
     }
 
-    /// Tells all gateways that a session locks a table in fewer modes, or not at all.
+    /// Tells all gateways that a session has released some or all of its lock modes on a table.
     pub async fn hand_back(&self, hand_back: HandBackRequest) -> Result<(), Error> {
         self.ask_recent_gateways(gateway_request::Body::HandBack(hand_back)).await.map(drop)
     }

@@ -8,55 +8,57 @@ use proto::{KeyRange, StoreId, Timestamp, wire::RowLockMode};
 
 use crate::row_locks::Place;
 
-/// Rows locked, or asked for.
+/// The rows that a transaction has locked or requested to lock.
 #[derive(Debug, Default)]
 pub(crate) struct HeldRows {
-    /// The order of this map differs between runs, so whatever lists its keys sorts them.
+    /// The iteration order of this map differs between runs, so every method that lists its keys sorts them.
     rows: HashMap<Bytes, HeldRow>,
-    /// In the order in which they were asked for first.
+    /// The keys of `rows`, by the sequence number of their first request.
     order: BTreeMap<usize, Bytes>,
     asked: usize,
-    /// For a row and a mode that it has had: the place at which a stronger mode was last asked for.
+    /// For a row and a mode that it was locked in: the sequence number of the last request for a stronger mode.
     upgrades: BTreeMap<(Bytes, RowLockMode), usize>,
-    /// How many downgrades were begun.
+    /// The number of downgrades started so far.
     downgrades: u64,
-    /// The anchors among `rows`, each with the range of its pack.
+    /// The anchors among `rows`, each with the key range of the pack of shared locks that it represents.
     packs: BTreeMap<Bytes, KeyRange>,
 }
 
-/// Locks that their stores have to weaken.
+/// A request to the stores to weaken row locks.
 #[derive(Debug, Default)]
 pub(crate) struct Downgrade {
-    /// Counts the transaction's downgrades, from 1.
+    /// The sequence number of this downgrade within the transaction, from 1.
     pub(crate) number: u64,
-    /// By store and new mode.
+    /// The keys, by store and new mode.
     pub(crate) rows: BTreeMap<(StoreId, RowLockMode), Vec<Bytes>>,
 }
 
-/// A row that must have been locked without a gap, and where it was locked; nowhere: it was not.
+/// A row whose lock must have been held continuously, with the region and term that granted it (`None` if it was never
+/// granted).
 #[derive(Clone, Debug)]
 pub(crate) struct Proof {
     pub(crate) key: Bytes,
     pub(crate) place: Option<Place>,
-    /// Of an anchor: the range of its pack.
+    /// The key range of the pack, if the row is a pack's anchor.
     pub(crate) pack: Option<Box<KeyRange>>,
 }
 
 #[derive(Debug)]
 struct HeldRow {
     mode: RowLockMode,
-    /// The row's newest version when it was locked; `None`: it may be locked, nobody has said so.
+    /// The row's newest version when it was locked. `None` if the lock was requested but no grant was received.
     seen: Option<Timestamp>,
-    /// Where it was locked first. A later lock elsewhere does not say that nobody had the row in between.
+    /// The region and term of the first grant. A later grant elsewhere does not prove that the lock was held in
+    /// between.
     place: Option<Place>,
-    /// Whose leader was asked.
+    /// The store that the last request was sent to.
     store: StoreId,
-    /// When, among the others.
+    /// The sequence number of the first request.
     at: usize,
 }
 
 impl HeldRows {
-    /// These are asked for at `store`.
+    /// Records that locks on `keys` are being requested from `store`.
     pub(crate) fn ask(&mut self, keys: &[Bytes], mode: RowLockMode, store: StoreId) {
         for key in keys {
             match self.rows.get_mut(key) {
@@ -77,8 +79,8 @@ impl HeldRows {
         }
     }
 
-    /// A row is locked, and its newest version is `seen`. `false`: it was locked before, and has changed since. Under a KEY SHARE
-    /// others may have changed it: who has asked for more now has read what they made of it.
+    /// Records a granted lock; `seen` is the row's newest version. Returns `false` if the row was locked before and has
+    /// changed since. A change under KEY SHARE is allowed, because the new request has read the changed row.
     pub(crate) fn granted(&mut self, key: &Bytes, mode: RowLockMode, seen: Timestamp, place: Place) -> bool {
         let Some(row) = self.rows.get_mut(key) else { return true };
         row.place.get_or_insert(place);
@@ -90,7 +92,7 @@ impl HeldRows {
         *row.seen.get_or_insert(seen) == seen
     }
 
-    /// A row is not locked after all.
+    /// Forgets a row whose lock was requested but not granted.
     pub(crate) fn forget(&mut self, key: &Bytes) {
         if self.rows.get(key).is_some_and(|row| row.seen.is_none()) {
             self.remove(key);
@@ -115,33 +117,33 @@ impl HeldRows {
         self.rows.get(key).filter(|row| row.mode >= mode)?.seen
     }
 
-    /// The mode in which a row is locked or asked for.
+    /// Returns the mode in which a row is locked or requested.
     pub(crate) fn mode(&self, key: &Bytes) -> Option<RowLockMode> {
         self.rows.get(key).map(|row| row.mode)
     }
 
-    /// The row's version when it was locked, however.
+    /// Returns the row's version when it was locked, in any mode.
     pub(crate) fn version(&self, key: &Bytes) -> Option<Timestamp> {
         self.rows.get(key)?.seen
     }
 
-    /// The newest version of any of them.
+    /// Returns the newest version of any locked row.
     pub(crate) fn newest(&self) -> Timestamp {
         self.rows.values().filter_map(|row| row.seen).max().unwrap_or(Timestamp::ZERO)
     }
 
-    /// How many were asked for so far: a place for [`HeldRows::take_since`].
+    /// Returns the number of lock requests so far, which is a position for [`HeldRows::take_since`].
     pub(crate) fn count(&self) -> usize {
         self.asked
     }
 
-    /// Those that were asked for since `place` are forgotten here; their stores keep them until they are told.
+    /// Removes and returns the rows requested since `place`, by store. The caller must release them at the stores.
     pub(crate) fn take_since(&mut self, place: usize) -> BTreeMap<StoreId, Vec<Bytes>> {
         let keys: Vec<Bytes> = self.order.range(place..).map(|(_, key)| key.clone()).collect();
         self.take_all(&keys)
     }
 
-    /// Gives rows the modes back that they had at `place`.
+    /// Restores the lock modes that rows had at `place`.
     pub(crate) fn downgrade_since(&mut self, place: usize) -> Downgrade {
         let later = self.upgrades.iter().filter(|(_, at)| **at >= place);
         let mut earlier_modes = Vec::from_iter(later.map(|(upgrade, _)| upgrade.clone()));
@@ -150,7 +152,7 @@ impl HeldRows {
         self.downgrade(earlier_modes)
     }
 
-    /// Weakens the locks of rows to these modes; their stores keep the stronger ones until they are told.
+    /// Weakens the locks of `rows` to the given modes. The caller must send the result to the stores.
     pub(crate) fn downgrade(&mut self, rows: impl IntoIterator<Item = (Bytes, RowLockMode)>) -> Downgrade {
         self.downgrades += 1;
         let mut downgrade = Downgrade { number: self.downgrades, rows: BTreeMap::new() };
@@ -162,19 +164,19 @@ impl HeldRows {
         downgrade
     }
 
-    /// How many downgrades were begun.
+    /// Returns the number of downgrades started so far.
     pub(crate) fn downgrades(&self) -> u64 {
         self.downgrades
     }
 
-    /// Those of `keys` that were asked for since `place`.
+    /// Removes and returns those of `keys` that were requested since `place`, by store.
     pub(crate) fn take_some(&mut self, keys: &[Bytes], place: usize) -> BTreeMap<StoreId, Vec<Bytes>> {
         let since = |key: &&Bytes| self.rows.get(*key).is_some_and(|row| row.at >= place);
         let keys: Vec<Bytes> = keys.iter().filter(since).cloned().collect();
         self.take_all(&keys)
     }
 
-    /// Those of `keys` that were asked for.
+    /// Removes and returns those of `keys` that were requested, by store.
     pub(crate) fn take_all<'k>(&mut self, keys: impl IntoIterator<Item = &'k Bytes>) -> BTreeMap<StoreId, Vec<Bytes>> {
         let mut taken: BTreeMap<StoreId, Vec<Bytes>> = BTreeMap::new();
         for key in keys {
@@ -185,12 +187,12 @@ impl HeldRows {
         taken
     }
 
-    /// How many rows are locked or asked for, outside of packs.
+    /// Returns the number of rows that are locked or requested, not counting packs.
     pub(crate) fn len(&self) -> usize {
         self.rows.len() - self.packs.len()
     }
 
-    /// Rows that nobody else may lock at all.
+    /// Returns the rows that are locked in NO KEY UPDATE or a stronger mode.
     pub(crate) fn exclusive(&self) -> impl Iterator<Item = &Bytes> {
         self.granted_rows().filter(|(_, row)| row.mode >= RowLockMode::NoKeyUpdate).map(|(key, _)| key)
     }
@@ -202,7 +204,7 @@ impl HeldRows {
         rows.into_iter()
     }
 
-    /// The shared locks of stored rows outside of packs, by mode and place. The keys ascend.
+    /// Returns the shared locks on existing rows outside of packs, grouped by mode, region and term. The keys ascend.
     pub(crate) fn shared(&self) -> Vec<(RowLockMode, Place, Vec<Bytes>)> {
         let mut groups = BTreeMap::new();
         for (key, row) in self.granted_rows().filter(|(key, _)| !self.is_anchor(key)) {
@@ -220,7 +222,8 @@ impl HeldRows {
         self.packs.contains_key(key)
     }
 
-    /// Asks for the anchor of a pack that begins with `first`. `owner` makes the key unique.
+    /// Creates the anchor key for a pack that begins with `first`, and records it as requested. `owner` makes the key
+    /// unique.
     pub(crate) fn ask_anchor(&mut self, first: &Bytes, owner: Timestamp) -> Bytes {
         let anchor = Bytes::from([first, &[0][..], &owner.0.to_be_bytes(), &self.asked.to_be_bytes()].concat());
         if let Some(&HeldRow { mode, store, .. }) = self.rows.get(first) {
@@ -229,7 +232,8 @@ impl HeldRows {
         anchor
     }
 
-    /// `anchor` stands for `keys` from now on. It is as old as the oldest of them, so going back releases none too early.
+    /// Replaces the locks of `keys` by `anchor`. The anchor takes the position of the oldest of them, so that a
+    /// rollback to a savepoint releases none too early.
     pub(crate) fn packed(&mut self, anchor: Bytes, keys: &[Bytes], place: Place) {
         let rows = || keys.iter().filter_map(|key| self.rows.get(key));
         let (oldest, seen) = (rows().map(|row| row.at).min(), rows().filter_map(|row| row.seen).max());
@@ -241,7 +245,7 @@ impl HeldRows {
         self.packs.insert(anchor, KeyRange::new(first.to_vec(), [last, &[0][..]].concat()));
     }
 
-    /// What proves at the end that a row has been locked all the time.
+    /// Returns the data needed to check at commit that a row's lock was held continuously.
     pub(crate) fn proof(&self, key: &Bytes) -> Proof {
         Proof {
             key: key.clone(),
@@ -250,7 +254,7 @@ impl HeldRows {
         }
     }
 
-    /// All but these (sorted) are somebody else's business from now on.
+    /// Forgets all rows except those of `proofs` (sorted), without releasing their locks.
     pub(crate) fn retain(&mut self, proofs: &[Proof]) {
         let stays = |key: &Bytes| proofs.binary_search_by(|proof| proof.key.cmp(key)).is_ok();
         self.rows.retain(|key, _| stays(key));
@@ -258,22 +262,22 @@ impl HeldRows {
         self.packs.retain(|key, _| stays(key));
     }
 
-    /// Stores that keep locks of it.
+    /// Returns the stores that hold the transaction's row locks.
     pub(crate) fn stores(&self) -> BTreeSet<StoreId> {
         self.rows.values().map(|row| row.store).collect()
     }
 
-    /// Whose leader was asked for a row.
+    /// Returns the store that a row's lock was last requested from.
     pub(crate) fn store_of(&self, key: &Bytes) -> Option<StoreId> {
         self.rows.get(key).map(|row| row.store)
     }
 
-    /// All that are locked, in key order.
+    /// Returns the locked rows, in key order.
     pub(crate) fn locked(&self) -> impl Iterator<Item = &Bytes> {
         self.granted_rows().map(|(key, _)| key)
     }
 
-    /// None was asked for.
+    /// Returns whether no row is locked or requested.
     pub(crate) fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }

@@ -1,11 +1,11 @@
-//! Which timestamps this client's transactions use: the oldest holds back the collection of old versions.
+//! Tracks the timestamps that this client's transactions use. The oldest holds back garbage collection.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
 use proto::Timestamp;
 
-/// Timestamps, and how many use each.
+/// The timestamps in use, with a reference count for each.
 #[derive(Default)]
 pub(crate) struct InUse(Mutex<BTreeMap<Timestamp, usize>>);
 
@@ -16,13 +16,13 @@ pub(crate) struct Use {
 }
 
 impl InUse {
-    /// From now on `ts` is used.
+    /// Marks `ts` as in use until the result is dropped.
     pub(crate) fn begin(self: &Arc<Self>, ts: Timestamp) -> Use {
         *self.0.lock().entry(ts).or_default() += 1;
         Use { all: self.clone(), ts }
     }
 
-    /// The oldest in use.
+    /// Returns the oldest timestamp in use.
     pub(crate) fn oldest(&self) -> Option<Timestamp> {
         self.0.lock().first_key_value().map(|(ts, _)| *ts)
     }

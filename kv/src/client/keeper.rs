@@ -17,7 +17,7 @@ use proto::{
 
 use super::{Client, txn};
 
-/// Transactions of one message at most.
+/// Maximum number of transactions in one keep-alive message.
 const MAX_OWNERS: usize = 10_000;
 
 /// The transactions that have row locks.
@@ -28,7 +28,7 @@ pub(crate) struct Keeper {
 }
 
 impl Client {
-    /// From now on the row locks of a transaction are kept alive.
+    /// Starts to send keep-alives for a transaction's row locks.
     pub(crate) fn keep_rows(&self, start_ts: Timestamp, txn: Weak<txn::Inner>) {
         let keeper = &self.inner.keeper;
         keeper.owners.lock().insert(start_ts, txn);
@@ -50,12 +50,12 @@ impl Client {
         self.inner.spawn.spawn(keep.boxed());
     }
 
-    /// The transaction has no row locks any more.
+    /// Stops the keep-alives for a transaction that no longer has row locks.
     pub(crate) fn stop_keeping(&self, start_ts: Timestamp) {
         self.inner.keeper.owners.lock().remove(&start_ts);
     }
 
-    /// Tells all stores concerned. `false`: there is nobody to speak for.
+    /// Sends keep-alives to all stores that hold row locks of this client. Returns `false` if no transaction is left.
     fn keep_all(&self) -> bool {
         let mut stores: BTreeMap<(StoreId, u64), Vec<u64>> = BTreeMap::new();
         {

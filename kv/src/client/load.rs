@@ -20,20 +20,21 @@ use super::{
     resolver::LockWait,
 };
 
-/// Requests under way at once: the leader builds one file while the replicas ingest another.
+/// Maximum number of concurrent requests: the leader builds one file while the replicas ingest another.
 const MAX_PARALLEL: usize = 2;
-/// Bytes of a request's run. The file of the run fits into a proposal, even without compression.
+/// Maximum bytes of the run in one request. Its file then fits into a proposal, even without compression.
 const REQUEST_BYTES: usize = 6 << 20;
 
 impl Client {
     /// Writes `run` at `ts`, the start of an open transaction of this client. Reads at `ts` or later see all rows once this has completed.
     /// Rows that were written stay when the load fails or is dropped.
     ///
-    /// `distinct`: [`Error::AlreadyExists`] for a key that has a value from another timestamp. Such loads of one range must not overlap in time.
+    /// With `distinct`, fails with [`Error::AlreadyExists`] if a key has a value from another timestamp. Such loads of
+    /// one range must not run concurrently.
     pub async fn load(&self, ts: Timestamp, mut run: Run, distinct: bool) -> Result<(), Error> {
         let mut requests = Vec::new();
         let bytes = run.bytes().len();
-        // Equal parts, so that no small rest is left.
+        // Split into equal parts, so that no small remainder is left.
         let part_bytes = bytes.div_ceil(bytes.div_ceil(REQUEST_BYTES).max(1));
         while run.first_key().is_some() {
             let limit = if run.bytes().len() <= REQUEST_BYTES { REQUEST_BYTES } else { part_bytes };
@@ -56,7 +57,8 @@ impl Client {
         })
     }
 
-    /// Has the leaders build the column blocks of `range` for a push-down, in a background task. Stores without spare memory build none.
+    /// Makes the leaders build the column blocks of `range` for a push-down, in a background task. Stores without spare
+    /// memory build none.
     pub fn build_blocks_in_background(
         &self,
         range: KeyRange,
@@ -71,7 +73,8 @@ impl Client {
         })
     }
 
-    /// Has the replica of `region` on `store` build the column blocks of `range`. The replica need not lead. A lock ends the work early.
+    /// Makes the replica of `region` on `store` build the column blocks of `range`. The replica need not be the leader.
+    /// Stops early at a lock.
     pub async fn build_blocks_on(
         &self,
         store: StoreId,
@@ -117,7 +120,7 @@ impl Client {
             let (here, rest) = run.split(|key, _| route.region.range.contains(key));
             let ingest = here.bytes().len() >= self.inner.config.ingest_bytes;
             let request = LoadRequest { run: here.bytes().clone(), ts: ts.0, distinct, ingest };
-            // A repeated request would build and replicate the file once more.
+            // Scale the timeout with the size: a retry would build and replicate the file again.
             let patience = backoff.patience() * (1 + (here.bytes().len() >> 21) as u32);
             let attempt = self.attempt(&route, Body::Load(request), patience, deadline).await;
             if here.bytes().len() >= MAX_REQUEST_BYTES {

@@ -1,4 +1,4 @@
-//! Places in a transaction's writes that are still wanted: to go back to, or because something reads at them.
+//! Marks: reference-counted points in a transaction's writes that a savepoint or a reader still needs.
 
 use std::{
     collections::BTreeMap,
@@ -10,15 +10,15 @@ use std::{
 
 use parking_lot::Mutex;
 
-/// The places that are held. Clones are the same.
+/// A set of held marks. Clones share the set.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Marks {
     held: Arc<Mutex<BTreeMap<u64, usize>>>,
-    /// Of the next write, less one.
+    /// The generation of the next write, minus one.
     generation: Arc<AtomicU64>,
 }
 
-/// One place; it is held until the last clone goes.
+/// A point in a transaction's writes. It is held until the last clone is dropped.
 #[derive(Clone, Debug)]
 pub(crate) struct Mark(Arc<Held>);
 
@@ -26,12 +26,12 @@ pub(crate) struct Mark(Arc<Held>);
 struct Held {
     generation: u64,
     all: [Option<Marks>; 2],
-    /// Of a statement: a bit for each later generation, set if the statement has made its writes.
+    /// For a statement's mark: one bit for each later generation, set if this statement made that generation's writes.
     written: Mutex<Vec<u64>>,
 }
 
 impl Marks {
-    /// Of the next write. The first is 1.
+    /// Returns the generation of the next write. The first is 1.
     pub(crate) fn next(&self) -> u64 {
         self.generation.load(Ordering::Relaxed) + 1
     }
@@ -41,12 +41,12 @@ impl Marks {
         self.generation.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Marks the place that the transaction is at: what it writes from now on is of a later generation.
+    /// Marks the current point. Later writes get a newer generation.
     pub(crate) fn hold(&self) -> Mark {
         self.hold_in(None)
     }
 
-    /// The same, in both sets; the generations are those of `main`.
+    /// Like `hold`, but holds the mark in both this set and `main`, which numbers the generations.
     pub(crate) fn hold_with(&self, main: &Marks) -> Mark {
         main.hold_in(Some(self.clone()))
     }
@@ -58,24 +58,24 @@ impl Marks {
         Mark(Arc::new(Held { generation, all, written: Mutex::default() }))
     }
 
-    /// Generations that are held, sorted.
+    /// Returns the held generations, sorted.
     pub(crate) fn held(&self) -> Vec<u64> {
         self.held.lock().keys().copied().collect()
     }
 
-    /// None is held.
+    /// Returns whether no mark is held.
     pub(crate) fn is_empty(&self) -> bool {
         self.held.lock().is_empty()
     }
 }
 
 impl Mark {
-    /// Of the last write before it.
+    /// Returns the generation of the last write before the mark.
     pub(crate) fn generation(&self) -> u64 {
         self.0.generation
     }
 
-    /// The statement that began here writes in a later generation.
+    /// Records that the statement which began at this mark writes in `generation`.
     pub(crate) fn note_write(&self, generation: u64) {
         let (bit, mut written) = (generation.saturating_sub(self.0.generation) as usize, self.0.written.lock());
         if written.len() <= bit / 64 {
@@ -84,7 +84,7 @@ impl Mark {
         written[bit / 64] |= 1 << (bit % 64);
     }
 
-    /// Whether [`Mark::note_write`] was told of this generation.
+    /// Returns whether [`Mark::note_write`] has recorded `generation`.
     pub(crate) fn has_written_in(&self, generation: u64) -> bool {
         let bit = generation.saturating_sub(self.0.generation) as usize;
         self.0.written.lock().get(bit / 64).is_some_and(|word| word >> (bit % 64) & 1 == 1)

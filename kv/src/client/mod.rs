@@ -1,15 +1,15 @@
-//! The client: transactions over regions it finds by itself.
+//! The transaction client. It finds the regions and leaders of keys by itself.
 //!
 //! ```text
 //!   Client ── begin ──► Txn ── get, scan ──► read.rs, scan.rs ─┐
 //!                        │ put, insert, …  (buffer.rs)          ├─► route.rs ──► Rpc ──► a store
 //!                        └─ commit ──► committer.rs (decides) ──┘      │
 //!                                       commit.rs (does)               └─ region_map.rs (where), PD asked last
-//!                  locks met on the way: resolver.rs          the past, from replicas that do not lead: near.rs
+//!                  blocking locks: resolver.rs                historical reads from followers: near.rs
 //! ```
 //!
-//! Every operation has a deadline and repeats what may be repeated until then: all requests of the kv service
-//! are idempotent, so an answer that was lost is asked for again.
+//! Every operation retries until its deadline. All requests of the kv service are idempotent, so a request whose
+//! response was lost is sent again.
 
 mod backoff;
 mod buffer;
@@ -81,39 +81,41 @@ pub use substitute::SubstituteSnapshot;
 pub use tickets::Tickets;
 pub use txn::{CommitBound, CommitOptions, DetachedRows, Floor, LockPlace, Savepoint, Twin, Txn};
 
-/// How long after its beginning a commit's outcome is looked for at most, whatever happened to the process meanwhile; what
-/// comes later is reported as unknown. So long the record of a commit has to stay at the primary. Above the default
-/// `operation_timeout` and the grace behind it together.
+/// The maximum time from the start of a commit in which its outcome is queried, even if the process was paused. Later
+/// the outcome is reported as unknown. The primary's commit record must be retained for this long. Exceeds the sum of
+/// the default `operation_timeout` and `outcome_grace`.
 pub const COMMIT_MEMORY: Duration = Duration::from_secs(22);
 
-/// How a client behaves; the defaults suit a gateway.
+/// The client's settings. The defaults suit a gateway.
 #[derive(Clone, Debug)]
 pub struct ClientConfig {
     /// Seeds the jitter of pauses between attempts.
     pub seed: u64,
-    /// How long a read, a scan's page or a commit is tried. Longer than an election and a lock's TTL together,
-    /// so that the loss of one node is not seen.
+    /// How long a read, a page of a scan or a commit is retried. Longer than an election plus a lock's TTL, so that the
+    /// loss of one node causes no error.
     pub operation_timeout: Duration,
-    /// How long the outcome of a commit is asked for after its deadline, before it is reported as unknown.
+    /// How long after its deadline a commit's outcome is still queried, before it is reported as unknown.
     pub outcome_grace: Duration,
     /// How long locks of a transaction live without a heartbeat. With the election timeout it bounds how long a
     /// dead coordinator blocks others. Those of a large transaction live up to five times as long.
     pub lock_ttl: Duration,
-    /// Memory for the writes of one transaction, in bytes; what is more is left with the stores, as locks, when the transaction
-    /// makes room.
+    /// Memory for the writes of one transaction, in bytes. Above it, `Txn::make_room` spills the writes to the stores
+    /// as locks.
     pub spill_bytes: usize,
-    /// From so many written keys on, a transaction that makes room spills them in the background and goes on.
+    /// The number of buffered keys at which `Txn::make_room` starts a spill in the background and returns.
     pub flush_keys: usize,
-    /// Rows that one transaction has locked in the leaders' memory; more are written as locks.
+    /// Maximum number of in-memory row locks of one transaction. Above it, row locks are spilled as stored locks.
     pub spill_rows: usize,
-    /// From so many bytes on the replicas ingest a load as a file. Smaller files would only make work for compactions.
+    /// The size in bytes from which the replicas ingest a load as a file. Smaller files would only make work for
+    /// compactions.
     pub ingest_bytes: usize,
-    /// A bug, for tests of the tests.
+    /// A deliberately planted bug, to check that the tests find it.
     pub plant: Plant,
 }
 
 impl ClientConfig {
-    /// The TTL for a transaction with so many keys. A large one delays its own heartbeats, and has more to lose.
+    /// Returns the lock TTL for a transaction with `keys` keys. A large transaction delays its own heartbeats, and
+    /// loses more work if it expires.
     fn lock_ttl_for(&self, keys: usize) -> Duration {
         const KEYS_FOR_A_TTL: usize = 500;
         self.lock_ttl * (keys / KEYS_FOR_A_TTL).clamp(1, 5) as u32
@@ -128,7 +130,7 @@ impl Default for ClientConfig {
             outcome_grace: Duration::from_secs(5),
             lock_ttl: Duration::from_millis(2000),
             spill_bytes: 32 << 20,
-            // The locks of two such parts stay below `spill_rows`.
+            // The row locks of two flushes, one in flight and one filling, stay below `spill_rows`.
             flush_keys: 48_000,
             spill_rows: 100_000,
             ingest_bytes: 256 << 10,
@@ -137,7 +139,7 @@ impl Default for ClientConfig {
     }
 }
 
-/// How many reads of newest versions each store had seen.
+/// Each store's count of reads without a timestamp (see `newest.rs`).
 type KnownReads = BTreeMap<StoreId, wire::NewestReads>;
 
 /// Runs transactions. Cheap to clone; clones share the region map.
@@ -158,9 +160,9 @@ struct Inner {
     keeper: Keeper,
     in_use: Arc<InUse>,
     conflicts: Arc<ConflictTracker>,
-    /// The newest timestamp, and when it was asked for.
+    /// The newest timestamp from PD, and when it was requested.
     recent: Mutex<(Timestamp, Instant)>,
-    /// What stores have told last.
+    /// The counts of reads without a timestamp that the stores reported last.
     newest_reads: Mutex<Arc<KnownReads>>,
     /// PD's last list of stores, and when it was asked for.
     stores: Mutex<Option<(Vec<StoreId>, Instant)>>,
@@ -169,10 +171,10 @@ struct Inner {
     config: ClientConfig,
 }
 
-/// A part of an asked range, the region that holds it and who leads that, for scans, EXPLAIN and views.
+/// A part of a requested range, with its region and leader. For scans, EXPLAIN and views.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RegionRoute {
-    /// Of the asked range, not empty. The parts of an answer adjoin, whatever is merged and split meanwhile.
+    /// A non-empty part of the requested range. The parts of one result are contiguous, even during merges and splits.
     pub part: KeyRange,
     /// Range, epoch and peers.
     pub region: Arc<proto::Region>,
@@ -186,7 +188,7 @@ impl Client {
         Self::with_config(rpc, pd, clock, spawn, ClientConfig::default())
     }
 
-    /// A client that behaves as `config` says. `rpc` fills in the cluster id of the header.
+    /// Creates a client with the given settings. `rpc` fills in the cluster id of the request header.
     pub fn with_config(
         rpc: Arc<dyn Rpc>,
         pd: Arc<dyn Pd>,
@@ -225,22 +227,22 @@ impl Client {
         self.inner.config.plant.has(bug)
     }
 
-    /// A transaction whose snapshot is now.
+    /// Begins a transaction with a current snapshot.
     pub async fn begin(&self) -> Result<Txn, Error> {
         let known = self.known_reads();
         Ok(Txn::new(self.clone(), self.timestamp().await?, known))
     }
 
-    /// A transaction that costs no request to PD, if a spare timestamp is at hand ([`Pd::spare_timestamp`]). It is as if it had begun
-    /// some milliseconds ago, and the handle is one of [`Txn::at_fresh_snapshot`].
+    /// Begins a transaction without a request to PD, if a spare timestamp is available ([`Pd::spare_timestamp`]). Its
+    /// start timestamp is a few milliseconds old, and the handle reads as one from [`Txn::at_fresh_snapshot`].
     pub fn begin_with_spare_timestamp(&self) -> Option<Txn> {
         let start_ts = self.inner.pd.spare_timestamp()?;
         Some(Txn::new(self.clone(), start_ts, Arc::default()).at_fresh_snapshot())
     }
 
-    /// A transaction whose snapshot is now. All such transactions that commit are as if each had happened at one instant between its
-    /// beginning and its end; otherwise a read or the commit fails with [`Error::ReadConflict`].
-    /// The client must be that of a store: see [`crate::Service::serve_client`].
+    /// Begins a serializable transaction with a current snapshot. Each one that commits appears to happen at one
+    /// instant between its start and its end; otherwise a read or the commit fails with [`Error::ReadConflict`]. The
+    /// client must be registered with a store: see [`crate::Service::serve_client`].
     pub async fn begin_serializable(&self) -> Result<Txn, Error> {
         loop {
             let txn = self.begin().await?;
@@ -251,7 +253,7 @@ impl Client {
         }
     }
 
-    /// A transaction that begins now and has another transaction's snapshot. The caller must lock each row that it writes.
+    /// Begins a transaction that reads at another transaction's snapshot. The caller must lock each row that it writes.
     pub async fn begin_with_snapshot(&self, ts: Timestamp) -> Result<Txn, Error> {
         Ok(self.begin().await?.with_snapshot(ts))
     }
@@ -261,14 +263,15 @@ impl Client {
         Txn::reading(self.clone(), ts, Source::Leader)
     }
 
-    /// The newest committed value of a key, without asking PD for a timestamp: what an autocommit read of one key needs. It has its
-    /// place in the order of transactions, behind all that had ended. Several of these are no snapshot.
+    /// Returns the newest committed value of a key without asking PD for a timestamp, for an autocommit read of one
+    /// key. The read is ordered after all transactions that had ended before it. Several calls do not form a snapshot.
     pub async fn get_latest(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
         self.read_latest(key).await
     }
 
-    /// The regions that `range` touches, in key order, each with its part of `range`. Their own ranges may overlap: after a merge
-    /// the map may know the smaller region of before for one key, and PD the merged one for the next.
+    /// Returns the regions that overlap `range`, in key order, each with its part of `range`. The regions' own ranges
+    /// may overlap: after a merge, the cache may have the old region for one key while PD returns the merged one for
+    /// the next.
     pub async fn regions(&self, range: &KeyRange) -> Result<Vec<RegionRoute>, Error> {
         let deadline = self.deadline();
         let mut found = Vec::new();
@@ -298,12 +301,13 @@ impl Client {
         &self.inner.jobs
     }
 
-    /// To be taken before the timestamp that a commit may go by.
+    /// Returns the stores' last reported counts of reads without a timestamp. Call it before taking the timestamp that
+    /// a commit uses as its lower bound.
     pub(crate) fn known_reads(&self) -> Arc<KnownReads> {
         self.inner.newest_reads.lock().clone()
     }
 
-    /// A timestamp after every one handed out before the call.
+    /// Returns a timestamp above every one that PD issued before the call.
     pub async fn timestamp(&self) -> Result<Timestamp, Error> {
         let asked = self.inner.clock.now();
         let ts = self.inner.pd.timestamp().await?;
@@ -333,7 +337,7 @@ mod tests {
     #[tokio::test]
     async fn the_parts_of_a_range_adjoin_though_the_map_is_older_than_a_merge() {
         let client = Local::start(&[Bytes::from("d"), Bytes::from("m")], None).client;
-        // What is region 2 now had a smaller one at its start.
+        // Put a stale region into the map, as if it had since been merged into the start of region 2.
         let before = Region {
             id: RegionId(9),
             range: KeyRange::new("", "b"),

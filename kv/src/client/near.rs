@@ -1,13 +1,13 @@
-//! Reading the past from the nearest replica: this node's own, when it has one that is far enough, otherwise the leader's.
+//! Follower reads: a historical read goes to this node's own replica if that has caught up, otherwise to the leader.
 //!
 //! ```text
-//!   own store ── all that is visible at the timestamp is there? ──► answer
+//!   own store ── has all versions visible at the timestamp? ──► answer
 //!       │ not yet, a lock, a merge, no replica …
 //!       ▼
-//!   leader ──► answer        does it not answer, then whoever is asked next answers if it can
+//!   leader ──► answer        if the leader is silent, the next replica tried answers if it can
 //! ```
 //!
-//! The region map learns nothing from the own store's refusal: that says nothing about who leads.
+//! A refusal by the own store does not update the region map, because it says nothing about the leader.
 
 use std::time::Duration;
 
@@ -16,23 +16,24 @@ use proto::{Timestamp, wire::kv_request::Body};
 use super::{Client, Route, Txn, route::Deadline};
 use crate::{Error, Reply};
 
-/// Where a transaction reads.
+/// The replicas that a transaction reads from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Source {
-    /// From leaders: all there is, up to now.
+    /// Leaders, which can serve any timestamp.
     #[default]
     Leader,
-    /// From any replica that has all there can be at the timestamp.
+    /// Any replica that has all commits up to the read's timestamp.
     Nearest,
 }
 
 impl Client {
-    /// A read-only transaction at a timestamp that PD has issued before, read from the nearest replicas that are that far.
+    /// Begins a read-only transaction at a timestamp that PD has issued earlier. It reads from the nearest replicas
+    /// that have caught up to it.
     pub fn begin_near(&self, ts: Timestamp) -> Txn {
         Txn::reading(self.clone(), ts, Source::Nearest)
     }
 
-    /// A timestamp of PD's that is not older than `age`, by this node's clock: usually without asking for one.
+    /// Returns a timestamp from PD that is at most `age` old by this node's clock. Usually needs no request.
     pub async fn recent_timestamp(&self, age: Duration) -> Result<Timestamp, Error> {
         let (ts, asked) = *self.inner.recent.lock();
         if ts != Timestamp::ZERO && self.inner.clock.now().since(asked) < age {
@@ -41,7 +42,8 @@ impl Client {
         self.timestamp().await
     }
 
-    /// The answer of this node's own replica of a region that is led elsewhere, if it has one.
+    /// Sends a read to this node's own replica of a region whose leader is elsewhere. Returns `None` if there is no
+    /// such replica, or it refuses.
     pub(super) async fn ask_own(&self, route: &Route, body: Body, deadline: Deadline) -> Option<Reply> {
         let own = self.inner.rpc.local_store().filter(|own| *own != route.store)?;
         route.region.peer_on(own)?;

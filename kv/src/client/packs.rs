@@ -1,5 +1,5 @@
-//! Has the stores pack a transaction's shared row locks when they are too many for this memory. The transaction then keeps one lock for
-//! each pack, its anchor.
+//! Packs a transaction's shared row locks at the stores when the client has too many in memory. The client then tracks
+//! only one lock for each pack, its anchor.
 
 use bytes::Bytes;
 use proto::{
@@ -10,7 +10,7 @@ use proto::{
 use super::{Client, Txn, held::Proof, near::Source, read::wrong_answer, route::Deadline};
 use crate::{Error, Reply};
 
-/// Bytes of the keys of one pack at most: they go into one message.
+/// Maximum bytes of the keys of one pack, which are sent in one message.
 const PACK_BYTES: usize = 1 << 20;
 
 fn is_held(reply: Reply) -> Result<bool, Error> {
@@ -21,7 +21,7 @@ fn is_held(reply: Reply) -> Result<bool, Error> {
 }
 
 impl Txn {
-    /// Packs the shared locks, as far as the stores still have them and have room.
+    /// Packs the shared locks, as far as the stores still hold them and have memory for the packs.
     pub(super) async fn pack_shared_locks(&self) -> Result<(), Error> {
         let (client, groups) = (self.client(), self.state()?.locks.shared());
         for (mode, place, keys) in groups {
@@ -52,7 +52,8 @@ impl Txn {
 }
 
 impl Client {
-    /// [`Error::Conflict`] if another store has led a part of an anchor's pack, which a split may have given to another region.
+    /// Checks that the pack of `anchor` is still held, in every region that a split may have given a part of it. Fails
+    /// with [`Error::Conflict`] if another store has led such a part.
     pub(super) async fn check_pack(
         &self,
         start_ts: Timestamp,

@@ -11,22 +11,22 @@ use crate::{Error, Reply, error::Refusal};
 
 use super::{Client, backoff::Backoff, near::Source, resolver::LockWait, route::Deadline};
 
-/// Keys of one request at most: it bounds what a store holds at once for a caller.
+/// Maximum number of keys in one request. Bounds the memory that a store uses for one caller.
 const MAX_KEYS: usize = 1024;
 
-/// How keys are read.
+/// The parameters of a read.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct At {
     /// The snapshot.
     pub(crate) ts: Timestamp,
     /// Which replicas may answer.
     pub(crate) from: Source,
-    /// Of a transaction that has spilled: what it reads of its own.
+    /// For a transaction that has spilled: which of its own spilled writes the read sees.
     pub(crate) own: Option<OwnWrites>,
 }
 
 impl Client {
-    /// The newest committed value; when a lock is in the way, the value at a fresh timestamp.
+    /// Returns the newest committed value of `key`. If a lock blocks the read, reads at a fresh timestamp instead.
     pub(crate) async fn read_latest(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
         let deadline = self.deadline();
         let key = Bytes::copy_from_slice(key);
@@ -42,13 +42,13 @@ impl Client {
         }
     }
 
-    /// The value visible to a read.
+    /// Returns the value of `key` that is visible at `at`.
     pub(crate) async fn read_at(&self, key: Bytes, at: At) -> Result<Option<Bytes>, Error> {
         let pairs = self.read_region(vec![key], at, self.deadline()).await?;
         Ok(pairs.into_iter().next().map(|p| p.value))
     }
 
-    /// The values of sorted, distinct keys that are visible to a read; those that exist, in order.
+    /// Reads sorted, distinct keys, and returns those that exist, in order.
     pub(crate) async fn read_many(&self, keys: Vec<Bytes>, at: At) -> Result<Vec<KeyValue>, Error> {
         let deadline = self.deadline();
         let is_in_one_region = |first: &Bytes, last: &Bytes| {
@@ -63,7 +63,7 @@ impl Client {
         Ok(parts.into_iter().flatten().collect())
     }
 
-    /// Keys that were in one region a moment ago. Should borders have moved, they are cut up again.
+    /// Reads keys that are expected to be in one region. If its boundaries have changed, they take several requests.
     async fn read_region(
         &self,
         keys: Vec<Bytes>,
@@ -119,12 +119,12 @@ fn answer(reply: Reply) -> Result<Result<Vec<KeyValue>, Refusal>, Error> {
     }
 }
 
-/// The callee answered another question.
+/// Returns the error for a response whose type does not match the request.
 pub(crate) fn wrong_answer(what: &str) -> Error {
     Error::Corrupt(format!("the answer to a {what} request is of another kind"))
 }
 
-/// A refusal that this request does not have.
+/// Converts a refusal that the caller has no special handling for into an error.
 pub(crate) fn unexpected(refusal: Refusal) -> Error {
     match refusal {
         Refusal::Error(error) => error,

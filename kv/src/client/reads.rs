@@ -1,28 +1,28 @@
-//! What a serializable transaction has read: keys and ranges, whether anything was there or not. PURE.
+//! The read set of a serializable transaction: the keys and ranges it has read, whether or not they had values. PURE.
 //!
-//! Kept as few spans that lie apart. Neighbours that touch become one. Too many of them become fewer: neighbours in one index
-//! of one table are joined with what lies between, which can only make a conflict out of what was none.
+//! The set is stored as disjoint spans, and adjacent spans are merged. If there are too many, neighbours within one
+//! index are joined together with the gap between them. That can cause false conflicts, but never hides one.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use proto::{KeyRange, keyspace};
 
-/// Spans of one transaction at most: all of them travel with its commit.
+/// Maximum number of spans of one transaction. All of them are sent with its commit.
 const MAX_SPANS: usize = 1000;
-/// And bytes of their borders.
+/// Maximum total bytes of the spans' start and end keys.
 const MAX_BYTES: usize = 256 << 10;
 
-/// Spans of keys, apart from each other.
+/// A set of disjoint key spans.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReadSpans {
-    /// Start to end; an empty end is no end.
+    /// Maps each span's start to its end. An empty end means unbounded.
     spans: BTreeMap<Bytes, Bytes>,
     bytes: usize,
 }
 
 impl ReadSpans {
-    /// One key was looked up.
+    /// Records a read of one key.
     pub(crate) fn add_key(&mut self, key: &[u8]) {
         self.add(&span_of(key));
     }
@@ -37,7 +37,7 @@ impl ReadSpans {
         self.spans.iter().map(|(start, end)| (&start[..], &end[..]))
     }
 
-    /// A compact copy, which keeps no page of rows alive.
+    /// Returns a compact copy, which does not keep the buffers of row pages alive.
     pub(crate) fn to_list(&self) -> SpanList {
         let (mut borders, mut offsets) = (Vec::with_capacity(self.bytes), Vec::with_capacity(self.spans.len()));
         for (start, end) in self.iter() {
@@ -49,13 +49,13 @@ impl ReadSpans {
         SpanList { borders, offsets }
     }
 
-    /// A range was scanned.
+    /// Records a scan of `range`.
     pub(crate) fn add(&mut self, range: &KeyRange) {
         if range.is_empty() {
             return;
         }
         let (mut start, mut end) = (range.start.clone(), range.end.clone());
-        // The one before it may reach into it.
+        // The preceding span may overlap or adjoin the range.
         if let Some((before, its_end)) = self.spans.range::<Bytes, _>(..=&start).next_back() {
             if its_end.is_empty() || (!end.is_empty() && *its_end >= end) {
                 return;
@@ -64,7 +64,7 @@ impl ReadSpans {
                 start = before.clone();
             }
         }
-        // Those that begin in it, or where it ends.
+        // Absorb the spans that start inside the range or at its end.
         while let Some((next, its_end)) = self.spans.range::<Bytes, _>(&start..).next() {
             if !end.is_empty() && *next > end {
                 break;
@@ -81,8 +81,8 @@ impl ReadSpans {
         }
     }
 
-    /// The transaction writes this key: the prewrite sees that it has not changed. What was looked up and then written needs no
-    /// other look.
+    /// Removes a key that the transaction writes, because the prewrite already checks it for changes. A key in the
+    /// middle of a span stays.
     pub(crate) fn forget(&mut self, key: &Bytes) {
         let Some((start, end)) = self.spans.range::<Bytes, _>(..=key).next_back() else { return };
         let (start, end, next) = (start.clone(), end.clone(), successor(key));
@@ -97,12 +97,12 @@ impl ReadSpans {
         }
     }
 
-    /// Whether a span has this key.
+    /// Returns whether a span contains `key`.
     pub(crate) fn contains(&self, key: &Bytes) -> bool {
         self.spans.range::<Bytes, _>(..=key).next_back().is_some_and(|(_, end)| end.is_empty() || key < end)
     }
 
-    /// All of them, in order.
+    /// Removes and returns all spans, in order.
     pub(crate) fn take(&mut self) -> Vec<KeyRange> {
         let ReadSpans { spans, .. } = std::mem::take(self);
         spans.into_iter().map(|(start, end)| KeyRange { start, end }).collect()
@@ -119,7 +119,7 @@ impl ReadSpans {
         }
     }
 
-    /// Makes half as many of them, or one for each index if that is more.
+    /// Halves the number of spans by joining pairs of neighbours in the same index.
     fn join(&mut self) {
         let spans = self.take();
         let index = |key: &Bytes| keyspace::split_prefix(key).map(|(space, table, index, _)| (space, table, index));
@@ -142,10 +142,10 @@ impl ReadSpans {
     }
 }
 
-/// Sorted spans that lie apart and do not change any more.
+/// An immutable list of sorted, disjoint spans.
 pub(crate) struct SpanList {
     borders: Vec<u8>,
-    /// In `borders`: where a span's start begins, where its end begins, and where that ends.
+    /// For each span, three offsets into `borders`: its start key, its end key, and the end of that key.
     offsets: Vec<[usize; 3]>,
 }
 
@@ -159,24 +159,24 @@ impl SpanList {
         self.offsets.iter().map(|offsets| self.span(offsets))
     }
 
-    /// Whether it has no span.
+    /// Returns whether the list has no spans.
     pub(crate) fn is_empty(&self) -> bool {
         self.offsets.is_empty()
     }
 
-    /// Its memory as an entry of a map, in bytes.
+    /// Returns the list's memory as an entry of a map, in bytes.
     pub(crate) fn weight(&self) -> usize {
         3 * size_of::<Self>() + self.borders.len() + size_of_val(&self.offsets[..])
     }
 
-    /// Whether a key from `start` up to `end` lies in a span. An empty `end` is no end.
+    /// Returns whether a span overlaps the range from `start` to `end`. An empty `end` means unbounded.
     pub(crate) fn overlaps(&self, start: &[u8], end: &[u8]) -> bool {
         let before_end = self.offsets.partition_point(|offsets| end.is_empty() || self.span(offsets).0 < end);
         let last = self.offsets[..before_end].last().map(|offsets| self.span(offsets));
         last.is_some_and(|(_, its_end)| its_end.is_empty() || start < its_end)
     }
 
-    /// The same for several spans.
+    /// Returns whether a span of the list overlaps any of `spans`.
     pub(crate) fn overlaps_any<'s>(&self, mut spans: impl Iterator<Item = (&'s [u8], &'s [u8])>) -> bool {
         spans.any(|(start, end)| self.overlaps(start, end))
     }

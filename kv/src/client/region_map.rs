@@ -1,7 +1,7 @@
-//! Which region holds a key and who leads it, as far as this node knows. PURE.
+//! The region cache: this node's knowledge of each key's region and leader. PURE.
 //!
-//! The map is a cache that is never trusted: every request carries the epoch it was routed by, and a wrong one
-//! comes back with what is true now. PD is asked only for keys no entry covers.
+//! The cache may be stale. Every request carries the epoch it was routed by, and a store answers a stale epoch with the
+//! current regions. PD is asked only for keys that no entry covers.
 //!
 //! ```text
 //!   borders      a          g                 p
@@ -32,36 +32,37 @@ pub struct Route {
 /// What to do after a region error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// The map has learnt; route again now.
+    /// The map was updated; route the request again at once.
     Retry,
     /// Route again after a pause of at least this many milliseconds (0: the usual back-off).
     Pause(u64),
-    /// The caller's time is up.
+    /// The request's deadline has passed.
     Deadline,
-    /// It may have been carried out.
+    /// The request may have been executed.
     Unknown,
     /// The store refuses writes for lack of disk.
     DiskFull,
-    /// Repeating can't help.
+    /// Retrying can't help.
     Fatal,
 }
 
 struct Entry {
     region: Arc<Region>,
     leader: Option<StoreId>,
-    /// The term in which `leader` was learnt; older news is ignored.
+    /// The term in which `leader` was learnt. Hints from older terms are ignored.
     term: Term,
     /// Which voter to guess next while no leader is known.
     guess: usize,
-    /// Answers in a row that brought no leader. Past a full round the entry is dropped and PD asked.
+    /// Consecutive attempts that found no leader. After `ROUNDS_BEFORE_LOOKUP` rounds over the peers, the entry is
+    /// dropped and PD is asked.
     misses: usize,
-    /// A store that did not answer: neither guessed nor followed for a while, since asking it costs a time-out.
+    /// A store that did not answer. It is avoided for a while, even if hints name it, since asking it costs a timeout.
     silent: Option<Silent>,
 }
 
 struct Silent {
     store: StoreId,
-    /// Hints to it that are still declined.
+    /// How many more leader hints that name this store are ignored.
     declines: usize,
 }
 
@@ -82,14 +83,14 @@ impl Entry {
     }
 }
 
-/// How often a hint to a store that did not answer is declined. With the pauses in between that is about a third of
-/// a second: enough for a lost message to be harmless, and for a stopped leader to be asked at most twice before
-/// its successor is elected.
+/// How many leader hints that name a silent store are ignored. With the pauses between attempts, that is about a third
+/// of a second: short enough that a lost message is harmless, and long enough that a stopped leader is asked at most
+/// twice before its successor is elected.
 const DECLINES: usize = 8;
 /// Rounds over all voters without finding a leader before PD is asked again.
 const ROUNDS_BEFORE_LOOKUP: usize = 2;
 
-/// The cached picture.
+/// The cache of regions and their leaders.
 #[derive(Default)]
 pub struct RegionMap {
     by_start: BTreeMap<Bytes, Entry>,
@@ -115,8 +116,8 @@ impl RegionMap {
         if holds { entry.route() } else { None }
     }
 
-    /// News of a region. Entries it overlaps go, unless one of them has a newer epoch. `leader`, when known, was
-    /// so in `term`.
+    /// Inserts a region and removes the entries that it overlaps, unless one of them has a newer epoch. `leader`, if
+    /// known, is the leader in `term`.
     pub fn learn(&mut self, region: Region, leader: Option<StoreId>, term: Term) {
         let overlapping: Vec<Bytes> = self
             .by_start
@@ -146,7 +147,7 @@ impl RegionMap {
         self.by_start.insert(entry.region.range.start.clone(), entry);
     }
 
-    /// An answer came: whoever gave it leads.
+    /// Records a successful response: the store of `route` is the leader.
     pub fn on_answer(&mut self, route: &Route) {
         if let Some(entry) = self.entry_of(route) {
             entry.leader = Some(route.store);
@@ -157,7 +158,7 @@ impl RegionMap {
         }
     }
 
-    /// The store did not answer: guess another peer.
+    /// Records that the store of `route` did not answer, so that another peer is tried next.
     pub fn on_silence(&mut self, route: &Route) {
         if let Some(entry) = self.entry_of(route) {
             entry.silent = Some(Silent { store: route.store, declines: DECLINES });
@@ -165,7 +166,7 @@ impl RegionMap {
         self.miss(route);
     }
 
-    /// A region error came: learn from it.
+    /// Updates the map from a region error, and returns how to retry.
     pub fn on_error(&mut self, route: &Route, error: &RegionError) -> Verdict {
         match &error.kind {
             Some(Kind::NotLeader(not)) => {
@@ -181,7 +182,8 @@ impl RegionMap {
                     let leader = region.peer_on(route.store).map(|p| p.store);
                     self.learn(region, leader, Term(0));
                 }
-                // Only with something else to try: PD may know the old picture still, and would give the same route again.
+                // Retry at once only if the route has changed. Otherwise PD may still have the old region, and return
+                // the same route again.
                 let now = self.locate(&route.region.range.start);
                 let is_news = |r: &Route| (r.region.id, r.region.epoch) != (route.region.id, route.region.epoch);
                 if now.as_ref().is_some_and(is_news) { Verdict::Retry } else { Verdict::Pause(0) }
@@ -203,7 +205,7 @@ impl RegionMap {
         }
     }
 
-    /// Everything known, in key order: region, leader, term.
+    /// Returns each cached region with its leader and term, in key order.
     pub fn iter(&self) -> impl Iterator<Item = (&Arc<Region>, Option<StoreId>, Term)> {
         self.by_start.values().map(|e| (&e.region, e.leader, e.term))
     }
@@ -215,7 +217,7 @@ impl RegionMap {
     fn set_leader(&mut self, route: &Route, leader: StoreId, term: Term) -> Verdict {
         let asked = route.store;
         let Some(entry) = self.entry_of(route) else { return Verdict::Retry };
-        // A follower that lags may name a leader of the past: the same hint twice, or an older term, is no news.
+        // A lagging follower may name a former leader, so ignore hints from older terms.
         if term < entry.term || leader == asked || entry.region.peer_on(leader).is_none() {
             self.miss(route);
             return Verdict::Pause(0);

@@ -11,9 +11,10 @@ use proto::{KeyRange, Timestamp};
 use super::{row_locks::LockedRow, txn::Txn};
 use crate::Error;
 
-/// Bytes of one transaction's reinserted keys, with their deleted values, at most. They stay in memory when its writes are spilled.
+/// Maximum bytes of one transaction's reinserted keys and their deleted values. They stay in memory when its writes are
+/// spilled.
 const MAX_REINSERTED_BYTES: usize = 32 << 20;
-/// What such a key costs besides its bytes, roughly.
+/// Approximate memory overhead of a reinserted key, in addition to its bytes.
 const KEY_OVERHEAD: usize = 128;
 
 /// The keys that a transaction inserts after others have deleted them since its snapshot.
@@ -47,9 +48,9 @@ pub struct ReinsertedKey {
 }
 
 impl Txn {
-    /// Prepares the insertion of `keys`, which were locked as `rows`, in a transaction with one snapshot. Asks the stores only about keys
-    /// that were deleted since the snapshot. [`Error::Conflict`] for such a key that a serializable transaction has read, and beyond
-    /// 32 MiB of such keys and their rows.
+    /// Prepares the insertion of `keys`, which were locked as `rows`, in a transaction with one snapshot. Reads the old
+    /// values of the keys that were deleted since the snapshot. Fails with [`Error::Conflict`] if a serializable
+    /// transaction has read such a key, or if such keys and their rows exceed 32 MiB.
     pub async fn prepare_insert(&self, keys: &[Bytes], rows: &[LockedRow]) -> Result<(), Error> {
         let (snapshot, mut deleted) = (self.first_snapshot(), BTreeMap::new());
         for (key, row) in keys.iter().zip(rows) {
@@ -80,17 +81,18 @@ impl Txn {
         Ok(())
     }
 
-    /// Whether it has inserted a key that was deleted since its snapshot.
+    /// Returns whether the transaction has inserted a key that another one deleted after its snapshot.
     pub fn has_reinserted(&self) -> bool {
         !self.inner.state.lock().reinserted.keys.is_empty()
     }
 
-    /// Those keys of `range` that have a value in the snapshot, ascending.
+    /// Returns the reinserted keys in `range` that have a value in the snapshot, in ascending order.
     pub async fn reinserted_in(&self, range: &KeyRange) -> Result<Vec<ReinsertedKey>, Error> {
         let (keys, mut found) = (Vec::from_iter(self.state()?.reinserted.visible_in(range)), Vec::new());
         for (key, deleted_at, deleted) in keys {
             let own = match self.own(&key) {
-                // At the time of the deletion only a spilled write gives the key a value.
+                // Read at the deletion's timestamp, where only a spilled write of this transaction can give the key a
+                // value.
                 None if self.has_spilled() => self.asking().read_at(key.clone(), self.at(deleted_at)).await?,
                 own => own.flatten(),
             };

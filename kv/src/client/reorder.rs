@@ -1,9 +1,9 @@
 //! Commits a serializable transaction whose reads are out of date, by giving it an earlier place in the serial order.
 //!
-//! Every serializable transaction has a *position*: a reader that of its snapshot, a writer that of its commit timestamp, at which its
-//! reads were validated. If validation finds changes, the writer may take the position just before the first of them. This is the
-//! time-warp commit of Diegues and Romano (PPoPP 2014), except that the versions keep their real timestamp: so other isolation levels,
-//! caches and followers notice nothing.
+//! Every serializable transaction has a *position* in the serial order. For a reader it is its snapshot. For a writer
+//! it is its commit timestamp, at which its reads were validated. If validation finds changes, the writer may take the
+//! position just before the first of them. This is the time-warp commit of Diegues and Romano (PPoPP 2014), except that
+//! the versions keep their real timestamp, so other isolation levels, caches and followers are unaffected.
 //!
 //! ```text
 //!   snapshot ────────── first change ─────────────── commit_ts
@@ -13,24 +13,29 @@
 //!
 //! The order of positions is serial if every dependency points forward. For a reordered transaction T:
 //!
-//! 1. **What T has read** is unchanged up to its position. What its constraints have read at later snapshots, and the keys that it
-//!    writes, are validated from its position up to its commit. So all that T has seen or overwritten comes before it.
-//! 2. **Who sees or overwrites T** has a snapshot or a position at or above T's commit timestamp.
-//! 3. **Who misses T's writes** must come before T. Before T commits, it sends every node a *notice* with its writes. The node's
-//!    [`ConflictTracker`](super::conflicts::ConflictTracker) refuses if a transaction has read them whose position is at or above the
-//!    first change, or is not known yet. Otherwise it keeps the notice. A later read of those keys from a snapshot between the first
-//!    change and the commit fails. An older snapshot may read them, but its transaction can no longer write: it is validated above
-//!    T's commit timestamp, and is not reordered.
-//! 4. **Whom T has missed** commits at or above the first change. By 3, that transaction is not reordered before T's commit timestamp.
+//! 1. **T's reads** are unchanged up to its position. The reads of its constraint checks at later snapshots, and the
+//!    keys that it writes, are validated from its position up to its commit. So everything that T has read or
+//!    overwritten precedes it.
+//! 2. **A transaction that sees or overwrites T's writes** has a snapshot or position at or above T's commit timestamp.
+//! 3. **A transaction that misses T's writes** must precede T. Before T commits, it sends every node a *notice* with
+//!    its writes. The node's [`ConflictTracker`](super::conflicts::ConflictTracker) refuses the notice if they were
+//!    read by a transaction whose position is unknown, or at or above the first change. Otherwise it stores the notice.
+//!    A later read of those keys from a snapshot between the first change and the commit fails. An older snapshot may
+//!    read them, but its transaction can no longer write: it is validated above T's commit timestamp, and is not
+//!    reordered.
+//! 4. **A transaction whose writes T has missed** commits at or above the first change. By rule 3, it is not reordered
+//!    before T's commit timestamp.
 //!
-//! What 3 refuses is PostgreSQL's dangerous structure: two rw-antidependencies in a row, whose last transaction commits first (Ports
-//! and Grittner, VLDB 2012). A position lies between its transaction's beginning and end, so the order also follows real time.
+//! Rule 3 refuses PostgreSQL's dangerous structure: two consecutive rw-antidependencies whose last transaction commits
+//! first (Ports and Grittner, VLDB 2012). A position lies between its transaction's start and end, so the order also
+//! follows real time.
 //!
 //! Rows that are read under locks are recorded before the locks are released. A release, like any later read, keeps T from committing
 //! at the timestamp of its notice: T then takes another one, and sends another notice.
 //!
-//! Reads are tracked where their transactions run, so they cost no message, and changes of leaders or borders lose nothing. Whatever is
-//! not known refuses the reordering: a node that does not answer, has restarted, was removed, or has had to forget old reads.
+//! Reads are tracked on the node that runs their transaction, so they cost no message and survive leader changes,
+//! splits and merges. Missing information prevents the reordering: a node that does not answer, has restarted, was
+//! removed, or has evicted old reads.
 
 use futures::future::try_join;
 use proto::{
@@ -42,7 +47,8 @@ use super::{Client, route::Deadline, tracked_reads::TrackedReads, validate::Vali
 use crate::Error;
 
 impl Client {
-    /// Validates `spans`, and reorders the transaction if they have changed. [`Error::ReadConflict`] if it has no position.
+    /// Validates `spans`, and reorders the transaction if they have changed. Fails with [`Error::ReadConflict`] if it
+    /// has no valid position.
     pub(super) async fn validate_or_reorder(
         &self,
         (spans, tracked): (&[KeyRange], &TrackedReads),
@@ -79,12 +85,13 @@ impl Client {
         Ok(members.iter().map(|store| StoreId(store.id)).collect())
     }
 
-    /// Whether all members accept a notice. If not, it is withdrawn, so that no reader fails for a transaction that never commits.
+    /// Sends a notice to all members, and returns whether all accept it. If not, withdraws it, so that no reader fails
+    /// for a transaction that never commits.
     async fn send_notice(&self, members: Vec<StoreId>, notice: ReorderRequest) -> bool {
         let (count, start_ts, commit_ts) = (members.len(), notice.start_ts, Timestamp(notice.commit_ts));
         let answers = self.ask_stores(members, Body::Reorder(notice)).await;
         if answers.len() < count {
-            // Otherwise every such commit would wait for the silent node.
+            // Disable reordering for a while. Otherwise every such commit would wait for the silent node.
             self.inner.conflicts.lose_reads(commit_ts);
         }
         let accepts = |answer: &kv_response::Body| matches!(answer, kv_response::Body::Reorder(said) if said.accepted);

@@ -1,9 +1,9 @@
-//! Locks of other transactions: whose are they, and are they still meant?
+//! The lock resolver: finds out the status of the transaction that owns a lock, and applies its outcome.
 //!
-//! The truth about a transaction stands at its primary. A lock whose transaction is finished is replaced by its
-//! outcome at once, by whoever meets it; one whose transaction lives is waited for, and after its TTL (by PD's
-//! time) the transaction is rolled back for everybody. Of an async commit all keys are asked then, and what they say is
-//! done at the primary before it counts.
+//! A transaction's status is recorded at its primary key. A client that finds the lock of a finished transaction
+//! commits or rolls back that lock at once. It waits for a live transaction, and rolls it back after its TTL (by PD's
+//! time). For an expired async commit it checks all keys instead, and records the outcome at the primary before it acts
+//! on it.
 
 use std::time::Duration;
 
@@ -27,75 +27,76 @@ use super::{
     route::Deadline,
 };
 
-/// How many locks of a transaction are resolved together when one of them was met among many keys.
+/// How many locks of a transaction are resolved together when an operation on many keys finds one of them.
 const SWEEP: u32 = 1024;
 
-/// The waiting of one operation for the locks it meets.
+/// The state of one operation's waits for other transactions' locks.
 pub(crate) struct LockWait {
     backoff: Backoff,
     neighbours: u32,
-    /// Of a reader: its snapshot.
+    /// The snapshot, if the operation is a read.
     read_ts: Option<Timestamp>,
-    /// Transactions that commit above that snapshot, if they do.
+    /// Transactions that can only commit above `read_ts`, so that the read may ignore their locks.
     passed: Vec<u64>,
-    /// Who has spilled is not waited for.
+    /// Whether a spilled transaction's lock causes a conflict instead of a wait.
     yields: bool,
 }
 
 impl LockWait {
-    /// For a transaction that waits as long as its caller does.
+    /// Waits for any lock until the caller's deadline, and resolves locks one by one.
     pub(crate) fn on_keys() -> Self {
         LockWait { backoff: Backoff::LOCK, neighbours: 0, read_ts: None, passed: Vec::new(), yields: false }
     }
 
-    /// For a pass over all locks of a range: each lock is resolved with its owner's next ones.
+    /// For a pass over all locks of a range: each lock is resolved together with its owner's following locks.
     pub(crate) fn on_range() -> Self {
         LockWait { neighbours: SWEEP, ..Self::on_keys() }
     }
 
-    /// For a transaction that writes single keys, and has not locked their rows: a lock that may stand for long is a conflict.
+    /// For a write of a few keys without row locks. A spilled transaction's lock, which may last long, is a conflict.
     pub(crate) fn writing_keys() -> Self {
         LockWait { yields: true, ..Self::on_keys() }
     }
 
-    /// The same for many keys: the next lock is probably of the same owner.
+    /// Like `writing_keys`, for many keys. Resolves locks in batches, because the next lock probably has the same
+    /// owner.
     pub(crate) fn writing_range() -> Self {
         LockWait { neighbours: SWEEP, ..Self::writing_keys() }
     }
 
-    /// For a read of single keys at `read_ts`.
+    /// Creates the wait state for a read of single keys at `read_ts`.
     pub(crate) fn reading_keys(read_ts: Timestamp) -> Self {
         LockWait { read_ts: Some(read_ts), ..Self::on_keys() }
     }
 
-    /// For a scan at `read_ts`.
+    /// Creates the wait state for a scan at `read_ts`.
     pub(crate) fn reading_range(read_ts: Timestamp) -> Self {
         LockWait { neighbours: SWEEP, ..Self::reading_keys(read_ts) }
     }
 
-    /// Transactions (start_ts) whose locks the read need not meet.
+    /// Returns the start timestamps of the transactions whose locks the read may ignore.
     pub(crate) fn passed(&self) -> Vec<u64> {
         self.passed.clone()
     }
 }
 
-/// What became of a transaction.
+/// The status of a transaction, according to its primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
-    /// Committed at.
+    /// Committed at this timestamp.
     Committed(Timestamp),
-    /// Rolled back, for good.
+    /// Permanently rolled back.
     RolledBack,
-    /// Not finished; its locks stand this long without a heartbeat.
+    /// Still running. Its locks stay valid for this long without a heartbeat.
     Alive(Duration),
-    /// Not finished; it commits above the snapshot of the reader that asked, if it does.
+    /// Still running, but it can only commit above the snapshot of the reader that asked.
     Above,
-    /// Its primary has no trace of it, and was not asked to keep it out.
+    /// The primary has no record of the transaction, and was not asked to write a rollback record.
     Absent,
 }
 
 impl Client {
-    /// Gets a lock out of the way, or waits a while for its owner: afterwards the read or write is tried again.
+    /// Resolves a lock, or waits briefly for its owner. The caller then retries its read or write.
     pub(crate) fn clear_lock<'a>(
         &'a self,
         lock: &'a LockRecord,
@@ -120,8 +121,8 @@ impl Client {
         })
     }
 
-    /// Asks the primary what became of a transaction. One whose TTL has run out at `now` is ended, if it is not
-    /// committed by then; so is one without a trace when `rollback_if_absent`.
+    /// Asks the primary for a transaction's status. Ends an uncommitted transaction whose TTL has expired at `now`.
+    /// With `rollback_if_absent`, also rolls back one of which the primary has no record.
     pub(crate) async fn ask_primary(
         &self,
         primary: &Bytes,
@@ -160,7 +161,7 @@ impl Client {
         }
     }
 
-    /// Finds out whether an async commit is committed, and has it said at its primary.
+    /// Determines the outcome of an async commit, and records it at the primary.
     async fn end_async(
         &self,
         primary: &Bytes,
@@ -187,8 +188,8 @@ impl Client {
         }
     }
 
-    /// Whether all these keys are locked or committed, and at what timestamp the transaction then commits at least;
-    /// where one is not, it never will be.
+    /// Returns the transaction's minimum commit timestamp if all `keys` are locked or committed. Otherwise returns
+    /// `None`; the missing key can then never be locked.
     async fn ask_secondaries(
         &self,
         mut keys: Vec<Bytes>,

@@ -1,4 +1,4 @@
-//! A transaction that is run again until it succeeds.
+//! Backoff for a transaction that is retried until it succeeds.
 
 use std::time::Duration;
 
@@ -14,14 +14,14 @@ pub(crate) struct Retry {
 }
 
 impl Client {
-    /// For a transaction that begins now.
+    /// Returns the retry state for a transaction that begins now.
     pub(crate) fn retry(&self) -> Retry {
         Retry { client: self.clone(), backoff: Backoff::LOCK, deadline: self.deadline() }
     }
 }
 
 impl Retry {
-    /// Before the next run; `error` itself when no time is left for one.
+    /// Pauses before the next run. Returns `error` if no time is left for one.
     pub(crate) async fn pause(&mut self, error: Error) -> Result<(), Error> {
         let paused = self.client.pause(&mut self.backoff, Duration::ZERO, self.deadline, "").await;
         paused.map_err(|_| error)

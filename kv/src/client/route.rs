@@ -1,4 +1,4 @@
-//! One request to the region that holds a key: routing, the attempt, and what its failure teaches.
+//! Sends a request to the region that holds a key: routing, attempts, and updates of the region map after failures.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,29 +13,29 @@ use crate::{Error, Reply, RpcError};
 
 use super::{Client, Route, backoff::Backoff, near::Source, region_map::Verdict};
 
-/// Until when an operation is tried.
+/// The time until which an operation is retried.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Deadline(pub(crate) Instant);
 
-/// Within this long of the deadline nothing new is sent: the answer would come too late.
+/// No request is sent with less than this time left before the deadline: the response would come too late.
 const LEAST_REMAINING: Duration = Duration::from_millis(1);
 
-/// What became of one attempt.
-// An answer is moved twice on the hot path; a box would cost an allocation instead.
+/// The result of one attempt to send a request.
+// A reply is moved twice on the hot path; a box would cost an allocation instead.
 #[allow(clippy::large_enum_variant)]
 pub(crate) enum Attempt {
     /// The region answered (the body may still be a key error).
     Answer(Reply),
-    /// It was certainly not carried out; route again, after the pause when there is one.
+    /// The request was certainly not executed. Route it again, after the pause if there is one.
     Again {
         /// Pause first, at least this long.
         pause: Option<Duration>,
-        /// For the error, should time run out.
+        /// The reason, for the error message if the deadline passes.
         why: String,
     },
-    /// It may have been carried out.
+    /// The response was lost, and the request may have been executed.
     Lost(String),
-    /// Repeating can't help.
+    /// Retrying can't help.
     Failed(Error),
 }
 
@@ -52,7 +52,8 @@ impl Client {
         self.remaining(deadline) < LEAST_REMAINING
     }
 
-    /// Sleeps the next pause of `backoff`, at least `least`; an error, with its reason, when the deadline would pass.
+    /// Sleeps for the next pause of `backoff`, but at least `least`. Fails with the reason `why` if the deadline would
+    /// pass.
     pub(crate) async fn pause(
         &self,
         backoff: &mut Backoff,
@@ -79,7 +80,7 @@ impl Client {
             let why = match looked_up.and_then(|status| self.learn(status)) {
                 Ok(()) => match self.inner.regions.read().locate(key) {
                     Some(route) => return Ok(route),
-                    // A split was heard of here before its store has told PD.
+                    // This node has learnt of a split before the store reported it to PD.
                     None => "PD's picture of the region is older than this node's".to_string(),
                 },
                 Err(why) => why,
@@ -88,9 +89,9 @@ impl Client {
         }
     }
 
-    /// The region that holds the keys just below `end` and not below `start`.
+    /// Returns the region that holds the last keys of `range`.
     pub(crate) async fn locate_before(&self, range: &KeyRange, deadline: Deadline) -> Result<Route, Error> {
-        /// How many regions one look-up brings.
+        /// The number of regions fetched by one request to PD.
         const LOOKUP: u32 = 128;
         let mut backoff = Backoff::ROUTING;
         loop {
@@ -129,7 +130,7 @@ impl Client {
         Ok(())
     }
 
-    /// Sends once, waits no longer than `patience`, and learns from what comes back.
+    /// Sends a request once, with the timeout `patience`, and updates the region map from the result.
     pub(crate) async fn attempt(&self, route: &Route, body: Body, patience: Duration, deadline: Deadline) -> Attempt {
         self.attempt_from(route, Source::Leader, body, patience, deadline).await
     }
@@ -146,7 +147,7 @@ impl Client {
         KvRequest { header: Some(header), body: Some(body) }
     }
 
-    /// The same for a read; `from` the nearest: whoever is asked may answer.
+    /// Like `attempt`, for a read. If `from` is `Nearest`, a follower may answer too.
     pub(crate) async fn attempt_from(
         &self,
         route: &Route,
@@ -201,14 +202,14 @@ impl Client {
             Verdict::Pause(ms) => Attempt::Again { pause: Some(Duration::from_millis(ms)), why },
             Verdict::Unknown => Attempt::Lost(why),
             Verdict::DiskFull => Attempt::Failed(Error::DiskFull(why)),
-            // It was our patience that ended; the operation's own deadline is looked at before the next attempt.
+            // Only this attempt has timed out. The operation's own deadline is checked before the next attempt.
             Verdict::Deadline => Attempt::Again { pause: Some(Duration::ZERO), why },
             Verdict::Fatal => Attempt::Failed(Error::Unavailable(why)),
         }
     }
 
-    /// Sends a request about `key` until it is answered or the deadline passes. `body` is made afresh for every
-    /// attempt. For requests whose repetition and whose loss do no harm: reads, and idempotent clean-up.
+    /// Sends a request for `key` until it is answered or the deadline passes. `body` is called for every attempt. Only
+    /// for requests that are safe to repeat or lose: reads and idempotent cleanup.
     pub(crate) async fn call(
         &self,
         key: &[u8],
@@ -226,7 +227,8 @@ impl Client {
         }
     }
 
-    /// Like `call`, about as much of `range` as the region at its start (its end, when `reverse`) holds. Returns that part.
+    /// Like `call`, for the part of `range` in its first region (its last, if `reverse`). Returns that part with the
+    /// reply.
     pub(crate) async fn call_clipped(
         &self,
         range: &KeyRange,
@@ -258,8 +260,8 @@ impl Client {
         }
     }
 
-    /// What follows from an attempt whose loss does no harm: the answer, `None` after the pause when it should be
-    /// repeated, or the end.
+    /// Handles an attempt of a request that is safe to repeat. Returns the reply, `None` after a pause if the caller
+    /// should retry, or a final error.
     pub(crate) async fn settle(
         &self,
         attempt: Attempt,
@@ -282,14 +284,14 @@ impl Client {
         }
     }
 
-    /// The deadline of a large write after an attempt. Its first timeouts renew the deadline: under load they would use it up, and
-    /// minutes of work would be lost.
+    /// Returns the deadline of a large write after an attempt. The first timeouts renew the deadline: under load they
+    /// would use it up, and minutes of work would be lost.
     pub(crate) fn renewed(&self, deadline: Deadline, attempt: &Attempt, backoff: &Backoff) -> Deadline {
         const RENEWALS: u32 = 3;
         if matches!(attempt, Attempt::Lost(_)) && backoff.losses() < RENEWALS { self.deadline() } else { deadline }
     }
 
-    /// Cuts sorted items into runs that lie in one region each. `key` names an item's key.
+    /// Groups sorted items by region. `key` returns an item's key.
     pub(crate) async fn group<T>(
         &self,
         items: impl IntoIterator<Item = T>,

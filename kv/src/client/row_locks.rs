@@ -1,7 +1,7 @@
-//! Locking rows for a transaction, with what they hold now.
+//! Locks rows for a transaction and reads their newest values.
 //!
-//! Regions are asked one after the other in the order of keys: transactions that lock the same rows do it in the same order
-//! and wait for each other instead of standing in each other's way. Who waits asks again and again and keeps its place.
+//! Regions are asked sequentially in key order, so transactions that lock the same rows queue behind each other instead
+//! of deadlocking. A waiter repeats its request and keeps its position in the queue.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -31,55 +31,55 @@ use super::{
     txn::Txn,
 };
 
-/// Rows of one request at most.
+/// Maximum number of rows in one request.
 const MAX_KEYS: usize = 1024;
-/// Rows that one call locks before it looks whether the transaction has too many locks in memory.
+/// The number of rows that one call locks between checks whether the transaction has too many locks in memory.
 const KEYS_BETWEEN_SPILLS: usize = 16 * MAX_KEYS;
-/// Bytes of the statement that others are shown.
+/// Maximum bytes of the statement text that is shown to other sessions.
 const MAX_LABEL_BYTES: usize = 200;
 
-/// How long a store is asked to look out for a deadlock, and the pause when it does not answer.
+/// How long one request asks a store to watch for a deadlock, and the pause if the store does not answer.
 const AWAIT: Duration = Duration::from_secs(1);
 const AWAIT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Completes when the stores have released row locks, or have failed to answer. The release goes on without being polled.
 pub type LockRelease = Shared<BoxFuture<'static, ()>>;
 
-/// What happens at a row that another transaction has locked.
+/// The action for a row that another transaction has locked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnLocked {
-    /// Wait, as long as it takes.
+    /// Wait without a time limit.
     #[default]
     Wait,
-    /// Wait so long, then [`Error::LockTimeout`].
+    /// Wait this long, then fail with [`Error::LockTimeout`].
     WaitFor(Duration),
-    /// [`Error::RowLocked`].
+    /// Fail with [`Error::RowLocked`].
     Refuse,
     /// Leave the row out.
     Skip,
 }
 
-/// How rows are locked.
+/// The options for locking rows.
 #[derive(Clone, Debug)]
 pub struct RowLock {
-    /// Which locks of others it excludes.
+    /// The lock mode, which determines the conflicts with other locks.
     pub mode: RowLockMode,
-    /// What happens at rows locked by others.
+    /// The action for rows that other transactions have locked.
     pub on_locked: OnLocked,
-    /// Keys without a value are locked as well.
+    /// Whether keys without a value are locked too.
     pub absent: bool,
-    /// What those see who look at who waits for whom; cut at 200 bytes.
+    /// The statement text for lock listings and deadlock reports. Truncated to 200 bytes.
     pub label: Bytes,
 }
 
-/// A row as it is once it is locked, the transaction's own writes included.
+/// The state of a row after it was locked, including the transaction's own writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LockedRow {
-    /// Its value.
+    /// The row's value, if it exists.
     pub value: Option<Bytes>,
-    /// When another transaction changed it last; zero: never.
+    /// The commit timestamp of the last change by another transaction, or zero if there is none.
     pub commit_ts: Timestamp,
-    /// It was left out, and the rest says nothing.
+    /// Whether the row was skipped because it is locked. The other fields are then meaningless.
     pub skipped: bool,
     /// Whether this transaction has changed the key since the handle's statement began.
     pub own_change: OwnChange,
@@ -87,40 +87,41 @@ pub struct LockedRow {
     pub fate: RowFate,
 }
 
-/// What became of a row since a snapshot. Unless it is the same row, the key's value is that of another row, or none.
+/// What has happened to a row since a snapshot. Unless it is `Same`, any value under the key belongs to another row.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum RowFate {
-    /// It still has its key, and may have been updated.
+    /// The row still has its key, and may have been updated.
     #[default]
     Same,
-    /// It was deleted.
+    /// The row was deleted.
     Deleted,
-    /// Its key was changed.
+    /// The row's key was changed.
     Moved {
         /// The new key.
         key: Bytes,
-        /// When that was committed.
+        /// The commit timestamp of the change.
         at: Timestamp,
     },
-    /// It has moved to another table, or by a transaction that has spilled.
+    /// The row's new key is unknown: it moved to another table, or was moved by a transaction that has spilled.
     Untraceable,
 }
 
 impl Txn {
-    /// Gives up the locks of `keys`. When it returns, others can have them, unless a store could not be told.
+    /// Releases the locks of `keys`, and waits until the stores have done so or failed to answer.
     pub async fn give_up_rows(&self, keys: &[Bytes]) {
         let Ok(released) = self.state().map(|mut state| state.locks.take_some(keys, 0)) else { return };
         self.client().rows_released(self.start_ts(), released).await;
     }
 
-    /// Weakens the locks of `keys` to `mode`. When it returns, the stores know, unless one could not be told.
+    /// Weakens the locks of `keys` to `mode`, and waits until the stores have done so or failed to answer.
     pub async fn downgrade_rows(&self, keys: &[Bytes], mode: RowLockMode) {
         let rows = keys.iter().map(|key| (key.clone(), mode));
         let Ok(downgrade) = self.state().map(|mut state| state.locks.downgrade(rows)) else { return };
         self.client().undo_row_locks(self.start_ts(), BTreeMap::new(), downgrade).await;
     }
 
-    /// Of `keys`, the rows that were locked for a write and not written stay locked, but a probe no longer waits for them.
+    /// Downgrades those of `keys` that were locked for a write but not written. They stay locked, but a `Probe` no
+    /// longer waits for them.
     pub async fn downgrade_unwritten(&self, keys: &[Bytes]) {
         let downgrade = {
             let Ok(mut state) = self.state() else { return };
@@ -135,7 +136,8 @@ impl Txn {
         self.client().undo_row_locks(self.start_ts(), BTreeMap::new(), downgrade).await;
     }
 
-    /// When another transaction last changed a row that this one has locked in `mode` or a stronger one.
+    /// Returns the commit timestamp of a row's last change by another transaction, if this one has locked it in `mode`
+    /// or a stronger one.
     pub fn locked_version(&self, key: &Bytes, mode: RowLockMode) -> Option<Timestamp> {
         self.state().ok()?.locks.seen(key, mode)
     }
@@ -145,8 +147,9 @@ impl Txn {
         self.state().is_ok_and(|state| state.locks.seen(key, mode).is_some())
     }
 
-    /// The transaction, which holds the lock of `key`, waits for others to end; this tells those who look for deadlocks so, as long as it
-    /// is polled, and completes with [`Error::Deadlock`] when it is part of one and has to give way.
+    /// Reports to the deadlock detector that this transaction, which holds the lock of `key`, waits for `others` to
+    /// end. The report lasts while the future is polled. Completes with [`Error::Deadlock`] if the transaction is
+    /// chosen as a victim.
     pub async fn wait_behind(&self, key: &Bytes, others: &[Timestamp], label: &Bytes) -> Error {
         let client = self.client().clone();
         loop {
@@ -173,14 +176,14 @@ impl Txn {
                         return unexpected(refusal);
                     }
                 }
-                // Deadlocks are not looked for while the store is away.
+                // Deadlocks are not detected while the store is unreachable.
                 _ => client.inner.clock.sleep(AWAIT_PAUSE).await,
             }
         }
     }
 
-    /// Locks rows until the transaction ends, and reads them: in the order asked, each as it is now, whatever the
-    /// snapshot. Rows that do not exist are locked only when `lock` says so.
+    /// Locks rows until the transaction ends, and returns their newest values in the order of `keys`, regardless of the
+    /// snapshot. Rows that do not exist are locked only if `lock.absent` is set.
     pub async fn lock_rows(&self, keys: &[Bytes], lock: &RowLock) -> Result<Vec<LockedRow>, Error> {
         let (snapshot, mut rows) = (self.read_ts_taken().filter(|_| !lock.absent), Vec::new());
         for keys in keys.chunks(KEYS_BETWEEN_SPILLS) {
@@ -190,8 +193,8 @@ impl Txn {
         Ok(rows)
     }
 
-    /// Locks keys that were written since the last [`Txn::make_room`]. A row has a value only where an insertion of this
-    /// transaction has met a stored value: that is a duplicate. Never spills.
+    /// Locks keys that were written since the last [`Txn::make_room`]. A returned row has a value only if this
+    /// transaction inserted a key that already has a stored value, which is a duplicate. Never spills.
     pub async fn lock_written(&self, keys: &[Bytes], lock: &RowLock) -> Result<Vec<LockedRow>, Error> {
         let mut rows = self.lock_any_order(keys, keys.to_vec(), lock, None).await?;
         let state = self.state()?;
@@ -245,18 +248,19 @@ impl Txn {
         for (row, own) in rows.iter_mut().zip(own) {
             let Some(((generation, value), version, is_reinserted)) = own else { continue };
             (row.value, row.own_change) = (value, self.change_in(generation));
-            // After a reinsertion the other transaction has deleted an earlier row, not this one.
+            // If this transaction has reinserted the key, the other one's deletion concerned an earlier row.
             row.commit_ts =
                 if is_reinserted { Timestamp::ZERO } else { row.commit_ts.max(version.unwrap_or_default()) };
             if row.own_change == OwnChange::None || is_reinserted {
-                // The handle has read this write, not the snapshot's row.
+                // The statement saw the transaction's own write, so changes to the snapshot's row do not matter.
                 row.fate = RowFate::Same;
             }
         }
         Ok(rows)
     }
 
-    /// Locks those of `keys` that are in `ask`. Returns what the stores have of each of `keys`; for the others an empty row.
+    /// Locks those of `keys` that are in `ask`. Returns a row for each of `keys`: the stored one if it was locked,
+    /// otherwise an empty one.
     async fn lock_any_order(
         &self,
         keys: &[Bytes],
@@ -277,7 +281,7 @@ impl Txn {
         Ok(keys.iter().map(|key| ask.binary_search(key).map(|at| rows[at].clone()).unwrap_or_default()).collect())
     }
 
-    /// Asks all regions at once. Only for requests that wait in no queue, and so need no order.
+    /// Locks rows in all regions in parallel. Only for requests that never wait, and so need no lock order.
     async fn lock_in_parallel(
         &self,
         keys: &[Bytes],
@@ -289,7 +293,8 @@ impl Txn {
         Ok(try_join_all(requests).await?.into_iter().flatten().collect())
     }
 
-    /// Makes the shared locks exclusive where nobody else holds the row, and leaves them to the next spill.
+    /// Upgrades shared locks to exclusive ones where no other transaction holds the row, and buffers them for the next
+    /// spill.
     pub(super) async fn escalate_shared_locks(&self) -> Result<(), Error> {
         let lock = RowLock { mode: RowLockMode::Update, on_locked: OnLocked::Skip, absent: true, label: Bytes::new() };
         let keys = self
@@ -343,7 +348,8 @@ impl Txn {
         Ok(rows)
     }
 
-    /// Asks the region of the first of `keys` for those that lie in it: the first of their rows, or none when it has to be asked again.
+    /// Locks the leading `keys` that lie in one region. Returns the rows of a prefix of them, or none if the request
+    /// must be repeated.
     async fn lock_head(&self, keys: &[Bytes], lock: &RowLock, waits: &mut Waits) -> Result<Vec<LockedRow>, Error> {
         let client = self.asking();
         let route = client.locate(&keys[0], waits.deadline).await?;
@@ -358,7 +364,7 @@ impl Txn {
         let Some(kv_response::Body::LockRows(response)) = reply.response.body else {
             return Err(wrong_answer("row lock"));
         };
-        // It lives, and the wait may take as long as it takes.
+        // The store is responsive, so renew the deadline: a lock wait may take any time.
         waits.deadline = client.deadline();
         waits.snapshot_ts = response.snapshot_ts;
         match response.error.map(Refusal::from) {
@@ -414,21 +420,21 @@ impl Txn {
             let commit_ts = Timestamp(row.commit_ts);
             let is_wanted = lock.mode != RowLockMode::Probe && (row.exists || lock.absent);
             if row.own {
-                // Its written lock stands there, and says more than one in memory would.
+                // The transaction has a spilled lock on the key, which is stronger than an in-memory one.
                 state.locks.forget(key);
             } else if row.skipped || !(is_wanted || state.locks.version(key).is_some()) {
                 state.locks.forget(key);
-                // A probe only says which key to lock, and that lock is what the caller relies on.
+                // A probe only finds the key to lock. The caller relies on that lock, not on this read.
                 let is_hint = lock.mode == RowLockMode::Probe && commit_ts > self.first_snapshot();
                 if let (false, Some(reads)) = (row.skipped || is_hint, &mut state.reads) {
-                    // That it is not there, nothing else keeps true.
+                    // No lock protects the row's absence, so record it as a read.
                     reads.add_key(key, self.read_ts_taken())?;
                 }
             } else if !state.locks.granted(key, lock.mode, commit_ts, place) {
-                // The first lock went with a leader, and somebody wrote before this one.
+                // The first lock was lost in a leader change, and another transaction has written the row since.
                 return Err(Error::Conflict { key: key.clone() });
             }
-            // A spilled reinsertion is another row than the one that was deleted.
+            // A spilled reinsertion is a different row from the one that was deleted.
             let is_reinserted = row.own_generation > 0 && state.reinserted.contains_key(key);
             let commit_ts = if is_reinserted { Timestamp::ZERO } else { commit_ts };
             let fate = match row.row_end.filter(|_| !is_reinserted) {
@@ -444,7 +450,7 @@ impl Txn {
     }
 }
 
-/// What stores are told about rows that are given up.
+/// Builds the requests that release row locks at their stores.
 fn releases(
     start_ts: Timestamp,
     rows: impl IntoIterator<Item = (StoreId, Vec<Bytes>)>,
@@ -461,7 +467,7 @@ fn releases(
     rows.into_iter().flat_map(of_store)
 }
 
-/// What the requests of one call to lock rows share.
+/// The retry state shared by the requests of one call that locks rows.
 struct Waits {
     deadline: Deadline,
     backoff: Backoff,
@@ -478,18 +484,19 @@ impl Waits {
 }
 
 impl Client {
-    /// Gives row locks up, in the background.
+    /// Releases row locks in the background.
     pub(crate) fn release_rows(&self, start_ts: Timestamp, rows: impl IntoIterator<Item = (StoreId, Vec<Bytes>)>) {
         releases(start_ts, rows).for_each(|(store, request)| self.tell(store, request));
     }
 
-    /// The same, waited for.
+    /// Releases row locks, and waits for the stores.
     pub(crate) async fn rows_released(&self, start_ts: Timestamp, rows: BTreeMap<StoreId, Vec<Bytes>>) {
         let requests: Vec<_> = releases(start_ts, rows).collect();
         join_all(requests.into_iter().map(|(store, request)| self.told(store, request))).await;
     }
 
-    /// Gives row locks up and weakens others, and waits for the stores. They are told even if the future is dropped.
+    /// Releases some row locks and downgrades others, and waits for the stores. The requests are sent even if the
+    /// future is dropped.
     pub(crate) async fn undo_row_locks(
         &self,
         start_ts: Timestamp,
@@ -501,7 +508,7 @@ impl Client {
         }
     }
 
-    /// Begins to give row locks up and to weaken others. `None` if there are none.
+    /// Starts to release some row locks and downgrade others. Returns `None` if there is nothing to do.
     pub(crate) fn start_release(
         &self,
         start_ts: Timestamp,
@@ -527,7 +534,7 @@ impl Client {
         Some(finished.map(drop).boxed().shared())
     }
 
-    /// Tells a store something about row locks, in the background. If it does not get there, they go when their time is over.
+    /// Sends a row lock request to a store in the background. If it is lost, the locks expire with their TTL.
     pub(crate) fn tell(&self, store: StoreId, request: RowLocksRequest) {
         let client = self.clone();
         self.inner.spawn.spawn(async move { client.told(store, request).await }.boxed());
@@ -541,7 +548,7 @@ impl Client {
         }
     }
 
-    /// The row locks of all stores that answer, with the store that keeps them.
+    /// Returns the row locks of all stores that answer, each with its store.
     pub async fn row_locks(&self) -> Result<Vec<(StoreId, RowLockStatus)>, Error> {
         let list = RowLocksRequest { action: RowLocksAction::List as i32, ..RowLocksRequest::default() };
         let mut found = Vec::new();
@@ -552,8 +559,8 @@ impl Client {
         Ok(found)
     }
 
-    /// Whether all of these rows (sorted) have been locked by the transaction without a gap. A leader that granted one, was none
-    /// for a while and is one again may have granted it anew since, out of its queue; the term tells.
+    /// Checks that the transaction has held the locks of `proofs` (sorted) continuously. The terms are compared,
+    /// because a store that lost and regained leadership may have granted a lock again from its queue.
     pub(crate) async fn check_rows(
         &self,
         start_ts: Timestamp,

@@ -25,23 +25,24 @@ use super::{
 /// What to scan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScanOptions {
-    /// Keys.
+    /// The key range.
     pub range: KeyRange,
-    /// Rows at most, counted before a push-down; 0: all.
+    /// Maximum number of rows, counted before a push-down; 0 means no limit.
     pub limit: u64,
-    /// From the end of the range to its start.
+    /// Whether to scan from the end of the range to its start.
     pub reverse: bool,
     /// Leave the values out. With a push-down, pages have no chunk: the scan only builds column blocks.
     pub keys_only: bool,
-    /// Rows go through the store-side half of the scan, which reads this; pages then bring a chunk, not rows.
+    /// The push-down spec for the store-side half of the scan. Pages then have a chunk instead of rows.
     pub pushdown: Option<Bytes>,
-    /// With a push-down: the caller drops rows with a value outside of any of these, so pages may lack such rows.
+    /// With a push-down: the column intervals that the caller filters by. Pages may omit rows with a value outside of
+    /// them.
     pub wanted: Vec<proto::wire::Interval>,
     /// With a push-down: operators that another node's store may run on a chunk before it sends it. See [`StoreScan::encode`](crate::StoreScan::encode).
     pub fragment: Bytes,
-    /// Bytes of a page, roughly; 0: the store's own measure.
+    /// Approximate size of a page in bytes; 0 uses the store's default.
     pub page_bytes: u64,
-    /// No page is fetched before it is asked for: for a background job, whose work has to be inside of its batches.
+    /// Disables prefetching. For background jobs, which must do all work inside their batches.
     pub on_demand: bool,
 }
 
@@ -50,20 +51,20 @@ pub struct ScanOptions {
 pub struct Page {
     /// Key and value, in the scan's order.
     pub rows: Vec<(Bytes, Bytes)>,
-    /// With a push-down: what the store-side half made of the rows.
+    /// With a push-down: the result of the store-side half of the scan.
     pub chunk: Option<ScanChunk>,
-    /// Rows the page stands for.
+    /// The number of rows that the page represents.
     pub row_count: u64,
 }
 
-/// A scan under way. While one page is consumed the next is fetched.
+/// A running scan. The next page is fetched while the current one is consumed.
 pub struct Scan {
     client: Client,
     snapshot: Snapshot,
     from: Source,
     options: ScanOptions,
     own: Vec<(Bytes, Own)>,
-    /// The serializable transaction that has to remember what it has read.
+    /// The transaction that must record the scanned ranges, if it is serializable.
     reader: Option<Arc<txn::Inner>>,
     spills: Spills,
     rest: Option<KeyRange>,
@@ -72,9 +73,9 @@ pub struct Scan {
     fetching: Option<oneshot::Receiver<Result<Fetched, Error>>>,
 }
 
-/// A page as the store gave it.
+/// A page as the store returned it.
 struct Fetched {
-    /// Every key of this range was seen.
+    /// The key range that the page covers completely.
     covered: KeyRange,
     /// What is left of the scan's range.
     rest: Option<KeyRange>,
@@ -108,12 +109,12 @@ impl Scan {
         }
     }
 
-    /// The scan gives only keys that were written or deleted after `ts`.
+    /// Restricts the scan to keys that were written or deleted after `ts`.
     pub(crate) fn changed_after(self, ts: Timestamp) -> Self {
         Scan { changed_after: ts, ..self }
     }
 
-    /// The same scan, which a serializable transaction does not count as read: for rows that its user never learns of.
+    /// Excludes the scan from a serializable transaction's read set. For rows that are never shown to the user.
     #[must_use]
     pub fn untracked(mut self) -> Self {
         self.reader = None;
@@ -152,7 +153,7 @@ impl Scan {
     }
 
     fn request(&self, range: KeyRange, read_ts: Timestamp) -> ScanRequest {
-        // A deletion of our own may hide any row that the store counts.
+        // Each own write may delete a row that the store counts, so request that many more.
         let limit = self.left.map_or(0, |left| left + self.own.len() as u64);
         ScanRequest {
             range: Some((&range).into()),
@@ -181,13 +182,13 @@ impl Scan {
         let (send, receive) = oneshot::channel();
         self.fetching = Some(receive);
         let task = async move {
-            // Nobody receives when the scan was dropped.
+            // The send fails if the scan was dropped.
             let _ = send.send(fetch(&client, request, from).await);
         };
         self.client.inner.spawn.spawn_bulk(task.boxed());
     }
 
-    /// The store's rows, with our own writes of the covered keys in their place.
+    /// Builds a page from the store's rows, merged with the transaction's own writes in `covered`.
     fn page(&self, covered: KeyRange, response: ScanResponse, chunk: Option<ScanChunk>) -> Page {
         if self.options.pushdown.is_some() {
             return Page { rows: Vec::new(), chunk, row_count: response.rows };
@@ -262,7 +263,7 @@ async fn fetch(client: &Client, request: ScanRequest, mut from: Source) -> Resul
     }
 }
 
-/// What a page has covered of `range`, and what is left.
+/// Returns the part of `range` that a page has covered, and the remainder.
 fn progress(range: &KeyRange, part: KeyRange, response: &ScanResponse, reverse: bool) -> (KeyRange, Option<KeyRange>) {
     let resume = &response.resume_key;
     let covered = match (response.more, reverse) {

@@ -1,4 +1,4 @@
-//! Sizes of ranges, as the leaders of their regions tell them.
+//! Size estimates of key ranges, from the leaders of their regions.
 
 use proto::{
     KeyRange,
@@ -13,7 +13,8 @@ use super::{
 use crate::Error;
 
 impl Client {
-    /// Roughly the bytes that one replica of `range` takes, old versions and locks included. `range` is not empty.
+    /// Returns the approximate bytes of one replica of `range`, including old versions and locks. `range` must not be
+    /// empty.
     pub async fn size(&self, mut range: KeyRange) -> Result<u64, Error> {
         let mut total = 0;
         loop {

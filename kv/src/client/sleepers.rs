@@ -1,4 +1,4 @@
-//! Regions that sleep and need not be asked for old locks.
+//! Finds the hibernating regions that need not be woken to search for old locks.
 
 use std::collections::BTreeMap;
 
@@ -12,8 +12,8 @@ use super::Client;
 use crate::Error;
 
 impl Client {
-    /// Ranges, in key order, of sleeping regions without a lock of a transaction that began before. A store that does not
-    /// answer proves nothing.
+    /// Returns the sorted ranges of hibernating regions that have no lock of a transaction that started before
+    /// `safe_point`. Regions of stores that do not answer are not included.
     pub(super) async fn sleepers_clear_of(&self, safe_point: Timestamp) -> Result<Vec<KeyRange>, Error> {
         let request = SleepersRequest { started_before: safe_point.0 };
         let answers = self.ask_all(kv_request::Body::Sleepers(request)).await?;
@@ -25,7 +25,8 @@ impl Client {
     }
 }
 
-/// What the stores' words prove: a region whose leader sleeps without locks in a term that most of its voters are still in. PURE.
+/// Returns the ranges proven free of old locks: those whose hibernating leader reports none, in a term that a majority
+/// of the voters is still in. PURE.
 fn proven(answers: &[(StoreId, SleepersResponse)]) -> Vec<KeyRange> {
     let term = |(store, answer): &(StoreId, SleepersResponse)| {
         let store = *store;
@@ -45,7 +46,8 @@ fn proven(answers: &[(StoreId, SleepersResponse)]) -> Vec<KeyRange> {
     ranges
 }
 
-/// Where the ranges that follow each other without a gap from `key` on end (empty: nowhere); `None`: it is in none.
+/// Returns the end of the contiguous ranges that start with the one containing `key` (empty if unbounded), or `None` if
+/// no range contains `key`.
 pub(super) fn behind(ranges: &[KeyRange], key: &Bytes) -> Option<Bytes> {
     let mut at = ranges.partition_point(|range| range.start <= *key).checked_sub(1)?;
     if !ranges[at].contains(key) {
@@ -57,7 +59,7 @@ pub(super) fn behind(ranges: &[KeyRange], key: &Bytes) -> Option<Bytes> {
     Some(ranges[at].end.clone())
 }
 
-/// Whether nothing of `range` is left from `key` on; the empty key is the end of all.
+/// Returns whether `key` is at or past the end of `range`. The empty key means the end of the key space.
 pub(super) fn is_beyond(key: &Bytes, range: &KeyRange) -> bool {
     key.is_empty() || (!range.end.is_empty() && *key >= range.end)
 }
@@ -76,7 +78,8 @@ mod tests {
         ClearRegion { region_id, term, range: Some((&range(start, end)).into()), voters: vec![1, 2, 3] }
     }
 
-    /// A store that is in these terms (region, term), and what it says is clear.
+    /// Builds the response of a store whose replicas are in `terms` (region, term), and that reports `clear` as free of
+    /// old locks.
     fn store(id: u64, terms: &[(u64, u64)], clear: Vec<ClearRegion>) -> (StoreId, SleepersResponse) {
         let terms = terms.iter().map(|&(region_id, term)| ReplicaTerm { region_id, term }).collect();
         (StoreId(id), SleepersResponse { clear, terms, error: None })

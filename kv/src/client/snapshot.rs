@@ -1,5 +1,5 @@
-//! The timestamp a transaction reads at: one for all of it, or a fresh one for each statement, taken when it is first
-//! needed.
+//! The timestamp that a transaction reads at: either one for the whole transaction, or one for each statement, fetched
+//! on first use.
 
 use std::sync::Arc;
 
@@ -10,27 +10,27 @@ use crate::Error;
 
 use super::Client;
 
-/// A timestamp to read at. Clones are the same one.
+/// A read timestamp. Clones share it.
 #[derive(Clone, Debug)]
 pub(crate) struct Snapshot(Arc<OnceCell<Timestamp>>);
 
 impl Snapshot {
-    /// At a known timestamp.
+    /// Creates a snapshot at a known timestamp.
     pub(crate) fn at(ts: Timestamp) -> Self {
         Snapshot(Arc::new(OnceCell::new_with(Some(ts))))
     }
 
-    /// At a timestamp that PD gives when it is asked for.
+    /// Creates a snapshot whose timestamp is fetched from PD on first use.
     pub(crate) fn fresh() -> Self {
         Snapshot(Arc::new(OnceCell::new()))
     }
 
-    /// The timestamp, if it was needed before.
+    /// Returns the timestamp, if it is already known.
     pub(crate) fn taken(&self) -> Option<Timestamp> {
         self.0.get().copied()
     }
 
-    /// The timestamp.
+    /// Returns the timestamp, and fetches it from PD on first use.
     pub(crate) async fn get(&self, client: &Client) -> Result<Timestamp, Error> {
         self.0.get_or_try_init(|| client.timestamp()).await.copied()
     }

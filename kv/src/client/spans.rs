@@ -1,7 +1,7 @@
 //! The first page of each of many spans, with one request for each region.
 //!
-//! Nothing is kept between calls: a page says what is left of its span. A caller that writes meanwhile reads through a statement's
-//! view ([`Txn::as_statement`]).
+//! There is no state between calls: each page has the remainder of its span. A caller that writes meanwhile reads
+//! through a statement's view ([`Txn::as_statement`]).
 
 use std::collections::BTreeMap;
 
@@ -29,31 +29,31 @@ use super::{
 };
 use crate::{Error, PackedRows, error::Refusal, packed};
 
-/// Spans of one request at most: it bounds how long a store works for one caller.
+/// Maximum number of spans in one request. Bounds how long a store works for one caller.
 const MAX_SPANS: usize = 1024;
-/// Bytes of the rows of one call, roughly. The regions share them.
+/// Approximate maximum bytes of the rows of one call, divided among the regions.
 const PAGE_BYTES: u64 = 1 << 20;
 
-/// How spans are read.
+/// The options for reading spans.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SpanOptions {
-    /// Rows of each page at most; 0: only its bytes are bounded.
+    /// Maximum number of rows in each page; 0 limits only the bytes.
     pub limit: usize,
-    /// From the end of each span to its start.
+    /// Whether to scan from the end of each span to its start.
     pub reverse: bool,
 }
 
 /// The first rows of a span. It may be short or empty though more rows follow.
 #[derive(Clone, Debug, Default)]
 pub struct SpanPage {
-    /// In the order of the scan.
+    /// The rows, in scan order.
     pub rows: PackedRows,
     /// What is left of the span; `None` at its end.
     pub rest: Option<KeyRange>,
 }
 
 impl SpanPage {
-    /// The part of `span` whose rows it has; `None` if the span was not begun.
+    /// Returns the part of `span` that the page covers, or `None` if the scan of the span has not started.
     fn covered(&self, span: &KeyRange, reverse: bool) -> Option<KeyRange> {
         match &self.rest {
             None => Some(span.clone()),
@@ -64,7 +64,7 @@ impl SpanPage {
     }
 }
 
-/// What a scan that has reached `border` has left of `span`. An empty border is the end of all keys.
+/// Returns the remainder of `span` after a scan has reached `border`. An empty border means the end of the key space.
 fn rest_of(span: &KeyRange, border: &Bytes, reverse: bool) -> Option<KeyRange> {
     match reverse {
         _ if border.is_empty() => None,
@@ -78,7 +78,7 @@ impl Txn {
     /// span makes progress. A serializable transaction remembers what the pages cover.
     pub async fn scan_spans(&self, spans: &[KeyRange], options: SpanOptions) -> Result<Vec<SpanPage>, Error> {
         let mut at = self.at(self.read_ts().await?);
-        // The first spill may begin while the request is under way.
+        // Always ask for own spilled writes: the first spill may begin while the request is in flight.
         at.own =
             (!self.is_historical()).then(|| OwnWrites { start_ts: self.start_ts().0, generation: self.generation() });
         let parts_left = |state: &State| state.spilled.as_ref().map_or(0, Spilled::parts_left);
@@ -86,7 +86,8 @@ impl Txn {
             let before = parts_left(&self.inner.state.lock());
             let mut pages = self.asking().read_spans(spans, options, at).await?;
             let mut state = self.inner.state.lock();
-            // Writes that have left this memory meanwhile may have reached the stores after the read.
+            // Read again if a spill completed meanwhile: its writes have left the buffer, but may have reached the
+            // stores after the read.
             if parts_left(&state) != before {
                 continue;
             }
@@ -99,7 +100,7 @@ impl Txn {
         }
     }
 
-    /// The same for one span, in a task of its own: for a long scan that still works on the page before.
+    /// Like `scan_spans` for one span, in a separate task, so that a long scan can prefetch its next page.
     pub fn scan_span_ahead(
         &self,
         span: KeyRange,
@@ -107,7 +108,7 @@ impl Txn {
     ) -> BoxFuture<'static, Result<Vec<SpanPage>, Error>> {
         let (txn, (send, receive)) = (self.clone(), oneshot::channel());
         let task = async move {
-            // Nobody receives when the scan was dropped.
+            // The send fails if the scan was dropped.
             let _ = send.send(txn.scan_spans(&[span], options).await);
         };
         self.inner.client.inner.spawn.spawn_bulk(task.boxed());
@@ -134,7 +135,8 @@ impl Txn {
     }
 }
 
-/// Puts `own`, the ascending writes of the keys that a page covers, in the place of the store's rows. The page ends at its limit.
+/// Merges `own`, the transaction's ascending writes in the page's range, into the store's rows. Truncates the page at
+/// its limit.
 fn merge(
     page: &mut SpanPage,
     span: &KeyRange,
@@ -209,7 +211,8 @@ impl Client {
         if reverse { self.locate_before(span, deadline).await } else { self.locate(&span.start, deadline).await }
     }
 
-    /// Spans that began in one region a moment ago. Should borders have moved, they take several requests.
+    /// Reads spans that are expected to begin in one region. If its boundaries have changed, they take several
+    /// requests.
     async fn read_region_spans(
         &self,
         spans: &[&KeyRange],
@@ -259,7 +262,7 @@ impl Client {
     }
 }
 
-/// The parts within `region` of the first spans, as long as their scans begin there.
+/// Clips the leading spans to `region`, up to the first one whose scan does not begin there.
 fn parts_in(region: &KeyRange, spans: &[&KeyRange], reverse: bool) -> Vec<wire::KeyRange> {
     let part = |span: &&KeyRange| {
         let part = if region.covers(span) { (*span).clone() } else { region.intersect(span)? };

@@ -1,12 +1,13 @@
-//! Speculative reads, by which a single write needs one call to a leader on another node.
+//! Speculative reads, which let a single-row write reach a remote leader in one round trip instead of two.
 //!
 //! ```text
 //!   with a lock     lock and read ──► leader      compute      commit ──► leader
 //!   speculative     read ──► own follower         compute      commit, if that version is still the newest ──► leader
 //! ```
 //!
-//! A follower may lag, so nothing that was computed from its version counts before the commit has succeeded. After any failure the
-//! caller starts again with a lock. A row that has failed is probably hot, and is locked at once for a while.
+//! A follower may lag, so a result computed from its version is only valid once the commit has succeeded. After any
+//! failure the caller starts again with a lock. A row whose speculation failed is probably hot, so it is not read
+//! speculatively for a while.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},
@@ -23,9 +24,9 @@ use raftstore::Instant;
 use super::Txn;
 use crate::{Error, latch};
 
-/// Keys are hashed onto so many slots, a power of two.
+/// The number of slots that keys are hashed into. A power of two.
 const SLOTS: usize = 1024;
-/// How long the keys of a slot are locked after a failed speculation.
+/// How long a slot's keys are not read speculatively after a failed speculation.
 const BACKOFF: Duration = Duration::from_secs(1);
 
 /// For each slot of keys, the time before which they are not read speculatively, in milliseconds of the client's clock.
@@ -59,7 +60,8 @@ pub(crate) struct SpeculativeRead {
 }
 
 impl SpeculativeRead {
-    /// Makes the row's write among the sorted `mutations` depend on this version. Without a write nothing would check it.
+    /// Makes the row's write among the sorted `mutations` conditional on this version. Fails if the row is not written,
+    /// because nothing would check the version.
     pub(super) fn attach(&self, mutations: &mut [Mutation]) -> Result<(), Error> {
         let at = mutations.binary_search_by(|write| write.key.cmp(&self.key));
         let write = &mut mutations[at.map_err(|_| Error::Conflict { key: self.key.clone() })?];
@@ -69,8 +71,9 @@ impl SpeculativeRead {
 }
 
 impl Txn {
-    /// The value that this node's follower has of a row whose leader is elsewhere. The caller writes the row and commits; that fails
-    /// with [`Error::Conflict`] unless the value is the newest and nobody has locked the row. `None`: the caller has to lock the row.
+    /// Reads a row from this node's follower, if the leader is elsewhere. The caller must write the row and commit. The
+    /// commit fails with [`Error::Conflict`] unless the value is the newest and the row is unlocked. Returns `None` if
+    /// the caller has to lock the row instead.
     pub async fn get_speculative(&self, key: &Bytes) -> Option<Bytes> {
         let client = self.asking();
         let route = client.inner.regions.read().locate(key).filter(|route| route.known_leader)?;

@@ -1,24 +1,28 @@
-//! Transactions too large for this memory: a part of their writes is left with the stores, as locks, while they go on.
+//! Spilling: a transaction too large for the client's memory writes parts of its buffer to the stores as locks, and
+//! continues.
 //!
 //! ```text
 //!   buffer ── make_room ──► leaving ── prewrites, numbered ──► locks, with values and generations
-//!      ▲                       │  read here until all stand         │ read there, by their owner alone
-//!      └── writes go on        │                                    │ ROLLBACK TO: by range, back to a generation
+//!      ▲                       │  read here until all are written   │ read at the stores, by their owner alone
+//!      └── writes continue     │                                    │ ROLLBACK TO: by range, back to a generation
 //!                              ▼                                    ▼ COMMIT: the last part, then the primary decides;
-//!                        row locks in memory go                       the rest by range, in the background
+//!                  in-memory row locks are released                   the rest by range, in the background
 //! ```
 //!
-//! The first key of the first part is the primary: its lock stands before any other is asked for, and is kept alive from then on. What
-//! is remembered of the rest is one range for each index that was written.
+//! The first key of the first part is the primary. Its lock is written before any other, and is kept alive by
+//! heartbeats. For the other keys, the client only remembers one range for each index that was written.
 //!
-//! A part of many keys leaves in the background while the buffer fills again, as in TiDB's pipelined DML. That task only sends.
-//! The part stays readable here, with its row locks, until the transaction itself takes the result: before the next part, or its end.
+//! A part with many keys is sent in the background while the buffer fills again, as in TiDB's pipelined DML. That task
+//! only sends. The part stays readable in memory, and retains its row locks, until the transaction collects the result,
+//! before the next part or at its end.
 //!
-//! A statement that writes while it still reads has a handle ([`Txn::as_statement`]) that sees the generations before it, here and in the stores.
+//! A statement that writes while it still reads has a handle ([`Txn::as_statement`]) that sees only earlier
+//! generations, both in memory and in the stores.
 //!
-//! Who reads past such locks does not wait for them: the transaction is made to commit above the reader ([`super::resolver`]).
+//! Readers do not wait for spilled locks: they push the transaction's commit timestamp above their snapshot
+//! ([`super::resolver`]).
 //!
-//! However this process ends with the transaction, the primary is asked, or rolled back, before the rest is touched.
+//! However the transaction ends, its outcome is fixed at the primary before the other locks are resolved.
 
 use std::{
     collections::BTreeMap,
@@ -61,54 +65,55 @@ use super::{
     txn::{Inner, Txn},
 };
 
-/// What the stores have of a transaction.
+/// The state of a transaction's spilled writes.
 pub(crate) struct Spilled {
     hold: Arc<Hold>,
     /// The number of the last part.
     parts: u64,
     /// The newest generation that was spilled.
     generation: u64,
-    /// The newest version of rows whose locks were given up for written ones.
+    /// The newest version of the rows whose in-memory locks were replaced by spilled ones.
     newest: Timestamp,
-    /// The part that is on its way.
+    /// The part that is being sent.
     leaving: Option<Arc<Part>>,
-    /// The result of the task that sends it. The task ends when this is dropped.
+    /// The result of the task that sends `leaving`. Dropping the receiver stops the task.
     flush: Option<oneshot::Receiver<Result<(), Error>>>,
 }
 
-/// A part of the writes: sent again as it is until all of its locks stand.
+/// One part of the spilled writes. It is resent unchanged until all its locks are written.
 struct Part {
     number: u64,
     buffer: Buffer,
     mutations: Vec<Mutation>,
-    /// Its keys that are locked in memory.
+    /// The part's keys that have in-memory row locks.
     locked: Vec<Bytes>,
-    /// Rows whose locks in memory must have stood until those of the part do.
+    /// Rows whose in-memory locks must be held continuously until the part's locks are written.
     guarded: Vec<Proof>,
     marks: Vec<u64>,
 }
 
-/// A part, and the locks that it joins.
+/// A part to send, and the transaction's spilled locks.
 type Leaving = (Arc<Part>, Arc<Hold>);
 
-/// The locks. When it goes without having been settled, they are ended as the primary says.
+/// A transaction's spilled locks. If this is dropped before `settled` is set, they are resolved according to the
+/// primary.
 struct Hold {
     client: Client,
     start_ts: Timestamp,
     begun: raftstore::Instant,
-    /// Keys of all parts.
+    /// The number of keys in all parts.
     writes: AtomicUsize,
     primary: Bytes,
-    /// By index, the first and the last key that were written.
+    /// The first and the last written key of each index.
     extents: Mutex<BTreeMap<Bytes, (Bytes, Bytes)>>,
-    /// The primary is locked.
+    /// Whether the primary lock has been written.
     stands: AtomicBool,
-    /// It was, and somebody has ended it.
+    /// Whether another transaction has removed the primary lock.
     lost: AtomicBool,
     settled: AtomicBool,
 }
 
-/// What a scan reads of its transaction's spilled writes: those before the scan.
+/// The spilled writes that a scan sees: those that its transaction made before the scan.
 pub(crate) struct Spills {
     txn: Arc<Inner>,
     mark: Mark,
@@ -125,22 +130,22 @@ impl Spills {
 }
 
 impl Spilled {
-    /// What the part on its way has of a key.
+    /// Returns the value of `key` in the part that is being sent.
     pub(crate) fn own(&self, key: &[u8], generation: u64) -> Own {
         self.leaving().map_or(Own::Unknown, |buffer| buffer.own(key, generation))
     }
 
-    /// The part on its way.
+    /// Returns the buffer of the part that is being sent.
     pub(crate) fn leaving(&self) -> Option<&Buffer> {
         self.leaving.as_ref().map(|part| &part.buffer)
     }
 
-    /// Grows whenever writes cease to be readable in this memory.
+    /// Returns a counter that grows whenever writes stop being readable in the client's memory.
     pub(crate) fn parts_left(&self) -> u64 {
         self.parts - u64::from(self.leaving.is_some())
     }
 
-    /// Keys of a range may have been spilled.
+    /// Returns whether keys of `range` may have been spilled.
     pub(crate) fn touches(&self, range: &KeyRange) -> bool {
         let extents = self.hold.extents.lock();
         extents.values().any(|(first, last)| *last >= range.start && (range.end.is_empty() || *first < range.end))
@@ -160,17 +165,18 @@ impl Inner {
 }
 
 impl Txn {
-    /// Some of its writes may be with the stores.
+    /// Returns whether some of the transaction's writes may have been spilled to the stores.
     pub fn has_spilled(&self) -> bool {
         self.inner.state.lock().spilled.is_some()
     }
 
-    /// Grows whenever writes have left this memory. While it stays the same, the buffer has all writes since an earlier call.
+    /// Returns a counter that grows whenever writes leave the client's memory. While it is unchanged, the buffer has
+    /// all writes since the earlier call.
     pub fn spill_count(&self) -> u64 {
         self.inner.state.lock().spilled.as_ref().map_or(0, Spilled::parts_left)
     }
 
-    /// Whether a lock of it may be written on one of the sorted `keys`.
+    /// Returns whether the transaction may have a spilled lock on one of the sorted `keys`.
     pub(super) fn may_have_spilled(&self, keys: &[Bytes]) -> bool {
         let (Some(spilled), Some(low), Some(high)) = (&self.inner.state.lock().spilled, keys.first(), keys.last())
         else {
@@ -183,8 +189,8 @@ impl Txn {
         self.inner.own_writes(self.generation())
     }
 
-    /// Leaves writes with the stores when they have become too many for this memory. To be called between writes that are many. After
-    /// an error the transaction has ended.
+    /// Spills the buffered writes to the stores if they exceed the memory limits. Call it regularly during large
+    /// writes. An error ends the transaction.
     pub async fn make_room(&self) -> Result<(), Error> {
         let config = &self.inner.client.inner.config;
         let (full, flushes, lost) = {
@@ -207,15 +213,15 @@ impl Txn {
         }
     }
 
-    /// Rows whose locks in memory were given up for written ones must have been locked without a gap until then; see
-    /// [`Txn::guard_rows`].
+    /// Requires that in-memory row locks are held continuously until a spill replaces them; see [`Txn::guard_rows`].
     pub fn guard_spills(&self) {
         self.inner.state.lock().guard_spills = true;
     }
 
-    /// When row locks are too many, writes the exclusive ones down and packs the shared ones. A written lock is exclusive, so those that
-    /// cannot be packed are strengthened. So are those of a serializable transaction, which has to name the rows that it releases.
-    /// [`Error::TooLarge`] when other transactions share too many of those rows.
+    /// If there are too many row locks, spills the exclusive ones and packs the shared ones. Shared locks that cannot
+    /// be packed are upgraded and spilled, because a spilled lock is exclusive. So are those of a serializable
+    /// transaction, which has to list the rows that it releases. Fails with [`Error::TooLarge`] if other transactions
+    /// share too many of those rows.
     pub(crate) async fn make_room_for_locks(&self) -> Result<(), Error> {
         let limit = self.inner.client.inner.config.spill_rows;
         let held = || self.state().map(|state| state.locks.len());
@@ -236,7 +242,7 @@ impl Txn {
         }
     }
 
-    /// Leaves all writes with the stores.
+    /// Spills all buffered writes to the stores.
     pub(crate) fn spill(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             let _one = self.inner.spilling.lock().await;
@@ -245,7 +251,7 @@ impl Txn {
         })
     }
 
-    /// Begins to leave the writes so far with the stores.
+    /// Starts to spill the buffered writes in the background.
     async fn flush(&self) -> Result<(), Error> {
         let _one = self.inner.spilling.lock().await;
         let Some((part, hold)) = self.advance_parts().await? else { return Ok(()) };
@@ -264,7 +270,7 @@ impl Txn {
         Ok(())
     }
 
-    /// Finishes the part on its way, and makes the buffer the next one. After an error the transaction has ended.
+    /// Finishes the part that is being sent, and turns the buffer into the next part. An error ends the transaction.
     async fn advance_parts(&self) -> Result<Option<Leaving>, Error> {
         self.finish_part().await?;
         let has_covered = self.state()?.buffer.has_covered();
@@ -274,7 +280,8 @@ impl Txn {
         })
     }
 
-    /// Makes a part of the buffer; `None` when nothing is left. Covered writes pass versions up to `now`.
+    /// Turns the buffer into a part, or returns `None` if it is empty. Covered writes do not conflict with versions up
+    /// to `now`.
     fn next_part(&self, now: Timestamp) -> Result<Option<Leaving>, Error> {
         let mut guard = self.state()?;
         let state = &mut *guard;
@@ -317,7 +324,8 @@ impl Txn {
         Ok(Some((part, spilled.hold.clone())))
     }
 
-    /// Returns when all locks of the part on its way stand; sends it, unless a task does. After an error the transaction has ended.
+    /// Waits until all locks of the pending part are written, and sends the part unless a task already does. An error
+    /// ends the transaction.
     async fn finish_part(&self) -> Result<(), Error> {
         let (part, hold, flush) = match &mut self.state()?.spilled {
             Some(Spilled { hold, leaving: Some(part), flush, .. }) => (part.clone(), hold.clone(), flush.take()),
@@ -339,16 +347,16 @@ impl Txn {
         Ok(())
     }
 
-    /// The locks become what they were at a generation.
+    /// Rolls the spilled locks back to generation `keep`.
     pub(crate) async fn drop_spilled(&self, keep: u64) -> Result<(), Error> {
         let _one = self.inner.spilling.lock().await;
-        // Where a part arrives is not known before it has.
+        // Finish the pending part first, or its writes could arrive after the rollback.
         self.finish_part().await?;
         let Some((hold, spill)) = self.drop_part(keep)? else { return Ok(()) };
         hold.drop_generations(keep, spill).await.inspect_err(|_| self.rollback())
     }
 
-    /// The number under which generations are dropped, if any were spilled.
+    /// Allocates a part number for a rollback to generation `keep`. Returns `None` if no later generation was spilled.
     fn drop_part(&self, keep: u64) -> Result<Option<(Arc<Hold>, u64)>, Error> {
         let mut state = self.state()?;
         let Some(spilled) = state.spilled.as_mut().filter(|spilled| spilled.generation > keep) else { return Ok(None) };
@@ -359,7 +367,7 @@ impl Txn {
         Ok(Some((spilled.hold.clone(), spilled.parts)))
     }
 
-    /// All locks stand: the primary decides.
+    /// Commits a transaction whose writes are all spilled, by committing its primary.
     pub(crate) fn commit_spilled<'a>(
         &'a self,
         spilled: &'a Spilled,
@@ -415,7 +423,7 @@ impl Spilled {
 }
 
 impl Hold {
-    /// Remembers where the locks of sorted mutations will stand.
+    /// Extends the per-index key ranges to cover the sorted `mutations`.
     fn reach(&self, mutations: &[Mutation]) {
         fn index_of(key: &[u8]) -> &[u8] {
             &key[..keyspace::split_prefix(key).map_or(0, |(_, _, _, rest)| key.len() - rest.len())]
@@ -439,10 +447,10 @@ impl Hold {
         self.extents.lock().values().map(|(first, last)| KeyRange::new(first.clone(), behind(last))).collect()
     }
 
-    /// Brings a part to the stores: when it returns, all of its locks stand.
+    /// Sends a part to the stores. Returns once all its locks are written.
     async fn leave(&self, part: &Part) -> Result<(), Error> {
         if part.number == 1 {
-            // The primary's lock before any other: who meets one asks there.
+            // Write the primary lock first, because the other locks are resolved through it.
             let at = part.mutations.binary_search_by(|mutation| mutation.key.cmp(&self.primary)).unwrap_or(0);
             self.prewrite(part, &part.mutations[at..=at]).await?;
         }
@@ -456,7 +464,7 @@ impl Hold {
         self.client.check_rows(self.start_ts, part.guarded.clone(), self.client.deadline()).await
     }
 
-    /// Mutations in a row, in a request to each region that they lie in.
+    /// Prewrites consecutive mutations, with one request for each of their regions.
     async fn prewrite(&self, part: &Part, mut mutations: &[Mutation]) -> Result<(), Error> {
         let client = &self.client;
         let (mut backoff, mut wait) = (Backoff::ROUTING, LockWait::writing_range());
@@ -489,7 +497,7 @@ impl Hold {
                     (backoff, deadline) = (Backoff::ROUTING, client.deadline());
                 }
                 Some(Refusal::Locked(lock)) => client.clear_lock(&lock, &mut wait, deadline).await?,
-                // Its own row locks would have kept that one off: it has none there, or has lost them.
+                // Another transaction holds the row lock, so this one never locked the row or has lost its lock.
                 Some(Refusal::Error(Error::RowLocked { key })) => return Err(Error::Conflict { key }),
                 Some(refusal) => return Err(unexpected(refusal)),
             }
@@ -509,7 +517,7 @@ impl Hold {
         .await
     }
 
-    /// Ends the locks: committed at, or rolled back (zero).
+    /// Commits the locks at `commit_ts`, or rolls them back if it is zero.
     async fn resolve(&self, commit_ts: Timestamp) -> Result<(), Error> {
         let request = |range| {
             let (start_ts, commit_ts, range) = (self.start_ts.0, commit_ts.0, Some(range));
@@ -522,7 +530,7 @@ impl Hold {
         .await
     }
 
-    /// Asks page by page for all that was written.
+    /// Sends `request` for all written ranges, page by page.
     async fn by_range(
         &self,
         request: impl Fn(proto::wire::KeyRange) -> Body,
@@ -551,7 +559,7 @@ impl Hold {
         let spawn = self.client.inner.spawn.clone();
         let task = async move {
             if let Err(error) = self.resolve(commit_ts).await {
-                // Whoever meets the locks learns the outcome from the primary.
+                // Other transactions resolve the remaining locks through the primary.
                 tracing::info!(start_ts = %self.start_ts, %error, "locks are left to be resolved");
             }
         };
@@ -572,7 +580,7 @@ impl Hold {
         };
         match client.call(&self.primary, client.deadline(), request).await {
             Ok((_, reply)) => match reply.response.body {
-                // Before the first prewrite there is none.
+                // A missing primary lock only counts as lost if it had been written before.
                 Some(kv_response::Body::HeartbeatTxn(answer)) if answer.error.is_some() => {
                     self.lost.fetch_or(stood, Ordering::SeqCst);
                 }
@@ -622,7 +630,7 @@ impl Drop for Hold {
                 Err(error) => Err(error),
             };
             if let Err(error) = ended {
-                // Whoever meets the locks asks the primary, after its TTL.
+                // Other transactions resolve the remaining locks through the primary, after its TTL.
                 tracing::info!(start_ts = %rest.start_ts, %error, "locks are left for their TTL");
             }
         };
@@ -630,7 +638,7 @@ impl Drop for Hold {
     }
 }
 
-/// Mutations for one request each, if they lie in one region.
+/// Splits mutations into groups that each fit into one request, ignoring region boundaries.
 fn cut(mutations: &[Mutation]) -> Vec<&[Mutation]> {
     let size = |mutation: &Mutation| {
         let earlier: usize = mutation.earlier.iter().map(|earlier| earlier.value.len()).sum();

@@ -5,7 +5,7 @@ use super::{Txn, buffer::NEWEST, marks::Mark};
 /// Whether a transaction has changed a row since one of its statements began.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OwnChange {
-    /// It has not, or the handle is not a statement's.
+    /// The transaction has not changed the row, or the handle belongs to no statement.
     #[default]
     None,
     /// The last change was made through a handle of this statement.
@@ -15,8 +15,8 @@ pub enum OwnChange {
 }
 
 impl Txn {
-    /// A handle for a new statement: of the transaction's writes it reads those that were made before now.
-    /// A handle of that kind gives a clone of itself.
+    /// Returns a handle for a new statement, which sees only the transaction's writes so far. If this handle already is
+    /// one, returns a clone.
     #[must_use]
     pub fn as_statement(&self) -> Txn {
         let statement = self.view().cloned().unwrap_or_else(|| self.inner.state.lock().buffer.view());
@@ -29,8 +29,8 @@ impl Txn {
         Txn { reads_newest: true, ..self.clone() }
     }
 
-    /// Who has changed `key` since this handle's statement began. `None` when such a change may have been spilled:
-    /// [`Txn::lock_rows`] tells then.
+    /// Returns which statement has changed `key` since this handle's statement began. Returns `None` if such a change
+    /// may have been spilled; use [`Txn::lock_rows`] then.
     pub fn own_change(&self, key: &[u8]) -> Option<OwnChange> {
         let state = self.inner.state.lock();
         match state.newest_write(key) {
@@ -39,7 +39,7 @@ impl Txn {
         }
     }
 
-    /// Who has made a write of this generation.
+    /// Returns which statement made the writes of `generation`, relative to this handle's statement.
     pub(crate) fn change_in(&self, generation: u64) -> OwnChange {
         match self.statement.as_ref().filter(|statement| generation > statement.generation()) {
             None => OwnChange::None,
@@ -48,7 +48,7 @@ impl Txn {
         }
     }
 
-    /// The place up to which this handle reads the transaction's writes; `None`: it reads all.
+    /// Returns the mark up to which this handle reads the transaction's writes, or `None` if it reads all.
     pub(crate) fn view(&self) -> Option<&Mark> {
         self.statement.as_ref().filter(|_| !self.reads_newest)
     }

@@ -1,5 +1,5 @@
-//! Reading some keys at another timestamp than the transaction's snapshot: keys that were filled outside of any transaction, so that the
-//! timestamps of their versions do not tell who may see them.
+//! Reads some keys at a timestamp other than the transaction's snapshot. This is for keys that were loaded outside of
+//! any transaction, whose version timestamps do not determine their visibility.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -9,7 +9,8 @@ use proto::{KeyRange, Timestamp};
 use super::{Client, Txn, in_use::Use, snapshot::Snapshot};
 use crate::Error;
 
-/// A timestamp that stands for a transaction's snapshot. Its versions are kept while it exists.
+/// A timestamp that replaces a transaction's snapshot. Its versions are protected from garbage collection while it
+/// exists.
 pub struct SubstituteSnapshot {
     pub(super) ts: Timestamp,
     newer_keys: BTreeSet<Bytes>,
@@ -17,7 +18,8 @@ pub struct SubstituteSnapshot {
 }
 
 impl SubstituteSnapshot {
-    /// `newer_keys` have a value at `ts` that the real snapshot lacks. Reads return it all the same; row locks report it as newer.
+    /// Creates a substitute at `ts`. `newer_keys` have a value at `ts` that the real snapshot lacks. Reads still return
+    /// that value, but row locks report it as newer.
     pub fn new(client: &Client, ts: Timestamp, newer_keys: BTreeSet<Bytes>) -> Arc<Self> {
         Arc::new(SubstituteSnapshot { ts, newer_keys, _in_use: client.inner.in_use.begin(ts) })
     }
@@ -29,14 +31,14 @@ impl SubstituteSnapshot {
 }
 
 impl Txn {
-    /// Reads at a later substitute are not validated. So a serializable transaction counts all of `range` as read at its own snapshot,
-    /// and keeps the order of commits.
+    /// In a serializable transaction, records all of `range` as read at the transaction's own snapshot, and disables
+    /// reordering. This is needed because reads at a later substitute are not validated.
     pub fn track_substituted(&self, range: &KeyRange) -> Result<(), Error> {
         self.keep_commit_order();
         self.inner.has_read(range, self.first_snapshot())
     }
 
-    /// A handle that reads at `substitute`, and has it as its [`Txn::first_snapshot`].
+    /// Returns a handle that reads at `substitute`, and reports it as its [`Txn::first_snapshot`].
     #[must_use]
     pub fn with_substitute(&self, substitute: &Arc<SubstituteSnapshot>) -> Txn {
         self.inner.renewed.store(true, std::sync::atomic::Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! Taking and depositing tickets; `tickets.rs` of the crate says what they promise.
+//! Takes and deposits tickets (sequence values cached at a leader). The crate's `tickets.rs` has the guarantees.
 
 use bytes::Bytes;
 use proto::{
@@ -12,14 +12,14 @@ use super::{
 };
 use crate::Error;
 
-/// What a leader had of a key's tickets.
+/// The result of taking a key's tickets from its leader.
 #[derive(Debug)]
 pub struct Tickets {
-    /// How many were left before the call. The caller has got the first of them, as many as it asked for.
+    /// The number of tickets left before the call. The caller got the first of them, up to the requested count.
     pub left: u64,
-    /// The value of their version; says nothing if none were left.
+    /// The value of the version that the tickets belong to. Meaningless if none were left.
     pub value: Bytes,
-    /// A deposit with the same leader.
+    /// A template for a deposit with the same leader.
     deposit: TicketsRequest,
 }
 
@@ -32,8 +32,9 @@ impl Client {
         Ok(Tickets { left, value, deposit: TicketsRequest { take: 0, deposit, ..request } })
     }
 
-    /// Leaves `count` tickets of a version that the caller has committed with the leader that gave `earlier`, under the same key
-    /// and tag. At most once for a version. They are lost if the region has another leader by now.
+    /// Deposits `count` tickets of a version that the caller has committed. They go to the leader that returned
+    /// `earlier`, under the same key and tag, and are lost if the leader has changed. Call it at most once for a
+    /// version.
     pub async fn deposit_tickets(&self, earlier: Tickets, commit_ts: Timestamp, count: u64) -> Result<(), Error> {
         let deposit = earlier.deposit.deposit.map(|leader| TicketDeposit { commit_ts: commit_ts.0, count, ..leader });
         self.call_tickets(&TicketsRequest { deposit, ..earlier.deposit }).await.map(drop)

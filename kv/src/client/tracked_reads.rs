@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{Error, planted::Planted};
 
-/// Between two timestamps for reads without a snapshot: one serves all reads of that time.
+/// The pause between timestamp requests for reads without a snapshot. One timestamp serves all reads of that interval.
 const STAMP_PAUSE: Duration = Duration::from_millis(10);
 
 /// The reads of one serializable transaction. If it is dropped without [`TrackedReads::end`], they count as committed.
@@ -22,23 +22,23 @@ pub(crate) struct TrackedReads {
     client: Client,
     start_ts: Timestamp,
     set: Arc<Mutex<ReadSet>>,
-    /// What constraints have read at later snapshots. Their row locks keep it true until the commit.
+    /// The reads of constraint checks at later snapshots. Row locks keep them valid until the commit.
     pub(super) checked: ReadSpans,
-    /// Where it has spilled writes; known when it commits.
+    /// The ranges of the transaction's spilled writes. Filled in at commit.
     pub(super) spilled: ReadSpans,
-    /// It may take a position before its commit timestamp.
+    /// Whether the transaction may take a position before its commit timestamp.
     pub(super) may_reorder: bool,
 }
 
 impl TrackedReads {
-    /// `None`: the transaction needs a newer timestamp.
+    /// Registers a transaction with the conflict tracker. Returns `None` if it needs a newer timestamp.
     pub(super) fn open(client: Client, start_ts: Timestamp) -> Option<Box<Self>> {
         let (set, checked, spilled) = Default::default();
         let reads = Box::new(TrackedReads { client, start_ts, set, checked, spilled, may_reorder: true });
         reads.set_snapshot(start_ts).then_some(reads)
     }
 
-    /// Before the first read. `false`: the transaction needs a newer snapshot.
+    /// Sets the snapshot, before the first read. Returns `false` if the transaction needs a newer one.
     pub(super) fn set_snapshot(&self, snapshot: Timestamp) -> bool {
         self.client.inner.conflicts.open(self.start_ts, &self.set, snapshot)
     }
@@ -61,12 +61,12 @@ impl TrackedReads {
         }
     }
 
-    /// The same for one key.
+    /// Like `add`, for one key.
     pub(super) fn add_key(&mut self, key: &[u8], read_ts: Option<Timestamp>) -> Result<(), Error> {
         self.add(&span_of(key), read_ts)
     }
 
-    /// Records rows that were read under locks, before the locks go.
+    /// Records rows that were read under row locks. Call it before the locks are released.
     pub(super) fn add_locked<'k>(&self, keys: impl Iterator<Item = &'k Bytes>) {
         let mut set = self.set.lock();
         keys.for_each(|key| set.spans.add_key(key));
@@ -82,7 +82,7 @@ impl TrackedReads {
         self.set.lock().spans.contains(key)
     }
 
-    /// The transaction begins to commit writes. Returns the spans to validate.
+    /// Marks the transaction as committing writes. Returns the spans to validate.
     pub(super) fn begin_commit(&mut self) -> ReadSpans {
         let mut set = self.set.lock();
         let (spans, snapshot) = (set.spans.clone(), set.snapshot);
@@ -94,7 +94,7 @@ impl TrackedReads {
         spans
     }
 
-    /// The transaction has committed at this position or before it; `None`: it never commits.
+    /// Records that the transaction has committed at or before `position`, or with `None` that it never commits.
     pub(super) fn end(&self, position: Option<Timestamp>) {
         let position = position.filter(|_| !self.client.has(Planted::ForgetCommittedReads));
         let committed = position.map(|position| (position, self.set.lock().spans.to_list()));
@@ -114,23 +114,24 @@ impl Drop for TrackedReads {
 }
 
 impl Txn {
-    /// In a serializable transaction, counts `keys` as read at this handle's snapshot. [`Error::ReadConflict`] as for such a read.
+    /// In a serializable transaction, records `keys` as read at this handle's snapshot. Can fail with
+    /// [`Error::ReadConflict`], like a real read.
     pub fn track_reads(&self, keys: &[Bytes]) -> Result<(), Error> {
         let mut state = self.inner.state.lock();
         let Some(reads) = &mut state.reads else { return Ok(()) };
         keys.iter().try_for_each(|key| reads.add_key(key, self.read_ts_taken()))
     }
 
-    /// Makes a serializable transaction fail if any of its reads has changed at its commit. For a caller whose writes can change what
-    /// others have read under other keys, as a change of the schema does.
+    /// Disables reordering, so that a serializable transaction fails if any of its reads has changed at its commit. For
+    /// a caller whose writes can change what others have read under other keys, such as a schema change.
     pub fn keep_commit_order(&self) {
         if let Some(reads) = &mut self.inner.state.lock().reads {
             reads.may_reorder = false;
         }
     }
 
-    /// Makes sure that no read of a serializable transaction fails with [`Error::ReadConflict`]: writers that began before its snapshot
-    /// fail instead. `false`: it is too late for this snapshot.
+    /// Ensures that no read of a serializable transaction fails with [`Error::ReadConflict`]: writers that began before
+    /// its snapshot fail instead. Returns `false` if a writer was already reordered before this snapshot.
     pub fn make_snapshot_safe(&self) -> bool {
         let state = self.inner.state.lock();
         let Some(reads) = &state.reads else { return true };
@@ -140,7 +141,8 @@ impl Txn {
 }
 
 impl Client {
-    /// To be called before a [`Client::get_latest`] that is a serializable transaction. A later timestamp becomes its position.
+    /// Records the read of a [`Client::get_latest`] that runs as a serializable transaction; call it before the read. A
+    /// later timestamp becomes the read's position.
     pub fn track_latest_read(&self, key: &[u8]) {
         if !self.inner.conflicts.add_unstamped(key) {
             return;

@@ -40,26 +40,28 @@ use super::{
     tracked_reads::TrackedReads,
 };
 
-/// Shared keys up to which a commit tries one round. If that fails, their locks are checked a second time.
+/// Maximum number of KEY SHARE locks with which a commit still tries 1PC. If that fails, the locks are checked a second
+/// time.
 const MAX_EARLY_PROOFS: usize = 64;
 
-/// What bounds a commit timestamp from below.
+/// The source of a commit timestamp's lower bound.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Floor {
-    /// A timestamp taken at COMMIT: the commit follows, in timestamp order, everything acknowledged before it
-    /// was asked for. For explicit transactions.
+    /// A timestamp taken at COMMIT, so that the commit is ordered after everything acknowledged before it was
+    /// requested. For explicit transactions.
     #[default]
     Pd,
-    /// The transaction's own start: it was taken within the one statement that is committed.
+    /// The transaction's start timestamp. For a single statement that took this timestamp itself.
     StartTs,
 }
 
-/// Up to where a commit may go: the end of a lease, which can be renewed while the commit is under way.
+/// The upper bound of a commit timestamp: the end of a lease, which can be renewed during the commit.
 #[derive(Clone)]
 pub struct CommitBound(Arc<dyn Fn() -> Timestamp + Send + Sync>);
 
 impl CommitBound {
-    /// `now` says the bound of this moment; not zero. It is asked before each prewrite, and when the commit timestamp is known.
+    /// Creates a bound from `now`, which returns its current, non-zero value. It is called before each prewrite, and
+    /// once the commit timestamp is known.
     pub fn new(now: impl Fn() -> Timestamp + Send + Sync + 'static) -> Self {
         CommitBound(Arc::new(now))
     }
@@ -77,25 +79,27 @@ impl std::fmt::Debug for CommitBound {
 /// How to commit.
 #[derive(Clone, Debug, Default)]
 pub struct CommitOptions {
-    /// What bounds the commit timestamp from below.
+    /// The source of the commit timestamp's lower bound.
     pub floor: Floor,
     /// The commit timestamp must be below this, or the commit is refused with [`Error::Fenced`].
     pub max_commit_ts: Option<CommitBound>,
 }
 
-/// A place in a transaction to which it can go back ([`Txn::roll_back_to`]). While it is held, what is overwritten is kept.
+/// A point that a transaction can roll back to ([`Txn::roll_back_to`]). While it is held, overwritten values are
+/// retained.
 #[derive(Clone, Debug)]
 pub struct Savepoint {
     pub(crate) writes: buffer::Place,
     pub(crate) locks: usize,
 }
 
-/// The name of a transaction that comes and goes; its clones are one.
+/// A shared cell with the start timestamp of a caller's second transaction, which may change over time. See
+/// `Txn::pair_with`.
 #[derive(Clone, Debug, Default)]
 pub struct Twin(Arc<AtomicU64>);
 
 impl Twin {
-    /// It is this one now; zero: none.
+    /// Sets the current transaction. Zero means none.
     pub fn set(&self, start_ts: Timestamp) {
         self.0.store(start_ts.0, Ordering::Relaxed);
     }
@@ -104,7 +108,7 @@ impl Twin {
     }
 }
 
-/// A place in a transaction's row locks. The default is the place before all of them.
+/// A position in the sequence of a transaction's row locks. The default is the position before all of them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LockPlace(usize);
 
@@ -114,41 +118,43 @@ pub struct LockPlace(usize);
 /// [`Txn::at_fresh_snapshot`] has a later one. Writes are kept here until [`Txn::commit`]; nobody else sees anything of a
 /// transaction that is dropped or rolled back.
 ///
-/// A row that it writes must not have changed since it was seen: since `start_ts`, or, if [`Txn::lock_rows`] has locked it,
-/// since then. A serializable one ([`Client::begin_serializable`]) also keeps what it has read, to find its place in the
-/// serial order. So a transaction with one snapshot has snapshot isolation (lost updates are refused, write
-/// skew is allowed), and one with a fresh one for every statement that locks what it writes is PostgreSQL's READ COMMITTED.
+/// A written row must not have changed since the transaction saw it: since `start_ts`, or since [`Txn::lock_rows`]
+/// locked it. So a transaction with one snapshot has snapshot isolation (lost updates are refused, write skew is
+/// allowed). One that takes a fresh snapshot for every statement and locks the rows it writes has PostgreSQL's READ
+/// COMMITTED. A serializable one ([`Client::begin_serializable`]) also records its reads, to find its position in the
+/// serial order.
 #[derive(Clone)]
 pub struct Txn {
     pub(crate) inner: Arc<Inner>,
     pub(crate) snapshot: Snapshot,
-    /// Where the handle's statement began.
+    /// The point in the transaction's writes at which the handle's statement began.
     pub(crate) statement: Option<Mark>,
-    /// It also reads what was written since.
+    /// Whether the handle also reads the writes made since its statement began.
     pub(crate) reads_newest: bool,
     /// Counts the reads and row locks of this handle.
     pub(crate) trips: Option<RoundTrips>,
-    /// What stands for the first snapshot in this handle.
+    /// The snapshot that replaces the transaction's first snapshot in this handle.
     pub(crate) substitute: Option<Arc<SubstituteSnapshot>>,
 }
 
 pub(crate) struct Inner {
     pub(crate) client: Client,
     pub(crate) start_ts: Timestamp,
-    /// `start_ts`, the older timestamp of an imported snapshot, or the later one of [`Txn::with_late_snapshot`].
+    /// The first snapshot: `start_ts`, the older timestamp of an imported snapshot, or the later one of
+    /// [`Txn::with_late_snapshot`].
     first_snapshot: AtomicU64,
     known: Arc<KnownReads>,
     pub(crate) begun: Instant,
     read_only: bool,
     from: Source,
-    /// Something may have been read at a later snapshot than the first.
+    /// Whether the transaction may have read at a later snapshot than its first.
     pub(super) renewed: AtomicBool,
     pub(crate) state: Mutex<State>,
-    /// One part is spilled at a time.
+    /// Ensures that only one part is spilled at a time.
     pub(crate) spilling: tokio::sync::Mutex<()>,
     /// Another transaction of the same caller.
     twin: OnceLock<Twin>,
-    /// What it may still read stays.
+    /// Protects the versions that the transaction may still read from garbage collection.
     _in_use: Use,
 }
 
@@ -156,23 +162,23 @@ pub(crate) struct Inner {
 pub(crate) struct State {
     pub(crate) buffer: Buffer,
     pub(crate) locks: HeldRows,
-    /// Rows whose locks must have stood until the writes stand, whether they are written or not.
+    /// Rows whose locks must be held continuously until the prewrites are done, whether the rows are written or not.
     pub(crate) guarded: BTreeSet<Bytes>,
-    /// Rows are guarded when they are spilled.
+    /// Whether all locked rows count as guarded when they are spilled.
     pub(crate) guard_spills: bool,
-    /// What the stores have of its writes.
+    /// The state of the writes that were spilled to the stores.
     pub(crate) spilled: Option<Spilled>,
-    /// Of a serializable transaction that has not ended.
+    /// The read set, while a serializable transaction is open.
     pub(crate) reads: Option<Box<TrackedReads>>,
     pub(crate) reinserted: Reinsertions,
     pub(crate) speculative: Option<SpeculativeRead>,
-    /// The release of its row locks that its end has begun.
+    /// The release of the row locks that was started when the transaction ended.
     release: Option<LockRelease>,
     pub(crate) ended: bool,
 }
 
 impl State {
-    /// What it has written of a key up to a generation, as far as the stores do not have it alone.
+    /// Returns the transaction's own value of `key` up to `generation`, from the writes still in memory.
     pub(crate) fn own(&self, key: &[u8], generation: u64) -> Own {
         match (self.buffer.own(key, generation), &self.spilled) {
             (Own::Unknown, Some(spilled)) => spilled.own(key, generation),
@@ -180,7 +186,7 @@ impl State {
         }
     }
 
-    /// The same for a range, in the order of keys.
+    /// Like `own`, for all written keys of `range`, in key order.
     pub(crate) fn own_in(&self, range: &KeyRange, generation: u64) -> Vec<(Bytes, Own)> {
         let here = self.buffer.range(range, generation);
         match self.spilled.as_ref().and_then(Spilled::leaving) {
@@ -193,7 +199,7 @@ impl State {
         }
     }
 
-    /// The generation of the key's last change and the value that it has left, unless the stores have it alone.
+    /// Returns the generation of the key's last write and the resulting value, if that write is still in memory.
     pub(crate) fn newest_write(&self, key: &[u8]) -> Option<(u64, Option<Bytes>)> {
         self.buffer.newest_write(key).or_else(|| self.spilled.as_ref()?.leaving()?.newest_write(key))
     }
@@ -204,7 +210,7 @@ impl State {
         buffers.any(|buffer| buffer.range(range, generation).next().is_some())
     }
 
-    /// Rows were read under locks that are given up.
+    /// Adds rows whose locks are being released to a serializable transaction's read set.
     fn have_read<'k>(&mut self, released: impl Iterator<Item = &'k Bytes>) {
         if let Some(reads) = &self.reads {
             reads.add_locked(released);
@@ -213,30 +219,30 @@ impl State {
 }
 
 impl Inner {
-    /// How long its row locks live without a heartbeat.
+    /// Returns how long the transaction's row locks live without a heartbeat.
     pub(crate) fn lock_ttl(&self) -> Duration {
         let state = self.state.lock();
         self.client.inner.config.lock_ttl_for(state.locks.count() + state.spilled.as_ref().map_or(0, Spilled::writes))
     }
 
-    /// Stores that keep row locks for it.
+    /// Returns the stores that hold the transaction's row locks.
     pub(crate) fn lock_stores(&self) -> BTreeSet<StoreId> {
         self.state.lock().locks.stores()
     }
 
-    /// A range was scanned at `read_ts`; see [`TrackedReads::add`].
+    /// Records a scan of `range` at `read_ts`; see [`TrackedReads::add`].
     pub(crate) fn has_read(&self, range: &KeyRange, read_ts: Timestamp) -> Result<(), Error> {
         self.state.lock().reads.as_mut().map_or(Ok(()), |reads| reads.add(range, Some(read_ts)))
     }
 }
 
 impl Txn {
-    /// `known` before `start_ts` was asked for.
+    /// Creates a read-write transaction. `known` must have been taken before `start_ts` was requested.
     pub(crate) fn new(client: Client, start_ts: Timestamp, known: Arc<KnownReads>) -> Self {
         Self::begun(client, start_ts, Some(known), Source::Leader)
     }
 
-    /// Of the past, and read-only.
+    /// Creates a read-only transaction at a past timestamp.
     pub(crate) fn reading(client: Client, start_ts: Timestamp, from: Source) -> Self {
         Self::begun(client, start_ts, None, from)
     }
@@ -271,7 +277,7 @@ impl Txn {
         }
     }
 
-    /// The same new transaction with an older snapshot.
+    /// Gives a newly created transaction an older snapshot.
     pub(crate) fn with_snapshot(mut self, ts: Timestamp) -> Self {
         if let Some(inner) = Arc::get_mut(&mut self.inner) {
             inner.first_snapshot = ts.0.into();
@@ -299,45 +305,45 @@ impl Txn {
         }
     }
 
-    /// Whether it reads at a timestamp of the past, and cannot write.
+    /// Returns whether the transaction is a read-only one at a past timestamp.
     pub fn is_historical(&self) -> bool {
         self.inner.read_only
     }
 
-    /// Whether it records its reads, to validate them at its commit.
+    /// Returns whether the transaction records its reads, to validate them at commit.
     pub fn is_serializable(&self) -> bool {
         self.inner.state.lock().reads.is_some()
     }
 
-    /// Whether it is serializable and has read `key`, or a range with it.
+    /// Returns whether the transaction is serializable and has read `key`, alone or in a range.
     pub fn has_read(&self, key: &Bytes) -> bool {
         self.inner.state.lock().reads.as_ref().is_some_and(|reads| reads.contains(key))
     }
 
-    /// What names the transaction.
+    /// Returns the start timestamp, which identifies the transaction.
     pub fn start_ts(&self) -> Timestamp {
         self.inner.start_ts
     }
 
-    /// While it waits for locks, the transaction that is named there then, one of the same caller, does not go on: so deadlocks over
-    /// locks of both are found. Said once.
+    /// Declares that the transaction in `twin`, which has the same caller, is blocked whenever this one waits for a
+    /// lock. Deadlocks that involve the locks of both are then detected. Only the first call counts.
     pub fn pair_with(&self, twin: &Twin) {
         let _ = self.inner.twin.set(twin.clone());
     }
 
-    /// Zero: there is none.
+    /// Returns the start timestamp of the paired transaction, or zero if there is none.
     pub(crate) fn twin(&self) -> Timestamp {
         self.inner.twin.get().map(Twin::get).unwrap_or_default()
     }
 
-    /// The client it belongs to.
+    /// Returns the transaction's client.
     pub fn client(&self) -> &Client {
         &self.inner.client
     }
 
-    /// The same transaction with another snapshot: what is committed when something is first read through the handle and its
-    /// clones; only then PD is asked. In a serializable transaction it is for constraints: such reads are not validated, so locks must
-    /// keep them true.
+    /// Returns a handle of the same transaction with a new snapshot, which is fetched from PD on the first read through
+    /// the handle or its clones. A serializable transaction uses it for constraint checks: such reads are not
+    /// validated, so row locks must protect them.
     pub fn at_fresh_snapshot(&self) -> Txn {
         self.inner.renewed.store(true, Ordering::Relaxed);
         Txn { snapshot: Snapshot::fresh(), ..self.clone() }
@@ -366,21 +372,21 @@ impl Txn {
         self.snapshot.taken()
     }
 
-    /// What it has written and locked. [`Error::Aborted`] when it has ended.
+    /// Locks and returns the transaction's state. Fails with [`Error::Aborted`] if the transaction has ended.
     pub(crate) fn state(&self) -> Result<MutexGuard<'_, State>, Error> {
         let state = self.inner.state.lock();
         if state.ended { Err(Error::Aborted) } else { Ok(state) }
     }
 
-    /// Its row locks stay while it is open.
+    /// Registers the transaction for row lock keep-alives, before its first lock.
     pub(crate) fn keep_alive(&self) {
         if self.inner.state.lock().locks.is_empty() {
             self.inner.client.keep_rows(self.inner.start_ts, Arc::downgrade(&self.inner));
         }
     }
 
-    /// What this transaction itself has made of a key: `Some(None)` when it has removed it, `None` when it has not written it, or
-    /// has spilled the write: then a read has it.
+    /// Returns the transaction's own buffered value of `key`: `Some(None)` if it has deleted the key. Returns `None` if
+    /// it has not written the key, or has spilled the write, which only a read then finds.
     pub fn own(&self, key: &[u8]) -> Option<Option<Bytes>> {
         match self.inner.state.lock().own(key, self.generation()) {
             Own::Value(value) => Some(Some(value)),
@@ -409,8 +415,8 @@ impl Txn {
         }
     }
 
-    /// The value of a key when nothing else is read from this handle's snapshot: as it is now, if the snapshot has not been taken.
-    /// PD is not asked then.
+    /// Returns the value of a key, for a caller that reads nothing else from this handle's snapshot. If the snapshot
+    /// has not been taken, reads the newest version without asking PD.
     pub async fn get_alone(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
         match self.own(key) {
             Some(value) => Ok(value),
@@ -453,7 +459,7 @@ impl Txn {
         Ok(keys.iter().zip(own).map(value).collect())
     }
 
-    /// A scan of the snapshot and of the writes made here before the scan began.
+    /// Starts a scan of the snapshot, merged with the transaction's writes so far.
     pub fn scan(&self, options: ScanOptions) -> Scan {
         let (own, recorded, mark) = {
             let state = self.inner.state.lock();
@@ -475,13 +481,14 @@ impl Txn {
         Ok(scan.changed_after(earlier.read_ts().await?))
     }
 
-    /// Whether writes of this transaction to `range` are held here: then a pushed-down scan would not see them, and the
-    /// caller scans plainly. Those that were spilled the stores see.
+    /// Returns whether the transaction has writes to `range` in memory. A pushed-down scan would miss them, so the
+    /// caller must use a plain scan. Spilled writes do not count, because the stores see them.
     pub fn has_writes_in(&self, range: &KeyRange) -> bool {
         self.inner.state.lock().has_own_in(range, self.generation())
     }
 
-    /// Whether this transaction has written to `range`, here or to the stores; also when it has since taken that back from them.
+    /// Returns whether the transaction may have buffered or spilled writes in `range`, including spilled writes that it
+    /// has rolled back.
     pub fn may_have_written(&self, range: &KeyRange) -> bool {
         let state = self.inner.state.lock();
         state.has_own_in(range, NEWEST) || state.spilled.as_ref().is_some_and(|spilled| spilled.touches(range))
@@ -498,7 +505,7 @@ impl Txn {
         let key = key.into();
         {
             let state = self.inner.state.lock();
-            // The buffer does not know the part that is on its way.
+            // The buffer does not include the spill part that is being sent.
             if state.spilled.is_some() && matches!(state.own(&key, NEWEST), Own::Value(_)) {
                 return Err(Error::AlreadyExists { key });
             }
@@ -517,7 +524,7 @@ impl Txn {
         self.write(|buffer| buffer.set_covered(key, Some(value)))
     }
 
-    /// Removes such a key; see [`Txn::put_covered`].
+    /// Removes a key that another key's lock and conflict check cover; see [`Txn::put_covered`].
     pub fn delete_covered(&self, key: Bytes) -> Result<(), Error> {
         self.write(|buffer| buffer.set_covered(key, None))
     }
@@ -545,19 +552,21 @@ impl Txn {
         change(&mut state.buffer)
     }
 
-    /// From the moment when these rows were locked until the transaction's writes stand nobody else may have locked them, in
-    /// whatever mode: otherwise it fails with [`Error::Conflict`]. A write of the row alone says only that nobody has
-    /// written it; who locked it, read it and wrote elsewhere leaves no trace there. Rows that are not locked fail too,
-    /// except those that the transaction has inserted: nobody else can have seen them.
+    /// Requires that the locks on these rows are held continuously until the prewrites are done, so that no other
+    /// transaction locks them in any mode. Otherwise the commit fails with [`Error::Conflict`].
+    ///
+    /// The write conflict check alone would miss a transaction that locked the row, read it and wrote elsewhere. Rows
+    /// that are not locked also fail the commit, unless this transaction inserted them, so that no other can have seen
+    /// them.
     pub fn guard_rows(&self, keys: impl IntoIterator<Item = Bytes>) {
         let mut state = self.inner.state.lock();
         let state = &mut *state;
-        // What was spilled was looked at then ([`Txn::guard_spills`]).
+        // Spilled rows were already checked by their spill ([`Txn::guard_spills`]).
         let held = |key: &Bytes| state.spilled.is_none() || state.locks.version(key).is_some();
         state.guarded.extend(keys.into_iter().filter(|key| held(key) && !state.buffer.is_inserted(key)));
     }
 
-    /// Gives up the locks of `keys` that were taken since `place`: of rows that turned out not to be wanted.
+    /// Releases the locks of `keys` that were taken since `place`, for rows that turned out not to be needed.
     pub fn unlock_rows(&self, keys: &[Bytes], place: LockPlace) {
         let released = {
             let mut state = self.inner.state.lock();
@@ -568,26 +577,27 @@ impl Txn {
         self.inner.client.release_rows(self.inner.start_ts, released);
     }
 
-    /// Takes the locks of `keys`, which nothing that is written relies on, out of the transaction: its commit does not ask for them, and
-    /// they stand until what is returned is dropped (or nobody keeps them alive).
+    /// Detaches the locks of `keys` from the transaction; no write may rely on them. The commit does not check them.
+    /// They are held until the result is dropped or their TTL expires.
     pub fn detach_rows(&self, keys: &[Bytes]) -> DetachedRows {
         let rows = self.inner.state.lock().locks.take_some(keys, 0);
         DetachedRows { client: self.inner.client.clone(), start_ts: self.inner.start_ts, rows }
     }
 
-    /// A place for [`Txn::unlock_rows`], which does not go back in the writes.
+    /// Returns the current position in the row locks, for [`Txn::unlock_rows`]. Unlike a savepoint, it does not cover
+    /// writes.
     pub fn lock_place(&self) -> LockPlace {
         LockPlace(self.inner.state.lock().locks.count())
     }
 
-    /// A place to which [`Txn::roll_back_to`] goes back.
+    /// Creates a savepoint for [`Txn::roll_back_to`].
     pub fn savepoint(&self) -> Savepoint {
         let mut state = self.inner.state.lock();
         Savepoint { writes: state.buffer.savepoint(), locks: state.locks.count() }
     }
 
-    /// Takes back the writes and row locks since `savepoint`, which stays. Reads keep their snapshot. Rows that were spilled since
-    /// then stay locked. After an error the transaction has ended.
+    /// Undoes the writes and row locks since `savepoint`, which stays valid. Reads keep their snapshot. Rows that were
+    /// spilled since then stay locked. An error ends the transaction.
     pub async fn roll_back_to(&self, savepoint: &Savepoint) -> Result<(), Error> {
         let spilled = {
             let mut state = self.inner.state.lock();
@@ -601,7 +611,7 @@ impl Txn {
         Ok(())
     }
 
-    /// Gives up the row locks that were taken since `place`, and gives the others the modes that they had there.
+    /// Releases the row locks taken since `place`, and restores the modes that the other locks had at that point.
     pub async fn restore_locks(&self, place: LockPlace) {
         let (released, downgrade) = {
             let mut state = self.inner.state.lock();
@@ -613,7 +623,7 @@ impl Txn {
         self.inner.client.undo_row_locks(self.inner.start_ts, released, downgrade).await;
     }
 
-    /// Keys written so far.
+    /// Returns the number of keys written so far.
     pub fn write_count(&self) -> usize {
         let state = self.inner.state.lock();
         state.buffer.len() + state.spilled.as_ref().map_or(0, Spilled::writes)
@@ -624,8 +634,8 @@ impl Txn {
         self.inner.state.lock().buffer.bytes()
     }
 
-    /// Makes the writes visible to everybody, all at once, and durable. Returns the commit timestamp (of a
-    /// transaction without writes: its start). Whatever the result, the transaction has ended.
+    /// Commits the writes atomically and durably. Returns the commit timestamp, or the start timestamp if there are no
+    /// writes. The transaction has ended, whatever the result.
     pub async fn commit(&self, options: CommitOptions) -> Result<Timestamp, Error> {
         if self.has_spilled() {
             self.spill().await?;
@@ -640,7 +650,7 @@ impl Txn {
             (state.buffer.take(), locks, guarded, reads, state.spilled.take(), state.speculative.clone())
         };
         if let Some(read) = speculative {
-            // The spills and locks of other rows need another kind of commit.
+            // A speculative commit supports neither spills nor locks on other rows.
             if spilled.is_some() || !locks.is_empty() {
                 drop(Ending { txn: self, locks });
                 return Err(Error::Conflict { key: read.key });
@@ -661,10 +671,10 @@ impl Txn {
                 false => self.commit_writes(mutations, (Vec::new(), false), (tracked, Timestamp::ZERO), options).await,
             };
         }
-        // Dropped before its end, or failed: what is locked is given up all the same.
+        // `Ending` releases the row locks even if the commit fails or its future is dropped.
         let mut ending = Ending { txn: self, locks };
         let (mutations, proven) = ending.sort(mutations, &guarded);
-        // The locks of foreign-key checks.
+        // True if all unwritten rows have only KEY SHARE locks, as foreign-key checks take them.
         let shares_keys = proven.iter().all(|proof| ending.locks.seen(&proof.key, RowLockMode::Share).is_none());
         let client = &self.inner.client;
         if mutations.is_empty() {
@@ -678,9 +688,9 @@ impl Txn {
         let reads = (tracked, ending.locks.newest());
         let committed = self.commit_writes(mutations, (proven.clone(), shares_keys), reads, options).await;
         if committed.is_ok() {
-            // Where something was written the store has given the lock up by itself, or is about to.
+            // The stores release the locks of written rows by themselves.
             ending.locks.retain(&proven);
-            // Nobody waits for the release of shared keys: that is not worth a round trip.
+            // KEY SHARE locks are released in the background: waiting is not worth a round trip.
             if !shares_keys {
                 ending.release().await;
             }
@@ -698,13 +708,13 @@ impl Txn {
         Box::pin(async move {
             let (client, start_ts) = (self.inner.client.clone(), self.inner.start_ts);
             let reads = Reads::new(self, tracked, &mutations, &proven);
-            // A guarded write comes behind all who have shared its key before it was locked.
+            // A guarded write must be ordered after all transactions that held a KEY SHARE lock on its row earlier.
             let renewed =
                 self.inner.renewed.load(Ordering::Relaxed) || mutations.iter().any(|write| write.guard.is_some());
-            // A timestamp that a leader chooses is at most one above those that PD has issued, so that whoever begins afterwards
-            // reads what was committed. Above a version that is younger than this transaction that takes a new one from PD.
+            // A leader's commit timestamp may be at most one above those that PD has issued, so that later transactions
+            // see the commit. Committing above a version newer than `start_ts` therefore needs a new timestamp from PD.
             let followed = newest > start_ts;
-            // The commit comes behind every snapshot it has read from, too.
+            // The commit must also be ordered after every snapshot that the transaction has read.
             let needs_pd = options.floor == Floor::Pd || renewed || followed || reads.keeps_commit_order();
             if needs_pd && reads.tracked.is_none() && proven.is_empty() && client.leader_should_ask_pd(&mutations) {
                 let job = self.commit_job(mutations, proven, reads, start_ts.max(newest), options);
@@ -720,7 +730,8 @@ impl Txn {
             buffer::cover_up_to(&mut mutations, floor);
             let only_above_floor =
                 shares_keys && !proven.is_empty() && proven.len() <= MAX_EARLY_PROOFS && reads.spans.is_empty();
-            // Every lock was granted after `start_ts` was issued. Of a later floor the stores have to say so.
+            // Every lock was granted after `start_ts` was issued. For a later floor, the stores must confirm that the
+            // locks are still held.
             if only_above_floor && floor > start_ts {
                 Box::pin(client.check_rows(start_ts, proven.clone(), client.deadline())).await?;
             }
@@ -729,7 +740,7 @@ impl Txn {
         })
     }
 
-    /// A commit at or above `floor` that takes no short cut.
+    /// Builds the job for a commit at or above `floor`, with all optimizations off.
     pub(super) fn commit_job(
         &self,
         mutations: Vec<Mutation>,
@@ -755,7 +766,7 @@ impl Txn {
         }
     }
 
-    /// Forgets the writes and gives the row locks up; what was spilled is taken back in the background.
+    /// Discards the writes and releases the row locks. Spilled writes are rolled back in the background.
     pub fn rollback(&self) {
         let locks = {
             let mut state = self.inner.state.lock();
@@ -772,13 +783,13 @@ impl Txn {
         }
     }
 
-    /// The release of row locks that a rollback or a failed commit has begun.
+    /// Returns a future of the row lock release that a rollback or a failed commit has started.
     pub fn lock_release(&self) -> Option<LockRelease> {
         self.inner.state.lock().release.clone()
     }
 }
 
-/// Row locks that outlast their transaction; given up when this is dropped.
+/// Row locks that outlast their transaction. Dropping this releases them.
 pub struct DetachedRows {
     client: Client,
     start_ts: Timestamp,
@@ -791,26 +802,27 @@ impl Drop for DetachedRows {
     }
 }
 
-/// The row locks of a transaction that ends: given up when this is dropped.
+/// The row locks of an ending transaction. Dropping this releases them.
 struct Ending<'a> {
     txn: &'a Txn,
     locks: HeldRows,
 }
 
 impl Ending<'_> {
-    /// Gives the locks up and waits for the stores, so that a NOWAIT or SKIP LOCKED that follows does not meet them.
+    /// Releases the locks and waits for the stores, so that a following NOWAIT or SKIP LOCKED does not find them.
     async fn release(&mut self) {
         let (released, inner) = (self.locks.take_since(0), &self.txn.inner);
         Box::pin(inner.client.undo_row_locks(inner.start_ts, released, Downgrade::default())).await;
     }
 
-    /// Says in each write what its transaction saw of the row; and names the rows that are locked and not written. The prewrite of a
-    /// guarded row looks at its lock itself, under the latch that the next owner needs to read the row.
+    /// Sets each mutation's `seen_ts` and guard from its row lock, and returns proofs for the rows that are locked but
+    /// not written. The prewrite of a guarded row checks the row lock itself, under the latch that the next owner needs
+    /// to read the row.
     fn sort(&self, mut mutations: Vec<Mutation>, guarded: &BTreeSet<Bytes>) -> (Vec<Mutation>, Vec<Proof>) {
         let trusting = self.txn.inner.client.inner.config.plant.has(Planted::TrustRowLocks);
         for mutation in &mut mutations {
             if let Some(seen) = self.locks.version(&mutation.key) {
-                // Zero would say "since the transaction began"; no version is as old as one.
+                // Zero would mean "check since `start_ts`". Use 1, which is below every version.
                 mutation.seen_ts = if trusting { u64::MAX } else { seen.0.max(1) };
             }
             if guarded.contains(&mutation.key) {

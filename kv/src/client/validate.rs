@@ -1,4 +1,4 @@
-//! Asking the leaders whether what a serializable transaction has read is still as it was.
+//! Validation: asks the leaders whether a serializable transaction's reads are still unchanged.
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -17,28 +17,30 @@ use super::{
     route::Deadline,
 };
 
-/// Regions asked at once.
+/// Maximum number of regions validated in parallel.
 const MAX_PARALLEL: usize = 16;
-/// How often a lock of a younger transaction is waited for by one that holds locks itself: some 800 ms.
+/// How often a transaction that holds locks waits for the lock of a younger one: about 800 ms in total.
 const ROUNDS: u32 = 25;
-/// How often one of an older transaction is: some 30 ms. Two that wait for each other are one that gives way and one that goes on.
+/// How often it waits for the lock of an older transaction: about 30 ms. If two wait for each other, the younger one
+/// fails first.
 const ROUNDS_FOR_OLDER: u32 = 5;
 
-/// What is asked.
+/// The parameters of a validation.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Validation {
     /// The transaction.
     pub(crate) start_ts: Timestamp,
-    /// The snapshot that it has read.
+    /// The snapshot that the transaction has read.
     pub(crate) snapshot: Timestamp,
-    /// Where it would commit.
+    /// The intended commit timestamp.
     pub(crate) at: Timestamp,
-    /// Its own locks stand: others wait for it, so it must not wait for them without end.
+    /// Whether the transaction has prewritten locks. Others may then wait for it, so its own waits must be bounded.
     pub(crate) holds_locks: bool,
 }
 
 impl Client {
-    /// [`Error::ReadConflict`] when another transaction has changed some of `spans` (sorted, apart) after the snapshot, up to `at`.
+    /// Fails with [`Error::ReadConflict`] if another transaction has changed `spans` (sorted, disjoint) after the
+    /// snapshot, up to `at`.
     pub(crate) async fn validate_reads(
         &self,
         spans: &[KeyRange],
@@ -50,7 +52,8 @@ impl Client {
         stream::iter(parts).map(one).buffer_unordered(MAX_PARALLEL).map_ok(|_| ()).try_collect::<()>().await
     }
 
-    /// The commit timestamp and the key of the earliest such change. [`Error::ReadConflict`] only when it gives way to a lock.
+    /// Returns the commit timestamp and key of the earliest change to `spans` after the snapshot. Fails with
+    /// [`Error::ReadConflict`] only if it gives up waiting for a lock.
     pub(super) async fn first_change(
         &self,
         spans: &[KeyRange],
@@ -63,7 +66,7 @@ impl Client {
         Ok(changes.into_iter().flatten().min())
     }
 
-    /// Cuts spans at the borders of regions, as they are known.
+    /// Splits spans at the cached region boundaries, and groups them by region.
     async fn by_region(&self, spans: &[KeyRange], deadline: Deadline) -> Result<Vec<Vec<KeyRange>>, Error> {
         let mut parts: Vec<(RegionId, Vec<KeyRange>)> = Vec::new();
         for span in spans {
@@ -81,7 +84,8 @@ impl Client {
         Ok(parts.into_iter().map(|(_, part)| part).collect())
     }
 
-    /// Spans that were in one region a moment ago. Should borders have moved, they are cut up again.
+    /// Validates spans that are expected to be in one region. If its boundaries have changed, they take several
+    /// requests.
     async fn validate_part(
         &self,
         mut spans: Vec<KeyRange>,
@@ -138,7 +142,7 @@ impl Client {
     }
 }
 
-/// What is left of a span behind its first piece.
+/// Returns the remainder of `span` after its first piece.
 fn behind(span: &KeyRange, piece: &KeyRange) -> Option<KeyRange> {
     let rest = KeyRange::new(piece.end.clone(), span.end.clone());
     (!piece.end.is_empty() && !rest.is_empty()).then_some(rest)

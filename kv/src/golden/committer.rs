@@ -15,7 +15,7 @@ use crate::{
     client::committer::{Committer, Effect, Event, Protocol, Repeat, Run},
 };
 
-/// One transaction.
+/// The script's state: the committer of one transaction.
 #[derive(Default)]
 pub(super) struct Script {
     committer: Option<Committer>,

@@ -1,4 +1,4 @@
-//! Reports of waits, and the deadlocks they make.
+//! Golden scripts for the deadlock detector.
 
 use std::time::Duration;
 

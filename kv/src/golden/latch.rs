@@ -1,4 +1,4 @@
-//! Who holds which latches.
+//! Golden scripts for latches.
 
 use goldenscript::ArgumentConsumer;
 

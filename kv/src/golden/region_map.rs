@@ -1,4 +1,4 @@
-//! What the router learns from answers and errors.
+//! Golden scripts for the region map: how responses and errors update it.
 
 use goldenscript::ArgumentConsumer;
 use proto::{Epoch, KeyRange, Peer, PeerId, PeerRole, Region, RegionId, StoreId, Term, wire::RegionError};
@@ -55,7 +55,7 @@ impl super::Script for Script {
                 let route = self.map.locate_before(args.next_pos().unwrap_or("").as_bytes());
                 self.locate(route)
             }
-            // The store of the last route …
+            // `answers` and `is_silent` refer to the store of the last route.
             "answers" => {
                 self.map.on_answer(&self.last()?);
                 Ok(String::new())
@@ -72,7 +72,7 @@ impl super::Script for Script {
                 let error = RegionError::not_leader(route.region.id, leader, Term(key(args, "term")?));
                 Ok(format!("{:?}", self.map.on_error(&route, &error)))
             }
-            // epoch_mismatch REGION…, one after another, separated by their four words
+            // epoch_mismatch REGION… (each region is four words: ID START END VERSION)
             "epoch_mismatch" => {
                 let mut regions = Vec::new();
                 while let Ok(next) = region(args) {

@@ -1,4 +1,4 @@
-//! Who has which rows, and who waits.
+//! Golden scripts for the row lock table: its holders and waiters.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use raftstore::Instant;
 use super::{Outcome, key, next, rest};
 use crate::row_locks::{Claim, Claimed, Grant, Place, RowLocks, Waiter};
 
-/// Claims live for 10 ms; the region is 2 and the term 5 where a command does not say.
+/// The script's state. Locks live for 10 ms. The region defaults to 2 and the term to 5.
 #[derive(Default)]
 pub(super) struct Script {
     locks: RowLocks,
@@ -44,7 +44,7 @@ impl Script {
         let wait = |wait: crate::row_locks::Wait| {
             format!("{} waits for {} at {}", wait.waiter.0, wait.holder.0, String::from_utf8_lossy(&wait.key))
         };
-        // reported [TRANSACTION…]: without those, who have stopped asking
+        // reported [TRANSACTION…] (the listed transactions have stopped asking, so their waits are left out)
         let silent: Vec<Timestamp> =
             rest(args).iter().map(|owner| owner.parse().map(Timestamp)).collect::<Result<_, _>>()?;
         let reported = || self.locks.reported(|waiter, _| !silent.contains(&waiter));
@@ -94,7 +94,7 @@ impl super::Script for Script {
             }
             // give_up TRANSACTION KEY
             "give_up" => show(self.locks.give_up(owner, &Bytes::from(next::<String>(args, "key")?))),
-            // behind TRANSACTION KEY OTHER…: it waits for others, who may hold nothing here
+            // behind TRANSACTION KEY OTHER… (the transaction waits for the others, which need not hold locks here)
             "behind" => {
                 let key = Bytes::from(next::<String>(args, "key")?);
                 let others = rest(args).iter().map(|other| other.parse().map(Timestamp)).collect::<Result<_, _>>()?;
@@ -108,7 +108,7 @@ impl super::Script for Script {
             }
             // keep TRANSACTION
             "keep" => show(self.locks.keep(owner, until, self.now)),
-            // write TRANSACTION MODE KEY: whether a write of that strength may pass
+            // write TRANSACTION MODE KEY (prints whether a write in that mode is allowed)
             "write" => {
                 let mode = mode(args)?;
                 let key: String = next(args, "key")?;

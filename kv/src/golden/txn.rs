@@ -1,4 +1,5 @@
-//! Transaction commands and reads over an engine in memory; what a command decides is printed and applied.
+//! Golden scripts for transaction commands and reads over an in-memory engine. Each command's batch is printed and
+//! applied.
 
 use bytes::Bytes;
 use goldenscript::ArgumentConsumer;
@@ -24,7 +25,7 @@ use crate::{
     txn::{self, PrewriteMode},
 };
 
-/// One engine.
+/// The script's state: an in-memory engine.
 #[derive(Default)]
 pub(super) struct Script {
     engine: MemoryEngine,
@@ -78,7 +79,7 @@ fn prewrite(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     let (one_pc, async_ts): (u64, u64) = (key(args, "one_pc")?, key(args, "async")?);
     request.try_one_pc = one_pc != 0;
     request.async_commit = async_ts != 0;
-    // Asked for, and not possible here.
+    // A validated timestamp below the chosen one cannot be used, so the prewrite falls back to plain locks.
     request.validated_ts = key(args, "exact")?;
     let too_low = request.validated_ts != 0 && one_pc.max(async_ts) > request.validated_ts;
     let others: String = key(args, "others")?;
@@ -250,7 +251,7 @@ fn validate(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Outcome {
     let (start_ts, at_ts) = (next(args, "start_ts")?, next(args, "at_ts")?);
     let span = |text: String| match text.split_once('-') {
         Some((from, to)) => KeyRange::new(from.to_owned(), to.to_owned()),
-        // Behind all of its versions.
+        // A single key: end the span after all of its versions.
         None => KeyRange::new(text.clone(), [text.as_bytes(), &[0xff; 9]].concat()),
     };
     let spans = rest(args).into_iter().map(|text| (&span(text)).into()).collect();
@@ -258,7 +259,7 @@ fn validate(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Outcome {
     Ok(response.error.as_ref().map_or("as it was".into(), show_error))
 }
 
-/// `[own=START] [upto=GENERATION] [passed=START]`: what is no obstacle for a read.
+/// Parses `[own=START] [upto=GENERATION] [passed=START]`: the locks that do not block a read.
 fn seen(args: &mut ArgumentConsumer<'_>) -> Result<Seen, Box<dyn std::error::Error>> {
     let (own, upto, passed): (u64, u64, u64) = (key(args, "own")?, key(args, "upto")?, key(args, "passed")?);
     let upto = if upto == 0 { u64::MAX } else { upto };
@@ -266,7 +267,7 @@ fn seen(args: &mut ArgumentConsumer<'_>) -> Result<Seen, Box<dyn std::error::Err
     Ok(Seen { own: (own != 0).then_some((Timestamp(own), upto)), passed })
 }
 
-/// `get TS KEY…`, and what is no obstacle.
+/// `get TS KEY…`, plus the options of `seen`.
 fn get(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Outcome {
     let ts = Timestamp(next(args, "timestamp")?);
     let seen = seen(args)?;
@@ -281,7 +282,7 @@ fn get(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Outcome {
     Ok(lines.join("\n"))
 }
 
-/// `scan TS [from=] [to=] [limit=] [bytes=] [reverse=true]`, and what is no obstacle.
+/// `scan TS [from=] [to=] [limit=] [bytes=] [reverse=true]`, plus the options of `seen`.
 fn scan(view: &dyn Snapshot, args: &mut ArgumentConsumer<'_>) -> Outcome {
     let read_ts = Timestamp(next(args, "timestamp")?);
     let range = KeyRange::new(key::<String>(args, "from")?, key::<String>(args, "to")?);
@@ -302,7 +303,7 @@ fn scan(view: &dyn Snapshot, args: &mut ArgumentConsumer<'_>) -> Outcome {
     Ok(lines.join("\n"))
 }
 
-/// Everything in the engine.
+/// Prints all records in the engine.
 fn dump(view: &dyn Snapshot) -> Outcome {
     let mut lines = Vec::new();
     for cf in [Cf::Lock, Cf::Data] {

@@ -1,12 +1,12 @@
-//! Transfers over a wire that loses, delays and doubles requests and answers: the sum stays, every acknowledged
-//! transfer is there, and no failed one.
+//! Money transfers over a network that loses, delays and duplicates messages. The total must stay constant, every
+//! acknowledged transfer must be present, and no failed one.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use super::*;
 use crate::{ClientConfig, CommitOptions, Error, ScanOptions, client::Txn, planted::Plant};
 
-/// Loses, delays and doubles, from a seed.
+/// An `Rpc` that loses, delays and duplicates messages, determined by a seed.
 struct BadWire {
     service: Service,
     clock: Arc<dyn Clock>,

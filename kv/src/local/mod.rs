@@ -1,13 +1,13 @@
-//! A whole kv layer in one process without Raft, disks or sockets: what `sql` is developed and tested against.
+//! A complete kv layer in one process, without Raft, disks or sockets. The SQL layer is tested against it.
 //!
 //! ```text
 //!   Client ── LocalRpc ──► Service ──► LocalStore (regions cut at given borders, one map)
 //!      └───────── LocalPd: timestamps, ids, regions, catalog leases ─┘
 //! ```
 //!
-//! Everything above the store is the real code: transactions over several regions are two-phase, locks are met,
-//! scans cross borders. Proposals apply at once and nothing is ever lost, so it proves nothing about faults: that is
-//! the simulator's part. Time is tokio's, which a test may pause.
+//! Everything above the store is the production code, including commits across regions, lock resolution and scans
+//! across region boundaries. Proposals apply at once and nothing is ever lost, so fault tolerance is left to the
+//! simulator. Time is tokio's, which a test may pause.
 
 use std::{
     collections::BTreeMap,
@@ -40,36 +40,36 @@ use crate::{
     row_locks::Wait,
 };
 
-/// The one store.
+/// The id of the only store.
 const STORE: StoreId = StoreId(1);
-/// Its term at the start.
+/// The initial term of all regions.
 const TERM: Term = Term(1);
 /// How long a gateway's catalog lease lasts.
 const LEASE: Duration = Duration::from_secs(10);
 
-/// A kv layer of its own.
+/// A self-contained kv layer in this process.
 #[derive(Clone)]
 pub struct Local {
     /// Runs transactions.
     pub client: Client,
-    /// Timestamps, ids, regions.
+    /// The placement driver: timestamps, ids and regions.
     pub pd: Arc<LocalPd>,
     /// Tokio's time.
     pub clock: Arc<dyn Clock>,
     /// Tokio's tasks.
     pub spawn: Arc<dyn Spawn>,
-    /// What answers the client.
+    /// The kv service that answers the client.
     pub service: Service,
     store: Arc<LocalStore>,
 }
 
 impl Local {
-    /// With a region border at each of `borders` (sorted). Pushed-down scans go to `scan`.
+    /// Starts a kv layer with a region boundary at each of `borders` (sorted). Pushed-down scans go to `scan`.
     pub fn start(borders: &[Bytes], scan: Option<Arc<dyn StoreScan>>) -> Self {
         Self::start_with(borders, scan, ClientConfig::default())
     }
 
-    /// The same with a client that behaves as `config` says, and a service with the bug that it names.
+    /// Like `start`, with the given client settings. Their planted bug also applies to the service.
     pub fn start_with(borders: &[Bytes], scan: Option<Arc<dyn StoreScan>>, config: ClientConfig) -> Self {
         let regions: Arc<Vec<Arc<Region>>> = Arc::new(cut(borders));
         let clock = Arc::new(LocalClock::default());
@@ -90,12 +90,13 @@ impl Local {
         Local { client, pd, clock, spawn, service, store }
     }
 
-    /// Of so many proposals one is refused from now on, as if its region had been cut in between.
+    /// Makes the store refuse one in every `proposals` proposals, as if its region had just been split. Zero turns this
+    /// off.
     pub fn refuse_one_of(&self, proposals: u64) {
         self.store.refusing.store(proposals, Ordering::SeqCst);
     }
 
-    /// The store leads all regions in a new term from now on, as if another had led them in between.
+    /// Moves all regions to a later term, as if another store had led them in between.
     pub fn elect_again(&self) {
         self.store.term.fetch_add(2, Ordering::SeqCst);
     }
@@ -105,7 +106,7 @@ fn cut(borders: &[Bytes]) -> Vec<Arc<Region>> {
     let starts = std::iter::once(Bytes::new()).chain(borders.iter().cloned());
     let ends = borders.iter().cloned().chain(std::iter::once(Bytes::new()));
     let region = |(at, (start, end))| {
-        // Region 1 is PD's everywhere else.
+        // Start at 2: region 1 is reserved for PD.
         let id = RegionId(at as u64 + 2);
         let peer = Peer { id: PeerId(id.0), store: STORE, role: PeerRole::Voter };
         let epoch = Epoch { conf_ver: 1, version: 1 };
@@ -120,7 +121,7 @@ struct LocalStore {
     engine: MemoryEngine,
     writing: Mutex<()>,
     term: AtomicU64,
-    /// One of so many proposals is refused; zero: none.
+    /// One in this many proposals is refused; zero means none.
     refusing: AtomicU64,
     proposed: AtomicU64,
 }
@@ -136,7 +137,7 @@ impl LocalStore {
     }
 }
 
-/// Applies a proposal's batch to an engine. Not safe against another call at the same time.
+/// Applies a proposal's batch to an engine. Must not be called concurrently.
 pub(crate) fn apply(engine: &MemoryEngine, batch: Batch) -> Result<(), EngineError> {
     let view = engine.snapshot();
     let mut ops = Vec::with_capacity(batch.ops.len());
@@ -157,7 +158,7 @@ pub(crate) fn apply(engine: &MemoryEngine, batch: Batch) -> Result<(), EngineErr
                 engine.ingest_file(ingest.cf(), ingest.file.clone())?;
                 engine.observer().ingested(&ingest.range());
             }
-            // Nobody else holds the state: there is nothing to compare.
+            // There are no other replicas to compare with.
             Some(Kind::Mark(_)) => {}
             None => return Err(EngineError::Corrupt("an operation of no kind".into())),
         }
@@ -202,7 +203,7 @@ impl RegionStore for LocalStore {
 
     async fn settled(&self, _region: RegionId) {}
 
-    // There are no others.
+    // There are no followers, so no follower reads.
     fn past_snapshot(&self, _target: &Target, _at: Timestamp) -> Option<RegionSnapshot> {
         None
     }
@@ -227,7 +228,7 @@ impl RegionStore for LocalStore {
         self.engine.sorted_file(records)
     }
 
-    /// No region sleeps here.
+    /// Returns no replicas, because local regions never hibernate.
     async fn look(&self) -> (Vec<ReplicaStatus>, Arc<dyn Snapshot>) {
         (Vec::new(), self.engine.snapshot())
     }
@@ -281,19 +282,19 @@ struct LocalSpawn;
 
 impl Spawn for LocalSpawn {
     fn spawn(&self, task: BoxFuture<'static, ()>) {
-        // What ends with the runtime has nothing more to do.
+        // Without a runtime the process is shutting down, so the task is dropped.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(task);
         }
     }
 
-    /// At once, so that a test knows what the row cache holds.
+    /// Runs `work` synchronously, so that tests know the contents of the row cache.
     fn offload(&self, work: Box<dyn FnOnce() + Send>) {
         work();
     }
 }
 
-/// A placement driver of one process: it never fails.
+/// An in-process placement driver that never fails.
 pub struct LocalPd {
     regions: Arc<Vec<Arc<Region>>>,
     clock: Arc<LocalClock>,
@@ -309,7 +310,7 @@ pub struct LocalPd {
 #[derive(Default)]
 struct Catalog {
     published: u64,
-    /// Gateway → (version it works with, end of its lease).
+    /// For each gateway: its catalog version and the end of its lease.
     gateways: BTreeMap<u64, (u64, Timestamp)>,
 }
 
@@ -335,7 +336,7 @@ impl LocalPd {
         Timestamp(wall.max(last + 1))
     }
 
-    /// From now on older snapshots are refused. Nothing is collected.
+    /// Raises the safe point, so that older snapshots are refused. No garbage is collected.
     pub fn set_safe_point(&self, to: Timestamp) {
         self.safe_point.fetch_max(to.0, Ordering::SeqCst);
     }
@@ -388,7 +389,7 @@ impl Pd for LocalPd {
         }
     }
 
-    /// The regions of a local store have one replica, and it stays.
+    /// Ignores the rules: local regions always have one replica.
     async fn set_placement_rules(&self, _rules: proto::wire::PlacementRules) -> Result<(), PdError> {
         Ok(())
     }
@@ -420,7 +421,7 @@ impl Pd for LocalPd {
     }
 
     async fn safe_point(&self) -> Result<SafePointGrant, PdError> {
-        /// Short, so that a new safe point is soon known.
+        /// A short lease, so that the store learns a new safe point quickly.
         const LEASE_MS: u64 = 1;
         let refuse_below = self.safe_point.load(Ordering::SeqCst);
         Ok(SafePointGrant { refuse_below, collect_below: 0, lease_ms: LEASE_MS })

@@ -1,4 +1,5 @@
-//! The order of transactions, step by step: no commit far above what PD has issued, none below what a read without a timestamp knew.
+//! Tests of commit ordering: no commit is far above what PD has issued, and none is ordered before a read without a
+//! timestamp that missed it.
 
 use proto::wire::{
     self, GetRequest, KvRequest, Mutation, NewestReads, PrewriteRequest, RequestHeader, kv_request::Body,
@@ -11,7 +12,7 @@ fn b(s: &str) -> Bytes {
     Bytes::copy_from_slice(s.as_bytes())
 }
 
-/// Regions …, d…
+/// Starts a store with two regions, split at "d".
 fn local() -> Local {
     Local::start(&[b("d")], None)
 }
@@ -22,7 +23,7 @@ async fn write(client: &Client, key: &str, value: &str) -> Timestamp {
     txn.commit(CommitOptions::default()).await.unwrap()
 }
 
-/// Several times: it takes many within one tick of PD's clock.
+/// Runs many rounds, because the fault needs many commits within one tick of PD's clock.
 #[tokio::test]
 async fn who_begins_after_many_commits_at_once_sees_them_all() {
     let local = local();
@@ -35,7 +36,7 @@ async fn who_begins_after_many_commits_at_once_sees_them_all() {
             txn.put(b(&format!("b{n}")), b(&round.to_string())).unwrap();
             waiting.push(txn);
         }
-        // As statements that are transactions by themselves commit: none of them asks PD once more.
+        // Commit like autocommit statements, which do not ask PD for another timestamp.
         let options = CommitOptions { floor: Floor::StartTs, ..CommitOptions::default() };
         for txn in &waiting {
             txn.commit(options.clone()).await.unwrap();
@@ -56,11 +57,12 @@ async fn call(local: &Local, body: Body) -> wire::KvResponse {
     response
 }
 
-/// A write of "e" that was on its way while another transaction ended and, if `looked_at`, "e" was read after that: the timestamp of
-/// that other one, and the answer. `exact`: it may commit at its timestamp alone.
+/// Delays a prewrite of "e" until another transaction has committed and, if `looked_at`, "e" was read. Returns that
+/// transaction's commit timestamp and the prewrite's response. With `exact`, the write may only commit at its validated
+/// timestamp.
 async fn overtaken(looked_at: bool, exact: bool) -> (Timestamp, wire::PrewriteResponse) {
     let local = local();
-    // Both leaders know PD's time from here on.
+    // These writes make both leaders sync `max_ts` with PD.
     write(&local.client, "a", "old").await;
     write(&local.client, "e", "old").await;
     let known: Option<NewestReads> =
@@ -92,7 +94,7 @@ async fn overtaken(looked_at: bool, exact: bool) -> (Timestamp, wire::PrewriteRe
 async fn a_write_comes_after_a_read_that_missed_it_and_all_that_had_ended_before() {
     let (ended, response) = overtaken(true, false).await;
     assert!(response.one_pc_commit_ts > ended.0, "{response:?}, the other one at {ended}");
-    // Its transaction has read at that timestamp, and commits at no other: only locks stand.
+    // A write that may only commit at its validated timestamp falls back to plain locks.
     let (_, response) = overtaken(true, true).await;
     assert!(response.one_pc_commit_ts == 0 && response.errors.is_empty() && response.min_commit_ts > 0, "{response:?}");
 }
@@ -113,13 +115,13 @@ async fn a_span_from_the_row_cache_is_read_at_its_timestamp() {
     };
     rows(&writer).await;
     assert!(local.service.row_cache_bytes() > 0);
-    // An older transaction commits above the read, which the cache alone has answered.
+    // An older transaction must commit above the read, although only the cache has served it.
     let reader = local.client.begin().await.unwrap();
     let before = rows(&reader).await;
     writer.put(b("f"), b("new")).unwrap();
     writer.commit(CommitOptions { floor: Floor::StartTs, ..CommitOptions::default() }).await.unwrap();
     assert_eq!((before.len(), rows(&reader).await), (1, before));
-    // A lock may be a commit, also on a key without a version.
+    // A lock blocks the read even on a key without a version, because it may be committed already.
     let mutations = vec![Mutation { key: b("g"), ..Default::default() }];
     let request =
         PrewriteRequest { mutations, primary: b("g"), start_ts: locker.0, ttl_ms: 60_000, ..Default::default() };
@@ -137,7 +139,7 @@ async fn tickets_reach_one_leader_and_end_with_their_version() {
     let local = local();
     let (client, take) = (&local.client, || local.client.take_tickets(b("e"), 7, 1));
     let (earlier, version) = (take().await.unwrap(), write(client, "e", "1").await);
-    // The deposit may have reached the former leader too.
+    // A deposit for an earlier term is ignored: it may have reached the former leader too.
     local.elect_again();
     client.deposit_tickets(earlier, version, 5).await.unwrap();
     let none = take().await.unwrap();

@@ -11,7 +11,7 @@ fn b(s: &str) -> Bytes {
     Bytes::copy_from_slice(s.as_bytes())
 }
 
-/// Regions …, d…, m…
+/// Starts a store with three regions, split at "d" and "m".
 fn local() -> Local {
     Local::start(&[b("d"), b("m")], None)
 }
@@ -20,7 +20,7 @@ fn lock(mode: RowLockMode) -> RowLock {
     RowLock { mode, on_locked: OnLocked::Wait, absent: false, label: b("a test") }
 }
 
-/// Locks of a transaction that has ended are given up a moment later: a write that meets one is repeated.
+/// Writes `pairs`, and retries on conflicts: the row locks of an ended transaction are released asynchronously.
 async fn write(client: &Client, pairs: &[(&str, &str)]) {
     loop {
         let txn = client.begin().await.unwrap();
@@ -46,7 +46,8 @@ fn some(value: &str) -> Vec<Option<String>> {
     vec![Some(value.into())]
 }
 
-/// Forty increments of one row, half of them of another one in another region as well, and how they ended.
+/// Runs forty concurrent increments of one row; half of them also increment a row in another region. Returns their
+/// results.
 async fn increments(local: &Local) -> Vec<Result<(), Error>> {
     write(&local.client, &[("a", "0"), ("z", "0")]).await;
     let increment = |at: u64| {
@@ -168,14 +169,14 @@ async fn the_youngest_of_a_deadlock_gives_way() {
     assert_eq!(deadlock.cycle[0].label, b("a test"));
 }
 
-/// A request to the store itself, about its first region.
+/// Sends a request for the first region directly to the service.
 fn to_the_store(local: &Local, body: wire::kv_request::Body) -> impl Future<Output = Reply> {
     let epoch = Some(Epoch { conf_ver: 1, version: 1 }.into());
     let header = Some(wire::RequestHeader { region_id: 2, epoch, deadline_ms: 5_000, ..Default::default() });
     local.service.call(KvRequest { header, body: Some(body) })
 }
 
-/// What is asked for there.
+/// Builds a request of `owner` to lock `key` FOR UPDATE.
 fn asked_for(key: &str, owner: Timestamp) -> wire::kv_request::Body {
     let (keys, mode) = (vec![b(key)], RowLockMode::Update as i32);
     let request = wire::LockRowsRequest { keys, start_ts: owner.0, mode, ttl_ms: 60_000, ..Default::default() };
@@ -191,7 +192,7 @@ async fn a_place_that_nobody_asks_from_any_more_hides_no_deadlock() {
     update(&first, &["a"]).await.unwrap();
     update(&second, &["c"]).await.unwrap();
     update(&third, &["b", "e"]).await.unwrap();
-    // As at a leader that is none any more: the place is there, the request has gone to the next one.
+    // Leave an abandoned queue entry, as at a former leader after the waiter has moved on to the new one.
     assert!(to_the_store(&local, asked_for("c", third.start_ts())).now_or_never().is_none());
     let crossed = async {
         let failed = update(&third, &["a"]).await;
@@ -216,7 +217,7 @@ async fn locks_without_a_write_are_proven_at_commit() {
     commit(&first).await.unwrap();
     commit(&second).await.unwrap();
     write(&local.client, &[("a", "2")]).await;
-    // What the store has given up is not there at commit.
+    // The commit fails if the store has dropped the lock.
     for writes in [false, true] {
         let third = local.client.begin().await.unwrap();
         share(third.clone()).await.unwrap();
@@ -232,7 +233,7 @@ async fn locks_without_a_write_are_proven_at_commit() {
     assert_eq!(local.client.get_latest(b"e").await.unwrap(), Some(b("3")));
 }
 
-/// Holds back the answer that row locks stand.
+/// An `Rpc` that holds back the responses to row lock checks.
 struct Gate {
     service: Service,
     proven: Notify,
@@ -247,7 +248,7 @@ impl Rpc for Gate {
         let reply = self.service.call(request).await;
         if asks {
             self.proven.notify_one();
-            // An error says that the gate is open.
+            // Opening the gate closes the semaphore, so an error is expected.
             let _ = self.closed.acquire().await;
         }
         Ok(reply)
@@ -258,8 +259,8 @@ impl Rpc for Gate {
     }
 }
 
-/// A transaction has locked the row "a" and writes "e". Its lock is lost right after it was proven, and another one gets it: what that one
-/// sees of "e".
+/// A transaction locks row "a" and writes "e". It loses the lock right after the check at commit, and another
+/// transaction takes it. Returns the value of "e" that the new owner sees.
 async fn seen_by_the_next_owner(plant: Plant) -> Option<Bytes> {
     let config = ClientConfig { plant, ..ClientConfig::default() };
     let local = Local::start_with(&[b("d"), b("m")], None, config.clone());
@@ -307,7 +308,7 @@ async fn an_open_transaction_keeps_its_locks_and_one_that_is_gone_does_not() {
     update(&first, &["a"]).await.unwrap();
     let waited = tokio::time::timeout(Duration::from_millis(1500), update(&second, &["a"])).await;
     assert!(waited.is_err(), "it is still locked after many times its time to live");
-    // As when its node had died: nobody speaks for it any more.
+    // Stop the keep-alives, as if the transaction's node had died.
     drop(first);
     assert_eq!(update(&second, &["a"]).await, Ok(some("1")));
 }
@@ -329,8 +330,8 @@ async fn who_stops_waiting_leaves_nothing_behind() {
     assert_eq!(update(&third, &["a"]).await, Ok(some("2")));
 }
 
-/// What the store answers about "a", where a written lock stands whose owner has no row lock; it is committed once somebody waits,
-/// or not.
+/// Requests the row lock of "a", which has a prewritten lock whose owner holds no row lock, and returns the response.
+/// If `committed`, the prewritten lock is committed while the request waits.
 async fn met_on_a_written_row(committed: bool) -> wire::LockRowsResponse {
     use wire::{CommitRequest, Mutation, PrewriteRequest, kv_request::Body, kv_response};
     let local = local();

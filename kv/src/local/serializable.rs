@@ -9,7 +9,7 @@ fn b(s: &str) -> Bytes {
     Bytes::copy_from_slice(s.as_bytes())
 }
 
-/// Regions …, d…, m…
+/// Starts a store with three regions, split at "d" and "m".
 fn local() -> Local {
     Local::start(&[b("d"), b("m")], None)
 }
@@ -37,14 +37,14 @@ async fn count(txn: &Txn, start: &str, end: &str) -> usize {
     rows
 }
 
-/// A transaction reads these keys now. So none of their writers can be reordered before what has committed.
+/// Reads `keys` in a new transaction, so that their writers cannot be reordered before earlier commits.
 async fn witness(local: &Local, keys: &[&str]) {
     let txn = begin(local).await;
     txn.get_many(&Vec::from_iter(keys.iter().map(|key| b(key)))).await.unwrap();
     commit(&txn).await.unwrap();
 }
 
-/// A transaction that has read "a" and writes `keys`; "a" has changed since.
+/// Returns a transaction that has read "a" and writes `keys`, after another one has changed "a".
 async fn outdated(local: &Local, keys: &[&str]) -> Txn {
     let txn = begin(local).await;
     txn.get(b"a").await.unwrap();
@@ -59,7 +59,7 @@ fn conflict(key: &str) -> Result<(), Error> {
 
 #[tokio::test]
 async fn of_a_write_skew_one_commits() {
-    // In one region, over two, and with more writes in a third.
+    // The keys are in one region, in two regions, or in two with further writes in a third.
     for (one, two, more) in [("a", "b", None), ("a", "e", None), ("a", "e", Some("z"))] {
         let local = local();
         write(&local.client, &[(one, "1"), (two, "1")]).await;
@@ -123,7 +123,7 @@ async fn rows_that_were_locked_and_let_go_were_read() {
     }
 }
 
-/// A lock that was given up goes a moment later.
+/// Writes `key` in a new transaction. May fail with a conflict, because row locks are released asynchronously.
 async fn commit_put(local: &Local, key: &str) -> Result<(), Error> {
     let txn = local.client.begin().await.unwrap();
     txn.put(b(key), b("2")).unwrap();
@@ -134,10 +134,10 @@ async fn commit_put(local: &Local, key: &str) -> Result<(), Error> {
 async fn only_a_real_conflict_is_one() {
     let local = local();
     write(&local.client, &[("a", "1"), ("e", "1"), ("z", "1")]).await;
-    // A read-only transaction commits whatever has happened.
+    // A read-only transaction always commits.
     let reader = begin(&local).await;
     assert_eq!(count(&reader, "", "").await, 3);
-    // One that writes what it has read, beside another that it has not read of.
+    // Two transactions that read and write disjoint keys both commit.
     let (one, two) = (begin(&local).await, begin(&local).await);
     for (txn, keys) in [(&one, ["a", "e"]), (&two, ["z", "z1"])] {
         for key in keys {
@@ -147,7 +147,7 @@ async fn only_a_real_conflict_is_one() {
     }
     assert_eq!((commit(&one).await, commit(&two).await), (Ok(()), Ok(())));
     assert_eq!(commit(&reader).await, Ok(()));
-    // Both write the same: the first one wins, as ever.
+    // If both write the same key, the first committer wins.
     let (one, two) = (begin(&local).await, begin(&local).await);
     for txn in [&one, &two] {
         txn.put(b("a"), b("3")).unwrap();
@@ -211,7 +211,7 @@ async fn of_two_at_the_same_time_exactly_one_commits() {
 
 #[tokio::test]
 async fn a_reordered_write_fails_only_the_transactions_that_cannot_come_before_it() {
-    // In the region of the read, in another one, and in two.
+    // The writes are in the region of the read, in another region, or in two regions.
     for keys in [&["b"][..], &["e"], &["e", "z"]] {
         let (local, key) = (local(), keys[0]);
         let (older, older_writer) = (begin(&local).await, begin(&local).await);

@@ -1,4 +1,5 @@
-//! The commits of foreign keys: a child's under a shared key, and a parent's under a guard. Both take one round, unless a lock was lost.
+//! Tests of the commits that foreign keys need: a child row's under a KEY SHARE lock, and a parent row's under a guard.
+//! Both take one round unless a lock was lost.
 
 use std::sync::atomic::AtomicUsize;
 
@@ -11,7 +12,7 @@ const PARENT: Bytes = Bytes::from_static(b"a");
 /// Keys of children, in two other regions.
 const CHILDREN: [&[u8]; 2] = [b"e", b"z"];
 
-/// Counts the questions whether row locks stand. Only a commit with two phases, or one with a floor from PD, asks them.
+/// An `Rpc` that counts row lock checks. Only a two-phase commit, or one with a floor from PD, sends them.
 struct Proofs {
     service: Service,
     count: AtomicUsize,
@@ -30,7 +31,7 @@ impl Rpc for Proofs {
     }
 }
 
-/// A store with the parent, whose regions have all committed once, and a client that counts.
+/// Starts a store with the parent row and one commit in each region, and a client that counts row lock checks.
 async fn start() -> (Local, Client, Arc<Proofs>) {
     let local = Local::start(&["d".into(), "m".into()], None);
     let proofs = Arc::new(Proofs { service: local.service.clone(), count: 0.into() });

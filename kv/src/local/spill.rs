@@ -1,4 +1,4 @@
-//! Transactions that leave their writes with the stores while they go on.
+//! Tests of transactions that spill their writes to the stores.
 
 use proto::wire::kv_request::Body;
 use tokio::sync::{Notify, Semaphore};
@@ -8,7 +8,7 @@ use crate::{CommitOptions, Error, OnLocked, RowLock, RowLockMode, Savepoint, Sca
 
 type Rows = BTreeMap<Bytes, Bytes>;
 
-/// Regions …, 3…, 6…; a transaction keeps hardly anything in memory.
+/// Starts a store with three regions, split at 3 and 6, and a client that spills after a few writes.
 fn local() -> Local {
     let config = ClientConfig {
         spill_bytes: 400,
@@ -47,7 +47,7 @@ fn next(seed: &mut u64, below: u64) -> u64 {
     (z ^ (z >> 27)) % below
 }
 
-/// One transaction against a map, with places to go back to; how it ends is the seed's choice.
+/// Runs a random transaction with savepoints, and compares it with a map. The seed also decides how it ends.
 async fn run(local: &Local, mut seed: u64) {
     let txn = local.client.begin().await.unwrap();
     let stored = scanned(&txn, false).await;
@@ -112,7 +112,7 @@ async fn what_is_spilled_is_as_if_it_were_in_memory() {
     }
 }
 
-/// Every second write begins a part in the background.
+/// Starts a client that begins a background spill after every second write.
 fn flushing() -> Local {
     Local::start_with(&[key(3), key(6)], None, ClientConfig { flush_keys: 2, ..ClientConfig::default() })
 }
@@ -175,7 +175,7 @@ async fn readers_go_past_and_the_commit_comes_behind_them() {
     assert_eq!(scanned(&reader, false).await, Rows::new());
     assert_eq!(local.client.get_latest(&key(4)).await.unwrap(), None);
     assert!(local.clock.now().since(began) < Duration::from_millis(100), "nobody waits");
-    // Long after the TTL of the first lock it lives.
+    // Heartbeats keep the transaction alive long after its first lock's TTL.
     local.clock.sleep(Duration::from_millis(600)).await;
     let committed = large.commit(CommitOptions::default()).await.unwrap();
     assert!(committed > reader.start_ts());
@@ -193,7 +193,7 @@ async fn what_exists_is_not_inserted_and_a_part_that_fails_leaves_nothing() {
     (0..10).for_each(|n| txn.insert(key(n), value(n)).unwrap());
     assert_eq!(txn.make_room().await, Err(Error::AlreadyExists { key: key(5) }));
     assert_eq!(txn.put(key(1), value(1)), Err(Error::Aborted));
-    // Its locks go in the background.
+    // The failed transaction's locks are removed in the background, so retry.
     let inserted = async || {
         let other = local.client.begin().await.unwrap();
         (0..5).for_each(|n| other.insert(key(n), value(n)).unwrap());
@@ -202,7 +202,7 @@ async fn what_exists_is_not_inserted_and_a_part_that_fails_leaves_nothing() {
     while let Err(error) = inserted().await {
         assert!(error.is_retryable(), "{error}");
     }
-    // Also one that this very transaction has inserted, when it was spilled meanwhile.
+    // A duplicate of a key that this transaction has inserted and spilled is refused too.
     let twice = local.client.begin().await.unwrap();
     (6..10).for_each(|n| twice.insert(key(n), value(n)).unwrap());
     twice.make_room().await.unwrap();
@@ -228,7 +228,7 @@ async fn who_waits_for_a_spilled_lock_is_called_and_circles_are_found() {
         let (other, lock) = (other.clone(), lock(OnLocked::Wait));
         tokio::runtime::Handle::current().spawn(async move { other.lock_rows(&[key(1)], &lock).await })
     };
-    // Each waits for the other; the younger one gives way.
+    // The two transactions deadlock, and the younger one is aborted.
     large.lock_rows(&[key(1)], &lock(OnLocked::Wait)).await.unwrap();
     let circle = {
         let (large, lock) = (large.clone(), lock(OnLocked::Wait));
@@ -237,7 +237,7 @@ async fn who_waits_for_a_spilled_lock_is_called_and_circles_are_found() {
     assert!(matches!(waiting.await.unwrap(), Err(Error::Deadlock(_))));
     other.rollback();
     circle.await.unwrap().unwrap();
-    // And who waits for no circle has the row when the transaction ends.
+    // Without a deadlock, a waiter gets the row when the transaction ends.
     let third = local.client.begin().await.unwrap();
     let waiting =
         tokio::runtime::Handle::current().spawn(async move { third.lock_rows(&[key(2)], &lock(OnLocked::Wait)).await });
@@ -257,7 +257,7 @@ async fn many_row_locks_are_written_down() {
     let locked = txn.lock_rows(&rows, &lock(RowLockMode::Update, OnLocked::Wait)).await.unwrap();
     assert!(locked.iter().all(|row| row.value == Some(value(1))));
     assert!(local.client.row_locks().await.unwrap().len() <= 4);
-    // They keep others off all the same, and its owner has them.
+    // Spilled locks still block other transactions, and their owner still holds them.
     let other = local.client.begin().await.unwrap();
     let waiting =
         other.lock_rows(&rows, &lock(RowLockMode::Update, OnLocked::WaitFor(Duration::from_millis(50)))).await;
@@ -276,14 +276,14 @@ async fn many_row_locks_are_written_down() {
     shared.commit(CommitOptions::default()).await.unwrap();
 }
 
-/// A transaction that has locked `keys`, or the error of NOWAIT.
+/// Returns a new transaction that has locked `keys` with NOWAIT, or the error.
 async fn locker(local: &Local, keys: &[Bytes], mode: RowLockMode) -> Result<Txn, Error> {
     let txn = local.client.begin().await.unwrap();
     let lock = RowLock { mode, on_locked: OnLocked::Refuse, absent: false, label: Bytes::new() };
     txn.lock_rows(keys, &lock).await.map(|_| txn)
 }
 
-/// The rows 0 to 9, under locks that do not run out.
+/// Starts a store with the rows 0 to 9, and a lock TTL that outlasts the test.
 async fn ten_rows() -> Local {
     let config = ClientConfig { spill_rows: 4, lock_ttl: Duration::from_secs(60), ..ClientConfig::default() };
     let local = Local::start_with(&[], None, config);
@@ -326,7 +326,7 @@ async fn a_spilled_update_does_not_pass_an_earlier_shared_key() {
     large.lock_rows(&[key(1)], &lock).await.unwrap();
 }
 
-/// Holds every commit back until it is opened.
+/// An `Rpc` that holds back every commit request until it is opened.
 struct Gate {
     service: Service,
     reached: Notify,
@@ -338,7 +338,7 @@ impl Rpc for Gate {
     async fn call(&self, _: StoreId, request: KvRequest) -> Result<Reply, RpcError> {
         if matches!(request.body, Some(Body::Commit(_))) {
             self.reached.notify_one();
-            // An error says that the gate is open.
+            // Opening the gate closes the semaphore, so an error is expected.
             let _ = self.closed.acquire().await;
         }
         Ok(self.service.call(request).await)
@@ -349,8 +349,8 @@ impl Rpc for Gate {
     }
 }
 
-/// A reader comes by when a spilled transaction has its commit timestamp and has not said so to its primary: what the reader sees
-/// then, and at the same snapshot when the transaction is committed.
+/// Reads a key after a spilled transaction has taken its commit timestamp, but before it commits its primary. Returns
+/// that value, and the value at the same snapshot after the commit.
 async fn seen_around_a_commit(plant: Plant) -> [Option<Bytes>; 2] {
     let config = ClientConfig { spill_bytes: 0, spill_rows: 0, plant, ..ClientConfig::default() };
     let local = Local::start_with(&[], None, config.clone());

@@ -1,4 +1,5 @@
-//! What the executor relies on: pages of many spans, who has changed a row, and rows that move while they are waited for.
+//! Tests of the features that the executor relies on: pages of many spans, `OwnChange`, and rows whose key changes
+//! during a lock wait.
 
 use super::*;
 use crate::{CommitOptions, LockedRow, OnLocked, OwnChange, RowFate, RowLock, RowLockMode, SpanOptions, Txn};

@@ -1,4 +1,4 @@
-//! Transactions end to end over the local store: what a user of `kv` may rely on.
+//! End-to-end tests of the guarantees of transactions, over the local store.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -9,7 +9,7 @@ fn b(s: &str) -> Bytes {
     Bytes::copy_from_slice(s.as_bytes())
 }
 
-/// Regions …, d…, m…
+/// Starts a store with three regions, split at "d" and "m".
 fn local() -> Local {
     Local::start(&[b("d"), b("m")], None)
 }
@@ -160,7 +160,7 @@ async fn a_commit_stays_below_its_fence() {
 async fn a_commit_goes_on_when_its_lease_was_renewed_meanwhile() {
     let local = local();
     let txn = local.client.begin().await.unwrap();
-    // In two regions, and too many for an async commit: the timestamp is taken when all is prewritten.
+    // The keys span two regions and are too many for an async commit, so the timestamp is taken after the prewrites.
     txn.put(b("z"), b("1")).unwrap();
     (0..1000).for_each(|n| txn.put(b(&format!("k{n}")), b("1")).unwrap());
     let (asked, first) = (AtomicBool::new(false), Timestamp(txn.start_ts().0 + 2));
@@ -228,7 +228,7 @@ async fn a_dropped_range_is_gone_and_its_neighbours_are_not() {
     let local = local();
     write(&local.client, &[("a", "1"), ("c", "1"), ("e", "1"), ("n", "1"), ("z", "1")]).await;
     let dropped = KeyRange::new("c", "o");
-    // The commit of what was locked may still be under way, and it needs all of its keys.
+    // Secondaries may still be committing in the background, and resolving them needs all the transaction's keys.
     let job = local.client.jobs().start(crate::JobKind::DroppedData, Bytes::new(), 1);
     local.client.finish_transactions(std::slice::from_ref(&dropped), &KeyRange::default(), &job).await;
     local.client.delete_range_unsafe(&dropped, &job).await;
@@ -278,7 +278,8 @@ async fn a_row_that_a_leader_grants_anew_was_not_held_all_the_time() {
         label: Bytes::new(),
     };
     holder.lock_rows(&[b("a")], &lock).await.unwrap();
-    // It queues here, is granted the row by the next leader, and loses it with that one.
+    // `queued` waits here in term 1. Another leader could grant it the row in term 2, and that lock would be lost with
+    // that leader.
     let queued = local.client.timestamp().await.unwrap();
     assert!(waits(ask(kv_request::Body::LockRows(claim(queued))).await));
     local.elect_again();
@@ -434,7 +435,7 @@ async fn a_range_is_filled_without_transactions() {
     };
     client.load(txn.start_ts(), rows(&[("n", "5"), ("b", "1"), ("e", "3")]).sort().unwrap(), true).await.unwrap();
     assert_eq!(scan(&txn, ScanOptions::default()).await, "b=1 e=3 n=5");
-    // Borders move meanwhile.
+    // Refuse every second proposal, as if regions were splitting during the load.
     local.refuse_one_of(2);
     client.load_in_background(rows(&[("z", "6"), ("c", "2"), ("f", "4")]), true).await.unwrap();
     local.refuse_one_of(0);

@@ -8,9 +8,9 @@ use raftstore::engine::{Cursor, EngineError, Snapshot};
 use super::scan::STEPS_BEFORE_SEEK;
 use crate::codec;
 
-/// Where keys lie far apart, steps are wasted: then a cursor tries only so many,
+/// The number of steps tried before a seek while the keys are far apart, where more steps would be wasted.
 const SPARSE_STEPS: usize = 1;
-/// but for the first three of so many seeks.
+/// The first three of every this many seeks try the full number of steps again.
 const SEEKS_FOR_A_TRIAL: usize = 16;
 
 /// An engine key and its value.
@@ -21,14 +21,14 @@ pub(super) struct Along<'a> {
     cursor: Box<dyn Cursor + 'a>,
     range: KeyRange,
     stands: bool,
-    /// No record lies from this engine key up to the cursor's place. `None` when no such key is known.
+    /// There is no record between this engine key and the cursor's position. `None` if no such key is known.
     floor: Option<Vec<u8>>,
-    /// Seeks since several steps last reached a key.
+    /// The number of seeks since a key was last reached by several steps.
     seeks: usize,
 }
 
 impl<'a> Along<'a> {
-    /// For the user keys from `first` to `last`.
+    /// Opens a cursor for the user keys from `first` to `last`.
     pub(super) fn new(snapshot: &'a dyn Snapshot, first: &[u8], last: &[u8]) -> Self {
         let range = KeyRange::new(first.to_vec(), codec::behind_versions(last));
         Along {
@@ -44,7 +44,7 @@ impl<'a> Along<'a> {
         self.range.contains(key)
     }
 
-    /// Goes to the first record at or behind `target`, and returns it.
+    /// Moves to the first record at or after `target`, and returns it.
     pub(super) fn seek(&mut self, target: &[u8]) -> Result<Option<Record<'_>>, EngineError> {
         let (is_ahead, mut steps) = (self.floor.as_deref().is_some_and(|floor| floor <= target), 0);
         let limit = if self.seeks % SEEKS_FOR_A_TRIAL < 3 { STEPS_BEFORE_SEEK } else { SPARSE_STEPS };

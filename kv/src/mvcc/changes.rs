@@ -1,4 +1,4 @@
-//! Whether anything in a range was changed between two timestamps. PURE over a snapshot.
+//! Finds changes to a range between two timestamps. PURE over a snapshot.
 
 use bytes::Bytes;
 use proto::{Cf, KeyRange, Timestamp, wire::LockRecord};
@@ -15,19 +15,19 @@ use super::{
 /// Steps over versions of one key before the cursor seeks: a seek costs about as much as this many steps.
 const STEPS_BEFORE_SEEK: usize = 8;
 
-/// What was found.
+/// The result of a search for changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Changes {
     /// Nothing has changed.
     None,
-    /// Nothing below this key; there the look ended.
+    /// Nothing has changed below this key, at which the search reached its limit.
     NoneUpTo(Bytes),
-    /// This key, the last time by this.
+    /// A changed key, with its newest change in the interval.
     One(Bytes, Newest),
 }
 
 impl Reader<'_> {
-    /// The first lock in `range` that a read at `ts` can't pass, but for those of transaction `own`.
+    /// Returns the first lock in `range` that blocks a read at `ts`, ignoring those of transaction `own`.
     pub fn blocking_lock(&self, range: &KeyRange, ts: Timestamp, own: Timestamp) -> Result<Option<LockRecord>, Fault> {
         let mut cursor = self.snapshot.cursor(Cf::Lock, &range.start, &range.end);
         let mut stands = cursor.seek_to_first()?;
@@ -44,8 +44,8 @@ impl Reader<'_> {
         Ok(None)
     }
 
-    /// Looks for a key of `range` that a transaction other than `own` has changed above `since` and not above `until`.
-    /// At most `left` records are looked at; it is counted down.
+    /// Searches `range` for a key that a transaction other than `own` has changed after `since`, up to `until`. `left`
+    /// is the budget of records to examine, and is decremented.
     pub fn changes(
         &self,
         range: &KeyRange,
@@ -85,7 +85,7 @@ impl Reader<'_> {
                 codec::versioned_into(&mut seek_to, &key, until);
                 cursor.seek(&seek_to)?
             } else if commit_ts <= since {
-                // Behind the oldest version there can be.
+                // Seek past the key's oldest possible version.
                 codec::versioned_into(&mut seek_to, &key, Timestamp::ZERO);
                 seek_to.push(0);
                 cursor.seek(&seek_to)?

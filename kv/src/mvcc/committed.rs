@@ -1,4 +1,5 @@
-//! A walk over what is committed at a timestamp. Locks do not stop the walk: their keys are reported. PURE over a snapshot.
+//! Scans the rows that are committed at a timestamp. Locks do not stop the scan: their keys are reported. PURE over a
+//! snapshot.
 
 use std::collections::BTreeSet;
 
@@ -11,18 +12,19 @@ use super::{
 };
 use crate::codec;
 
-/// What a walk has covered.
+/// The result of a scan of committed rows.
 pub struct Walked {
-    /// The first part of the asked range.
+    /// The prefix of the requested range that was scanned.
     pub range: KeyRange,
-    /// The newest commit that the walk saw. From then on the rows were as they were handed out.
+    /// The newest commit timestamp that the scan saw. The returned rows are valid from this timestamp on.
     pub newest_ts: Timestamp,
     /// Keys with a lock or with a version above the timestamp, in key order.
     pub changed: Vec<Bytes>,
 }
 
 impl Reader<'_> {
-    /// Hands the rows that are committed at `ts` to `row`, until `row` returns false. `None`: more than `most_changed` keys are changed.
+    /// Passes the rows that are committed at `ts` to `row`, until `row` returns false. Returns `None` if more than
+    /// `most_changed` keys have a lock or a newer version.
     pub fn committed(
         &self,
         range: &KeyRange,
@@ -64,7 +66,7 @@ impl Reader<'_> {
                 _ => cursor.next()?,
             };
         }
-        // Rollback records count as well: they cost as much to step over.
+        // Rollback records count towards the limit too, because stepping over them costs as much.
         let (locks, rest) = self.locks_where(&range, 4 * most_changed, |_| true)?;
         changed.extend(locks.into_iter().map(|lock| lock.key));
         Ok((rest.is_none() && changed.len() <= most_changed).then(|| Walked {

@@ -6,11 +6,11 @@
 //! async     the same with 80 added to the kind, and before the value: number of secondaries u32 ‖ (length u32 ‖ key) each
 //! spilled   the same with 40 added, and before the value: spill u64 ‖ generation u64 ‖ number of earlier writes u32 ‖
 //!           (generation u64 ‖ kind u8 ‖ length u32 ‖ value) each, oldest first
-//! row end   the same with 20 added, and right before the value what `row_end.rs` draws
+//! row end   the same with 20 added, and right before the value a row end (see `row_end.rs`)
 //! rollback  01 ‖ 03
 //! ```
 //!
-//! The value stands last, so that commit can move it: the version record is a header of its own ‖ this suffix.
+//! The value comes last, so that a commit can move it: the version record is its own header followed by this suffix.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use proto::{
@@ -23,11 +23,11 @@ use super::{Fault, row_end, spilled::Spilled};
 /// The format's version, first byte of every record.
 const FORMAT: u8 = 1;
 const ROLLBACK: u8 = 3;
-/// Added to the kind of a lock of an async commit.
+/// The flag in the kind byte that marks an async commit's lock.
 const ASYNC: u8 = 0x80;
-/// Added to the kind of a lock of a transaction that has spilled.
+/// The flag in the kind byte that marks a spilled lock.
 const SPILLED: u8 = 0x40;
-/// Everything before the primary.
+/// Length of the fixed fields before the primary key.
 const HEADER_LEN: usize = 2 + 8 + 8 + 8 + 4;
 
 /// What a write does to its key.
@@ -37,7 +37,7 @@ pub enum WriteKind {
     Put = 0,
     /// Removes the value.
     Delete = 1,
-    /// Nothing, but it conflicts as a write does.
+    /// Changes nothing, but conflicts like a write.
     Lock = 2,
 }
 
@@ -55,27 +55,27 @@ impl WriteKind {
 /// A write that is not committed yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lock {
-    /// What it will do.
+    /// The kind of the write.
     pub kind: WriteKind,
-    /// Its transaction.
+    /// The start timestamp of the owning transaction.
     pub start_ts: Timestamp,
-    /// How long after `start_ts`, by PD's time, it may be rolled back by others.
+    /// Milliseconds after `start_ts`, by PD's time, from which others may roll the transaction back.
     pub ttl_ms: u64,
-    /// Its commit timestamp is at least this.
+    /// The minimum commit timestamp.
     pub min_commit_ts: Timestamp,
-    /// The key where the transaction's fate is decided.
+    /// The key whose record decides the transaction's outcome.
     pub primary: Bytes,
-    /// Of a put.
+    /// The new value of a put.
     pub value: Bytes,
-    /// Of an async commit, which is decided by all its locks: at the primary the transaction's other keys, elsewhere none.
+    /// Set for an async commit: the transaction's other keys in the primary lock, and an empty list in the other locks.
     pub secondaries: Option<Vec<Bytes>>,
-    /// Of a transaction that has spilled.
+    /// Set if the lock was written by a spill.
     pub spilled: Option<Spilled>,
-    /// How the key's earlier row has left it, where `kind` does not tell.
+    /// How the key's previous row was deleted or moved, if `kind` does not show that.
     pub row_end: Option<Box<RowEnd>>,
 }
 
-/// What stands under a key of the `lock` column family.
+/// A record of the `lock` column family.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LockCfRecord {
     /// A lock.
@@ -85,7 +85,7 @@ pub enum LockCfRecord {
 }
 
 impl Lock {
-    /// As stored.
+    /// Encodes the lock for storage.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(self.value_offset() as usize + self.value.len());
         let how = if self.secondaries.is_some() { ASYNC } else { 0 };
@@ -122,7 +122,7 @@ impl Lock {
         (HEADER_LEN + self.primary.len() + self.secondaries.as_ref().map_or(0, listed) + spilled + ended) as u64
     }
 
-    /// As others are told of it.
+    /// Converts the lock on `key` to the form that clients receive.
     pub fn to_wire(&self, key: &[u8]) -> LockRecord {
         LockRecord {
             key: Bytes::copy_from_slice(key),
@@ -134,12 +134,12 @@ impl Lock {
         }
     }
 
-    /// Whether a read at `ts` can't pass: the write may commit at or below `ts`, and would change what is read.
+    /// Returns whether the lock blocks a read at `ts`: the write changes the key, and may commit at or below `ts`.
     pub fn blocks_read_at(&self, ts: Timestamp) -> bool {
         self.kind != WriteKind::Lock && self.start_ts <= ts && self.min_commit_ts <= ts
     }
 
-    /// Whether it may be rolled back by others at PD's time `now`.
+    /// Returns whether the lock's TTL has expired at PD's time `now`.
     pub fn is_expired(&self, now: Timestamp) -> bool {
         now.physical_ms() >= self.start_ts.physical_ms().saturating_add(self.ttl_ms)
     }
@@ -155,13 +155,13 @@ pub fn is_rollback(record: &[u8]) -> bool {
     record == [FORMAT, ROLLBACK]
 }
 
-/// The transaction of a lock, without decoding the rest; `None` for a rollback.
+/// Returns the start timestamp of an encoded lock without decoding the rest, or `None` for a rollback record.
 pub fn start_ts_of(record: &[u8]) -> Option<Timestamp> {
     let start_ts = record.get(2..10).filter(|_| record[0] == FORMAT)?;
     Some(Timestamp(u64::from_be_bytes(start_ts.try_into().ok()?)))
 }
 
-/// Reads a record of the `lock` column family that stands under `key`.
+/// Decodes the record stored under `key` in the `lock` column family.
 pub fn decode(key: &[u8], record: &[u8]) -> Result<LockCfRecord, Fault> {
     if is_rollback(record) {
         return Ok(LockCfRecord::Rollback);

@@ -1,8 +1,8 @@
-//! Many versions of one map. PURE over a snapshot of the engine.
+//! Multi-version concurrency control: the versions and locks of keys. PURE over a snapshot of the engine.
 //!
-//! A key's versions stand side by side, newest first. A read at a timestamp takes the first version at or below
-//! it that is a put or a delete. A lock says that a version may be coming: a read that the coming version would
-//! concern has to wait until its transaction is decided.
+//! A key's versions are stored next to each other, newest first. A read at a timestamp takes the first put or delete at
+//! or below it. A lock announces a pending version: a read that might see that version has to wait for the
+//! transaction's outcome.
 //!
 //! ```text
 //!   key   lock            versions (commit_ts: what)
@@ -11,7 +11,7 @@
 //!   c     start 27, lock  20: put c2                                  read at 28: c2 (the lock changes nothing)
 //! ```
 //!
-//! What it does not do: collect garbage; that is [`crate::gc`].
+//! Garbage collection is in [`crate::gc`].
 
 mod along;
 pub mod changes;
@@ -39,21 +39,21 @@ pub enum Fault {
     /// The disk failed.
     #[error(transparent)]
     Engine(#[from] EngineError),
-    /// A record is not what it must be.
+    /// A stored record is malformed.
     #[error("key {}: {reason}", crate::error::hex(key))]
     Corrupt {
-        /// Where.
+        /// The record's key.
         key: Bytes,
         /// What is wrong.
         reason: &'static str,
     },
-    /// The store-side half of a scan refused.
+    /// The store-side half of a pushed-down scan failed.
     #[error("pushed-down scan: {0}")]
     Pushdown(String),
 }
 
 impl Fault {
-    /// A record under `key` is not what it must be.
+    /// Returns the fault for a malformed record under `key`.
     pub fn corrupt(key: &[u8], reason: &'static str) -> Self {
         Fault::Corrupt { key: Bytes::copy_from_slice(key), reason }
     }

@@ -27,13 +27,13 @@ enum End {
     OnePc,
     Commit,
     RollBack,
-    /// Its locks stay.
+    /// The transaction is abandoned with its locks.
     Leave,
 }
 
 #[derive(Clone, Debug)]
 struct Write {
-    /// (key, kind, value).
+    /// Maps each key to the kind and value of its mutation.
     changes: BTreeMap<u8, (MutationKind, u8)>,
     end: End,
 }
@@ -92,7 +92,7 @@ impl Model {
     }
 }
 
-/// Runs a transaction on both sides; they must agree on whether it is accepted.
+/// Runs a transaction on the engine and on the model, which must agree on whether it is accepted.
 fn run(engine: &MemoryEngine, model: &mut Model, write: &Write, start_ts: u64) {
     let mutation = |(&k, &(kind, value)): (&u8, &(MutationKind, u8))| {
         let value = if matches!(kind, MutationKind::Put | MutationKind::Insert) { vec![value] } else { vec![] };
@@ -175,7 +175,7 @@ proptest! {
             run(&engine, &mut model, write, 10 * (at as u64 + 1));
         }
         let view = engine.snapshot();
-        // Keys inside of its range share a cursor, which goes back for each timestamp.
+        // Keys in the reader's range share a cursor, which has to move back for each timestamp.
         let reader = Reader::for_keys(view.as_ref(), &[key(1), key(3)]);
         for ts in (0..10 * (writes.len() as u64 + 2)).step_by(7) {
             let state = model.at(ts);

@@ -19,27 +19,27 @@ use super::{
     version::Version,
 };
 
-/// Which locks are no obstacle for a read.
+/// The locks that do not block a read.
 #[derive(Clone, Debug, Default)]
 pub struct Seen {
-    /// The reader's own, of a transaction that has spilled: their writes up to this generation are what it reads.
+    /// The reader's own spilled transaction, and the generation up to which it reads its spilled writes.
     pub own: Option<(Timestamp, u64)>,
-    /// Transactions that commit above the snapshot, if they do.
+    /// Transactions that can only commit above the snapshot.
     pub passed: Vec<u64>,
 }
 
-/// What a lock means to a read.
+/// The effect of a lock on a read.
 pub enum Met {
-    /// It has to be met first.
+    /// The lock blocks the read until it is resolved.
     Blocked(LockRecord),
-    /// It is the reader's own.
+    /// The lock is the reader's own spilled write.
     Own(OwnWrite),
-    /// Nothing.
+    /// The lock does not affect the read.
     Nothing,
 }
 
 impl Seen {
-    /// What a lock under `key` means to a read at `ts`.
+    /// Returns the effect of the lock on `key` on a read at `ts`.
     pub fn meet(&self, key: &[u8], lock: &Lock, ts: Timestamp) -> Met {
         match self.own {
             Some((own, generation)) if own == lock.start_ts => Met::Own(lock.own(generation)),
@@ -49,29 +49,31 @@ impl Seen {
     }
 }
 
-/// What the newest write of a key did.
+/// The newest write of a key, without its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Newest {
-    /// When it committed.
+    /// The commit timestamp.
     pub commit_ts: Timestamp,
-    /// Its transaction.
+    /// The start timestamp of the writing transaction.
     pub start_ts: Timestamp,
-    /// What it did.
+    /// The kind of the write.
     pub kind: WriteKind,
 }
 
 /// The newest state of a key that has no lock.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Latest {
-    /// `None` for a key without versions.
+    /// The newest write; `None` for a key without versions.
     pub newest: Option<Newest>,
-    /// `None` for a key without a row.
+    /// The current value; `None` for a key without a row.
     pub value: Option<Bytes>,
-    /// No version above this timestamp has ended a row. So the waiters for a hot row need not each read all versions of their wait.
+    /// No version above this timestamp has deleted or moved the row. Saves each waiter for a hot row from reading all
+    /// versions written during its wait.
     pub same_row_since: Option<Timestamp>,
 }
 
-/// From so many keys on, a request shares one cursor. Fewer keys gain more from the filters that only a cursor for one key can use.
+/// A request with at least this many keys shares one cursor. Fewer keys gain more from the filters that only a
+/// single-key cursor can use.
 const MANY_KEYS: usize = if cfg!(test) { 2 } else { 16 };
 
 /// Reads keys of one snapshot.
@@ -82,19 +84,20 @@ pub struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Over a view of the engine.
+    /// Creates a reader over an engine snapshot.
     pub fn new(snapshot: &'a dyn Snapshot) -> Self {
         Reader { snapshot, along: None, known: Vec::new() }
     }
 
-    /// The same, for a request that is about `keys`. Any key can be read; many keys are read fastest in their order.
+    /// Creates a reader that is optimized for `keys`. Any key can be read, but many keys are read fastest in ascending
+    /// order.
     pub fn for_keys(snapshot: &'a dyn Snapshot, keys: &[Bytes]) -> Self {
         let ends = keys.first().zip(keys.last()).filter(|(first, last)| keys.len() >= MANY_KEYS && first < last);
         let along = ends.map(|(first, last)| RefCell::new(Along::new(snapshot, first, last)));
         Reader { along, ..Reader::new(snapshot) }
     }
 
-    /// The same reader with the state that the snapshot has of some keys, in key order. That spares their look-ups.
+    /// Gives the reader the known state of some keys in this snapshot, in key order, which saves their lookups.
     pub fn knowing(self, known: Vec<(Bytes, Latest)>) -> Self {
         Reader { known, ..self }
     }
@@ -115,12 +118,12 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Whether transaction `start_ts` was rolled back on this key, with a record to keep it out.
+    /// Returns whether the key has a rollback record of transaction `start_ts`.
     pub fn is_rolled_back(&self, key: &[u8], start_ts: Timestamp) -> Result<bool, Fault> {
         Ok(self.snapshot.get(Cf::Lock, &codec::versioned(key, start_ts))?.is_some())
     }
 
-    /// The value visible at `ts`, whatever locks there are.
+    /// Returns the value visible at `ts`, ignoring locks.
     pub fn get(&self, key: &[u8], ts: Timestamp) -> Result<Option<Bytes>, Fault> {
         let mut value = None;
         self.versions(key, ts, Timestamp::ZERO, |_, version| {
@@ -132,7 +135,7 @@ impl<'a> Reader<'a> {
         Ok(value)
     }
 
-    /// The value that a read at `ts` sees, or the lock that it has to meet first.
+    /// Returns the value that a read at `ts` sees, or the lock that blocks it.
     pub fn read(&self, key: &[u8], ts: Timestamp, seen: &Seen) -> Result<Result<Option<Bytes>, LockRecord>, Fault> {
         let met = self.lock(key)?.map_or(Met::Nothing, |lock| seen.meet(key, &lock, ts));
         Ok(match met {
@@ -156,7 +159,7 @@ impl<'a> Reader<'a> {
         Ok(newest)
     }
 
-    /// When the key was written last (zero: never), and the value it has now.
+    /// Returns the key's last commit timestamp (zero if none) and its current value.
     pub fn newest_value(&self, key: &[u8]) -> Result<(Timestamp, Option<Bytes>), Fault> {
         if let Some(Latest { newest, value, .. }) = self.known(key) {
             return Ok((newest.map_or(Timestamp::ZERO, |newest| newest.commit_ts), value.clone()));
@@ -172,7 +175,7 @@ impl<'a> Reader<'a> {
         Ok((newest, value))
     }
 
-    /// When and how the row that the key had at `ts` has left it.
+    /// Returns when and how the row that the key had at `ts` was deleted or moved, if it was.
     pub fn row_end(&self, key: &[u8], ts: Timestamp) -> Result<Option<(Timestamp, Box<RowEnd>)>, Fault> {
         if self.known(key).and_then(|latest| latest.same_row_since).is_some_and(|since| since <= ts) {
             return Ok(None);
@@ -235,10 +238,10 @@ impl<'a> Reader<'a> {
         Ok(found)
     }
 
-    /// Keys of `range` on which transaction `start_ts` has a lock: at most `limit`, and no more than are found among
-    /// the first `MAX_VISITED` records.
+    /// Returns up to `limit` keys of `range` that transaction `start_ts` has locked, among the first `MAX_VISITED`
+    /// records.
     pub fn locks_of(&self, start_ts: Timestamp, range: &KeyRange, limit: usize) -> Result<Vec<Bytes>, Fault> {
-        /// It bounds the look at a range where others have many locks.
+        /// Bounds the search in a range where other transactions have many locks.
         const MAX_VISITED: usize = 4096;
         let mut keys = Vec::new();
         let mut cursor = self.snapshot.cursor(Cf::Lock, &range.start, &range.end);
@@ -255,8 +258,8 @@ impl<'a> Reader<'a> {
         Ok(keys)
     }
 
-    /// Locks of transaction `start_ts` in `range`, at most `limit`, among the first `visit` records; and where to go on when
-    /// there are more.
+    /// Returns up to `limit` keys of `range` that transaction `start_ts` has locked, among the first `visit` records.
+    /// Also returns the key to resume at, if records remain.
     pub fn own_locks(
         &self,
         start_ts: Timestamp,
@@ -278,7 +281,8 @@ impl<'a> Reader<'a> {
         Ok((keys, stands.then(|| Bytes::copy_from_slice(cursor.key()))))
     }
 
-    /// The `wanted` locks in `range` among the first `visit` records; and where to go on when there are more.
+    /// Returns the `wanted` locks among the first `visit` records of `range`, and the key to resume at if records
+    /// remain.
     pub fn locks_where(
         &self,
         range: &KeyRange,
@@ -302,7 +306,7 @@ impl<'a> Reader<'a> {
         Ok((locks, stands.then(|| Bytes::copy_from_slice(cursor.key()))))
     }
 
-    /// Visits the versions of a key from the newest at or below `from` down to `to`, while `visit` says to go on.
+    /// Visits the versions of a key, from the newest at or below `from` down to `to`, while `visit` returns true.
     fn versions(
         &self,
         key: &[u8],
@@ -311,11 +315,11 @@ impl<'a> Reader<'a> {
         mut visit: impl FnMut(Timestamp, Version<'_>) -> bool,
     ) -> Result<(), Fault> {
         let lower = codec::versioned(key, from);
-        // One byte behind the key of `to`: the first key that is no version at or above it.
+        // The exclusive upper bound: the engine key right after the version at `to`.
         let mut upper = Vec::with_capacity(key.len() + codec::TS_LEN + 1);
         codec::versioned_into(&mut upper, key, to);
         upper.push(0);
-        // Returns whether to go on.
+        // Visits one record, and returns whether to continue.
         let mut record = |engine_key: &[u8], value: &[u8]| {
             let (_, commit_ts) = codec::split_versioned(engine_key)
                 .filter(|(user, _)| *user == key)

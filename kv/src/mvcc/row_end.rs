@@ -1,16 +1,17 @@
-//! How a row has left its key, as locks and versions store it. PURE.
+//! Row ends: the part of a lock or version that records whether the key's row was deleted or moved to another key.
+//! PURE.
 //!
 //! ```text
 //!   moved u8 ‖ generation u64 BE ‖ length u32 BE ‖ new key
 //! ```
 //!
-//! It does the work of PostgreSQL's `t_ctid`: a transaction that has waited for a row's lock finds the row under its new key, and
-//! does not take another row under the old key for it.
+//! A row end does the work of PostgreSQL's `t_ctid`: a transaction that has waited for a row's lock finds the row under
+//! its new key, and does not mistake another row under the old key for it.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use proto::wire::RowEnd;
 
-/// Added to the kind of a record that has one.
+/// The flag in a record's kind byte that marks the presence of a row end.
 pub(super) const FLAG: u8 = 0x20;
 
 pub(super) fn encoded_len(end: &RowEnd) -> usize {
@@ -24,13 +25,13 @@ pub(super) fn encode(end: &RowEnd, out: &mut BytesMut) {
     out.put_slice(&end.new_key);
 }
 
-/// Takes its bytes off the front of a record.
+/// Splits an encoded row end off the front of `record`.
 pub(super) fn split_off<'a>(record: &mut &'a [u8]) -> Option<&'a [u8]> {
     let key_len = record.get(1 + 8..)?.try_get_u32().ok()? as usize;
     record.split_off(..1 + 8 + 4 + key_len)
 }
 
-/// Reads what [`split_off`] has taken; `None` for no bytes.
+/// Decodes the bytes that [`split_off`] returned. Returns `None` if they are empty.
 pub(super) fn decode(mut bytes: &[u8]) -> Option<Box<RowEnd>> {
     let (moved, generation) = (bytes.try_get_u8().ok()? != 0, bytes.try_get_u64().ok()?);
     Some(Box::new(RowEnd { moved, generation, new_key: Bytes::copy_from_slice(bytes.get(4..)?) }))

@@ -1,16 +1,16 @@
-//! A page of a range as of a timestamp, forwards or backwards. PURE over a snapshot.
+//! Scans one page of a range at a timestamp, forwards or backwards. PURE over a snapshot.
 //!
-//! Two cursors run side by side, one over locks and one over versions. Stepping is cheap and seeking is not, so
-//! past versions that don't matter the cursor steps a few times first and seeks when that was not enough:
+//! Two cursors run side by side, one over locks and one over versions. A step is cheaper than a seek, so the cursor
+//! skips irrelevant versions with a few steps first, and seeks only if those were not enough:
 //!
 //! ```text
 //!   a@9 a@7 a@5 a@3 a@1 b@8      read at 5: step step, a@5 is it; step step, b@8 …
 //!   a@99 a@98 … a@6 a@5 b@8      read at 5: step × STEPS_BEFORE_SEEK, then seek a@5
 //! ```
 //!
-//! Versions are gathered in windows, and of the locks only those of the window are looked for. Locks are short-lived: where a large
-//! transaction has committed, nothing is left of them but deletions, which a cursor steps over until it finds a lock that stands. With
-//! the whole rest of the range before it, every page would step over the deletions of all pages behind it.
+//! Versions are gathered in windows, and the lock cursor is limited to the current window. After a large transaction
+//! has committed, its locks remain as engine tombstones, which a cursor steps over until it finds a live lock. Without
+//! the limit, every page would step over the tombstones of all later pages.
 
 use bytes::Bytes;
 use proto::{Cf, KeyRange, Timestamp, wire::LockRecord};
@@ -28,11 +28,12 @@ use super::{
 
 /// Steps over versions of one key before the cursor seeks: a seek costs about as much as this many steps.
 pub(crate) const STEPS_BEFORE_SEEK: usize = 8;
-/// Rows that are gathered before the locks among them are looked for: opening a cursor costs about as much as reading a few of them.
+/// Maximum rows in a window, which are gathered before their locks are checked. Opening a cursor costs about as much as
+/// reading a few rows.
 const WINDOW_ROWS: u64 = if cfg!(test) { 2 } else { 512 };
-/// And bytes: they stay in the processor's cache.
+/// Maximum bytes in a window, so that it stays in the CPU cache.
 const WINDOW_BYTES: u64 = 64 << 10;
-/// Records one page looks at, whatever it returns: it bounds how long a scan over deleted rows takes to answer.
+/// Maximum number of records that one page examines. Bounds the response time of a scan over deleted rows.
 pub(super) const MAX_VISITED: usize = if cfg!(test) { 2_000 } else { 200_000 };
 
 /// How to scan.
@@ -40,11 +41,11 @@ pub(super) const MAX_VISITED: usize = if cfg!(test) { 2_000 } else { 200_000 };
 pub struct ScanSpec {
     /// The snapshot.
     pub read_ts: Timestamp,
-    /// Rows at most.
+    /// Maximum number of rows.
     pub limit: u64,
     /// Bytes of keys and values after which the page ends.
     pub max_bytes: u64,
-    /// From the end to the start.
+    /// Whether to scan from the end to the start.
     pub reverse: bool,
     /// Only keys that were written or deleted after this timestamp; a deleted key has an empty value. Forward scans only.
     pub changed_after: Option<Timestamp>,
@@ -55,14 +56,14 @@ pub struct ScanSpec {
 pub enum PageEnd {
     /// The range is done.
     Done,
-    /// A bound was reached: go on from here (inclusive forwards, exclusive backwards).
+    /// A limit was reached. Resume at this key (inclusive forwards, exclusive backwards).
     More(Bytes),
-    /// A lock is in the way of the very first row. (Of a later one: `More`, and the next page meets it.)
+    /// A lock blocks the page's first row. A lock on a later row ends the page with `More`, and blocks the next page.
     Locked(LockRecord),
 }
 
-/// Scans `range`, handing each visible row to `row`; of `seen` the own writes are among them. Returns how the page ended, and how
-/// many rows there were.
+/// Scans `range` and passes each visible row to `row`, including the own spilled writes that `seen` selects. Returns
+/// how the page ended, and its number of rows.
 pub fn scan_page(
     snapshot: &dyn Snapshot,
     range: &KeyRange,
@@ -75,7 +76,7 @@ pub fn scan_page(
     window.advance(&mut versions, (spec.limit, spec.max_bytes))?;
     let mut locks = Locks::new(snapshot, &window.range, spec, seen)?;
     let (mut rows, mut bytes) = (0u64, 0u64);
-    // The key that was dealt with last.
+    // The last key that was processed.
     let mut last = Vec::new();
     loop {
         if !locks.stands && locks.visited < MAX_VISITED {
@@ -94,7 +95,7 @@ pub fn scan_page(
             Some(Ahead::Own(own)) => Some(own),
             None => None,
         };
-        // The versions of a window are visited already: its rows are handed out, however many those were.
+        // Only visited locks count here: the window's versions are already read, so its rows are returned in any case.
         let full = rows >= spec.limit || bytes >= spec.max_bytes || locks.visited >= MAX_VISITED;
         let Some(next) = own.as_ref().map(|(key, _)| key.as_ref()).or(key) else {
             let Some(border) = window.border() else { return Ok((PageEnd::Done, rows)) };
@@ -121,14 +122,14 @@ pub fn scan_page(
         }
         last.clear();
         last.extend_from_slice(next);
-        // A version under an own write is hidden by it.
+        // Skip the window's row if it was just returned, or is hidden by an own write.
         if key.is_some_and(|key| key == last) {
             window.step();
         }
     }
 }
 
-/// Visible rows that follow each other, and the part of the range that they are all of.
+/// A batch of consecutive visible rows, and the part of the range that it covers completely.
 struct Window {
     /// Keys and values.
     bytes: Vec<u8>,
@@ -136,20 +137,20 @@ struct Window {
     rows: Vec<(usize, usize)>,
     at: usize,
     range: KeyRange,
-    /// What is behind it, and where a page that ends here goes on.
+    /// The range after the window, and the resume key for a page that ends with this window.
     rest: Option<(KeyRange, Bytes)>,
-    /// The key looked at last.
+    /// The last key that was examined, in a reverse scan.
     last: Vec<u8>,
 }
 
 impl Window {
-    /// Before the first rows of `range`.
+    /// Creates an empty window before the first rows of `range`.
     fn new(range: &KeyRange) -> Self {
         let (bytes, rows, last) = (Vec::new(), Vec::new(), Vec::new());
         Window { bytes, rows, at: 0, range: KeyRange::default(), rest: Some((range.clone(), Bytes::new())), last }
     }
 
-    /// Goes on to the next rows, at most as many and as many bytes as are `left` to the page.
+    /// Loads the next rows, up to the rows and bytes that are `left` in the page.
     fn advance(&mut self, versions: &mut Versions<'_>, left: (u64, u64)) -> Result<(), Fault> {
         let Some((rest, _)) = self.rest.take() else { return Ok(()) };
         let (rows, bytes) = (left.0.min(WINDOW_ROWS), left.1.min(WINDOW_BYTES));
@@ -181,7 +182,7 @@ impl Window {
         Ok(())
     }
 
-    /// Where a page that ends with it goes on; `None`: nowhere.
+    /// Returns the resume key for a page that ends with this window, or `None` at the end of the range.
     fn border(&self) -> Option<Bytes> {
         self.rest.as_ref().map(|(_, border)| border.clone())
     }
@@ -190,7 +191,7 @@ impl Window {
         self.at.checked_sub(1).map_or(0, |before| self.rows[before].1)
     }
 
-    /// Of the next row.
+    /// Returns the key of the next row.
     fn key(&self) -> Option<&[u8]> {
         self.rows.get(self.at).map(|(key_end, _)| &self.bytes[self.start()..*key_end])
     }
@@ -199,8 +200,8 @@ impl Window {
         self.rows.get(self.at).map(|(key_end, end)| &self.bytes[*key_end..*end])
     }
 
-    /// Hands out rows that have no lock among them, and adds them to the page's counts. It leaves the last row of the window and
-    /// of the page to the caller, who needs that key to resume.
+    /// Passes the window's rows to `row` and adds them to the page's counts; there must be no lock among them. The last
+    /// row of the window or page is left to the caller, which needs its key to resume.
     fn hand_out(
         &mut self,
         spec: ScanSpec,
@@ -225,20 +226,21 @@ impl Window {
     }
 }
 
-/// Walks the user keys of a range and finds what is visible of each.
+/// Iterates over the user keys of a range, and finds the visible version of each.
 struct Versions<'a> {
     cursor: Box<dyn Cursor + 'a>,
     spec: ScanSpec,
-    /// The cursor stands on a record.
+    /// Whether the cursor is on a record.
     stands: bool,
     /// The user key found last; empty before the first.
     key: Vec<u8>,
-    /// There is one.
+    /// Whether there is a current key.
     found: bool,
     visible: bool,
     /// Where the value begins in the record that was decoded last.
     value_start: usize,
-    /// Backwards the visible value is met before it is known to be the one.
+    /// A copy of the visible value. A reverse scan has moved past a version before it knows that this is the visible
+    /// one.
     copy: Vec<u8>,
     seek_to: Vec<u8>,
     visited: usize,
@@ -266,9 +268,9 @@ impl<'a> Versions<'a> {
         }
     }
 
-    /// To the next user key in the scan's direction, if there is one.
+    /// Moves to the next user key in the scan's direction, if there is one.
     fn advance(&mut self) -> Result<(), Fault> {
-        // Forwards the cursor is known to stand on the visible version.
+        // In a forward scan the cursor is still on the visible version.
         if std::mem::take(&mut self.visible) && !self.spec.reverse {
             self.step()?;
         }
@@ -305,7 +307,7 @@ impl<'a> Versions<'a> {
         }
     }
 
-    /// Past the versions of the current key that are left.
+    /// Skips the remaining versions of the current key.
     fn leave_forward(&mut self) -> Result<(), Fault> {
         for _ in 0..STEPS_BEFORE_SEEK {
             if !self.on_key() {
@@ -322,7 +324,8 @@ impl<'a> Versions<'a> {
         Ok(())
     }
 
-    /// The cursor stands on the oldest version of a key, and leaves on the oldest of the key before it.
+    /// Finds the visible version of the key whose oldest version the cursor is on. Leaves the cursor on the oldest
+    /// version of the previous key.
     fn advance_back(&mut self) -> Result<bool, Fault> {
         if !self.enter()? {
             return Ok(false);
@@ -343,7 +346,7 @@ impl<'a> Versions<'a> {
             }
             self.step_back()?;
         }
-        // Versions newer than the snapshot are left.
+        // Skip the remaining versions, which are newer than the snapshot.
         while self.on_key() {
             steps += 1;
             if steps > STEPS_BEFORE_SEEK {
@@ -356,7 +359,7 @@ impl<'a> Versions<'a> {
         Ok(true)
     }
 
-    /// Among many old versions: seeks the newest visible one and looks from there on.
+    /// Finds the visible version of a key with many old versions, by a seek to the read timestamp.
     fn find_visible_back(&mut self) -> Result<(), Fault> {
         self.visible = false;
         self.seek_visible()?;
@@ -428,7 +431,7 @@ impl<'a> Versions<'a> {
     }
 }
 
-/// Walks the locks of a range beside the versions.
+/// Iterates over the locks of a range, alongside the versions.
 struct Locks<'a> {
     cursor: Box<dyn Cursor + 'a>,
     spec: ScanSpec,
@@ -437,10 +440,10 @@ struct Locks<'a> {
     visited: usize,
 }
 
-/// A lock that a scan comes to.
+/// The next lock that affects a scan.
 enum Ahead {
     Blocked(LockRecord),
-    /// Too many were passed: the page ends, and the next one goes on here.
+    /// Too many locks were visited. The page ends, and the next one resumes at this key.
     Bound(Bytes),
     Own((Bytes, OwnWrite)),
 }
@@ -453,7 +456,7 @@ impl<'a> Locks<'a> {
         Ok(locks)
     }
 
-    /// Goes on with those of another range.
+    /// Continues with the locks of another range.
     fn look_in(&mut self, snapshot: &'a dyn Snapshot, range: &KeyRange) -> Result<(), Fault> {
         self.cursor = snapshot.cursor(Cf::Lock, &range.start, &range.end);
         self.stand_first()
@@ -464,8 +467,8 @@ impl<'a> Locks<'a> {
         Ok(())
     }
 
-    /// The first lock, from where the walk stands up to `key` (none: to the end), that a read can't pass, or that is its own; behind
-    /// that one the walk goes on.
+    /// Advances up to `key` (to the end if `None`), and returns the first lock that blocks the read or is the reader's
+    /// own. The next call continues after an own lock.
     fn up_to(&mut self, key: Option<&[u8]>) -> Result<Option<Ahead>, Fault> {
         let mut rollbacks = 0;
         while self.stands {
@@ -491,7 +494,7 @@ impl<'a> Locks<'a> {
             rollbacks = 0;
             self.visited += 1;
             let bound = ahead.is_none() && self.visited >= MAX_VISITED;
-            // The next page begins with this key: a row may stand there.
+            // The next page must include this key, which may have a row.
             let bound = bound.then(|| {
                 if self.spec.reverse { codec::behind_versions(at).into() } else { Bytes::copy_from_slice(at) }
             });
@@ -503,7 +506,7 @@ impl<'a> Locks<'a> {
         Ok(None)
     }
 
-    /// A key that is fought over collects rollback records: step over a few, seek past many.
+    /// Skips a rollback record. A contended key collects many of them, so this seeks after a few steps.
     fn pass_rollback(&mut self, met: usize) -> Result<(), Fault> {
         if met <= STEPS_BEFORE_SEEK {
             self.stands = if self.spec.reverse { self.cursor.prev()? } else { self.cursor.next()? };
@@ -535,7 +538,7 @@ mod tests {
     use super::*;
     use crate::mvcc::version;
 
-    /// Notes where locks are looked for.
+    /// A snapshot that records the ranges of the lock cursors opened on it.
     struct Spied {
         inner: Arc<dyn Snapshot>,
         locks: Mutex<Vec<KeyRange>>,
@@ -553,7 +556,7 @@ mod tests {
         }
     }
 
-    /// Most rows are deleted: what was gathered until a page has looked at enough records is in that page.
+    /// When most rows are deleted, a page still returns all rows that it gathered before reaching `MAX_VISITED`.
     #[test]
     fn few_rows_among_many_deleted_ones_take_few_pages() {
         const KEYS: u32 = 10_000;
@@ -582,7 +585,7 @@ mod tests {
         }
     }
 
-    /// Deletions of locks that are gone stand where they were: each page passes its own, not those of all pages behind it.
+    /// Deleted locks leave engine tombstones. Each page must step only over its own, not over those of all later pages.
     #[test]
     fn locks_are_looked_for_among_the_rows_of_the_page_alone() {
         let engine = MemoryEngine::new();
@@ -610,7 +613,7 @@ mod tests {
                 let KeyRange { start, end } = range;
                 let (before, behind) = (KeyRange::new(start, border.clone()), KeyRange::new(border, end));
                 let (seen, rest) = if reverse { (behind, before) } else { (before, behind) };
-                // All of what was seen, and nothing of what is left.
+                // The lock cursors cover exactly the page's range.
                 let mut looked = std::mem::take(&mut *spied.locks.lock());
                 looked.sort_by(|a, b| a.start.cmp(&b.start));
                 assert!(looked.windows(2).all(|two| two[0].end == two[1].start), "{looked:?}");

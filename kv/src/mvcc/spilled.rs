@@ -1,66 +1,66 @@
-//! What a lock of a transaction that has spilled knows besides: what the key was at places that the transaction may go back to. PURE.
+//! The extra data of a spilled lock: the key's earlier writes, which a savepoint or statement may still need. PURE.
 //!
-//! A transaction that is too large for its gateway's memory leaves its writes here while it goes on. Each write has a generation: how
-//! many places to go back to (savepoints), and statements that read, came before it. A lock holds the newest write, and of
-//! the earlier ones those that are still wanted:
+//! A transaction that is too large for its gateway's memory spills its writes as locks. Each write has a generation,
+//! which counts the savepoints and reading statements before it. A lock holds the newest write, and the earlier ones
+//! that are still needed:
 //!
 //! ```text
 //!   generation     1        2    savepoint (mark 2)    3        4    savepoint (mark 4)    5
 //!   writes         a1       a2                         a3       a4                         a5
-//!   the lock holds a5, and a2, a4 as earlier ones. ROLLBACK TO the first makes a2 of it.
+//!   the lock holds a5, and a2, a4 as earlier writes. ROLLBACK TO the first savepoint restores a2.
 //! ```
 //!
-//! Nothing is ever removed before the transaction ends. A key that was first written behind a place that is gone back to stays
-//! locked, without a change; and a lock knows the spill that touched it last. So a request that comes late, of a part that was
-//! dropped since, finds that it is late.
+//! No lock is removed before the transaction ends. A key that was first written after a savepoint stays locked, without
+//! a change, when the transaction rolls back to it. Each lock also records the last spill that touched it, so a delayed
+//! request of a rolled-back part is recognised and ignored.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::lock::{Lock, WriteKind};
 
-/// Bytes of the earlier writes of one key at most: they stand in one record.
+/// Maximum bytes of one key's earlier writes, which are stored in one record.
 pub const MAX_EARLIER_BYTES: usize = 16 << 20;
 
 /// A write that a later one has replaced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Earlier {
-    /// Its generation.
+    /// The write's generation.
     pub generation: u64,
-    /// What it did.
+    /// The kind of the write.
     pub kind: WriteKind,
-    /// Of a put.
+    /// The value of a put.
     pub value: Bytes,
 }
 
-/// The part of a lock that only a spilled transaction's has.
+/// The fields that only a spilled lock has.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Spilled {
-    /// What touched the key last: parts of the transaction are numbered.
+    /// The number of the last spill request that touched the key.
     pub spill: u64,
-    /// Of the write that stands.
+    /// The generation of the current write.
     pub generation: u64,
-    /// Oldest first.
+    /// The key's earlier writes, oldest first.
     pub earlier: Vec<Earlier>,
 }
 
-/// What a transaction reads of one of its own locks.
+/// The value that a transaction reads from one of its own locks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OwnWrite {
-    /// This value.
+    /// The transaction has written this value.
     Value(Bytes),
-    /// No value.
+    /// The transaction has deleted the key.
     Gone,
-    /// What is stored under it.
+    /// The transaction has not changed the key: the committed value applies.
     Unchanged,
 }
 
 impl Spilled {
-    /// Bytes of [`Spilled::encode`].
+    /// Returns the length of the output of [`Spilled::encode`].
     pub fn encoded_len(&self) -> usize {
         8 + 8 + 4 + self.earlier.iter().map(|earlier| 8 + 1 + 4 + earlier.value.len()).sum::<usize>()
     }
 
-    /// As stored.
+    /// Appends the stored form to `out`.
     pub fn encode(&self, out: &mut BytesMut) {
         out.put_u64(self.spill);
         out.put_u64(self.generation);
@@ -73,7 +73,7 @@ impl Spilled {
         }
     }
 
-    /// Reads it from the front of a record.
+    /// Decodes the fields from the front of `record`, and advances past them.
     pub fn decode(record: &mut &[u8]) -> Option<Self> {
         let (spill, generation) = (record.try_get_u64().ok()?, record.try_get_u64().ok()?);
         let count = record.try_get_u32().ok()?;
@@ -89,8 +89,8 @@ impl Spilled {
         Some(Spilled { spill, generation, earlier })
     }
 
-    /// Drops the earlier writes that nobody can go back to, or reads: of those between two neighbours of `marks` (sorted) the newest is
-    /// wanted. Returns the bytes of what is left.
+    /// Drops the earlier writes that no savepoint or statement needs: only the newest write at or below each of `marks`
+    /// (sorted) is retained. Returns the bytes of the retained values.
     pub fn prune(&mut self, marks: &[u64]) -> usize {
         let mut above = self.generation;
         let mut bytes = 0;
@@ -110,7 +110,7 @@ impl Spilled {
 }
 
 impl Lock {
-    /// What its transaction reads under the key, of its writes up to a generation.
+    /// Returns the value that the lock's own transaction reads, considering only its writes up to `generation`.
     pub fn own(&self, generation: u64) -> OwnWrite {
         let Some(spilled) = &self.spilled else { return own(self.kind, &self.value) };
         if spilled.generation <= generation {
@@ -120,7 +120,8 @@ impl Lock {
         seen.map_or(OwnWrite::Unchanged, |earlier| own(earlier.kind, &earlier.value))
     }
 
-    /// The lock as it was at generation `keep`, touched by `spill`. `None`: it is so already, or was touched later.
+    /// Returns the lock rolled back to generation `keep` by request number `spill`. Returns `None` if it has no later
+    /// write, or that request or a later one has already touched it.
     pub fn back_to(&self, keep: u64, spill: u64) -> Option<Lock> {
         let spilled = self.spilled.as_ref().filter(|spilled| spilled.generation > keep && spilled.spill < spill)?;
         let mut earlier = spilled.earlier.clone();

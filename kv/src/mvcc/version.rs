@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! version   01 ‖ kind u8 ‖ start_ts u64 BE ‖ value          kind 00 put, 01 delete, 02 no change
-//! row end   the same with 20 added to the kind, and before the value what `row_end.rs` draws
+//! row end   the same with 20 added to the kind, and before the value a row end (see `row_end.rs`)
 //! ```
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -11,24 +11,24 @@ use proto::{Timestamp, wire::RowEnd};
 use super::{Fault, lock::WriteKind, row_end};
 
 const FORMAT: u8 = 1;
-/// Everything before the value, without a row end.
+/// Length of the fields before the value, without a row end.
 pub const HEADER_LEN: usize = 2 + 8;
 
-/// A version as it stands in the engine, borrowed.
+/// A decoded version that borrows from the engine's record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Version<'a> {
-    /// What it did.
+    /// The kind of the write.
     pub kind: WriteKind,
-    /// Its transaction.
+    /// The start timestamp of the writing transaction.
     pub start_ts: Timestamp,
-    /// Of a put.
+    /// The value of a put.
     pub value: &'a [u8],
-    /// Encoded; empty: none.
+    /// The encoded row end; empty if there is none.
     row_end: &'a [u8],
 }
 
 impl<'a> Version<'a> {
-    /// Reads the record that stands under `key`.
+    /// Decodes the record stored under `key`.
     #[inline]
     pub fn decode(key: &[u8], record: &'a [u8]) -> Result<Self, Fault> {
         let parse = || {
@@ -42,18 +42,19 @@ impl<'a> Version<'a> {
         parse().ok_or_else(|| Fault::corrupt(key, "version record does not decode"))
     }
 
-    /// How the key's earlier row has left it; `None` when this version updates or keeps that row.
+    /// Returns how the key's previous row was deleted or moved, or `None` if this version updates or keeps that row.
     pub fn row_end(&self) -> Option<Box<RowEnd>> {
         row_end::decode(self.row_end).or_else(|| (self.kind == WriteKind::Delete).then(Box::default))
     }
 }
 
-/// A record without a row end.
+/// Encodes a version without a row end.
 pub fn record(kind: WriteKind, start_ts: Timestamp, value: &[u8]) -> Bytes {
     record_with_end(kind, start_ts, None, value)
 }
 
-/// The whole record. Without a value it is what commit puts before the value that it moves.
+/// Encodes a version. With an empty value, the result is the header that a commit puts before the value it moves from
+/// the lock.
 pub fn record_with_end(kind: WriteKind, start_ts: Timestamp, end: Option<&RowEnd>, value: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(HEADER_LEN + end.map_or(0, row_end::encoded_len) + value.len());
     out.put_slice(&[FORMAT, kind as u8 | end.map_or(0, |_| row_end::FLAG)]);

@@ -5,19 +5,23 @@
 //!                                                                                  c and f come from the row store
 //! ```
 //!
-//! A seek in RocksDB opens a cursor over every level. A segment answers with two binary searches, as a page of PostgreSQL's buffer pool does.
-//! A read that misses has a segment filled around its key, and more of its index while memory is spare. Writes go through: the engine reports each batch.
+//! A seek in RocksDB opens a cursor over every level. A segment answers with two binary searches, as a page of
+//! PostgreSQL's buffer pool does. A miss fills a segment around its key, and more of its index while memory is spare.
+//! The cache is write-through: the engine reports each batch.
 //!
-//! Scans prune the tombstones that they step over, and a segment without rows joins the next one. So the head of a queue is found at once,
-//! however many finished jobs the engine still keeps. Only a read that is older than the pruned deletions goes to the engine.
+//! Scans prune the tombstones that they step over, and an empty segment is merged into the next one. So the head of a
+//! job queue is found at once, however many deleted jobs the engine still stores. Only a read that is older than the
+//! pruned deletions goes to the engine.
 //!
 //! Invariant: a segment has every key of its range that has a version or a lock in this store's engine, apart from pruned tombstones and
 //! a batch that is being written.
 //!
-//! - That batch is not acknowledged yet, and its latches and in-memory locks are still held. So no request must see it.
-//! - The cache is no snapshot. It answers the whole read of one key or nothing, so each key is read at one instant.
-//! - A fill opens a watch before it takes its snapshot. A segment is kept only up to the first key written during the watch.
-//! - A write that a segment can't follow drops the segment.
+//! - That batch is not acknowledged yet, and its latches and in-memory locks are still held. So no request is required
+//!   to see it.
+//! - The cache is not a snapshot. It serves a key's read completely or not at all, so each key is read at one instant.
+//! - A fill opens a watch before it takes its snapshot. Its segment is cut off at the first key written during the
+//!   watch.
+//! - A write that cannot be applied to a segment drops the segment.
 //!
 //! Follower reads and pushed-down scans do not use the cache.
 
@@ -44,24 +48,26 @@ use crate::{
     mvcc::{lock, reader::Latest},
 };
 
-/// A larger value ends a segment. Its copy would cost more than the seek that it saves.
+/// The largest cached value; a larger one ends a segment. Copying it would cost more than the seek that it saves.
 pub const LARGEST_VALUE_BYTES: usize = 8 << 10;
-/// A page of more rows fills no segment, so one large scan does not displace what is read often.
+/// A scan page with more rows than this fills no segment, so that one large scan does not evict frequently read rows.
 pub const SHORT_SCAN_ROWS: u64 = 1024;
-/// A full cache fills a segment for one of so many misses. Data that is far larger than the cache then costs little more than without a cache.
+/// A full cache fills a segment for only one in this many misses. Data far larger than the cache then costs little more
+/// than without a cache.
 const MISSES_FOR_A_FILL: u64 = 32;
-/// A read prunes only tombstones that are so much older than itself: the statements that run beside it can still use the segment.
+/// A read prunes only tombstones that are this much older than its timestamp, so that concurrent statements can still
+/// use the segment.
 const TOMBSTONE_LIFETIME_MS: u64 = 1000;
 
-/// Segments beyond a gap in which a scan looks for pruned tombstones.
+/// The number of segments after a gap that a scan checks for pruned tombstones.
 const SEGMENTS_AHEAD: usize = 4;
 
 /// Bounds of a store's row cache.
 #[derive(Clone, Copy, Debug)]
 pub struct RowCacheLimits {
-    /// Bytes of all segments, beside what [`RowCache::borrow`] adds.
+    /// Maximum bytes of all segments, not counting what [`RowCache::borrow`] adds.
     pub memory_bytes: usize,
-    /// Rows of a new segment at most. A segment that grows to twice as many is cut back.
+    /// Maximum number of rows in a new segment. A segment that grows to twice as many is truncated.
     pub rows: usize,
 }
 
@@ -76,24 +82,25 @@ impl Default for RowCacheLimits {
 pub enum ScanStop {
     /// The range has no more rows.
     End,
-    /// The segment has ended, or a row was refused.
+    /// The segment has ended, or the callback refused a row.
     Border,
     /// The next key has a lock or a newer version: the row store must answer for it.
     Unknown(Bytes),
-    /// The segment of this key has many old tombstones: call [`RowCache::prune`], and go on.
+    /// The segment of this key has many old tombstones. Call [`RowCache::prune`], then continue.
     Tombstones(Bytes),
     /// No segment holds the next keys as they were at the timestamp.
     Gap,
 }
 
-/// A fill under way.
+/// Tracks the writes that happen during a fill.
 struct Watch {
     start: Bytes,
     /// The lowest key from `start` on that was written since the watch began.
     first_written: Option<Vec<u8>>,
 }
 
-/// Most keys fit, also those of a uuid, so a search of the tree follows no pointers to keys.
+/// A segment's first key. Most keys, including uuid keys, fit inline, so a search of the tree follows no pointers to
+/// keys.
 type Start = SmallVec<[u8; 32]>;
 
 /// Segments by their first key. Their ranges do not overlap.
@@ -124,7 +131,7 @@ impl RowCache {
     pub fn new(limits: RowCacheLimits) -> Self {
         RowCache { limits, ..RowCache::default() }
     }
-    /// The bounds.
+    /// Returns the cache's limits.
     pub fn limits(&self) -> RowCacheLimits {
         self.limits
     }
@@ -133,7 +140,7 @@ impl RowCache {
         self.bytes
     }
 
-    /// Lets the cache use so many bytes beyond its own limit, in place of an earlier loan. Evicts what no longer fits.
+    /// Lets the cache use `bytes` beyond its own limit, replacing the previous allowance. Evicts what no longer fits.
     pub fn borrow(&mut self, bytes: usize) {
         self.borrowed_bytes = bytes;
         self.evict();
@@ -143,7 +150,7 @@ impl RowCache {
         self.limits.memory_bytes + self.borrowed_bytes
     }
 
-    /// Whether segments may be filled that no read has asked for yet. They leave an eighth of the memory to those that reads miss.
+    /// Returns whether segments may be filled by read-ahead. An eighth of the memory is reserved for actual misses.
     pub fn has_spare_room(&self) -> bool {
         self.bytes < self.capacity() / 8 * 7
     }
@@ -163,17 +170,17 @@ impl RowCache {
         self.holding(key)?.latest(key)
     }
 
-    /// The same for each of many keys.
+    /// Like `latest`, for each of `keys`.
     pub fn latest_of_each(&self, keys: &[Bytes]) -> impl Iterator<Item = Option<Latest>> {
         self.segments_of(keys).map(|(key, segment)| segment?.latest(key))
     }
 
-    /// For each key its value at `ts` or the absence of a row; `None` where the cache does not know.
+    /// Returns each key's value at `ts`: `Some(None)` if it has no row, `None` if the cache does not know.
     pub fn values_at(&self, keys: &[Bytes], ts: Timestamp) -> impl Iterator<Item = Option<Option<Bytes>>> {
         self.segments_of(keys).map(move |(key, segment)| segment?.value_at(key, ts))
     }
 
-    /// Each key with its segment. Neighbours in one segment share its search.
+    /// Pairs each key with its segment. Consecutive keys in one segment need only one search.
     fn segments_of<'k>(&self, keys: &'k [Bytes]) -> impl Iterator<Item = (&'k Bytes, Option<&Segment>)> {
         let mut last: Option<&Segment> = None;
         keys.chunks(PREFETCH_KEYS).flat_map(move |keys| {
@@ -199,8 +206,8 @@ impl RowCache {
         segment.map_or(ScanStop::Gap, |segment| segment.scan(rest, (ts, self.pruning(ts)), reverse, accept))
     }
 
-    /// After [`ScanStop::Gap`]: a key inside of `rest` at which the scan should come back from the row store, because the cache has
-    /// pruned tombstones there.
+    /// After [`ScanStop::Gap`], returns the key in `rest` at which the scan should switch from the row store back to
+    /// the cache, because the cache has pruned tombstones there.
     pub fn end_of_gap(&self, rest: &KeyRange, ts: Timestamp, reverse: bool) -> Option<Bytes> {
         let inside = |(_, segment): (&Start, &Segment)| {
             segment.first_pruned(ts, reverse).filter(|key| **key > rest.start && rest.contains(key)).cloned()
@@ -221,7 +228,7 @@ impl RowCache {
         }
     }
 
-    /// Adds a segment that overlaps no other. It takes the place of an empty one right before it.
+    /// Adds a segment that overlaps no other. It absorbs an empty segment directly before it.
     fn insert(&mut self, mut segment: Segment) {
         let before = self.segments.range::<[u8], _>(up_to(&segment.range.start)).next_back();
         let empty = before.filter(|(_, before)| before.is_empty_before(&segment)).map(|(start, _)| start.clone());
@@ -232,7 +239,7 @@ impl RowCache {
         self.segments.insert(Start::from_slice(&segment.range.start), segment);
     }
 
-    /// The segment that holds the keys just below `end`, which is empty for the end of all keys.
+    /// Returns the segment that holds the keys just below `end`. An empty `end` means the end of the key space.
     fn reaching(&self, end: &[u8]) -> Option<&Segment> {
         let upper = if end.is_empty() { Bound::Unbounded } else { Bound::Excluded(end) };
         let (_, segment) = self.segments.range::<[u8], _>((Bound::Unbounded, upper)).next_back()?;
@@ -272,8 +279,8 @@ impl RowCache {
         (self.last_watch, KeyRange::new(start, next.unwrap_or_default()))
     }
 
-    /// Ends a watch, and keeps the segment that was read under it, without the tombstones that are old for a read at `read_ts`.
-    /// Returns the end of the range that is kept.
+    /// Ends a watch and caches the segment that was read under it, without the tombstones that are old for a read at
+    /// `read_ts`. Returns the end of the cached range.
     pub fn offer(&mut self, watch: u64, segment: Option<Segment>, read_ts: Timestamp) -> Option<Bytes> {
         let (watch, mut segment) = (self.watches.remove(&watch)?, segment?);
         match watch.first_written.filter(|key| segment.is_before_end(key)) {
@@ -291,13 +298,13 @@ impl RowCache {
         Some(end)
     }
 
-    /// Whether a write of a key from `first` to `last` may concern the cache.
+    /// Returns whether a write of a key from `first` to `last` may affect a segment or a watch.
     pub fn follows(&self, first: &[u8], last: &[u8]) -> bool {
         let before = self.segments.range::<[u8], _>(up_to(last)).next_back();
         !self.watches.is_empty() || before.is_some_and(|(_, segment)| segment.is_before_end(first))
     }
 
-    /// The engine has written a batch.
+    /// Applies a batch that the engine has written to the cache.
     pub fn written(&mut self, ops: &[WriteOp]) {
         if self.segments.is_empty() && self.watches.is_empty() {
             return;
@@ -329,7 +336,7 @@ impl RowCache {
         self.evict();
     }
 
-    /// Any key of `range` may have changed.
+    /// Drops the segments and watches that overlap `range`, because any of its keys may have changed.
     pub fn forget(&mut self, range: &KeyRange) {
         for start in Vec::from_iter(self.starts_in(range).cloned()) {
             self.remove(&start);
@@ -337,7 +344,8 @@ impl RowCache {
         self.watches.retain(|_, watch| !range.end.is_empty() && range.end <= watch.start);
     }
 
-    /// `change` returns whether the segment could follow the write.
+    /// Records a write of `key` in the watches, and applies `change` to its segment. Drops the segment if `change`
+    /// returns false.
     fn follow(&mut self, key: &[u8], change: impl FnOnce(&mut Segment) -> bool) {
         for watch in self.watches.values_mut().filter(|watch| *watch.start <= *key) {
             if watch.first_written.as_deref().is_none_or(|first| key < first) {
@@ -367,7 +375,8 @@ impl RowCache {
         self.segments.remove(start).inspect(|segment| self.bytes -= segment.bytes())
     }
 
-    /// Evicts segments that were not read since the hand last passed them, until the rest fits.
+    /// Evicts segments until the cache fits its capacity, choosing those not read since the CLOCK hand last passed
+    /// them.
     fn evict(&mut self) {
         while self.bytes > self.capacity() {
             let mut ahead = self.segments.range_mut::<[u8], _>(from(&self.hand));

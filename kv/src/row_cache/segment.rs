@@ -19,27 +19,27 @@ use crate::{
 
 /// Bytes of keys and values after which a new segment ends.
 const SEGMENT_BYTES: usize = 32 << 10;
-/// Records of the lock family that a fill looks at.
+/// Maximum number of records of the lock column family that a fill examines.
 const LOCKS_VISITED: usize = 1024;
-/// Keys whose rows are loaded together: about as many misses as a core can have under way.
+/// The number of keys prefetched together: about as many cache misses as a core can have outstanding.
 pub(super) const PREFETCH_KEYS: usize = 16;
-/// Memory of a segment beside its rows.
+/// Memory overhead of a segment, in addition to its rows.
 const OVERHEAD_BYTES: usize = 2 * size_of::<Segment>() + 64;
 
-/// The newest state of one key. It is small, because an index entry has fewer bytes than this.
+/// The newest state of one key. Its size matters, because it is larger than a typical index entry.
 #[derive(Clone, Copy, Default)]
 struct Row {
-    /// Of the newest version; zero without one.
+    /// The commit timestamp of the newest version; zero if there is none.
     commit_ts: Timestamp,
     start_ts: Timestamp,
-    /// Where the key, and behind it the value, stand in [`Segment::records`].
+    /// The offset of the key, which the value follows, in [`Segment::records`].
     offset: u32,
     key_len: u32,
-    /// At most [`LARGEST_VALUE_BYTES`].
+    /// The length of the value, at most [`LARGEST_VALUE_BYTES`].
     value_len: u16,
-    /// No version of so many milliseconds before `commit_ts` has ended a row.
+    /// No version within this many milliseconds before `commit_ts` has deleted or moved the row.
     unbroken_ms: u16,
-    /// `None` for a key that only has a lock, or had one.
+    /// The kind of the newest version; `None` for a key that only has, or had, a lock.
     kind: Option<WriteKind>,
     has_value: bool,
     is_locked: bool,
@@ -74,7 +74,7 @@ impl Row {
         (self.unbroken_ms > 0).then(|| Timestamp::new(since_ms + 1, 0))
     }
 
-    /// Whether no read from `ts` on finds a row or a lock here.
+    /// Returns whether the entry is a tombstone older than `ts`, so that no read from `ts` on finds a row or lock.
     fn is_tombstone_before(&self, ts: Timestamp) -> bool {
         !self.has_value && !self.is_locked && self.commit_ts < ts
     }
@@ -88,7 +88,8 @@ impl Row {
     }
 }
 
-/// Four bytes of a key from `from` on, padded with zeros. Heads have the order of keys that share the bytes before.
+/// Returns a key's four bytes from `from` on, padded with zeros. These values sort like the keys, if the keys share the
+/// bytes before `from`.
 fn head(key: &[u8], from: usize) -> u32 {
     (from..from + 4).fold(0, |head, at| head << 8 | u32::from(key.get(at).copied().unwrap_or(0)))
 }
@@ -115,16 +116,16 @@ pub(super) fn prefetch(group: &[(&Bytes, Option<&Segment>)]) {
     }
 }
 
-/// Which tombstones, the entries of deleted keys, a segment gives up.
+/// The thresholds for pruning a segment's tombstones, the entries of deleted keys.
 #[derive(Clone, Copy)]
 pub(super) struct TombstonePruning {
-    /// Only older tombstones go.
+    /// Only tombstones older than this are pruned.
     pub before: Timestamp,
-    /// Fewer tombstones are not worth it.
+    /// The minimum number of tombstones that is worth pruning.
     pub least_rows: usize,
 }
 
-/// All keys of a range, apart from tombstones up to its horizon.
+/// A cached key range with all its keys, except tombstones that were pruned up to its horizon.
 pub struct Segment {
     pub(super) range: KeyRange,
     rows: Vec<Row>,
@@ -132,7 +133,7 @@ pub struct Segment {
     heads: Vec<u32>,
     /// Length of the prefix that all keys of the range share.
     shared: usize,
-    /// Keys and values. Replaced ones stay until the buffer is full.
+    /// The keys and values. Replaced ones stay until the buffer is full.
     records: Vec<u8>,
     /// The newest deletion whose tombstone was pruned; zero before the first. An older read cannot use the segment.
     horizon: Timestamp,
@@ -142,8 +143,8 @@ pub struct Segment {
 }
 
 impl Segment {
-    /// Where a segment starts that is about half full at the end of `gap`. Segments that began at the missed key would need
-    /// several misses to close one small gap.
+    /// Returns a start key for a segment that is about half full when it reaches the end of `gap`. If segments started
+    /// at the missed key, closing one small gap would take several misses.
     pub fn start_in(snapshot: &dyn Snapshot, gap: &KeyRange, most_rows: usize) -> Result<Bytes, Fault> {
         let mut cursor = snapshot.cursor(Cf::Data, &gap.start, &gap.end);
         let (mut start, mut records, mut bytes, mut stands) = (gap.end.to_vec(), 0, 0, cursor.seek_to_last()?);
@@ -162,7 +163,8 @@ impl Segment {
 
     /// Reads up to `most_rows` keys at the start of `range`. `None` when the first value is too large.
     pub fn read(snapshot: &dyn Snapshot, range: &KeyRange, most_rows: usize) -> Result<Option<Segment>, Fault> {
-        // The end may lie between a key and its versions, where a scan has begun the next segment.
+        // Extend the cursor's bound: the range may end between a key and its versions, where a scan has begun the next
+        // segment.
         let upper = if range.end.is_empty() { Vec::new() } else { codec::behind_versions(&range.end) };
         let mut cursor = snapshot.cursor(Cf::Data, &range.start, &upper);
         let mut range = KeyRange::new(range.start.to_vec(), range.end.to_vec());
@@ -225,7 +227,7 @@ impl Segment {
         }
     }
 
-    /// Gives up the keys from `end` on, which lies in the range.
+    /// Removes the keys from `end` on. `end` must lie in the segment's range.
     pub(super) fn truncate(&mut self, end: &[u8]) {
         self.rows.truncate(self.find(end).unwrap_or_else(|at| at));
         self.range.end = Bytes::copy_from_slice(end);
@@ -268,7 +270,7 @@ impl Segment {
         Some(if reverse { highest } else { lowest })
     }
 
-    /// Whether it has no row and ends where `next` begins.
+    /// Returns whether the segment has no rows and ends where `next` begins.
     pub(super) fn is_empty_before(&self, next: &Segment) -> bool {
         self.rows.is_empty() && !self.range.end.is_empty() && self.range.end == next.range.start
     }
@@ -294,7 +296,7 @@ impl Segment {
         std::mem::take(self.was_used.get_mut())
     }
 
-    /// `key` lies in the range.
+    /// Binary-searches the rows for `key`, which must lie in the segment's range.
     fn find(&self, key: &[u8]) -> Result<usize, usize> {
         let head = head(key, self.shared);
         let (first, end) =
@@ -306,13 +308,13 @@ impl Segment {
     }
 
     fn note_use(&self) {
-        // The load spares the cores a write to a shared cache line.
+        // Load first, to avoid writing to a cache line that other cores share.
         if !self.was_used.load(Ordering::Relaxed) {
             self.was_used.store(true, Ordering::Relaxed);
         }
     }
 
-    /// Whether its range goes at least up to `end`, which is empty for the end of all keys.
+    /// Returns whether the segment's range extends at least to `end`. An empty `end` means the end of the key space.
     pub(super) fn reaches(&self, end: &[u8]) -> bool {
         self.range.end.is_empty() || (!end.is_empty() && *end <= *self.range.end)
     }
@@ -386,12 +388,13 @@ impl Segment {
         is_known.then(|| row.value(&self.records).map(Bytes::copy_from_slice))
     }
 
-    /// The row's key has no newer version than this. A key without a version here may have had its tombstone pruned.
+    /// Returns a timestamp above which the row's key has no version. For a key without a cached version it is the
+    /// horizon, because its tombstone may have been pruned.
     fn unchanged_since(&self, row: &Row) -> Timestamp {
         if row.kind.is_some() { row.commit_ts } else { self.horizon }
     }
 
-    /// The position of a key's row; of a new one without a version where there is none.
+    /// Returns the position of a key's row. Inserts a row without a version if there is none.
     fn row(&mut self, key: &[u8]) -> usize {
         self.find(key).unwrap_or_else(|at| {
             self.reserve(key.len());
@@ -408,7 +411,7 @@ impl Segment {
         }
     }
 
-    /// Follows a new version. Returns false when the segment must be dropped.
+    /// Applies a new version. Returns false if the segment must be dropped.
     pub(super) fn put_version(&mut self, key: &[u8], commit_ts: Timestamp, record: &[u8]) -> bool {
         let Ok(version @ Version { kind, start_ts, value, .. }) = Version::decode(key, record) else { return false };
         let at = self.row(key);
@@ -435,7 +438,8 @@ impl Segment {
         true
     }
 
-    /// Whether the segment stays true without a version. Garbage collection keeps the version that gives a row its value.
+    /// Returns whether the segment stays valid after the version at `commit_ts` is deleted. Garbage collection never
+    /// deletes the version that gives a row its value.
     pub(super) fn outlives(&self, key: &[u8], commit_ts: Timestamp) -> bool {
         let newest = self.find(key).ok().and_then(|at| self.rows[at].newest());
         newest.is_none_or(|newest| newest.commit_ts != commit_ts)

@@ -1,4 +1,4 @@
-//! The cache beside the engine that it mirrors, under random writes, fills and evictions.
+//! Compares the row cache with the engine that it mirrors, under random writes, fills and evictions.
 
 use proptest::prelude::*;
 use raftstore::engine::{Engine, WriteBatch, memory::MemoryEngine};
@@ -29,7 +29,7 @@ fn at(step: u64) -> Timestamp {
     Timestamp::new(step * TOMBSTONE_LIFETIME_MS / 2, 0)
 }
 
-/// Neighbours differ before, within or after their abbreviated keys.
+/// Builds keys whose neighbours differ before, within or after their abbreviated bytes.
 fn key(number: u8) -> Bytes {
     vec![b'k', number / 8, number / 2, 0, 0, 0, number].into()
 }

@@ -1,29 +1,32 @@
-//! Row locks: who holds which rows of the regions led here, and who waits for them. PURE: events with the time in,
-//! grants out.
+//! The row lock table: the holders and waiters of the rows in the regions that this store leads. PURE: events with the
+//! time in, grants out.
 //!
 //! ```text
 //!                 KEY SHARE   SHARE   NO KEY UPDATE   UPDATE        a request is granted when it conflicts with
-//! KEY SHARE           –         –           –           ×           no holder, and with nobody who came before it
-//! SHARE               –         –           ×           ×           and still waits; who holds a weaker lock of
-//! NO KEY UPDATE       –         ×           ×           ×           the row already goes before those
+//! KEY SHARE           –         –           –           ×           no holder and with no earlier waiter; an
+//! SHARE               –         –           ×           ×           upgrade by a holder of the row goes ahead
+//! NO KEY UPDATE       –         ×           ×           ×           of the other waiters
 //! UPDATE              ×         ×           ×           ×
 //!
 //!   row a   [T1 UPDATE]  T2 NO KEY UPDATE  T3 SHARE      T2 waits for T1, T3 for T2 (and so for T1)
 //! ```
 //!
-//! Two modes are FlareDB's own. KEY WRITE is UPDATE by a transaction that inserts, deletes or changes the key. PROBE is no lock:
-//! it waits for NO KEY UPDATE and KEY WRITE, as PostgreSQL's check of a unique key waits for writers and not for lockers.
+//! Three modes are FlareDB's own. NO KEY WRITE and KEY WRITE are NO KEY UPDATE and UPDATE by a transaction that writes
+//! the row; KEY WRITE inserts, deletes or changes the key. PROBE is no lock: it only waits for those two modes, as
+//! PostgreSQL's check of a unique key waits for writers and not for lockers.
 //!
-//! They live in the leader's memory only. That is enough, because nobody trusts them alone: a prewrite checks that
-//! nothing was committed under its key since the lock's owner saw it, and a lock that no write follows is
-//! asked for once more while its transaction commits ([`RowLocks::holds`]). What is lost with a leader costs its
-//! owners a 40001 and nothing else. So an entry belongs to a [`Place`], a region and a term: of another term of that
-//! region nothing counts any more. A split keeps the entries, and their proofs where this store is the new region's first leader. Who waits goes on
-//! waiting in the next term of the same leader, and may be granted there what another leader had granted it before: an
-//! owner names the term in which it was told that it holds a row.
+//! Row locks live only in the leader's memory. That is safe because they are never trusted alone. A prewrite checks
+//! that nothing was committed under its key since the lock's owner read it, and a lock without a write is checked again
+//! at commit ([`RowLocks::holds`]). Locks lost in a leader change only cost their owners a serialization failure
+//! (40001).
 //!
-//! An owner that is not heard of (requests, [`RowLocks::keep`]) loses everything at the time it was told. Nothing here
-//! has a timer: whoever comes or asks again finds what has run out.
+//! So an entry belongs to a [`Place`], a region and a term, and is void in any other term of that region. Entries
+//! survive a split, and can still be verified if this store is the new region's first leader. A waiter stays queued
+//! into the same store's next term, and may then be granted a row that another leader had granted it in between. A
+//! check therefore names the term of the grant that the owner received.
+//!
+//! An owner loses all its locks at its expiry time, unless a request or [`RowLocks::keep`] extends it. There is no
+//! timer: expired locks are removed when a later request finds them.
 
 mod packs;
 mod wait_edges;
@@ -38,25 +41,26 @@ use smallvec::SmallVec;
 
 pub use wait_edges::Wait;
 
-/// Rows locked and waited for on one store at most: some 200 bytes each.
+/// Maximum number of rows that are locked or waited for on one store. Each takes about 200 bytes.
 pub const MAX_ROWS: usize = 1_000_000;
-/// Between two searches for owners that are not heard of any more and whom nobody waits for.
+/// The interval between sweeps for expired owners whose rows have no waiters.
 const SWEEP: std::time::Duration = std::time::Duration::from_secs(10);
 
-/// A row with more holders and waiters than this is not searched for dead owners at every claim,
+/// A row with more holders and waiters than this is checked for expired owners only once per `CROWD_REFRESH`, not at
+/// every claim.
 const CROWD: usize = 32;
-/// but once in this time: each of n waiters asks again and again.
+/// The interval between checks of a crowded row. Each of its waiters repeats its claim often.
 const CROWD_REFRESH: std::time::Duration = std::time::Duration::from_millis(100);
 
-/// Splits that are remembered. A lock from before them cannot be proven.
+/// The number of splits that are remembered. A lock granted before an older split cannot be verified.
 const MAX_SPLITS: usize = 4096;
 
-/// Where a lock is valid.
+/// The region and leader term in which a lock is valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place {
     /// The region that held the row.
     pub region: RegionId,
-    /// Of its leader.
+    /// The term of the region's leader.
     pub term: Term,
 }
 
@@ -72,24 +76,24 @@ impl From<Place> for proto::wire::RowLockPlace {
     }
 }
 
-/// What a transaction wants.
+/// A transaction's request for a row lock.
 #[derive(Clone, Debug)]
 pub struct Claim {
     /// The transaction, by its start timestamp.
     pub owner: Timestamp,
-    /// How.
+    /// The requested mode.
     pub mode: RowLockMode,
-    /// Until when it counts as alive if nothing more is heard of it.
+    /// The time at which the transaction's locks expire, unless it is heard from again.
     pub until: Instant,
-    /// For people who look at who waits for whom: the statement.
+    /// The statement text, for lock listings and deadlock reports.
     pub label: Bytes,
-    /// Another transaction of the same client, which does not go on while this one waits; zero: none.
+    /// Another transaction of the same client, which is blocked while this one waits; zero if there is none.
     pub twin: Timestamp,
     /// How many downgrades the transaction has begun ([`RowLocks::downgrade`]).
     pub downgrades: u64,
 }
 
-/// Of one that waits for others behind what it holds: as in [`Claim`].
+/// Describes a holder of a row that waits for other transactions to end. The fields are as in [`Claim`].
 #[derive(Clone, Debug, Default)]
 pub struct Waiter {
     /// The statement.
@@ -98,33 +102,33 @@ pub struct Waiter {
     pub twin: Timestamp,
 }
 
-/// What became of a claim.
+/// The result of a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Claimed {
-    /// The row is the owner's, in the mode asked for or a stronger one.
+    /// The owner holds the row, in the requested mode or a stronger one.
     Held,
-    /// It waits in the row's queue.
+    /// The claim waits in the row's queue.
     Waits,
-    /// [`MAX_ROWS`].
+    /// The table already has [`MAX_ROWS`] rows.
     Full,
 }
 
 /// A waiting claim has been granted.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Grant {
-    /// To this transaction.
+    /// The transaction that now holds the lock.
     pub owner: Timestamp,
-    /// This row.
+    /// The row's key.
     pub key: Bytes,
 }
 
-/// One row with its owners and its queue; never empty.
+/// The holders and waiters of one row. It always has at least one.
 #[derive(Debug, Default)]
 struct Row {
     holders: SmallVec<[Part; 1]>,
-    /// First come first served.
+    /// The waiting claims, in arrival order.
     queue: Vec<Part>,
-    /// When it was last searched for dead owners.
+    /// When the row was last checked for expired owners.
     refreshed: Instant,
 }
 
@@ -132,7 +136,7 @@ struct Row {
 struct Part {
     owner: Timestamp,
     mode: RowLockMode,
-    /// Where it was asked for first.
+    /// The region and term in which the lock was first requested.
     place: Place,
 }
 
@@ -140,18 +144,18 @@ struct Part {
 struct Owner {
     until: Instant,
     label: Bytes,
-    /// Waits while the owner waits.
+    /// The owner's paired transaction, which is blocked while the owner waits.
     twin: Timestamp,
     /// The greatest [`Claim::downgrades`].
     downgrades: u64,
-    /// Held or waited for.
+    /// The rows that the owner holds or waits for.
     keys: HashSet<Bytes>,
-    /// Behind a row that it holds, whoever else has to end before it goes on.
+    /// A row that the owner holds, and the transactions that it waits for to end (see `wait_behind`).
     behind: Option<(Bytes, Vec<Timestamp>)>,
 }
 
 impl Owner {
-    /// Of no row yet.
+    /// Creates an owner without rows that expires at `until`.
     fn until(until: Instant) -> Self {
         Owner { until, label: Bytes::new(), twin: Timestamp::ZERO, downgrades: 0, keys: HashSet::new(), behind: None }
     }
@@ -160,16 +164,18 @@ impl Owner {
 /// The row locks of one store.
 #[derive(Debug, Default)]
 pub struct RowLocks {
-    /// The order of this map and of [`Owner::keys`] differs between runs, so whatever lists their keys sorts them.
+    /// The iteration order of this map and of [`Owner::keys`] differs between runs, so every method that lists their
+    /// keys sorts them.
     rows: HashMap<Bytes, Row>,
     owners: BTreeMap<Timestamp, Owner>,
     packs: Vec<packs::Pack>,
     swept: Instant,
-    /// The places before and after each of the latest splits, oldest first.
+    /// The parent's and the child's region and term for each recent split, oldest first.
     splits: VecDeque<(Place, Place)>,
 }
 
-/// Whether a lock in mode `held` keeps another transaction from mode `wanted` (PostgreSQL manual, table 13.3).
+/// Returns whether a lock in mode `held` conflicts with another transaction's request for mode `wanted` (PostgreSQL
+/// manual, table 13.3).
 pub fn conflicts(held: RowLockMode, wanted: RowLockMode) -> bool {
     use RowLockMode::{KeyShare, KeyWrite, NoKeyWrite, Probe, Share, Update};
     let (weak, strong) = (held.min(wanted), held.max(wanted));
@@ -187,7 +193,8 @@ fn queues_behind(earlier: RowLockMode, wanted: RowLockMode) -> bool {
 }
 
 impl RowLocks {
-    /// Asks for a row, or for the result of an earlier claim. Whoever it frees the way for besides is in `grants`.
+    /// Requests a row lock, or polls an earlier claim. Other claims that become grantable meanwhile are added to
+    /// `grants`.
     pub fn claim(&mut self, key: &Bytes, place: Place, claim: Claim, now: Instant, grants: &mut Vec<Grant>) -> Claimed {
         self.sweep(now);
         self.bury(claim.owner, now, grants);
@@ -218,8 +225,9 @@ impl RowLocks {
             .collect()
     }
 
-    /// A written lock of `holder` stands on a row that `claimant` was given: the holder goes before it, until then if nothing is
-    /// heard of it. So others wait for it here, and circles are found.
+    /// Makes `holder`, which has a prewritten lock on the row, a holder in place of `claimant`, which returns to the
+    /// front of the queue. The entry expires at `until` unless it is renewed. Waits for `holder` are then visible to
+    /// deadlock detection.
     pub fn yield_to(&mut self, holder: Timestamp, key: &Bytes, claimant: Timestamp, until: Instant) {
         let Some(row) = self.rows.get_mut(key) else { return };
         if row.holders.iter().any(|part| part.owner == holder) {
@@ -235,7 +243,7 @@ impl RowLocks {
         entry.keys.insert(key.clone());
     }
 
-    /// The owner gives these rows up, held or waited for.
+    /// Releases the owner's locks and waits on `keys`. Returns the claims that are granted as a result.
     pub fn release<'k>(&mut self, owner: Timestamp, keys: impl IntoIterator<Item = &'k Bytes>) -> Vec<Grant> {
         let mut grants = Vec::new();
         for key in keys {
@@ -274,12 +282,12 @@ impl RowLocks {
         Some(Grant { owner, key: key.clone() })
     }
 
-    /// Whether the owner waits for other transactions behind this row ([`RowLocks::wait_behind`]).
+    /// Returns whether the owner holds this row and waits for other transactions to end ([`RowLocks::wait_behind`]).
     pub fn is_behind(&self, owner: Timestamp, key: &Bytes) -> bool {
         self.owners.get(&owner).and_then(|entry| entry.behind.as_ref()).is_some_and(|(at, _)| at == key)
     }
 
-    /// The owner stops waiting for a row; what it held of it before stays.
+    /// Cancels the owner's wait for a row. A weaker lock that it already holds on the row stays.
     pub fn give_up(&mut self, owner: Timestamp, key: &Bytes) -> Vec<Grant> {
         let mut grants = Vec::new();
         let Some(row) = self.rows.get_mut(key) else { return grants };
@@ -292,8 +300,8 @@ impl RowLocks {
         grants
     }
 
-    /// The owner holds a row, and waits for other transactions all the same, of which nothing is known here. `false`: it does not
-    /// hold it.
+    /// Records that the owner, which holds the row `key`, waits for `others` to end. These need not have locks here.
+    /// Returns `false` if the owner does not hold the row.
     pub fn wait_behind(&mut self, owner: Timestamp, key: &Bytes, others: Vec<Timestamp>, who: Waiter) -> bool {
         let holds = |row: &Row| row.holders.iter().any(|part| part.owner == owner);
         if !self.rows.get(key).is_some_and(holds) {
@@ -305,14 +313,14 @@ impl RowLocks {
         true
     }
 
-    /// The owner does not wait behind what it holds any more.
+    /// Ends the wait that `wait_behind` recorded.
     pub fn go_on(&mut self, owner: Timestamp) {
         if let Some(entry) = self.owners.get_mut(&owner) {
             entry.behind = None;
         }
     }
 
-    /// The owner is alive until then. One whose time is over has lost its locks.
+    /// Extends the owner's locks until `until`. If they have already expired, releases them instead.
     pub fn keep(&mut self, owner: Timestamp, until: Instant, now: Instant) -> Vec<Grant> {
         let mut grants = Vec::new();
         self.bury(owner, now, &mut grants);
@@ -322,7 +330,8 @@ impl RowLocks {
         grants
     }
 
-    /// What an owner had whose time is over is gone, even if it is heard of again: others may have written there.
+    /// Releases all locks of an expired owner. A late keep-alive cannot revive them, because others may have written
+    /// the rows.
     fn bury(&mut self, owner: Timestamp, now: Instant, grants: &mut Vec<Grant>) {
         let dead = self.owners.get(&owner).filter(|entry| entry.until <= now);
         if let Some(keys) = dead.map(|entry| BTreeSet::from_iter(entry.keys.iter().cloned())) {
@@ -330,7 +339,7 @@ impl RowLocks {
         }
     }
 
-    /// Somebody else's lock that excludes `mode` on a row.
+    /// Returns another transaction whose lock on the row conflicts with `mode`.
     pub fn blocker(
         &self,
         key: &[u8],
@@ -347,19 +356,21 @@ impl RowLocks {
         others.find(|part| self.is_alive(part.owner, now)).map(|part| part.owner)
     }
 
-    /// The owner's lock of a row keeps others off now, though perhaps not since it was granted.
+    /// Returns whether the owner's lock on the row is in effect now, though perhaps not continuously since it was
+    /// granted.
     pub fn excludes(&self, key: &[u8], owner: Timestamp, place: Place, now: Instant) -> bool {
         let held = |part: &Part| part.owner == owner && !part.is_stale(place);
         self.rows.get(key).is_some_and(|row| row.holders.iter().any(held)) && self.is_alive(owner, now)
     }
 
-    /// The owner has had the row since it was granted there, without a gap.
+    /// Returns whether the owner has held the row continuously since it was granted at `place`.
     pub fn holds(&self, key: &[u8], owner: Timestamp, place: Place, now: Instant) -> bool {
         let held = |part: &Part| part.owner == owner && part.place == place;
         self.rows.get(key).is_some_and(|row| row.holders.iter().any(held)) && self.is_alive(owner, now)
     }
 
-    /// This store has split a region as the leader of `parent`. `child` is a new region in the first term that can have a leader.
+    /// Records that this store has split a region as the leader of `parent`. `child` is the new region, in the first
+    /// term that can have a leader.
     pub fn split(&mut self, parent: Place, child: Place) {
         if self.splits.len() == MAX_SPLITS {
             self.splits.pop_front();
@@ -367,7 +378,7 @@ impl RowLocks {
         self.splits.push_back((parent, child));
     }
 
-    /// Whether no other leader has had the rows of `present`, which this store leads, since it led them as `granted`.
+    /// Returns whether this store has led the rows of `present` without interruption since it led them as `granted`.
     pub fn continues(&self, granted: Place, mut present: Place) -> bool {
         let mut splits = self.splits.iter().rev();
         while present != granted {
@@ -377,12 +388,12 @@ impl RowLocks {
         true
     }
 
-    /// Rows held or waited for.
+    /// Returns the number of rows that are held or waited for.
     pub fn len(&self) -> usize {
         self.rows.len()
     }
 
-    /// Nobody holds or waits.
+    /// Returns whether no row is held or waited for.
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
@@ -391,7 +402,7 @@ impl RowLocks {
         self.owners.get(&owner).is_some_and(|entry| entry.until > now)
     }
 
-    /// Takes out of a row what has run out, and holders of another term. Those who wait go on waiting in the new one.
+    /// Removes a row's expired owners, and its holders from another term. Waiters move to the current term.
     fn refresh(&mut self, key: &Bytes, place: Option<Place>, now: Instant, grants: &mut Vec<Grant>) {
         let Some(row) = self.rows.get_mut(key) else { return };
         let stale = |part: &&Part| place.is_some_and(|place| part.is_stale(place));
@@ -439,7 +450,7 @@ impl RowLocks {
         }
     }
 
-    /// Grants what can be granted; a row that nobody wants goes.
+    /// Grants the row's claims that can be granted, and removes the row if it has no holders or waiters.
     fn settle(&mut self, key: &Bytes, grants: &mut Vec<Grant>) {
         let Some(row) = self.rows.get_mut(key) else { return };
         grants.extend(row.grant().into_iter().map(|owner| Grant { owner, key: key.clone() }));
@@ -448,8 +459,8 @@ impl RowLocks {
         }
     }
 
-    /// Forgets owners that are not heard of, now and then: rows that nobody asks for would stay for ever, on a store that leads
-    /// their region no more for instance.
+    /// Removes expired owners, at most once per `SWEEP`. Otherwise rows that are never requested again would stay
+    /// forever, for example after the store has lost the region's leadership.
     pub fn sweep(&mut self, now: Instant) {
         if now.since(self.swept) < SWEEP {
             return;
@@ -457,7 +468,7 @@ impl RowLocks {
         self.swept = now;
         let dead = |entry: &&Owner| entry.until <= now;
         let keys: BTreeSet<Bytes> = self.owners.values().filter(dead).flat_map(|entry| entry.keys.clone()).collect();
-        // A row where somebody waits who is heard of is refreshed by that one, which must hear of its grant.
+        // Skip rows with a live waiter: it refreshes the row itself, and grants made here would not reach it.
         let waited_for = |key: &Bytes| {
             self.rows.get(key).is_some_and(|row| row.queue.iter().any(|part| self.is_alive(part.owner, now)))
         };
@@ -468,7 +479,8 @@ impl RowLocks {
 }
 
 impl Part {
-    /// Of another term of the same region. A row that changed its region has come there by a split or a merge.
+    /// Returns whether the entry is from another term of the same region. An entry of another region is not stale: a
+    /// split or merge has moved its row.
     fn is_stale(&self, place: Place) -> bool {
         self.place.region == place.region && self.place.term != place.term
     }
@@ -491,7 +503,7 @@ impl Row {
             Some(waiting) => waiting.mode = waiting.mode.max(mode),
             None => self.queue.push(claim),
         }
-        // Nobody else can be granted by a claim that joins the queue.
+        // Adding a claim to the queue cannot make any other claim grantable.
         if !is_blocked && self.grant().contains(&owner) { Claimed::Held } else { Claimed::Waits }
     }
 
@@ -499,12 +511,12 @@ impl Row {
         self.holders.iter().any(|part| part.owner == waiting.owner)
     }
 
-    /// Moves whoever may from the queue to the holders.
+    /// Moves all grantable claims from the queue to the holders, and returns their owners.
     fn grant(&mut self) -> Vec<Timestamp> {
         let mut granted = Vec::new();
         let mut passed: Vec<Part> = Vec::new();
         let mut order: Vec<Part> = self.queue.clone();
-        // Stable: those who hold the row already come first.
+        // A stable sort that puts upgrades by current holders first.
         order.sort_by_cached_key(|part| !self.is_upgrade(part));
         for claim in order {
             let is_behind_waiter = || passed.iter().any(|part| queues_behind(part.mode, claim.mode));
@@ -521,7 +533,7 @@ impl Row {
     /// Moves a claim from the queue to the holders.
     fn admit(&mut self, mut claim: Part) {
         self.queue.retain(|part| part.owner != claim.owner);
-        // A stronger lock is as old as the weaker one was.
+        // An upgraded lock retains the region and term of the original grant.
         if let Some(at) = self.holders.iter().position(|part| part.owner == claim.owner) {
             claim.place = self.holders.swap_remove(at).place;
         }

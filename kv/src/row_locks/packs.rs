@@ -1,8 +1,8 @@
-//! Packs: many shared locks of one transaction in 8 bytes each. PURE.
+//! Packs: a compact form of many shared row locks of one transaction, with 8 bytes for each row. PURE.
 //!
-//! A pack keeps the hashes of its rows, and one ordinary lock of the same mode: its anchor, on a key that no row has. The pack stands
-//! while the anchor is held, so it is kept alive, proven and released as that lock is. A claim that conflicts with a pack waits at
-//! the anchor, where deadlocks are found as usual.
+//! A pack stores the hashes of its rows, plus one ordinary lock of the same mode on a key that no row has: its anchor.
+//! The pack is valid while the anchor is held, so it is kept alive, checked and released through that lock. A claim
+//! that conflicts with a pack waits for the anchor, so deadlocks are detected as usual.
 
 use bytes::Bytes;
 use proto::{KeyRange, Timestamp, wire::RowLockMode};
@@ -11,9 +11,9 @@ use raftstore::Instant;
 use super::{Part, Place, RowLocks, conflicts};
 use crate::latch::hash;
 
-/// Packed rows of one store at most: 128 MiB.
+/// Maximum number of packed rows on one store: 128 MiB of hashes.
 const MAX_PACKED_ROWS: usize = 1 << 24;
-/// Packs of one store at most: each claim passes them all.
+/// Maximum number of packs on one store. Each claim checks them all.
 const MAX_PACKS: usize = 4096;
 
 #[derive(Debug)]
@@ -21,9 +21,9 @@ pub(super) struct Pack {
     owner: Timestamp,
     mode: RowLockMode,
     anchor: Bytes,
-    /// From its first row to its last.
+    /// The key range from the pack's first row to its last.
     range: KeyRange,
-    /// Ascending. Two keys with one hash only cost a needless wait.
+    /// The hashes of the keys, ascending. A collision only causes a needless wait.
     hashes: Vec<u64>,
 }
 
@@ -34,8 +34,8 @@ impl Pack {
 }
 
 impl RowLocks {
-    /// Replaces the owner's locks of the ascending `keys` by a pack. May be repeated. `false`, and nothing changes, unless all of them
-    /// have been held in `mode` since they were granted at `place`, and the store has room.
+    /// Replaces the owner's locks of the ascending `keys` by a pack. Idempotent. Returns `false` and changes nothing
+    /// unless all of them have been held in `mode` since they were granted at `place`, and the pack limits allow it.
     pub fn pack(
         &mut self,
         owner: Timestamp,
@@ -57,14 +57,14 @@ impl RowLocks {
         }
         let mut hashes = Vec::from_iter(keys.iter().map(|key| hash(key)));
         hashes.sort_unstable();
-        // Copies, which do not keep the request's buffer.
+        // Copy the keys, so that they do not keep the request's buffer alive.
         let (anchor, range) =
             (Bytes::copy_from_slice(anchor), KeyRange::new(first.to_vec(), [last, &[0][..]].concat()));
         self.rows.entry(anchor.clone()).or_default().admit(Part { owner, mode, place });
         self.owners.entry(owner).and_modify(|entry| _ = entry.keys.insert(anchor.clone()));
         self.packs.push(Pack { owner, mode, anchor, range, hashes });
         for key in keys {
-            // Waiters must not be granted the row. They ask again, and come to the anchor.
+            // Waiters must not be granted the row. They repeat their claims, and then wait for the anchor.
             let queue = self.rows.get_mut(key).map(|row| std::mem::take(&mut row.queue)).unwrap_or_default();
             queue.iter().for_each(|waiter| drop(self.give_up(waiter.owner, key)));
         }
@@ -72,7 +72,7 @@ impl RowLocks {
         true
     }
 
-    /// The owner and the anchor of another transaction's pack that excludes `mode` on a row.
+    /// Returns the owner and the anchor of another transaction's pack that has `key` and conflicts with `mode`.
     pub fn blocking_pack(
         &self,
         key: &[u8],

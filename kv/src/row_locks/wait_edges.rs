@@ -1,4 +1,4 @@
-//! Who waits for whom, as the deadlock detector is told, and who has what, as people are. PURE.
+//! Derives the wait-for edges for the deadlock detector, and the lock list for users, from the row lock table. PURE.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,15 +10,15 @@ use super::{RowLocks, conflicts, queues_behind};
 /// One transaction that waits for another.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Wait {
-    /// Waits.
+    /// The waiting transaction.
     pub waiter: Timestamp,
-    /// Is waited for: it holds the row, or wants it too and came first.
+    /// The transaction that is waited for: it holds the row, or is ahead in its queue.
     pub holder: Timestamp,
-    /// The row; empty in what [`RowLocks::reported`] adds.
+    /// The row's key. Empty for the waits between twins that [`RowLocks::reported`] adds.
     pub key: Bytes,
     /// The waiter's statement.
     pub label: Bytes,
-    /// The holder only waits at this row itself, and could let the waiter go first.
+    /// Whether `holder` is itself only waiting for this row, so that the waiter could be moved ahead of it.
     pub soft: bool,
 }
 
@@ -34,7 +34,7 @@ fn first_in_key_order<'a, T>(rows: impl Iterator<Item = (&'a Bytes, T)>, limit: 
 }
 
 impl RowLocks {
-    /// The first `limit` of all that is held or waited for.
+    /// Returns the first `limit` held or awaited locks, in key order.
     pub fn list(&self, limit: usize) -> Vec<RowLockStatus> {
         let mut waits: BTreeMap<(Timestamp, Bytes), Vec<u64>> = BTreeMap::new();
         self.waits().into_iter().for_each(|wait| waits.entry((wait.waiter, wait.key)).or_default().push(wait.holder.0));
@@ -54,14 +54,15 @@ impl RowLocks {
         parts.take(limit).map(status).collect()
     }
 
-    /// Everybody who waits, with as few edges as tell all: behind a claim that is at least as strong as one's own stand
-    /// all those that one waits for.
+    /// Returns the wait-for edges of all waiters. A waiter's edges stop at the nearest earlier claim that is at least
+    /// as strong, because that claim waits for all the others.
     pub fn waits(&self) -> Vec<Wait> {
         let mut waits = self.waits_behind();
         for (key, row) in first_in_key_order(self.rows.iter().filter(|(_, row)| !row.queue.is_empty()), usize::MAX) {
             let mut order: Vec<_> = row.queue.iter().collect();
             order.sort_by_cached_key(|part| !row.is_upgrade(part));
-            // The first claim in each mode: the search for those ahead need not go beyond the first that is in the way.
+            // The position of the first claim in each mode. The search for earlier claims stops at the first
+            // conflicting one.
             let mut firsts = BTreeMap::new();
             for (at, claim) in order.iter().enumerate() {
                 let label = self.owners.get(&claim.owner).map(|entry| entry.label.clone()).unwrap_or_default();
@@ -91,9 +92,9 @@ impl RowLocks {
         waits
     }
 
-    /// What those hear who look for deadlocks: the waits of those who still ask for the row, and that the twin of one that waits
-    /// waits for it. A place in a queue stays while its owner lives, also where a leader has gone and its owner waits at the next
-    /// one: a circle over such a place is none, and has nobody who could give way.
+    /// Returns the waits to report to the deadlock detector: those with an active request, plus a wait of each waiter's
+    /// twin for that waiter. A queue entry outlives its request, for example when its owner has moved on to a new
+    /// leader. A cycle through such an entry is no deadlock, and has no request to abort.
     pub fn reported(&self, asks: impl Fn(Timestamp, &Bytes) -> bool) -> Vec<Wait> {
         let mut waits = self.waits();
         waits.retain(|wait| asks(wait.waiter, &wait.key));

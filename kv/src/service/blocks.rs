@@ -1,4 +1,4 @@
-//! Scans that read and keep column blocks: the driver of [`crate::blocks`].
+//! Scans that read and build column blocks: the driver of [`crate::blocks`].
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use crate::{
     planted::Planted,
 };
 
-/// A watch of the cache; ends when dropped.
+/// Collects the writes to a range while a scan builds its block. Ends when dropped.
 pub(super) struct Watch<'a> {
     cache: &'a Mutex<BlockCache>,
     id: u64,
@@ -34,14 +34,15 @@ impl Drop for Watch<'_> {
 }
 
 impl Call<'_> {
-    /// Begins the watch of a scan that can use blocks. Call before the snapshot is taken.
+    /// Starts to collect the writes to `range`, if the scan can use column blocks. Call it before taking the snapshot.
     pub(super) fn watch(&self, range: &KeyRange, request: &ScanRequest) -> Option<Watch<'_>> {
         let cache = &self.inner.caches.blocks;
         (!request.pushdown.is_empty() && request.limit == 0 && !request.reverse)
             .then(|| Watch { cache, id: cache.lock().watch(range) })
     }
 
-    /// Builds the block at the start of `range`, if memory is spare. The reply has no rows, so any replica may answer, however far it is.
+    /// Builds the block at the start of `range`, if memory is spare. The reply has no rows, so any replica may answer,
+    /// even a lagging one.
     pub(super) async fn build_block(&self, range: &KeyRange, request: &ScanRequest) -> Result<Reply, RegionError> {
         let read_ts = Timestamp(request.read_ts);
         if !self.inner.caches.blocks.lock().has_spare_room() {
@@ -65,7 +66,7 @@ impl Call<'_> {
         Ok(Reply { chunk: None, ..self.page_through_blocks(watch, &snapshot, range, request) })
     }
 
-    /// The first page of `range`: from a block where `watch` allows that, otherwise from the row store.
+    /// Returns the first page of `range`: from a column block if there is a `watch`, otherwise from the row store.
     pub(super) fn page_through_blocks(
         &self,
         watch: Option<Watch<'_>>,
@@ -81,7 +82,7 @@ impl Call<'_> {
         }
     }
 
-    /// `None`: the row store has to answer.
+    /// Reads a page from a column block, building it if needed. Returns `None` if the row store has to answer.
     fn block_page(
         &self,
         watch: &Watch<'_>,
@@ -106,7 +107,7 @@ impl Call<'_> {
             Found::Block(block, changed) => {
                 match scan.widen(&block.spec, &request.pushdown).map_err(Fault::Pushdown)? {
                     Some(wider) => {
-                        // The block may be older than a split.
+                        // The block may predate a split, so clip it to the region.
                         let own = block.range.intersect(&snapshot.region.range).unwrap_or_else(|| range.clone());
                         Block::build(&read, &own, wider, limits)?.map(offer)
                     }
@@ -119,7 +120,7 @@ impl Call<'_> {
             }
         };
         let Some((block, mut changed)) = usable else { return Ok(None) };
-        // A block that was built again may end before the range begins.
+        // A rebuilt block may end before the range begins.
         let Some(part) = block.range.intersect(range) else { return Ok(None) };
         changed.retain(|key| part.contains(key));
         let layer = match Layer::read(&read, &changed, &seen(request.own, request.passed.clone()))? {

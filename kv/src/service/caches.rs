@@ -12,10 +12,11 @@ use smallvec::SmallVec;
 use super::{Call, fill::FillQueue};
 use crate::{blocks::BlockCache, mvcc::Reader, planted::Planted, row_cache::RowCache, tickets::TicketTable};
 
-/// A large batch is mostly sorted. So many of its operations are skipped together where a cache has none of their keys.
+/// Large batches are mostly sorted, so they are checked in runs of this many operations. A cache skips a run that has
+/// none of its keys.
 const RUN_OPS: usize = 64;
 
-/// What a store keeps in memory and may lose. Column blocks and row cache follow the engine.
+/// A store's volatile caches. The column blocks and the row cache are updated from the engine's writes.
 #[derive(Default)]
 pub(super) struct Caches {
     pub(super) blocks: Mutex<BlockCache>,
@@ -59,7 +60,7 @@ impl Observer for Caches {
     }
 }
 
-/// The lowest and the highest user key of some operations; `None` unless each is about one key.
+/// Returns the lowest and the highest user key of `ops`, or `None` unless each operation has a single key.
 fn extent(ops: &[WriteOp]) -> Option<(&[u8], &[u8])> {
     let mut keys = ops.iter().map(|op| match op {
         WriteOp::Put(Cf::Data, key, _) | WriteOp::Delete(Cf::Data, key) => Some(crate::codec::split_versioned(key)?.0),
@@ -72,11 +73,11 @@ fn extent(ops: &[WriteOp]) -> Option<(&[u8], &[u8])> {
     })
 }
 
-/// For each key of a read its value or the absence of a row. `None` where the row cache does not know.
+/// The cached value of each key of a read: `Some(None)` if it has no row, `None` if the row cache does not know.
 pub(super) type Cached = Vec<Option<Option<Bytes>>>;
 
 impl Call<'_> {
-    /// What the row cache has of `keys` at `ts`. Call after the read was announced, and the lease was seen.
+    /// Returns the row cache's values of `keys` at `ts`. Call it after announcing the read and checking the lease.
     pub(super) fn cached_values(&self, keys: &[Bytes], ts: Timestamp) -> Cached {
         let ts = if self.inner.plant.has(Planted::CachedFromTheFuture) { Timestamp::MAX } else { ts };
         self.inner.caches.rows.read().values_at(keys, ts).collect()
@@ -88,7 +89,8 @@ impl Call<'_> {
         let states = keys.iter().zip(cache.latest_of_each(keys));
         let mut known = Vec::from_iter(states.filter_map(|(key, latest)| latest.map(|latest| (key.clone(), latest))));
         drop(cache);
-        // A later leader writes without these latches.
+        // Use the cached state only under the lease of the snapshot's term: a later leader writes without these
+        // latches.
         if !known.is_empty() && self.inner.store.leased(&Target { term: Some(snapshot.term), ..self.target }).is_none()
         {
             known.clear();

@@ -1,15 +1,15 @@
-//! Writes of processes that have ended.
+//! Fences off delayed writes from processes that have ended.
 //!
-//! A store's data directory is locked by one process at a time, and each start has a larger boot id: whoever hears of a later one knows
-//! that the earlier one has ended. What that had sent may still be on its way, or wait here for latches.
+//! Only one process at a time locks a store's data directory, and each start has a larger boot id. So a later boot id
+//! proves that the earlier process has ended. Its requests may still be in transit, or wait here for latches.
 //!
 //! ```text
-//!   a later process says that it is there ─► noted ─► writes of earlier ones that have latches end ─► answered
-//!   a write of an earlier one             ─► latches ─► noted? refused
+//!   a later process announces itself ─► boot id recorded ─► latched writes of earlier ones finish ─► response
+//!   a write of an earlier process    ─► latches ─► later boot id recorded? refused
 //! ```
 //!
-//! So after the answer nothing that the earlier process sent is evaluated here. A process of this store that starts after that has no
-//! connection to it, and what another leader left in the log is applied before anybody reads.
+//! After that response, this store evaluates no write of the earlier process. If this store restarts later, it has no
+//! connection to that process. Entries that another leader left in the log are applied before any read.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -20,7 +20,7 @@ use tokio::sync::Notify;
 use super::{Call, read::reply};
 use crate::{Reply, planted::Planted};
 
-/// Which process of a store sends a request.
+/// The process that sent a request: its store and boot id.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Caller {
     store: u64,
@@ -35,9 +35,9 @@ impl From<&RequestHeader> for Caller {
 
 #[derive(Default)]
 struct State {
-    /// Of each store the latest process that has said that it is there.
+    /// The latest boot id that each store has announced.
     latest: BTreeMap<u64, u64>,
-    /// How many writes of each process have latches; 0 stays while it lives.
+    /// The number of writes of each process that hold latches. An entry stays at 0 while its process lives.
     writing: BTreeMap<Caller, usize>,
 }
 
@@ -47,21 +47,21 @@ impl State {
     }
 }
 
-/// Whose writes are under way, and whose are refused.
+/// Tracks the running writes of each process, and the processes whose writes are refused.
 #[derive(Default)]
 pub(super) struct Callers {
     state: Mutex<State>,
     ended: Notify,
 }
 
-/// A write that has latches, as long as it may be carried out.
+/// Registers a write that holds latches, for as long as it may still be executed.
 pub(super) struct Writes {
     callers: Arc<Callers>,
     caller: Caller,
 }
 
 impl Callers {
-    /// `None`: the caller's process has ended.
+    /// Registers a write. Returns `None` if the caller's process has ended.
     fn begin(self: &Arc<Self>, caller: Caller, serves_the_dead: bool) -> Option<Writes> {
         let mut state = self.state.lock();
         if state.has_ended(caller) && !serves_the_dead {
@@ -83,7 +83,7 @@ impl Callers {
         loop {
             let ended = self.ended.notified();
             let mut ended = std::pin::pin!(ended);
-            // Registered before the look, so that an end in between is not missed.
+            // Register for the notification before the check, so that a write that ends in between is not missed.
             ended.as_mut().enable();
             {
                 let writing = &mut self.state.lock().writing;
@@ -113,13 +113,13 @@ impl Drop for Writes {
 }
 
 impl Call<'_> {
-    /// The caller's process has taken the place of earlier ones.
+    /// Records that the caller's process has replaced its store's earlier ones, and waits for their running writes.
     pub(super) async fn outlive(&self) -> Result<Reply, RegionError> {
         self.within("waiting for writes of earlier processes", self.inner.callers.outlived(self.caller)).await?;
         Ok(reply(Body::Outlive(OutliveResponse {})))
     }
 
-    /// A write begins, under its latches. Refused when its sender has ended.
+    /// Registers a write that holds its latches. Fails if the process that sent it has ended.
     pub(super) fn begin_write(&self) -> Result<Writes, RegionError> {
         let serves_the_dead = self.inner.plant.has(Planted::ServeTheDead);
         self.inner.callers.begin(self.caller, serves_the_dead).ok_or_else(|| {

@@ -1,11 +1,12 @@
-//! Fills the row cache behind the reads that have missed it: the driver of its segments.
+//! Fills the row cache in the background after reads have missed it.
 //!
 //! ```text
 //!   read ── miss ──► queue ──► one blocking task ──► read-ahead in the index, then the segments of the missed keys
 //! ```
 //!
-//! A fill costs as much as ten reads from the row store, so no request waits for one. Filling costs far less by the row in key order than
-//! by misses. So while memory is spare, each miss also pays for a run of segments, as InnoDB's read-ahead does for an extent.
+//! A fill costs as much as ten reads from the row store, so no request waits for one. Filling in key order is far
+//! cheaper per row than filling miss by miss. So while memory is spare, each miss also reads ahead a run of segments,
+//! as InnoDB does for an extent.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -19,13 +20,13 @@ use crate::{
     row_cache::{LARGEST_VALUE_BYTES, Segment},
 };
 
-/// Misses that wait for their fills. Later ones are dropped: a key that matters is missed again.
+/// Maximum number of queued misses. Further ones are dropped: a frequently read key will miss again.
 const MAX_QUEUED: usize = 64;
-/// The rows or spans of one request that may cause a fill.
+/// Maximum number of rows or spans of one request that may cause a fill.
 pub(super) const MISSES_OF_A_REQUEST: usize = 4;
 /// Segments that are read ahead for one miss: about a millisecond of work.
 const READ_AHEAD_SEGMENTS: usize = 32;
-/// Segments for the keys of one miss. They cover what one page of a scan can step over in deleted rows.
+/// Maximum number of segments filled for one miss. Enough for the deleted rows that one page of a scan can step over.
 const MAX_SEGMENTS: usize = 2048;
 
 /// Keys that a read has not found in the row cache.
@@ -33,7 +34,7 @@ struct CacheMiss {
     target: Target,
     first: Bytes,
     last: Bytes,
-    /// Of a scan, which prunes tombstones; zero for a read by key.
+    /// The timestamp of a scan, used to prune tombstones; zero for a read by key.
     read_ts: Timestamp,
 }
 
@@ -41,18 +42,19 @@ struct CacheMiss {
 #[derive(Default)]
 pub(super) struct FillQueue {
     misses: VecDeque<CacheMiss>,
-    /// A task takes them.
+    /// Whether a task is draining the queue.
     has_task: bool,
 }
 
 impl Call<'_> {
-    /// After a read of single keys that the row cache may lack. Each comes with the bytes of its value; 0 without a row.
+    /// Queues fills after a read of single keys that may be missing from the row cache. Each key comes with the length
+    /// of its value, or 0 if it has no row.
     pub(super) fn cache_rows<'r>(&self, rows: impl Iterator<Item = (&'r Bytes, usize)>) {
         let small = rows.filter(|(_, bytes)| *bytes <= LARGEST_VALUE_BYTES);
         small.take(MISSES_OF_A_REQUEST).for_each(|(key, _)| self.cache_span(key, key, Timestamp::ZERO));
     }
 
-    /// After a short scan of the row store from `first` to `last`.
+    /// Queues a fill after a short scan of the row store from `first` to `last`.
     pub(super) fn cache_span(&self, first: &[u8], last: &[u8], read_ts: Timestamp) {
         let caches = &self.inner.caches;
         let cache = caches.rows.read();
@@ -91,7 +93,7 @@ fn drain(caches: &Caches, store: &dyn RegionStore) {
     }
 }
 
-/// The work for one miss. A fault of the engine only ends it: the reads that meet the fault report it.
+/// The fill for one miss. An engine error ends it silently: reads that hit the same error report it.
 struct CacheFill<'a> {
     caches: &'a Caches,
     store: &'a dyn RegionStore,
@@ -100,7 +102,7 @@ struct CacheFill<'a> {
 }
 
 impl CacheFill<'_> {
-    /// Narrows the gap that holds the first missed key from its start, within the key's index.
+    /// Fills segments from the start of the gap that holds the first missed key, within that key's index.
     fn read_ahead(&self) -> Option<()> {
         let (cache, first) = (&self.caches.rows, &self.miss.first);
         let (space, table, index, _) = keyspace::split_prefix(first)?;

@@ -28,7 +28,8 @@ impl Call<'_> {
             return answer(Some(Fault::corrupt(&[], "a load has no rows").into()));
         };
         self.throttle(request.run.len()).await;
-        // A late load must not bring back what was deleted and collected since.
+        // Register with the safe point: a late load must not restore rows that were deleted and garbage-collected
+        // since.
         let begun = self.inner.safe_point.begin_write(ts);
         let snapshot = self.snapshot().await?;
         check_keys(&snapshot.region, [first, last])?;

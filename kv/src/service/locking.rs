@@ -1,19 +1,21 @@
-//! Row locks: taking them, with what the rows hold; asking whether they still stand; giving them up.
+//! Handles row lock requests: locking and reading rows, checking that locks are still held, and releasing them.
 //!
 //! ```text
-//!   claim row after row, waiting in its queue ─► latches ─► snapshot ─► newest versions ─► reply, latches let go
-//!                                                (writes that passed before the claim are applied then)
+//!   claim each row, waiting in its queue ─► latches ─► snapshot ─► newest versions ─► reply, release latches
+//!                                           (writes admitted before the claim are applied by then)
 //! ```
 //!
-//! Where a written lock stands on a row that was just granted, its owner is put before the claimant: it is waited for in the row's
-//! queue like any other. Mostly it has committed, has given its row locks up, and that commit will be here in a moment. Otherwise,
-//! and at once if it has spilled, the claimant is told of the lock, and asks its primary.
+//! If a row that was just granted has a prewritten lock, that lock's owner becomes the holder, and the claimant waits
+//! in the row's queue as usual. Usually the owner has committed and released its row locks, and its commit arrives in a
+//! moment. If it does not, or the lock is a spilled one, the lock is reported to the claimant, which checks its
+//! primary.
 //!
-//! A request for rows does not wait for the holder of a key that has no committed row. It waits only at its first key, and
-//! otherwise answers for the keys before: those among them without a row must be free again while it waits.
+//! A request for existing rows does not wait for the holder of a key that has no committed row. It waits only at its
+//! first key. At a later key it returns the keys before it instead, so that those without a row are released before the
+//! wait.
 //!
-//! A request waits no longer than [`SLICE`] and is then told to come again: its place in the queue stays, and a leader
-//! that is none any more is noticed.
+//! A request waits at most [`SLICE`], and the client then repeats it. The claim keeps its position in the queue, and
+//! the client notices if the leader has changed.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -45,26 +47,27 @@ use super::{
     rows::{Taken, Woken},
 };
 
-/// Rows of one request whatever the caller says.
+/// Maximum number of rows in one request.
 const MAX_LOCK_KEYS: usize = 4096;
-/// Locks that a store lists at most: they go into one message.
+/// Maximum number of locks in a store's list, which must fit into one message.
 const MAX_LISTED: usize = 10_000;
-/// Transactions that one waits for behind a row it holds; a deadlock with those beyond is found when some of these have ended.
+/// Maximum number of transactions in one `Await` request. A deadlock with further ones is found once some of these have
+/// ended.
 const MAX_AWAITED: usize = 1_000;
-/// How long a written lock is waited for in a row's queue before the claimant is told of it.
+/// How long a claimant waits in a row's queue for a prewritten lock, before the lock is reported to it.
 const SOON: Duration = Duration::from_millis(50);
-/// How long the owner of a spilled one goes before it, who is told and asks the primary meanwhile.
+/// How long the owner of a spilled lock counts as the row's holder. The claimant checks the lock's primary meanwhile.
 const SPILLED_STANDS_IN: Duration = Duration::from_secs(2);
-/// How long a request waits at most before the caller is asked to come again.
+/// The longest wait of one request. The caller then repeats it.
 const SLICE: Duration = Duration::from_millis(500);
-/// How long a transaction may be silent and keep its locks, whatever the caller says.
+/// The upper limit on the lock TTL that a caller requests.
 const MAX_TTL: Duration = Duration::from_secs(60);
 
-/// What became of one row.
+/// The result of claiming one row.
 enum Row {
     Held,
     Skipped,
-    /// Come again.
+    /// The caller must repeat the request.
     Waiting,
     Refused(Kind),
 }
@@ -132,14 +135,14 @@ impl Call<'_> {
         self.read_taken(request, place, &unlocked, &own).await
     }
 
-    /// Gives up the new claims behind a row with a spilled lock; the request comes again. Their rows may have such locks too,
-    /// whose owner would take the claimant for an earlier sharer.
+    /// Releases the request's new claims after `key`, which has a spilled lock; the client repeats the request. Those
+    /// rows may have spilled locks too, whose owner would mistake the claimant for an earlier KEY SHARE holder.
     fn release_behind(&self, request: &LockRowsRequest, key: &Bytes) {
         let new = request.keys.iter().filter(|later| *later > key && request.held.binary_search(later).is_err());
         self.inner.rows.release(Timestamp(request.start_ts), &Vec::from_iter(new.cloned()));
     }
 
-    /// Reads the rows once no other transaction has a written lock there, or reports such a lock.
+    /// Reads the claimed rows once they have no prewritten lock of another transaction, or reports such a lock.
     async fn read_taken(
         &self,
         request: &LockRowsRequest,
@@ -171,7 +174,8 @@ impl Call<'_> {
         }
     }
 
-    /// Rows on which the transaction has a written lock already: it needs no other, and must not wait for those who wait for it.
+    /// Returns the keys on which the transaction already has a spilled lock. It needs no row lock there, and must not
+    /// queue behind its own waiters.
     fn spilled_rows(&self, snapshot: &RegionSnapshot, request: &LockRowsRequest) -> Result<BTreeSet<Bytes>, Fault> {
         let mut own = BTreeSet::new();
         if request.spilled {
@@ -185,7 +189,8 @@ impl Call<'_> {
         Ok(own)
     }
 
-    /// The answers for keys that another transaction holds and that have no committed row. A written lock may be a commit, so it is waited for.
+    /// Returns the results for keys that another transaction holds but that have no committed row, so need no wait.
+    /// Keys with a prewritten lock are left out, because it may be committed already.
     ///
     /// A request for one row that has no snapshot and will wait gets the row's present version as its snapshot.
     fn uncommitted_rows(
@@ -216,12 +221,13 @@ impl Call<'_> {
         Ok(rows)
     }
 
-    /// A written lock keeps new claims off, but not those who have shared the row's key since before it. They are waited for.
+    /// Waits for the transactions that took KEY SHARE on a row before the caller's spilled lock, which blocks only new
+    /// claims.
     async fn outwait_sharers(&self, key: &Bytes, place: Place, request: &LockRowsRequest) -> Result<Row, RegionError> {
         let (rows, owner) = (&self.inner.rows, Timestamp(request.start_ts));
         let row = self.take_row(key, place, request, SLICE).await?;
         let (Row::Held, Some(sharer)) = (&row, rows.blocker(key, owner, request.mode(), place)) else { return Ok(row) };
-        // A waiter has made the transaction a holder, for its written lock.
+        // The caller is a holder despite the conflict, because a waiter has yielded to its spilled lock.
         let who = Waiter { label: request.label.clone(), twin: Timestamp(request.twin) };
         let mut behind = match request.policy() {
             RowLockPolicy::Skip => return Ok(Row::Skipped),
@@ -237,7 +243,7 @@ impl Call<'_> {
         })
     }
 
-    /// Claims a row and waits for it, or for the end of a pack that has it.
+    /// Claims a row and waits for it. If the row is in a conflicting pack, waits for that pack's release instead.
     async fn take_row(
         &self,
         key: &Bytes,
@@ -284,7 +290,8 @@ impl Call<'_> {
                 clock.sleep(super::quiesce::POLL).await;
                 return Ok(Row::Waiting);
             }
-            // As in PostgreSQL, only holders keep a transaction from a row. The queues of keys without a row are strictly fair.
+            // As in PostgreSQL, only holders block a lock on an existing row. Claims that may lock absent keys keep
+            // strict queue order.
             Taken::Waits(waiting) if !request.absent && waiting.jump_queue() => return Ok(Row::Held),
             Taken::Waits(waiting) => waiting,
         };
@@ -299,7 +306,8 @@ impl Call<'_> {
                 return Ok(Row::Refused(Kind::RowLocked(RowLocked { key: key.clone(), owner: 0 })));
             }
         }
-        // Half of the time that is left: the answer has to be back before the caller takes this store for dead.
+        // Wait at most half the remaining time, so that the response arrives before the caller considers this store
+        // down.
         let slice = (self.deadline.since(clock.now()) / 2).min(patience);
         let woken = pin!(waiting.woken());
         Ok(match select(woken, clock.sleep(slice)).await {
@@ -309,8 +317,8 @@ impl Call<'_> {
         })
     }
 
-    /// The newest versions of the rows that are held now, or a written lock there, whose owner goes first now. Writes under way
-    /// there are waited for: they began before.
+    /// Reads the newest versions of the claimed rows, after waiting for in-flight writes on them. If a row has another
+    /// transaction's prewritten lock, returns that lock instead, and yields the row to its owner.
     async fn read_locked(
         &self,
         request: &LockRowsRequest,
@@ -321,7 +329,7 @@ impl Call<'_> {
         let held: Vec<Bytes> = request.keys.iter().filter(|key| !unlocked.contains_key(*key)).cloned().collect();
         let turn = self.within("waiting for latches", self.inner.turns.take(&held)).await?;
         let snapshot = self.snapshot().await?;
-        // In another term somebody else may have led in between, and these locks are worth nothing.
+        // If the term has changed, another store may have led in between, and the row locks are void.
         let claimed: Vec<Bytes> = held.iter().filter(|key| !own.contains(*key)).cloned().collect();
         if !self.inner.rows.exclude(&claimed, owner, place_of(&snapshot)) {
             return Ok(Ok(LockRowsResponse { waiting: true, ..Default::default() }));
@@ -331,14 +339,14 @@ impl Call<'_> {
         let rows = match read {
             Ok(Ok(rows)) => rows,
             Ok(Err((key, lock))) => {
-                // Under the latch still: its commit comes after this, and calls the claimant.
+                // Yield while still holding the latch, so that the owner's commit comes later and wakes the claimant.
                 match (&lock.spilled, request.policy()) {
                     (Some(_), _) => {
                         self.inner.rows.yield_to(lock.start_ts, &key, owner, SPILLED_STANDS_IN);
                         self.release_behind(request, &key);
                     }
                     (None, RowLockPolicy::Wait) => self.inner.rows.yield_to(lock.start_ts, &key, owner, SOON),
-                    // Who does not wait must not find it there once the lock is resolved.
+                    // Do not yield: a request that does not wait must find the row free once the lock is resolved.
                     (None, RowLockPolicy::Refuse | RowLockPolicy::Skip) => {}
                 }
                 return Ok(Err((key, lock)));
@@ -366,7 +374,8 @@ impl Call<'_> {
         let owner = Timestamp(request.start_ts);
         match request.action() {
             RowLocksAction::Release => {
-                // It may have read them and committed, at a timestamp that nobody knows here: who writes them next comes later.
+                // The owner may have read these rows and committed at a timestamp unknown here. Order their next writer
+                // after it.
                 request.keys.iter().for_each(|key| self.inner.concurrency.newest().note(key));
                 if self.inner.rows.has_packs(owner) {
                     self.inner.concurrency.newest().note_all();
@@ -393,7 +402,7 @@ impl Call<'_> {
                 let snapshot = self.snapshot().await?;
                 check_keys(&snapshot.region, request.keys.iter().map(|key| key.as_ref()))?;
                 let place = place_of(&snapshot);
-                // Granted in another term, it may have been somebody else's in between, though it is the owner's again.
+                // A lock granted in another term does not count: another transaction may have held the row in between.
                 let held =
                     self.inner.rows.holds(&request.keys, owner, request.granted.unwrap_or_default().into(), place);
                 return answer(held || self.inner.plant.has(Planted::TrustLostRowLocks));
@@ -412,7 +421,7 @@ impl Call<'_> {
         let behind = request.keys.first().and_then(|key| rows.wait_behind(owner, key, (others, who)));
         let slice = (self.deadline.since(clock.now()) / 2).min(SLICE);
         let deadlock = match behind {
-            // Its place went with a leader; whoever waits so will ask again.
+            // The row lock was lost in a leader change. Pause, because the caller repeats the request.
             None => {
                 clock.sleep(slice).await;
                 None
@@ -457,7 +466,7 @@ fn read_rows(
     Ok(Ok(rows))
 }
 
-/// Adds what became of the row that the key had in the caller's snapshot.
+/// Adds when and how the row in the caller's snapshot was deleted or moved, if it was.
 fn with_row_end(mut row: LockedRow, reader: &Reader<'_>, key: &[u8], snapshot_ts: u64) -> Result<LockedRow, Fault> {
     if (1..row.commit_ts).contains(&snapshot_ts)
         && let Some((ended_ts, end)) = reader.row_end(key, Timestamp(snapshot_ts))?

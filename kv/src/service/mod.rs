@@ -7,19 +7,19 @@
 //!           └───────────────── held until the batch is applied, or certainly never will be ──────┘
 //! ```
 //!
-//! A validation (SERIALIZABLE) goes the way of a read. As part of a 1PC it is one at the timestamp that was chosen:
+//! A validation (SERIALIZABLE) follows the read path. As part of a 1PC, it reads at the chosen commit timestamp:
 //!
 //! ```text
-//!   latches ─► snapshot ─► publish, choose commit_ts, raise max_ts to it ─► writes in flight? wait ─► snapshot ─► txn ─► propose
+//!   latches ─► snapshot ─► publish, choose commit_ts, raise max_ts ─► wait for writes ─► snapshot ─► txn ─► propose
 //! ```
 //!
-//! A read of the past may be answered by any replica (`past.rs`).
+//! A historical read may be answered by any replica (`past.rs`).
 //!
-//! The snapshot's term goes into the proposal: had leadership changed in between, another leader may have written
-//! under latches of its own, and the proposal is refused.
+//! A proposal carries its snapshot's term, and is refused if leadership has changed since. Another leader may have
+//! written under its own latches in between.
 //!
 //! A caller may stop waiting at any time: its deadline passes, or its connection breaks and the future is dropped.
-//! Latches and in-memory locks stay until the fate of the proposal is known all the same (`proposal.rs`).
+//! Latches and in-memory locks are still held until the outcome of the proposal is known (`proposal.rs`).
 
 mod blocks;
 mod caches;
@@ -82,22 +82,22 @@ use safe_point::SafePoint;
 use throttle::WriteThrottle;
 use turns::Turns;
 
-/// Before a client that found the store full should come back.
+/// How long a client should wait before it retries a request that the store was too busy for.
 const BUSY_BACKOFF_MS: u64 = 20;
-/// How long a request waits here for a leader or for a merge's end: several times what either takes when all is well. A
-/// replica may also have lost touch with its group, and then others know better.
+/// How long a request waits here for an election or a merge to finish: several times their normal duration. The wait is
+/// bounded because this replica may be cut off from its group, and the client should then ask another.
 const SETTLING_PATIENCE: Duration = Duration::from_millis(20);
-/// When the caller names no deadline.
+/// The timeout of a request that specifies no deadline.
 const DEFAULT_DEADLINE: Duration = Duration::from_secs(10);
-/// However long the caller says it waits.
+/// The upper limit on a request's timeout.
 const MAX_DEADLINE: Duration = Duration::from_secs(120);
 
-/// Bounds of what a store keeps in memory for reads.
+/// The limits of a store's read caches.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CacheLimits {
-    /// Of the column blocks.
+    /// The limits of the column blocks.
     pub blocks: BlockLimits,
-    /// Of the row cache.
+    /// The limits of the row cache.
     pub rows: RowCacheLimits,
 }
 
@@ -125,25 +125,25 @@ struct Inner {
     plant: Plant,
 }
 
-/// What answers the requests that are for the store's node, and for no region.
+/// The handlers of requests that address the store's node instead of a region.
 #[derive(Default)]
 struct NodeServices {
     gateway: OnceLock<Arc<dyn GatewayDoor>>,
     conflicts: OnceLock<Arc<ConflictTracker>>,
 }
 
-/// One request's standing.
+/// The context of one request.
 struct Call<'a> {
     inner: &'a Inner,
     target: Target,
     deadline: Instant,
-    /// This store need not lead to answer.
+    /// Whether a follower may answer.
     any_replica: bool,
     caller: Caller,
 }
 
 impl Service {
-    /// Over a store of regions. `scan` answers pushed-down scans; without it they are refused.
+    /// Creates the service of `store`. `scan` runs pushed-down scans; without it they are refused.
     pub fn new(
         store: Arc<dyn RegionStore>,
         pd: Arc<dyn Pd>,
@@ -174,13 +174,13 @@ impl Service {
         Service { inner: Arc::new(inner) }
     }
 
-    /// The same service with a bug. Only before it is shared.
+    /// Plants a bug. Panics if the service has already been cloned.
     pub fn plant(mut self, plant: Plant) -> Self {
         Arc::get_mut(&mut self.inner).expect("the service is not shared yet").plant = plant;
         self
     }
 
-    /// The same service with other bounds for its caches. Only before it is shared.
+    /// Sets the limits of the caches. Call it before the service is used.
     pub fn with_caches(self, limits: CacheLimits) -> Self {
         *self.inner.caches.blocks.lock() = BlockCache::new(limits.blocks);
         *self.inner.caches.rows.write() = RowCache::new(limits.rows);
@@ -203,40 +203,42 @@ impl Service {
         self.inner.caches.rows.read().bytes()
     }
 
-    /// Gives the memory of the column blocks and of the row cache back.
+    /// Frees the memory of the column blocks and the row cache.
     pub fn drop_caches(&self) {
         self.inner.caches.blocks.lock().forget(&KeyRange::default());
         self.inner.caches.rows.write().forget(&KeyRange::default());
     }
 
-    /// PD has said how old timestamps may be, in an answer to what was asked at `asked`.
+    /// Records the safe point that PD granted in response to a request sent at `asked`.
     pub fn safe_point_granted(&self, asked: Instant, grant: &SafePointGrant) {
         self.inner.safe_point.granted(asked, grant);
     }
 
-    /// Reads, and writes by start_ts, are refused here below this.
+    /// Returns the timestamp below which this store refuses reads, and writes by their `start_ts`.
     pub fn refuse_below(&self) -> Timestamp {
         self.inner.safe_point.refuse_below()
     }
 
-    /// Versions that nobody at or above this sees may go ([`crate::gc`]).
+    /// Returns the GC safe point: versions that no snapshot at or above it sees may be deleted ([`crate::gc`]).
     pub fn collect_below(&self) -> Timestamp {
         self.inner.safe_point.collect_below()
     }
 
-    /// From now on the node serves SQL, too. The first one stays.
+    /// Registers the node's SQL gateway. Only the first call counts.
     pub fn serve_gateway(&self, gateway: Arc<dyn GatewayDoor>) {
         let _ = self.inner.node.gateway.set(gateway);
     }
 
-    /// This store has split `child` off a region, which it led in one term throughout. The row locks there stay provable.
+    /// Records that this store has split `child` off a region that it led in one term throughout, so that row locks in
+    /// `child` can still be verified.
     pub fn region_split(&self, parent: Place, child: RegionId) {
         let first_term = proto::Term(raftstore::keys::INITIAL.term.0 + 1);
         self.inner.rows.split(parent, Place { region: child, term: first_term });
     }
 
-    /// Lets other nodes ask what the serializable transactions of this node's one client have read. To be called before the client is
-    /// used. `is_restart`: an earlier process of the node may have run such transactions.
+    /// Registers this node's only client, so that other nodes can check the reads of its serializable transactions.
+    /// Call it before the client is used. `is_restart` is true if an earlier process of the node may have run such
+    /// transactions.
     pub fn serve_client(&self, client: &Client, is_restart: bool) {
         if is_restart {
             client.conflicts().note_restart();
@@ -244,12 +246,12 @@ impl Service {
         let _ = self.inner.node.conflicts.set(Arc::clone(client.conflicts()));
     }
 
-    /// Who waits for row locks here, and for whom.
+    /// Returns the row lock waits on this store.
     pub fn row_waits(&self) -> Vec<Wait> {
         self.inner.rows.waits()
     }
 
-    /// Answers one request. The future may be dropped at any time; a write may then have been carried out or not.
+    /// Answers one request. The future may be dropped at any time; a write may then have been executed or not.
     pub async fn call(&self, request: KvRequest) -> Reply {
         let header = request.header.unwrap_or_default();
         let answer = match self.inner.throttle.admit() {
@@ -282,7 +284,7 @@ impl Inner {
         }
         let (deadline, any_replica) = (self.clock.now() + limit, header.any_replica);
         let call = Call { inner: self, target, deadline, any_replica, caller: header.into() };
-        // The boxes keep this future as small as a point read needs it.
+        // Box all other futures, so that this one is no larger than a point read needs.
         let mut reply = match body {
             Body::Get(request) => call.get(request).await,
             Body::Scan(request) => Box::pin(call.scan(request)).await,
@@ -317,7 +319,7 @@ impl Call<'_> {
     /// Waits for `future`, at most until the deadline.
     async fn within<T>(&self, what: &str, future: impl Future<Output = T>) -> Result<T, RegionError> {
         let mut future = pin!(future);
-        // Most are ready at once, and then no timer is set.
+        // Most futures are ready at once, so poll before setting a timer.
         if let std::task::Poll::Ready(done) = futures::poll!(future.as_mut()) {
             return Ok(done);
         }
@@ -331,7 +333,7 @@ impl Call<'_> {
         }
     }
 
-    /// Asks the SQL side of this node.
+    /// Forwards a request to this node's SQL gateway.
     async fn gateway(&self, request: GatewayRequest) -> Result<Reply, RegionError> {
         let answer = match self.inner.node.gateway.get() {
             Some(gateway) => self.within("asking the gateway", gateway.call(request)).await?,
@@ -341,9 +343,9 @@ impl Call<'_> {
         Ok(Reply { response: KvResponse { body, ..KvResponse::default() }, chunk: None })
     }
 
-    /// A current view of the region: at once under the lease, otherwise by asking the quorum. While its replicas elect a leader,
-    /// or it is being merged, the end of that is waited for here: whoever is sent away comes back after pauses, and both are
-    /// mostly a matter of a few milliseconds.
+    /// Returns a current snapshot of the region: at once under the lease, otherwise after asking the quorum. Waits
+    /// briefly for a running election or merge, because both usually take a few milliseconds, less than a refused
+    /// client's backoff.
     async fn snapshot(&self) -> Result<RegionSnapshot, RegionError> {
         let store = &self.inner.store;
         let mut view = store.try_snapshot(&self.target);
@@ -364,7 +366,8 @@ impl Call<'_> {
     }
 }
 
-/// Every key of a request must be the region's: the epoch says the borders are known, this says they were kept to.
+/// Checks that all keys lie in the region. A matching epoch only shows that the client knows the boundaries, not that
+/// it has respected them.
 fn check_keys<'k>(region: &Region, keys: impl IntoIterator<Item = &'k [u8]>) -> Result<(), RegionError> {
     match keys.into_iter().find(|key| !region.range.contains(key)) {
         Some(outside) => Err(RegionError::key_not_in_region(outside, region)),

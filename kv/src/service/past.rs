@@ -1,21 +1,21 @@
-//! Reading the past from replicas that do not lead.
+//! Follower reads: historical reads from replicas that are not the leader.
 //!
 //! ```text
-//!   round    PD's time less a lag = R ─► max_ts := max(max_ts, R) ─► regions led here and awake, without a write in flight
-//!            that may commit at or below R ─► the store: under the lease, "all that is visible at R is applied at index i"
-//!   follower (R, i) ─► has it applied i? ─► reads at or below R, without max_ts and without the leader
+//!   leader    R = PD's time minus a lag ─► max_ts := max(max_ts, R) ─► for each awake region without an in-flight
+//!             write that may commit at or below R ─► publish under the lease: "index i has everything visible at R"
+//!   follower  (R, i) ─► has it applied i? ─► serves reads at or below R, without max_ts and without the leader
 //! ```
 //!
-//! That is a read of the whole region at R, done in advance: what makes a read right makes these right. So locks on disk
-//! need not hold R back. Whatever commits at or below R has its version or its lock there at index i, and whoever meets such a
-//! lock goes to the leader, who gets it out of the way; a lock that comes later takes its commit timestamp from PD or from
-//! `max_ts`, above R. A long transaction holds up who meets it, not its whole region.
+//! Publishing R amounts to reading the whole region at R in advance, so it is correct for the same reasons as any read.
+//! Stored locks need not hold R back. Every commit at or below R has its version or its lock at index i, and a read
+//! that finds such a lock is sent to the leader to resolve it. A later lock takes its commit timestamp from PD or from
+//! `max_ts`, above R. So a long transaction delays only reads of its own keys, not its whole region.
 //!
-//! Another leader needs nothing of this: before it lets anything commit in one round it takes a timestamp from PD, above R.
-//! The safe point is asked about by every replica for itself, as always after the snapshot was taken.
+//! A new leader need not know R: before its first 1PC it takes a timestamp from PD, which is above R. Every replica
+//! checks the safe point itself, as always after taking its snapshot.
 //!
-//! Regions that sleep are left alone: the mark they fell asleep with stays good, and who reads later asks the leader, which
-//! wakes them.
+//! Hibernating regions are skipped. Their last published timestamp stays valid, and a newer read goes to the leader,
+//! which wakes the region.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},
@@ -36,25 +36,26 @@ use super::{
     read::{get_refused, reply, scan_refused, seen},
 };
 
-/// How far behind PD's time replicas are said to be readable. It keeps writes under way, which are younger, from being held up
-/// or pushed to later timestamps.
+/// How far the timestamp published for follower reads lags behind PD's time. The lag keeps recent in-flight writes from
+/// being delayed or pushed to later timestamps.
 const LAG: Duration = Duration::from_secs(1);
-/// How often that is said.
+/// The interval at which the timestamp for follower reads is published.
 const EVERY: Duration = Duration::from_millis(500);
 
-/// What became of reads that any replica might answer, since the start.
+/// Counts the outcomes of follower reads since the store started.
 #[derive(Debug, Default)]
 pub struct PastReads {
-    /// Answered without the leader's say.
+    /// Reads served without the leader.
     pub served: AtomicU64,
-    /// This replica was not known to be far enough.
+    /// Reads not served because this replica was not known to have caught up.
     pub behind: AtomicU64,
-    /// A lock stood in the way.
+    /// Reads not served because a lock blocked them.
     pub locked: AtomicU64,
 }
 
 impl Service {
-    /// Says again and again how far the past of what is led here can be read elsewhere.
+    /// Periodically publishes the timestamp up to which followers may serve reads of the regions led here. Never
+    /// returns.
     pub async fn keep_resolving(self) {
         loop {
             self.inner.clock.sleep(EVERY).await;
@@ -68,7 +69,7 @@ impl Service {
         if led.is_empty() {
             return;
         }
-        // Without PD nothing new can be said.
+        // Without PD the timestamp cannot advance.
         let Ok(now) = inner.pd_time.fresh().await else { return };
         let ts = Timestamp::new(now.physical_ms().saturating_sub(LAG.as_millis() as u64), now.logical());
         let ts = if inner.plant.has(Planted::ResolveUnannounced) { now } else { ts };
@@ -84,14 +85,14 @@ impl Service {
         }
     }
 
-    /// What became of reads that any replica might answer.
+    /// Returns the counters of follower reads.
     pub fn past_reads(&self) -> &PastReads {
         &self.inner.past
     }
 }
 
 impl Call<'_> {
-    /// A get answered from a replica that need not lead; `None`: only the leader can, and this store may be it.
+    /// Serves a get as a follower read. Returns `None` if only the leader can answer and this store may be the leader.
     pub(super) async fn get_past(&self, request: &GetRequest) -> Result<Option<Reply>, RegionError> {
         let read_ts = Timestamp(request.read_ts);
         let Some(snapshot) = self.past_snapshot(read_ts) else { return self.for_the_leader() };
@@ -107,7 +108,8 @@ impl Call<'_> {
         }
     }
 
-    /// The newest version that this replica has of a key. Without a usable replica, and under a lock, the key is reported as absent.
+    /// Returns this replica's newest version of `key`. Reports the key as absent if it is locked, or the store has no
+    /// usable replica.
     pub(super) fn get_speculative(&self, key: &Bytes) -> Result<Reply, RegionError> {
         let mut response = GetResponse::default();
         if let Some(snapshot) = self.inner.store.past_snapshot(&self.target, Timestamp::ZERO) {
@@ -122,7 +124,7 @@ impl Call<'_> {
         Ok(reply)
     }
 
-    /// [`Self::get_past`] for a page of a scan.
+    /// Like [`Self::get_past`], for a page of a scan.
     pub(super) async fn scan_past(
         &self,
         range: &KeyRange,
@@ -164,7 +166,7 @@ impl Call<'_> {
         self.for_the_leader()
     }
 
-    /// Says who leads, unless this store may.
+    /// Fails with a leader hint, or returns `None` if this store may be the leader.
     pub(super) fn for_the_leader(&self) -> Result<Option<Reply>, RegionError> {
         match self.inner.store.try_snapshot(&self.target) {
             Some(Err(error)) => Err(error),

@@ -1,8 +1,8 @@
-//! Which timestamps PD can have issued.
+//! Checks that a request's timestamp can have been issued by PD.
 //!
-//! A timestamp from the future would push `max_ts`, and with it commits, beyond what later snapshots see. So a
-//! store remembers the last timestamp it got from PD, and when; what lies beyond that and the time passed since
-//! is asked of PD itself.
+//! A timestamp from the future would push `max_ts`, and with it commits, beyond what later snapshots see. So a store
+//! remembers its last timestamp from PD and extrapolates it by the elapsed time. It checks any higher timestamp with
+//! PD.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,8 +12,8 @@ use raftstore::Instant;
 
 use crate::{Clock, Pd, PdError};
 
-/// By how much PD's clock may have run ahead of ours since we asked it, without asking again. It bounds how far a forged
-/// timestamp can push a commit into the future.
+/// How far a timestamp may exceed the extrapolated PD time before PD is asked again. Bounds how far a forged timestamp
+/// can push a commit into the future.
 const SLACK: Duration = Duration::from_millis(20);
 
 /// PD's time as this store knows it.
@@ -29,7 +29,7 @@ impl PdTime {
         PdTime { pd, clock, seen: RwLock::default() }
     }
 
-    /// A timestamp after every one handed out before.
+    /// Returns a timestamp above every one that PD has issued before.
     pub(super) async fn fresh(&self) -> Result<Timestamp, PdError> {
         let asked = self.clock.now();
         let ts = self.pd.timestamp().await?;

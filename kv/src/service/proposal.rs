@@ -1,4 +1,4 @@
-//! A proposal under way, with what must be held until its fate is known.
+//! A running proposal, with the latches and locks that must be held until its outcome is known.
 
 use std::{
     future::Future,
@@ -13,16 +13,16 @@ use raftstore::{ProposeError, Target};
 
 use crate::{RegionStore, Spawn};
 
-/// Completes with the proposal's result. Dropped before, the proposal goes on in the background, and what it holds stays
-/// held: were latches or in-memory locks let go while the batch may still be applied, the next write would not see it.
+/// A future of a proposal's result. If it is dropped early, the proposal continues in the background and retains its
+/// latches and in-memory locks. Otherwise the next write could miss a batch that is still to be applied.
 pub(super) struct Proposal {
     running: Option<BoxFuture<'static, Result<(), ProposeError>>>,
     spawn: Arc<dyn Spawn>,
 }
 
 impl Proposal {
-    /// Proposes. `then` is called with whether the batch was applied, when it is or the store says why it is not; it holds
-    /// what must be held until then.
+    /// Proposes `batch`. Once the outcome is known, `then` is called with whether the batch was applied. `then` owns
+    /// everything that must be held until that time.
     pub(super) fn start(
         store: Arc<dyn RegionStore>,
         spawn: Arc<dyn Spawn>,

@@ -1,8 +1,9 @@
-//! Quiescing the row locks of a region before a leadership transfer that can wait. Row locks end with their leader, and their owners may get 40001.
+//! Drains the row locks of a region before a leadership transfer that is not urgent. A transfer drops all row locks, so
+//! their owners could fail with SQLSTATE 40001.
 //!
 //! ```text
-//!   watch the present owners ── gone ──► gate: younger transactions ask again ── no owner left ──► transfer ──► the gate opens
-//!        └─ a long transaction: refused, and nobody has waited      └─ too slow: refused
+//!   wait for the current owners ──► gate: younger transactions must retry ── no owner left ──► transfer ──► gate opens
+//!        └─ a long transaction: refused, without delaying anyone   └─ too slow: refused
 //! ```
 
 use std::{sync::Arc, time::Duration};
@@ -11,14 +12,14 @@ use proto::{Region, RegionId};
 
 use super::{Service, rows::Rows};
 
-/// Between two looks at the owners, and two claims of a transaction at the gate.
+/// The initial interval between checks of the lock owners, and the retry pause of a transaction at the gate.
 pub(super) const POLL: Duration = Duration::from_millis(2);
-/// The present owners get this long to end.
+/// How long to wait for the current lock owners to finish.
 const WATCH: Duration = Duration::from_millis(500);
-/// Transactions wait at the gate this long at most, before the transfer begins.
+/// The longest time that the gate blocks new transactions before the transfer begins.
 const GATE: Duration = Duration::from_millis(250);
 
-/// A region without row locks. It gets none until this is dropped.
+/// A guard for a region without row locks. None are granted until it is dropped.
 pub struct Quiesced {
     rows: Arc<Rows>,
     region: RegionId,
@@ -31,7 +32,8 @@ impl Drop for Quiesced {
 }
 
 impl Service {
-    /// Waits until no row of `region` is locked. `None`: transactions hold rows for too long. One call at a time for each region.
+    /// Waits until no row of `region` is locked. Returns `None` if transactions hold rows for too long. Calls for one
+    /// region must not overlap.
     pub async fn quiesce_row_locks(&self, region: &Region) -> Option<Quiesced> {
         let rows = &self.inner.rows;
         let present = rows.owners_in(&region.range);
@@ -48,7 +50,7 @@ impl Service {
                 return None;
             }
             clock.sleep(pause).await;
-            // A look at many locks takes milliseconds.
+            // Lengthen the pause, because checking many locks takes milliseconds.
             pause += POLL;
         }
         Some(())

@@ -22,15 +22,15 @@ use crate::{
 
 use super::{Call, caches::Cached, check_keys, fill::MISSES_OF_A_REQUEST};
 
-/// Bytes of a page when the caller does not say.
+/// The default size of a page, in bytes.
 const DEFAULT_PAGE_BYTES: u64 = 1 << 20;
-/// Bytes of a page whatever the caller says: with its framing it stays below the size of a message.
+/// The maximum size of a page, in bytes. With its framing it stays below the message size limit.
 const MAX_PAGE_BYTES: u64 = 4 << 20;
-/// Keys of a get whatever the caller says.
+/// Maximum number of keys in a get.
 const MAX_GET_KEYS: usize = 4096;
-/// Records of the lock column family that one request looks at.
+/// Maximum number of records of the lock column family that one request examines.
 const MAX_LOCKS_VISITED: usize = 4096;
-/// Rows of a page are cut from pieces of memory of this size: one allocation for many rows.
+/// The size of the buffers that a page's rows are sliced from, so that many rows share one allocation.
 const ARENA_BYTES: usize = 64 << 10;
 
 impl Call<'_> {
@@ -86,7 +86,8 @@ impl Call<'_> {
         })
     }
 
-    /// `cached` may be empty.
+    /// Reads `keys` at `read_ts`, or returns the error for the first blocking lock. `cached` has the row cache's
+    /// values, or is empty.
     pub(super) fn read_keys(
         &self,
         snapshot: &RegionSnapshot,
@@ -152,7 +153,8 @@ impl Call<'_> {
         page.unwrap_or_else(|fault| scan_refused(fault.into()))
     }
 
-    /// Locks as they stand now. Writes under way are waited for only when they are older than a safe point.
+    /// Lists the current locks in a range. If the request has a safe point, first waits for in-flight writes that are
+    /// older.
     pub(super) async fn find_locks(&self, request: FindLocksRequest) -> Result<Reply, RegionError> {
         let range: KeyRange = request.range.unwrap_or_default().into();
         let primaries: KeyRange = request.primaries.unwrap_or_default().into();
@@ -204,7 +206,8 @@ impl Call<'_> {
         Ok(page)
     }
 
-    /// Before a read at `read_ts`: makes later one-round commits land above it, and waits for those under way that may not.
+    /// Prepares a read at `read_ts`: makes later one-round commits land above it, and waits for in-flight ones that may
+    /// not.
     pub(super) async fn announce_read(
         &self,
         read_ts: Timestamp,
@@ -227,7 +230,8 @@ impl Call<'_> {
         Ok(Ok(()))
     }
 
-    /// Before a read of the newest version of `key`: it comes after all that has ended, whatever timestamps that has.
+    /// Prepares a read of the newest version of `key`, so that it is ordered after all finished transactions, whatever
+    /// their timestamps.
     async fn announce_newest(&self, key: &Bytes) -> Result<(), RegionError> {
         match self.inner.concurrency.read_newest(key) {
             Some(write) if !self.inner.plant.has(Planted::PassWritesInFlight) => {
@@ -237,7 +241,7 @@ impl Call<'_> {
         }
     }
 
-    /// Refuses a timestamp below the safe point. To be called after the snapshot was taken that is to answer.
+    /// Refuses a timestamp below the safe point. Call it after taking the snapshot that serves the request.
     pub(super) async fn check_age(&self, ts: Timestamp) -> Result<Result<(), KeyError>, RegionError> {
         if self.inner.plant.has(Planted::GcUnderReader) {
             return Ok(Ok(()));

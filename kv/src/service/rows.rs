@@ -1,4 +1,4 @@
-//! Waiting for row locks: the driver of `row_locks.rs`, and the messenger of `deadlock.rs`.
+//! The driver of the row lock table: wakes waiters when they are granted, and reports waits to the deadlock detector.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,12 +21,12 @@ use crate::{
     row_locks::{Claim, Claimed, Grant, Place, RowLocks, Wait, Waiter},
 };
 
-/// The row locks of a store, and who waits for them.
+/// The row lock table of a store, with its waiting requests.
 pub(super) struct Rows {
     state: Mutex<State>,
-    /// How many rows there are: usually none, and then a write need not take the mutex.
+    /// The number of rows in the table. It is usually zero, and then a write need not take the mutex.
     count: AtomicUsize,
-    /// Somebody reports waits to PD.
+    /// Whether a task is reporting waits to PD.
     reporting: AtomicBool,
     pd: Arc<dyn Pd>,
     clock: Arc<dyn Clock>,
@@ -42,7 +42,7 @@ struct State {
     gates: BTreeMap<RegionId, Timestamp>,
 }
 
-/// How one that waits is called.
+/// The channel that wakes a waiting request.
 struct Call {
     id: u64,
     sender: oneshot::Sender<Woken>,
@@ -50,24 +50,25 @@ struct Call {
 
 /// Why a wait ended.
 pub(super) enum Woken {
-    /// The row is the waiter's.
+    /// The waiter now holds the row.
     Granted,
-    /// It has to give way.
+    /// The waiter was chosen to resolve a deadlock.
     Deadlock(wire::Deadlock),
 }
 
-/// What became of a claim.
+/// The result of a claim.
 pub(super) enum Taken {
     Held,
     Waits(Waiting),
     Full,
     /// The region's leadership is about to move.
     Gated,
-    /// The pack with this anchor is in the way.
+    /// The claim conflicts with the pack that has this anchor.
     Packed(Bytes),
 }
 
-/// A place in a row's queue. Dropping it keeps the place: whoever asks again before it runs out stands where it stood.
+/// A request that waits in a row's queue. Dropping it leaves the claim queued, so a repeated request keeps its position
+/// until the claim expires.
 pub(super) struct Waiting {
     rows: Arc<Rows>,
     name: (Timestamp, Bytes),
@@ -75,7 +76,7 @@ pub(super) struct Waiting {
     woken: oneshot::Receiver<Woken>,
 }
 
-/// Rows that a transaction gives up when what it has proposed is applied.
+/// Row locks to release once their transaction's proposal is applied.
 pub(super) struct Freed {
     rows: Arc<Rows>,
     owner: Timestamp,
@@ -88,14 +89,14 @@ impl Rows {
         Arc::new(Rows { state, count, reporting, pd, clock, spawn })
     }
 
-    /// Changes the locks, and calls those whose turn it is.
+    /// Changes the lock table, and wakes the requests that are granted as a result.
     fn change<T>(&self, change: impl FnOnce(&mut State, &mut Vec<Grant>) -> T) -> T {
         let mut state = self.state.lock();
         let mut grants = Vec::new();
         let result = change(&mut state, &mut grants);
         for Grant { owner, key } in grants {
             if let Some(call) = state.waiting.remove(&(owner, key)) {
-                // Whoever stopped listening finds its lock when it asks again.
+                // A request that has stopped waiting finds its lock when it is repeated.
                 let _ = call.sender.send(Woken::Granted);
             }
         }
@@ -121,7 +122,7 @@ impl Rows {
                     let (sender, woken) = oneshot::channel();
                     state.next += 1;
                     let id = state.next;
-                    // An earlier request for the same that still waits is answered "ask again".
+                    // This replaces any earlier request for the same claim, whose caller is told to retry.
                     state.waiting.insert(name.clone(), Call { id, sender });
                     Taken::Waits(Waiting { rows: self.clone(), name, id, woken })
                 }
@@ -142,7 +143,8 @@ impl Rows {
         })
     }
 
-    /// Lets no transaction claim a row of a region that is younger than all owners there. True: there are none, and nobody gets in.
+    /// Blocks claims in a region by transactions younger than all its current owners. Returns true if there are no
+    /// owners; all claims are then blocked.
     pub(super) fn narrow_gate(&self, region: RegionId, range: &KeyRange) -> bool {
         let mut state = self.state.lock();
         let youngest = state.locks.owners_in(range).last().copied();
@@ -154,13 +156,15 @@ impl Rows {
         self.state.lock().gates.remove(&region);
     }
 
-    /// A written lock stands on a row that was granted: its owner goes first, for so long.
+    /// Makes `holder`, which has a prewritten lock on the row, its holder in place of `claimant` for the time
+    /// `patience`.
     pub(super) fn yield_to(&self, holder: Timestamp, key: &Bytes, claimant: Timestamp, patience: Duration) {
         let until = self.clock.now() + patience;
         self.change(|state, _| state.locks.yield_to(holder, key, claimant, until));
     }
 
-    /// Who holds a row waits for others all the same. `None`: it does not hold it.
+    /// Registers that `owner`, which holds the row, waits for `others` to end. Returns `None` if it does not hold the
+    /// row.
     pub(super) fn wait_behind(
         self: &Arc<Self>,
         owner: Timestamp,
@@ -182,7 +186,7 @@ impl Rows {
         Some(Behind(Waiting { rows: self.clone(), name, id, woken }))
     }
 
-    /// Gives rows up, held or waited for.
+    /// Releases the owner's locks and waits on `keys`.
     pub(super) fn release(&self, owner: Timestamp, keys: &[Bytes]) {
         if self.count.load(Ordering::SeqCst) == 0 {
             return;
@@ -195,7 +199,7 @@ impl Rows {
         });
     }
 
-    /// Weakens locks, as [`RowLocks::downgrade`] says.
+    /// Weakens locks; see [`RowLocks::downgrade`].
     pub(super) fn downgrade(&self, owner: Timestamp, keys: &[Bytes], mode: RowLockMode, number: u64) {
         self.change(|state, grants| *grants = state.locks.downgrade(owner, keys, mode, number));
     }
@@ -210,7 +214,7 @@ impl Rows {
         self.state.lock().locks.pack_owners(&KeyRange::default()).any(|packer| packer == owner)
     }
 
-    /// These rows of a transaction.
+    /// Returns a handle that releases the owner's locks on `keys` later, or `None` if the table is empty.
     pub(super) fn freed(self: &Arc<Self>, owner: Timestamp, keys: &[Bytes]) -> Option<Freed> {
         let any = self.count.load(Ordering::SeqCst) > 0;
         any.then(|| Freed { rows: self.clone(), owner, keys: keys.to_vec() })
@@ -223,7 +227,7 @@ impl Rows {
         });
     }
 
-    /// Who has a lock that excludes a write of `key`.
+    /// Returns another transaction whose lock on `key` conflicts with `mode`.
     pub(super) fn blocker(&self, key: &[u8], owner: Timestamp, mode: RowLockMode, place: Place) -> Option<Timestamp> {
         if self.count.load(Ordering::SeqCst) == 0 {
             return None;
@@ -231,13 +235,13 @@ impl Rows {
         self.state.lock().locks.blocker(key, owner, mode, place, self.clock.now())
     }
 
-    /// These locks, wherever they were granted, keep others off now.
+    /// Returns whether the owner's locks on `keys` are in effect now, regardless of where they were granted.
     pub(super) fn exclude(&self, keys: &[Bytes], owner: Timestamp, place: Place) -> bool {
         let (state, now) = (self.state.lock(), self.clock.now());
         keys.iter().all(|key| state.locks.excludes(key, owner, place, now))
     }
 
-    /// These locks have stood from the place where they were granted until the present one.
+    /// Returns whether the owner has held `keys` continuously from `granted` until `present`.
     pub(super) fn holds(&self, keys: &[Bytes], owner: Timestamp, granted: Place, present: Place) -> bool {
         let (state, now) = (self.state.lock(), self.clock.now());
         state.locks.continues(granted, present) && keys.iter().all(|key| state.locks.holds(key, owner, granted, now))
@@ -272,7 +276,7 @@ impl Rows {
         })
     }
 
-    /// While somebody waits, PD is told who for whom.
+    /// Starts a task, unless one is running, that reports the waits to PD for as long as there are any.
     fn report_waits(self: &Arc<Self>) {
         if self.reporting.swap(true, Ordering::SeqCst) {
             return;
@@ -286,7 +290,7 @@ impl Rows {
                 count = waits.len();
                 if waits.is_empty() {
                     rows.reporting.store(false, Ordering::SeqCst);
-                    // Somebody may have come in between and left it to this task.
+                    // Check again: a new waiter may have seen the flag still set, and relies on this task.
                     if rows.reported().is_empty() || rows.reporting.swap(true, Ordering::SeqCst) {
                         return;
                     }
@@ -294,7 +298,7 @@ impl Rows {
                 }
                 match rows.pd.report_waits(waits).await {
                     Ok(deadlocks) => deadlocks.into_iter().for_each(|deadlock| rows.break_up(deadlock)),
-                    // Nobody finds deadlocks while there is no PD; those who wait go on waiting.
+                    // Without PD no deadlocks are detected, and the waiters keep waiting.
                     Err(error) => tracing::debug!(%error, "who waits for whom was not reported"),
                 }
             }
@@ -302,8 +306,9 @@ impl Rows {
         self.spawn.spawn(report.boxed());
     }
 
-    /// The victim of a deadlock stops waiting. In a soft deadlock the waiter jumps the queue; where it waits for a holder that
-    /// waits behind the row, that holder is told, so that it can step back.
+    /// Resolves a deadlock by ending the victim's wait. In a soft deadlock the waiter jumps the queue instead. If it
+    /// waits for a holder that is itself in `wait_behind` on that row, that holder is notified, so that it can release
+    /// the row.
     fn break_up(&self, deadlock: crate::deadlock::Deadlock) {
         let Some(wait) = deadlock.cycle.first() else { return };
         let soft = wait.soft;
@@ -321,12 +326,13 @@ impl Rows {
 }
 
 impl Waiting {
-    /// Completes when the wait is over; `None`: another request waits in this one's place, or the claim was released.
+    /// Completes when the wait is over. Returns `None` if a later request has replaced this one, or the claim was
+    /// released.
     pub(super) async fn woken(&mut self) -> Option<Woken> {
         (&mut self.woken).await.ok()
     }
 
-    /// Takes the row out of turn; `false` when a holder is in the way.
+    /// Takes the row out of turn. Returns `false` if a holder conflicts with the claim.
     pub(super) fn jump_queue(&self) -> bool {
         let (owner, key) = &self.name;
         self.rows.change(|state, _| state.locks.jump_queue(*owner, key).is_some())
@@ -339,11 +345,11 @@ impl Waiting {
     }
 }
 
-/// A wait behind a row that is held; it ends when this is dropped.
+/// A holder's wait for other transactions to end. Dropping this unregisters the wait.
 pub(super) struct Behind(Waiting);
 
 impl Behind {
-    /// Completes with a deadlock.
+    /// Completes when the wait is over, with the deadlock if one has ended it.
     pub(super) async fn deadlock(&mut self) -> Option<wire::Deadlock> {
         match self.0.woken().await {
             Some(Woken::Deadlock(deadlock)) => Some(deadlock),
@@ -355,7 +361,7 @@ impl Behind {
 impl Drop for Behind {
     fn drop(&mut self) {
         let mut state = self.0.rows.state.lock();
-        // One that came later waits in this one's place.
+        // Leave the wait registered if a later request has replaced this one.
         if state.waiting.get(&self.0.name).is_none_or(|call| call.id == self.0.id) {
             state.locks.go_on(self.0.name.0);
         }
@@ -372,7 +378,7 @@ impl Drop for Waiting {
 }
 
 impl Freed {
-    /// It is applied.
+    /// Releases the locks. Call it once the proposal is applied.
     pub(super) fn release(self) {
         self.rows.release(self.owner, &self.keys);
     }

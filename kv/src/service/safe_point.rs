@@ -1,15 +1,15 @@
-//! How old the timestamps may be that this store serves.
+//! A store's view of the GC safe point, below which it refuses timestamps.
 //!
-//! PD says from when on old versions are kept. Until it knows that a store refuses what is older, nothing goes that the
-//! store might still serve; a store trusts what it was told for as long as PD promised, and then asks again.
+//! PD grants the safe point with a lease. Until PD knows that a store refuses older timestamps, no version that the
+//! store might serve is deleted. A store trusts the safe point for the length of the lease, and then asks again.
 //!
 //! ```text
-//!   read   snapshot of the engine ─► is its timestamp at or above what PD said, and does that still hold? ─► answer
-//!   write  announced ─► the same question ─► proposed ─► applied
-//!          └──────── whoever looks for the last locks below a safe point waits for those announced below it
+//!   read   engine snapshot ─► is the lease valid, and the timestamp at or above the safe point? ─► answer
+//!   write  registered ─► the same check ─► proposed ─► applied
+//!          └──────── a search for locks below a safe point first waits for the writes registered below it
 //! ```
 //!
-//! The question comes after the snapshot: what was still there when it was asked was there before.
+//! The check follows the snapshot: a version that is still protected at the time of the check is also in the snapshot.
 
 use std::{
     collections::BTreeMap,
@@ -27,7 +27,7 @@ use tokio::sync::Notify;
 
 use crate::{Clock, Pd, PdError};
 
-/// A lease is taken to be shorter by this part, for clocks that drift.
+/// A lease is shortened by one part in this many, to allow for clock drift.
 const DRIFT_DIVISOR: u32 = 20;
 
 /// What a store knows of the safe point.
@@ -36,14 +36,15 @@ pub(super) struct SafePoint {
     clock: Arc<dyn Clock>,
     refuse_below: AtomicU64,
     collect_below: AtomicU64,
-    /// Until then nothing goes that is seen at `refuse_below`; of the monotonic clock, nanoseconds.
+    /// The end of the lease, in nanoseconds of the monotonic clock. Until then no version visible at `refuse_below` is
+    /// deleted.
     good_until: AtomicU64,
-    /// One asks for all.
+    /// Lets concurrent callers share one request to PD.
     asking: tokio::sync::Mutex<()>,
     writing: Arc<Writing>,
 }
 
-/// Prewrites under way, by their start_ts.
+/// The running prewrites, counted by their start_ts.
 #[derive(Default)]
 struct Writing {
     begun: Mutex<BTreeMap<Timestamp, usize>>,
@@ -63,19 +64,19 @@ impl SafePoint {
         }
     }
 
-    /// Reads, and writes by start_ts, are refused below it.
+    /// Returns the timestamp below which reads, and writes by their `start_ts`, are refused.
     pub(super) fn refuse_below(&self) -> Timestamp {
         Timestamp(self.refuse_below.load(Ordering::SeqCst))
     }
 
-    /// Versions that nobody at or above it sees may go.
+    /// Returns the GC safe point: versions that no snapshot at or above it sees may be deleted.
     pub(super) fn collect_below(&self) -> Timestamp {
         Timestamp(self.collect_below.load(Ordering::SeqCst))
     }
 
-    /// PD said so, when it was asked at `asked` or later.
+    /// Records a grant from PD, whose request was sent no earlier than `asked`.
     pub(super) fn granted(&self, asked: Instant, grant: &wire::SafePointGrant) {
-        // In this order: whoever sees the lease sees what it is on.
+        // Store the safe point before the lease, so that a thread that sees the lease also sees its safe point.
         self.refuse_below.fetch_max(grant.refuse_below, Ordering::SeqCst);
         self.collect_below.fetch_max(grant.collect_below, Ordering::SeqCst);
         let length = Duration::from_millis(grant.lease_ms);
@@ -83,12 +84,12 @@ impl SafePoint {
         self.good_until.fetch_max(until.0.as_nanos() as u64, Ordering::SeqCst);
     }
 
-    /// PD has made this safe point durable.
+    /// Raises `refuse_below` to a safe point that PD has made durable.
     pub(super) fn raise(&self, to: Timestamp) {
         self.refuse_below.fetch_max(to.0, Ordering::SeqCst);
     }
 
-    /// Whether what is seen at `ts` is still there, as far as an engine snapshot taken before shows it.
+    /// Checks that an engine snapshot taken before this call still has all versions visible at `ts`.
     pub(super) async fn check(&self, ts: Timestamp) -> Result<Result<(), wire::SnapshotTooOld>, PdError> {
         if !self.holds() {
             self.ask().await?;
@@ -116,18 +117,19 @@ impl SafePoint {
         }
     }
 
-    /// A prewrite begins, and has not been checked yet.
+    /// Registers a prewrite. Call it before checking its timestamp against the safe point.
     pub(super) fn begin_write(&self, start_ts: Timestamp) -> Begun {
         *self.writing.begun.lock().entry(start_ts).or_default() += 1;
         Begun { writing: self.writing.clone(), start_ts }
     }
 
-    /// Completes when no prewrite below `safe_point` is under way. Later ones are refused, once it is known here.
+    /// Completes when no prewrite below `safe_point` is running. Later ones are refused once this store knows the safe
+    /// point.
     pub(super) async fn writes_ended(&self, safe_point: Timestamp) {
         loop {
             let ended = self.writing.ended.notified();
             let mut ended = std::pin::pin!(ended);
-            // Registered before the look, so that an end in between is not missed.
+            // Register for the notification before the check, so that a write that ends in between is not missed.
             ended.as_mut().enable();
             if self.writing.begun.lock().first_key_value().is_none_or(|(oldest, _)| *oldest >= safe_point) {
                 return;
@@ -137,7 +139,7 @@ impl SafePoint {
     }
 }
 
-/// A prewrite under way.
+/// Registers a running prewrite until it is dropped.
 pub(super) struct Begun {
     writing: Arc<Writing>,
     start_ts: Timestamp,

@@ -9,7 +9,8 @@ use raftstore::engine::Snapshot;
 use super::{Call, read::reply};
 use crate::{Reply, mvcc::Fault};
 
-/// The engine's estimate counts whole blocks and no memtable. So a range that seems smaller than this is read, which takes milliseconds.
+/// A range estimated below this size is measured by reading it, which takes milliseconds. The engine's estimate counts
+/// only whole blocks, and omits memtables.
 const READ_BYTES: u64 = 4 << 20;
 
 impl Call<'_> {

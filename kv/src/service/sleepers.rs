@@ -1,8 +1,9 @@
-//! Which regions that sleep have no locks below a safe point: asked of the store, so that none of them wakes.
+//! Reports the hibernating regions that have no locks below a safe point. The store answers, so that no region is
+//! woken.
 //!
-//! A sleeping leader has no lease, so its word alone is no proof: it may have been replaced in its sleep. Whoever asks adds up
-//! the terms that the voters' stores name: while most of them are still in the sleeper's term, nobody else has led since. The
-//! order of looks is: older prewrites have ended here ─► replicas as they are ─► the engine.
+//! A hibernating leader has no lease and may have been replaced, so its report alone proves nothing. The client
+//! compares the terms that the voters' stores report: while a majority is still in the leader's term, no other leader
+//! has been elected. The store first waits for older prewrites, then reads the replicas' status, then reads the engine.
 
 use proto::{
     KeyRange, PeerRole, Timestamp,
@@ -14,7 +15,8 @@ use crate::{Reply, mvcc::Reader};
 
 use super::{Call, read::reply};
 
-/// Records of the lock column family looked at; regions behind them are not said to be clear.
+/// Maximum number of records of the lock column family that are examined. Regions beyond them are not reported as
+/// clear.
 const MAX_LOCKS_VISITED: usize = 100_000;
 
 impl Call<'_> {
@@ -35,7 +37,7 @@ impl Call<'_> {
         };
         let seen =
             |range: &KeyRange| resume.as_ref().is_none_or(|resume| !range.end.is_empty() && range.end <= *resume);
-        // In key order, as they were found.
+        // `locks` is sorted by key.
         let holds_one = |range: &KeyRange| {
             let first = locks.partition_point(|lock| lock.key < range.start);
             locks.get(first).is_some_and(|lock| range.contains(&lock.key))

@@ -1,7 +1,7 @@
-//! Plain pages of spans: from the row cache as far as it reaches, then from the row store.
+//! Scans of spans without a push-down: from the row cache where it has the keys, otherwise from the row store.
 //!
-//! An engine snapshot is taken only when the cache cannot answer. The read was announced before, so whatever is visible at its
-//! timestamp already has a version or a lock, and each key may be read at another instant.
+//! An engine snapshot is taken only when the cache cannot answer. The read has raised `max_ts` before, so everything
+//! visible at its timestamp already has a version or a lock, and different keys may be read at different instants.
 
 use bytes::Bytes;
 use proto::{
@@ -28,21 +28,21 @@ use crate::{
     row_cache::{LARGEST_VALUE_BYTES, ScanStop},
 };
 
-/// Spans that one request is answered for, whatever the caller says.
+/// Maximum number of spans that one request reads.
 const MAX_SPANS: usize = 4096;
-/// The first size of an answer's buffer: that of a few dozen index entries.
+/// The initial capacity of a response's buffer: a few dozen index entries.
 const FIRST_BYTES: usize = 2048;
 
-/// The pages of one request while they are read.
+/// The pages of one request, while they are being built.
 struct Pages {
     spec: ScanSpec,
     seen: Seen,
     keys_only: bool,
     uses_cache: bool,
     buffer: Vec<u8>,
-    /// Bytes of keys and values, also of values that are left out.
+    /// The bytes of all keys and values read, including values omitted for `keys_only`.
     bytes: u64,
-    /// Of the current span.
+    /// The number of rows in the current span's page.
     rows: u64,
     has_large_value: bool,
     missed_spans: usize,
@@ -76,7 +76,7 @@ impl Pages {
         self.rows += 1;
     }
 
-    /// The border of `rest` at which the scan stands.
+    /// Returns the boundary of `rest` at which the scan continues.
     fn position<'r>(&self, rest: &'r mut KeyRange) -> &'r mut Bytes {
         if self.spec.reverse { &mut rest.end } else { &mut rest.start }
     }
@@ -96,7 +96,7 @@ impl Call<'_> {
         Ok(reply(Body::ScanSpans(self.spans_as_leader(spans, Pages::new(spec, seen, false)).await?)))
     }
 
-    /// A page of a scan that has no push-down and asks for all rows.
+    /// Reads a page of a scan that has neither a push-down nor `changed_after`.
     pub(super) async fn plain_scan(&self, range: KeyRange, request: ScanRequest) -> Result<Reply, RegionError> {
         let pages = Pages::new(spec(&request), seen(request.own, request.passed), request.keys_only);
         let ScanSpansResponse { rows, mut pages, error } = self.spans_as_leader(vec![range], pages).await?;
@@ -110,7 +110,8 @@ impl Call<'_> {
         Ok(page_reply(end, pairs.len() as u64, pairs))
     }
 
-    /// The answer of a replica that need not lead; `None`: only the leader can answer, and this store may be it.
+    /// Serves the spans as a follower read. Returns `None` if only the leader can answer and this store may be the
+    /// leader.
     async fn spans_past(&self, spans: &[KeyRange], pages: Pages) -> Result<Option<Reply>, RegionError> {
         let Some(snapshot) = self.past_snapshot(pages.spec.read_ts) else { return self.for_the_leader() };
         check_spans(&snapshot.region, spans)?;
@@ -174,7 +175,8 @@ impl Call<'_> {
         })
     }
 
-    /// Reads a page of `rest`, which shrinks by what the cache has answered. `None`: it needs a snapshot to go on.
+    /// Reads a page of `rest`, and removes from `rest` what the cache has answered. Returns `None` if it needs a
+    /// snapshot to continue.
     fn read_span(
         &self,
         rest: &mut KeyRange,
@@ -220,7 +222,8 @@ impl Call<'_> {
         Ok(Some(PageEnd::Done))
     }
 
-    /// Reads from the row store where the cache has a gap. `None`: `rest` has shrunk by the gap, and the cache goes on.
+    /// Reads a gap of the cache from the row store. Returns `None` if it has removed the gap from `rest`, and the cache
+    /// can continue.
     fn scan_gap(
         &self,
         rest: &mut KeyRange,
@@ -242,7 +245,7 @@ impl Call<'_> {
         Ok(None)
     }
 
-    /// The rest of a page from the row store. A short page fills the row cache.
+    /// Reads the remainder of a page from the row store. A short page also fills the row cache.
     fn scan_row_store(&self, rest: &KeyRange, pages: &mut Pages, snapshot: &RegionSnapshot) -> Result<PageEnd, Fault> {
         let (limit, max_bytes) = (pages.spec.limit - pages.rows, pages.spec.max_bytes - pages.bytes);
         let (spec, seen) = (ScanSpec { limit, max_bytes, ..pages.spec }, pages.seen.clone());

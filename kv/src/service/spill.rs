@@ -1,4 +1,5 @@
-//! Parts of transactions too large for their gateways: left here as locks, taken back, ended by range.
+//! Handles the requests of spilled transactions: writing parts as locks, rolling them back to a savepoint, and finding
+//! them by range.
 
 use bytes::Bytes;
 use proto::{
@@ -22,13 +23,14 @@ use super::{
     write::{Stage, row_lock_of},
 };
 
-/// Locks that are changed together: one entry of the log should not hold up those behind it.
+/// Maximum number of locks changed in one proposal, so that its log entry does not delay later entries for long.
 const MAX_LOCKS: usize = 1024;
-/// Records looked at for them: it bounds the look at a range where others have many locks.
+/// Maximum number of records examined for one request. Bounds the search in a range where other transactions have many
+/// locks.
 const MAX_VISITED: usize = 16_384;
 
 impl Call<'_> {
-    /// The latches are held.
+    /// Writes a spilled part as locks. `stage` holds the latches of `keys`.
     pub(super) async fn spill(
         &self,
         request: PrewriteRequest,
@@ -59,8 +61,8 @@ impl Call<'_> {
         answer(self.write(&keys, None, evaluate, refuse).await?)
     }
 
-    /// Some of the locks of a transaction in a range, and where to go on (empty: nowhere). Whether they still stand is seen again
-    /// under latches.
+    /// Returns a batch of the keys that a transaction has locked in `range`, and the key to resume at (empty at the
+    /// end). The locks are checked again under latches.
     pub(super) async fn own_locks(
         &self,
         start_ts: Timestamp,

@@ -1,4 +1,4 @@
-//! Bounds the load of a store: counts the requests under way, and makes writes wait as `flow_control.rs` says.
+//! Bounds the load of a store: limits concurrent requests, and applies the write delays of `flow_control.rs`.
 
 use std::{
     sync::atomic::{AtomicU64, AtomicUsize, Ordering},
@@ -10,12 +10,13 @@ use parking_lot::Mutex;
 use super::{Call, Service};
 use crate::flow_control::{FlowControl, LARGE_WRITE_BYTES};
 
-/// Requests under way at once: what is beyond waits at the client, not in this store's memory.
+/// Maximum number of concurrent requests. Further ones are refused, so that they wait at the client and not in this
+/// store's memory.
 const MAX_IN_FLIGHT: usize = 10_000;
-/// Timers cannot wait less. A shorter delay stays in its queue, and a later write pays it.
+/// The shortest delay that timers support. A shorter one accumulates in its queue, and delays a later write.
 const LEAST_DELAY: Duration = Duration::from_millis(1);
 
-/// The requests under way on a store, and its flow control.
+/// A store's count of running requests, and its flow control.
 #[derive(Default)]
 pub(super) struct WriteThrottle {
     control: Mutex<FlowControl>,
@@ -23,7 +24,7 @@ pub(super) struct WriteThrottle {
     in_flight: AtomicUsize,
 }
 
-/// One of the `MAX_IN_FLIGHT` places.
+/// A permit for one of the `MAX_IN_FLIGHT` concurrent requests.
 pub(super) struct RequestPermit<'a>(&'a AtomicUsize);
 
 impl Drop for RequestPermit<'_> {
@@ -33,7 +34,7 @@ impl Drop for RequestPermit<'_> {
 }
 
 impl WriteThrottle {
-    /// `None` when too many requests are under way.
+    /// Returns a permit, or `None` if too many requests are running.
     pub(super) fn admit(&self) -> Option<RequestPermit<'_>> {
         let before = self.in_flight.fetch_add(1, Ordering::Relaxed);
         let permit = RequestPermit(&self.in_flight);
@@ -49,7 +50,7 @@ impl Service {
 }
 
 impl Call<'_> {
-    /// Waits until new data of so many bytes may be written. Commits and rollbacks never wait, because they end locks.
+    /// Waits until `bytes` of new data may be written. Commits and rollbacks never wait, because they release locks.
     pub(super) async fn throttle(&self, bytes: usize) {
         let (inner, region) = (self.inner, self.target.region);
         let (control, debt) = (&inner.throttle.control, inner.store.compaction_debt());

@@ -27,7 +27,8 @@ impl Call<'_> {
                 }
                 (response.left, response.value) = (tickets.take(&key, commit_ts, tag, take), value);
             }
-            // A lock may be a newer version that is committed already.
+            // Hand out no tickets for an absent or locked key: the lock may belong to a newer version that is already
+            // committed.
             Ok(_) => {}
             Err(fault) => response.error = Some(fault.into()),
         }

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use crate::latch::{CommandId, Latches};
 
-/// The latches of a store, and who waits for them.
+/// The latches of a store, with the commands that wait for them.
 pub(super) struct Turns {
     state: Mutex<State>,
 }
@@ -19,7 +19,7 @@ struct State {
     next: CommandId,
 }
 
-/// Held latches, or a place in their queues; dropping it leaves them.
+/// A command's latches, held or queued for. Dropping it releases them.
 pub(super) struct Turn {
     turns: Arc<Turns>,
     id: CommandId,
@@ -31,7 +31,7 @@ impl Turns {
         Arc::new(Turns { state: Mutex::new(state) })
     }
 
-    /// Takes the latches of `keys`, after all who asked for one of them before.
+    /// Takes the latches of `keys`, after all commands that requested one of them earlier.
     pub(super) async fn take(self: &Arc<Self>, keys: &[Bytes]) -> Turn {
         self.queue(|latches, id| latches.acquire(id, keys.iter().map(|key| key.as_ref()))).await
     }
@@ -54,7 +54,7 @@ impl Turns {
             state.waiting.insert(id, call);
             (turn, come)
         };
-        // Cancelled only together with the latches themselves.
+        // The sender is only dropped unused together with the latch table itself.
         let _ = come.await;
         turn
     }
@@ -66,7 +66,7 @@ impl Drop for Turn {
         state.waiting.remove(&self.id);
         for ready in state.latches.release(self.id) {
             if let Some(call) = state.waiting.remove(&ready) {
-                // Whoever stopped waiting meanwhile leaves its queues by its own drop.
+                // A command that has stopped waiting releases its latches when its own `Turn` is dropped.
                 let _ = call.send(());
             }
         }

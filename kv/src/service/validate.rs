@@ -1,4 +1,4 @@
-//! What a serializable transaction has read: still as it was?
+//! Validates that the reads of a serializable transaction are unchanged.
 
 use bytes::Bytes;
 use proto::{
@@ -19,11 +19,11 @@ use crate::{
 
 use super::{Call, locking::place_of, read::reply, write::Stage};
 
-/// Spans of one request whatever the caller says.
+/// Maximum number of spans in one request.
 const MAX_SPANS: usize = 4096;
 
 impl Call<'_> {
-    /// At a timestamp from PD, as a read at it.
+    /// Validates reads at a timestamp from PD. Raises `max_ts` like a read at that timestamp.
     pub(super) async fn validate(&self, request: ValidateRequest) -> Result<Reply, RegionError> {
         let answer = |response| reply(Body::Validate(response));
         let refuse = |error| answer(ValidateResponse { error: Some(error), ..Default::default() });
@@ -44,7 +44,7 @@ impl Call<'_> {
                 return Err(RegionError::key_not_in_region(&span.start, &snapshot.region));
             }
         }
-        // A deletion that happened since the transaction began may have been collected.
+        // A deletion since the transaction's start may already have been garbage-collected.
         if let Err(refused) = self.check_age(Timestamp(request.start_ts)).await? {
             return Ok(refuse(refused));
         }
@@ -60,8 +60,8 @@ impl Call<'_> {
         reply(Body::Reorder(ReorderResponse { accepted }))
     }
 
-    /// A 1PC that commits only if what its transaction has read, all of it in this region, stands as it was. Its latches are
-    /// held, its writes published: from here on a look at what others write is at the timestamp it will commit at.
+    /// Runs a 1PC that commits only if the transaction's reads, all in this region, are unchanged. `stage` holds the
+    /// latches. The writes are published first, then the reads are validated at the chosen commit timestamp.
     pub(super) async fn prewrite_read(
         &self,
         request: PrewriteRequest,
@@ -87,7 +87,8 @@ impl Call<'_> {
         while let Some(write) = spans.iter().find_map(|span| concurrency.in_flight_before(chosen, span)) {
             self.within("waiting for a write in flight", write.done()).await?;
         }
-        // The writes that were waited for are in this one. Should it be of another term, the proposal is refused.
+        // This new snapshot includes the writes that were waited for. If it is from another term, the proposal is
+        // refused.
         let snapshot = self.snapshot().await?;
         if let Err(refused) = self.check_age(owner).await? {
             return Ok(match txn::prewrite_too_old(&self.reader(&snapshot), &request, refused) {
@@ -127,7 +128,7 @@ impl Call<'_> {
     }
 }
 
-/// Spans as they came: sorted, apart, none of them empty, not too many.
+/// Converts a request's spans, and checks that they are sorted, disjoint, non-empty and not too many.
 fn spans_of(spans: &[proto::wire::KeyRange]) -> Result<Vec<KeyRange>, Fault> {
     let spans: Vec<KeyRange> = spans.iter().cloned().map(KeyRange::from).collect();
     let apart = |pair: &[KeyRange]| !pair[0].end.is_empty() && pair[0].end <= pair[1].start;

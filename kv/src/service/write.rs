@@ -26,14 +26,14 @@ use super::{
     safe_point::Begun, turns::Turn,
 };
 
-/// Locks resolved together, whatever the caller asks for: one entry of the log should not hold up those behind it.
+/// Maximum number of locks resolved together, so that their log entry does not delay later entries for long.
 const MAX_NEIGHBOURS: u32 = 4096;
 
-/// Latches taken, and the view they protect.
+/// A write's latches, and the snapshot taken under them.
 pub(super) struct Stage {
     pub(super) turn: Turn,
     pub(super) snapshot: RegionSnapshot,
-    /// Of a prewrite.
+    /// A prewrite's registration with the safe point.
     begun: Option<Begun>,
     writes: Writes,
 }
@@ -49,7 +49,7 @@ impl Call<'_> {
         if let Err(refused) = self.check_timestamp(newest).await? {
             return Ok(answer(txn::prewrite_failed(refused)));
         }
-        // No lock request has asked for these rows.
+        // Cache speculatively written rows here, because no lock request has done so.
         for write in request.mutations.iter_mut().filter(|write| write.is_speculative) {
             self.cache_rows([(&write.key, write.value.len())].into_iter());
             if self.inner.plant.has(Planted::TrustSpeculativeRead) {
@@ -97,7 +97,7 @@ impl Call<'_> {
         }
     }
 
-    /// Does for a prewrite what its gateway does otherwise: takes the timestamp that the commit has to follow.
+    /// Takes the commit's lower bound from PD on behalf of the gateway.
     async fn take_floor(&self, request: &mut PrewriteRequest) -> Result<(), RegionError> {
         request.newest_reads = self.inner.concurrency.newest().told();
         if !self.inner.plant.has(Planted::SkipLeaderFloor) {
@@ -107,8 +107,8 @@ impl Call<'_> {
         Ok(())
     }
 
-    /// Publishes a 1PC or the locks of an async commit in memory and chooses the timestamp, above every read served here
-    /// or by earlier leaders: none, if it has to be a certain one, and that is too low.
+    /// Publishes the in-memory locks of a 1PC or async commit, and chooses a timestamp above every read served by this
+    /// or an earlier leader. Returns no timestamp if the request demands a specific one that is too low.
     async fn announce_write(
         &self,
         snapshot: &RegionSnapshot,
@@ -135,7 +135,8 @@ impl Call<'_> {
         Ok((Some(commit_ts), published))
     }
 
-    /// Whose row lock excludes a write. Zero for a guarded write that has lost its own lock: anybody may have had the row since.
+    /// Returns the transaction whose row lock conflicts with a write. Returns zero for a guarded write that has lost
+    /// its own lock, because any transaction may have held the row since.
     pub(super) fn write_blocker(
         &self,
         write: &Mutation,
@@ -152,8 +153,9 @@ impl Call<'_> {
         !self.inner.plant.has(Planted::ForgetNewestReads) && published.was_read_since(known)
     }
 
-    /// Above which a commit timestamp is chosen: `floor`, which PD issued after a store had told `known`, unless the newest version of
-    /// one of the keys was read since. What had ended before that read may have a higher timestamp, and this write comes after both.
+    /// Returns the lower bound of a commit timestamp. That is `floor`, which PD issued after this store reported
+    /// `known`, unless the newest version of one of the keys was read since. Then it is a new timestamp from PD,
+    /// because the write must follow that read and everything that ended before it.
     pub(super) async fn floor_above_reads(
         &self,
         published: &Published,
@@ -241,7 +243,7 @@ impl Call<'_> {
         Ok(reply(Body::Resolve(ResolveResponse { resume_key, ..response })))
     }
 
-    /// Looks for more locks of the same transaction. Whether they still stand is seen again under latches.
+    /// Adds following locks of the same transaction to the request. They are checked again under latches.
     async fn add_neighbours(&self, request: &mut ResolveRequest) -> Result<Result<(), Fault>, RegionError> {
         let Some(last) = request.keys.last() else { return Ok(Ok(())) };
         let snapshot = self.snapshot().await?;
@@ -267,7 +269,8 @@ impl Call<'_> {
         if range.is_empty() {
             return Ok(reply(Body::UnsafeDeleteRange(UnsafeDeleteRangeResponse {})));
         }
-        // A commit that was evaluated before would move values that are gone when it is applied.
+        // Latch all keys: an already evaluated commit would otherwise move values that are deleted by the time it
+        // applies.
         let turn = self.within("waiting for latches", self.inner.turns.take_all()).await?;
         let snapshot = self.snapshot().await?;
         if !snapshot.region.range.covers(&range) {
@@ -280,8 +283,8 @@ impl Call<'_> {
         Ok(reply(Body::UnsafeDeleteRange(UnsafeDeleteRangeResponse {})))
     }
 
-    /// A write command from latches to acknowledgement; with it a transaction that `ends` gives up its row locks there. `refuse`
-    /// makes the response of a stored state that can't be read.
+    /// Runs a write command: takes latches, evaluates, proposes and waits. If `ends` names a transaction, its row locks
+    /// on `keys` are released afterwards. `refuse` builds the response for unreadable stored data.
     pub(super) async fn write<R>(
         &self,
         keys: &[Bytes],
@@ -330,11 +333,11 @@ impl Call<'_> {
         let Stage { turn, snapshot, begun, writes } = stage;
         let planted = self.inner.plant.has(Planted::FreeUnapplied);
         let then = move |applied| {
-            // In this order: the next holder of the latches must not meet this write in flight, and whoever gets the row
-            // locks finds the latches free.
+            // Release in this order: the next latch holder must not find this write in flight, and the next row lock
+            // owner must find the latches free.
             drop(published);
             drop(turn);
-            // Refused, by a split for instance, it comes again: its rows must not be somebody else's by then.
+            // A refused write, for example after a split, is retried, so it must keep its row locks.
             if let Some(freed) = freed.filter(|_| applied || planted) {
                 freed.release();
             }
@@ -343,7 +346,8 @@ impl Call<'_> {
         self.propose(&snapshot, batch, then).await
     }
 
-    /// Replicates and applies; `then` holds what must be held until the fate of the batch is known, and is called with it.
+    /// Replicates and applies a batch. `then` owns everything that must be held until the outcome is known, and is
+    /// called with whether the batch was applied.
     pub(super) async fn propose(
         &self,
         snapshot: &RegionSnapshot,
@@ -362,7 +366,7 @@ impl Call<'_> {
     }
 }
 
-/// The row lock that a write stands for when its transaction has not taken one.
+/// Returns the row lock mode that a write implies if its transaction has taken no lock.
 pub(super) fn row_lock_of(kind: MutationKind) -> RowLockMode {
     match kind {
         MutationKind::Put => RowLockMode::NoKeyUpdate,
@@ -370,7 +374,8 @@ pub(super) fn row_lock_of(kind: MutationKind) -> RowLockMode {
     }
 }
 
-/// A key that comes twice would be decided on twice by the same view: its lock would be moved twice, for example.
+/// Checks that `keys` are sorted and distinct. A duplicate would be evaluated twice against the same snapshot, and
+/// could have its lock moved twice.
 fn check_order(keys: &[Bytes]) -> Result<(), Fault> {
     match keys.windows(2).find(|pair| pair[0] >= pair[1]) {
         Some(pair) => Err(Fault::corrupt(&pair[1], "the keys of a request are not sorted, or not distinct")),

@@ -6,21 +6,21 @@
 //!                                           eventual:  see `lww`
 //!
 //! bytes(b)   b with 00 → 00 FF, then 00 01: prefix-free, in the order of b
-//! token      1u8 ‖ keyspace u32 ‖ read_ts u64 ‖ reverse u8 ‖ border          where a scan goes on, opaque to clients
+//! token      1u8 ‖ keyspace u32 ‖ read_ts u64 ‖ reverse u8 ‖ border          a scan's resume point, opaque to clients
 //! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use proto::{KeyRange, Timestamp, keyspace};
 
-/// First byte of every record here.
+/// The format version, the first byte of every record and token.
 pub const VERSION: u8 = 1;
-/// Longest name, bytes.
+/// Maximum length of a namespace's name, in bytes.
 pub const NAME_BYTES_MAX: usize = 64;
 
 const ESCAPED: u8 = 0xff;
 const TERMINATOR: u8 = 0x01;
 
-/// How a namespace keeps its promise.
+/// The consistency guarantee of a namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
     /// Linearizable; a write waits for a quorum.
@@ -32,15 +32,15 @@ pub enum Mode {
 /// A named part of the key space.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Namespace {
-    /// As clients call it.
+    /// The name that clients use.
     pub name: String,
-    /// Its promise; for good.
+    /// The consistency mode, which never changes.
     pub mode: Mode,
-    /// Its keys start with this.
+    /// The keyspace id that prefixes the namespace's keys.
     pub keyspace: u32,
 }
 
-/// What is wrong with a name, if anything.
+/// Validates a namespace's name. The error says what is wrong.
 pub fn check_name(name: &str) -> Result<(), String> {
     let fine = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'_' | b'-' | b'.');
     match !name.is_empty() && name.len() <= NAME_BYTES_MAX && name.bytes().all(fine) {
@@ -80,7 +80,7 @@ fn unescape(mut bytes: &[u8]) -> Option<Bytes> {
     }
 }
 
-/// A client's key as regions hold it.
+/// Encodes a client's key as it is stored in regions.
 pub fn encode(keyspace: u32, key: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(keyspace::PREFIX_LEN + key.len() + 2);
     out.put_slice(&keyspace::index_prefix(keyspace, 0, 0));
@@ -88,24 +88,24 @@ pub fn encode(keyspace: u32, key: &[u8]) -> Bytes {
     out.freeze()
 }
 
-/// The client's key; `None` when it is none of a namespace.
+/// Decodes a stored key into the client's key. Returns `None` if it is not a namespace's key.
 pub fn decode(key: &[u8]) -> Option<Bytes> {
     let (_, 0, 0, rest) = keyspace::split_prefix(key)? else { return None };
     unescape(rest)
 }
 
-/// The keys from `start` to before `end`; an empty `end` is "to the last".
+/// Returns the stored range of the keys `start..end`. An empty `end` means the end of the namespace.
 pub fn range(keyspace: u32, start: &[u8], end: &[u8]) -> KeyRange {
     let end = if end.is_empty() { keyspace::index_range(keyspace, 0, 0).end } else { encode(keyspace, end) };
     KeyRange::new(encode(keyspace, start), end)
 }
 
-/// Where the namespace of a name is recorded.
+/// Returns the key of the record that defines the namespace `name`.
 pub fn registry_key(name: &str) -> Bytes {
     encode(keyspace::NAMESPACES_KEYSPACE, name.as_bytes())
 }
 
-/// All records of namespaces.
+/// Returns the range of all namespace records.
 pub fn registry() -> KeyRange {
     range(keyspace::NAMESPACES_KEYSPACE, b"", b"")
 }
@@ -135,7 +135,7 @@ pub fn decode_namespace(mut record: &[u8]) -> Option<(Mode, u32)> {
     Some((mode, record.get_u32()))
 }
 
-/// A strong value's record.
+/// Encodes a value of a strong namespace.
 pub fn encode_value(value: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(1 + value.len());
     out.put_u8(VERSION);
@@ -148,21 +148,21 @@ pub fn decode_value(record: Bytes) -> Option<Bytes> {
     (record.first() == Some(&VERSION)).then(|| record.slice(1..))
 }
 
-/// Where a scan goes on.
+/// The resume point of a scan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Token {
-    /// Of the namespace.
+    /// The keyspace id of the namespace.
     pub keyspace: u32,
     /// The scan's snapshot.
     pub read_ts: Timestamp,
-    /// Its direction.
+    /// Whether the scan runs in reverse.
     pub reverse: bool,
-    /// The start of what is left (the end, in reverse), as regions hold it.
+    /// The stored key at the start of the remaining range, or at its end in reverse.
     pub border: Bytes,
 }
 
 impl Token {
-    /// For the client.
+    /// Encodes the token for the client.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(14 + self.border.len());
         out.put_u8(VERSION);
@@ -172,7 +172,7 @@ impl Token {
         out.put_slice(&self.border);
         out.freeze()
     }
-    /// From the client; `None` when it is no token.
+    /// Decodes a client's token. Returns `None` if it is malformed.
     pub fn decode(mut token: Bytes) -> Option<Token> {
         if token.len() < 14 || token.get_u8() != VERSION {
             return None;
@@ -187,8 +187,8 @@ impl Token {
     }
 }
 
-/// A border right behind an encoded key: all that is stored of it lies before, all later keys behind. (The key with a zero
-/// appended would lie before the key's own versions, which end in inverted timestamps.)
+/// Returns a boundary after an encoded key and all its versions, and before all later keys. Appending a zero byte would
+/// not work: that sorts before the key's own versions, which end in inverted timestamps.
 pub fn after(key: &[u8]) -> Bytes {
     let mut out = BytesMut::from(key);
     if let Some(last) = out.last_mut() {

@@ -1,10 +1,10 @@
-//! Values of eventual namespaces: of two writes of a key the one with the later stamp wins, wherever they meet. PURE.
+//! Last-writer-wins values of eventual namespaces: of two writes of a key, the one with the later stamp wins. PURE.
 //!
 //! ```text
 //! 1u8 ‖ wall ms u64 ‖ count u32 ‖ store u64 ‖ kind u8 (0: deleted, 1: value) ‖ value
 //! ```
 //!
-//! A deletion stays as a record: a write that was made before it may arrive after it.
+//! A deletion is stored as a record, because an older write may arrive after it.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use proto::StoreId;
@@ -13,14 +13,14 @@ use super::keys::VERSION;
 
 const HEAD: usize = 22;
 
-/// When and where a write was accepted. No two are equal: a store counts within its millisecond.
+/// When and where a write was accepted. Stamps are unique: a store numbers its writes within each millisecond.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Stamp {
     /// By the accepting node's wall clock, Unix milliseconds; never backward on one node.
     pub wall_ms: u64,
     /// Counts the writes of one millisecond.
     pub count: u32,
-    /// The store that accepted it.
+    /// The store that accepted the write.
     pub store: StoreId,
 }
 
@@ -37,17 +37,17 @@ impl Stamp {
     }
 }
 
-/// A stamped write; `None`: the key is deleted.
+/// A write with its stamp.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stamped {
-    /// Its stamp.
+    /// When and where the write was accepted.
     pub stamp: Stamp,
-    /// What it sets.
+    /// The new value, or `None` for a deletion.
     pub value: Option<Bytes>,
 }
 
 impl Stamped {
-    /// As it is stored.
+    /// Encodes the write for storage.
     pub fn encode(&self) -> Bytes {
         let value = self.value.as_deref().unwrap_or_default();
         let mut out = BytesMut::with_capacity(HEAD + value.len());
@@ -73,7 +73,7 @@ impl Stamped {
         }
     }
 
-    /// Whether this write is to replace what is there.
+    /// Returns whether this write replaces the stored one, `there`.
     pub fn beats(&self, there: Option<&Stamped>) -> bool {
         there.is_none_or(|there| self.stamp > there.stamp)
     }
@@ -95,7 +95,7 @@ mod tests {
     }
 
     proptest! {
-        /// In whatever order and how often writes arrive, the same one stays.
+        /// The same write wins, regardless of the order and repetition of the writes.
         #[test]
         fn the_latest_wins_in_any_order(mut writes in proptest::collection::vec(stamped(), 1..8), seed: u64) {
             writes.sort_by_key(|w| w.stamp);

@@ -1,19 +1,20 @@
 //! Namespaces of the public KV service, on top of transactions: names, and the operations of `strong` ones.
 //!
 //! ```text
-//!   put, delete, several     a transaction of its own, again on a conflict: all or nothing
-//!   compare-and-swap         read, compare, write in one transaction: a write in between is a conflict, and it compares anew
+//!   put, delete, several     one transaction, retried on a conflict: all or nothing
+//!   compare-and-swap         read, compare and write in one transaction, retried if another write comes in between
 //!   get (one)                the newest committed value, under the leader's lease
 //!   get (several), scan      a snapshot at a timestamp from PD; a scan's next pages are of the same snapshot
 //! ```
 //!
-//! So every operation takes effect at one instant between its call and its answer. A write whose answer was lost and whose
-//! outcome nobody can tell is reported as that ([`Error::CommitUnknown`]), and not made again: it might be made twice.
+//! So every operation takes effect at one instant between its call and its response. A write whose outcome cannot be
+//! determined fails with [`Error::CommitUnknown`]. It is not retried, because it might be applied twice.
 //!
-//! Of `eventual` namespaces only what needs regions is here ([`Spaces::merge`], [`Spaces::stored`]); [`lww`] is their rule, and
-//! the queue of accepted writes belongs to the node.
+//! For `eventual` namespaces this module has only the access to regions ([`Spaces::merge`], [`Spaces::stored`]).
+//! [`lww`] has their conflict rule, and the queue of accepted writes is in `node`.
 //!
-//! [`keys`] draws the records. Namespaces are never dropped, and never SQL's: they have keyspaces of their own.
+//! [`keys`] describes the record formats. Namespaces are never dropped, and have their own keyspaces, separate from
+//! SQL's.
 
 pub mod keys;
 pub mod lww;
@@ -30,15 +31,16 @@ pub use keys::{Mode, Namespace};
 use keys::{Token, after};
 use lww::Stamped;
 
-/// Longest key, bytes: with every byte escaped it is still well below what locks and region borders hold.
+/// Maximum length of a key, in bytes. Even with every byte escaped, it is well below the limits of locks and region
+/// boundaries.
 pub const KEY_BYTES_MAX: usize = 2048;
-/// Longest value, bytes: a write of several must fit one proposal.
+/// Maximum length of a value, in bytes. A write of several values must fit into one proposal.
 pub const VALUE_BYTES_MAX: usize = 1 << 20;
-/// Keys of one request: they are one transaction, or one read of a snapshot.
+/// Maximum number of keys in one request, which is one transaction or one snapshot read.
 pub const BATCH_KEYS_MAX: usize = 1000;
-/// Bytes of keys and values of one request.
+/// Maximum bytes of keys and values in one request.
 pub const BATCH_BYTES_MAX: usize = 8 << 20;
-/// Rows of one page at most; also what a request without a limit gets.
+/// Maximum number of rows in one page, and the default limit.
 pub const PAGE_ROWS_MAX: usize = 1000;
 /// A page ends with the row that passes this many bytes.
 pub const PAGE_BYTES_ABOUT: usize = 4 << 20;
@@ -46,19 +48,19 @@ pub const PAGE_BYTES_ABOUT: usize = 4 << 20;
 /// Why an operation on a namespace did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SpaceError {
-    /// The request makes no sense, whenever it is made.
+    /// The request is invalid; retrying it cannot help.
     #[error("{0}")]
     Bad(String),
     /// There is no namespace of this name.
     #[error("there is no namespace {0:?}")]
     NoNamespace(String),
-    /// It exists in another mode.
+    /// The namespace already exists in the other mode.
     #[error("namespace {0:?} exists already, in the other mode")]
     OtherMode(String),
     /// The namespace's mode has no such operation.
     #[error("namespace {0:?} is eventual: {1}")]
     NotStrong(String, &'static str),
-    /// From below.
+    /// An error of the underlying transaction.
     #[error(transparent)]
     Kv(#[from] Error),
 }
@@ -68,29 +70,29 @@ type Result<T> = std::result::Result<T, SpaceError>;
 /// One change of a write; `None`: the key is deleted.
 pub type Change = (Bytes, Option<Bytes>);
 
-/// What of a namespace to scan.
+/// The parameters of a scan of a namespace.
 #[derive(Clone, Debug, Default)]
 pub struct ScanQuery {
-    /// First key; empty: from the first on.
+    /// The first key; empty starts at the beginning.
     pub start: Bytes,
-    /// The key before which it ends; empty: to the last.
+    /// The exclusive end key; empty scans to the end.
     pub end: Bytes,
-    /// Rows of the page at most, up to [`PAGE_ROWS_MAX`]; 0: that many.
+    /// Maximum number of rows in the page, up to [`PAGE_ROWS_MAX`]; 0 means that maximum.
     pub limit: usize,
-    /// From the end to the start.
+    /// Whether to scan from the end to the start.
     pub reverse: bool,
     /// Leave the values out.
     pub keys_only: bool,
-    /// From the page before; empty: the first page.
+    /// The token of the previous page; empty for the first page.
     pub token: Bytes,
 }
 
 /// A page of a scan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SpacePage {
-    /// Keys and values (of eventual namespaces: records), in the scan's order.
+    /// The keys and values in scan order. For eventual namespaces, the values are undecoded records.
     pub rows: Vec<(Bytes, Bytes)>,
-    /// Where it goes on; empty: it has ended.
+    /// The token for the next page; empty if the scan has ended.
     pub token: Bytes,
 }
 
@@ -98,7 +100,7 @@ pub struct SpacePage {
 #[derive(Clone)]
 pub struct Spaces {
     client: Client,
-    /// Namespaces never change: once known they are looked up without a read.
+    /// A cache of namespaces, which never change once they are created.
     known: Arc<RwLock<BTreeMap<String, Namespace>>>,
 }
 
@@ -106,7 +108,7 @@ fn corrupt(what: &str) -> SpaceError {
     SpaceError::Kv(Error::Corrupt(format!("{what} of the public KV service does not decode")))
 }
 
-/// Whether a key may be stored.
+/// Checks that a key's length is within the limits.
 pub fn check_key(key: &[u8]) -> Result<()> {
     match (1..=KEY_BYTES_MAX).contains(&key.len()) {
         true => Ok(()),
@@ -114,7 +116,7 @@ pub fn check_key(key: &[u8]) -> Result<()> {
     }
 }
 
-/// Whether changes may be made in one request.
+/// Checks that `changes` are within the limits of one request, and name no key twice.
 pub fn check_changes(changes: &[Change]) -> Result<()> {
     if !(1..=BATCH_KEYS_MAX).contains(&changes.len()) {
         let count = changes.len();
@@ -142,7 +144,7 @@ pub fn check_changes(changes: &[Change]) -> Result<()> {
     }
 }
 
-/// Whether keys may be asked for in one request.
+/// Checks that `keys` are within the limits of one read request.
 pub fn check_keys(keys: &[Bytes]) -> Result<()> {
     if !(1..=BATCH_KEYS_MAX).contains(&keys.len()) {
         return Err(SpaceError::Bad(format!("a get names 1 to {BATCH_KEYS_MAX} keys, this one {}", keys.len())));
@@ -151,12 +153,12 @@ pub fn check_keys(keys: &[Bytes]) -> Result<()> {
 }
 
 impl Spaces {
-    /// Over a client.
+    /// Creates the namespace API on top of `client`.
     pub fn new(client: Client) -> Spaces {
         Spaces { client, known: Arc::default() }
     }
 
-    /// Makes a namespace; one of that name and mode is fine.
+    /// Creates a namespace. Also succeeds if it already exists in the same mode.
     pub async fn create(&self, name: &str, mode: Mode) -> Result<Namespace> {
         keys::check_name(name).map_err(SpaceError::Bad)?;
         let mut retry = self.client.retry();
@@ -180,7 +182,7 @@ impl Spaces {
         let keyspace = u32::try_from(id).ok().filter(|id| *id > NAMESPACES_KEYSPACE);
         let keyspace = keyspace.ok_or_else(|| Error::TooLarge("the ids of namespaces are used up".into()))?;
         txn.insert(key, keys::encode_namespace(mode, keyspace))?;
-        // Somebody else's namespace of this name: look at it.
+        // If another client has just created this name, retry, so that its namespace is read.
         let again = |e| if matches!(e, Error::AlreadyExists { .. }) { Error::Aborted } else { e };
         txn.commit(OWN_START).await.map_err(again)?;
         Ok(self.learn(Namespace { name: name.into(), mode, keyspace }))
@@ -219,7 +221,7 @@ impl Spaces {
         Ok(found)
     }
 
-    /// The values of keys, in the order asked: of one instant.
+    /// Returns the values of the keys at one instant, in the requested order.
     pub async fn get(&self, namespace: &Namespace, asked: &[Bytes]) -> Result<Vec<Option<Bytes>>> {
         check_keys(asked)?;
         let records = self.stored(namespace, asked).await?;
@@ -228,7 +230,7 @@ impl Spaces {
         records.into_iter().map(value).collect()
     }
 
-    /// What is stored under keys, in the order asked: of one instant.
+    /// Returns the undecoded records of the keys at one instant, in the requested order.
     pub async fn stored(&self, namespace: &Namespace, asked: &[Bytes]) -> Result<Vec<Option<Bytes>>> {
         let encoded: Vec<_> = asked.iter().map(|key| keys::encode(namespace.keyspace, key)).collect();
         match &encoded[..] {
@@ -237,7 +239,7 @@ impl Spaces {
         }
     }
 
-    /// Makes changes, all or none.
+    /// Applies `changes` atomically.
     pub async fn write(&self, namespace: &Namespace, changes: &[Change]) -> Result<()> {
         check_changes(changes)?;
         let mut retry = self.client.retry();
@@ -257,7 +259,8 @@ impl Spaces {
         txn.commit(OWN_START).await.map(drop)
     }
 
-    /// Sets a key (`None`: deletes it) if its value is `expected` (`None`: it has none). Otherwise its value comes back.
+    /// Sets a key to `value` (`None` deletes it) if its value is `expected` (`None` means absent). Otherwise returns
+    /// its actual value as the inner error.
     pub async fn compare_and_swap(
         &self,
         namespace: &Namespace,
@@ -294,7 +297,7 @@ impl Spaces {
         Ok(Ok(()))
     }
 
-    /// A page of a scan; its rows are of the scan's snapshot.
+    /// Returns a page of a scan. All pages of one scan read the same snapshot.
     pub async fn scan(&self, namespace: &Namespace, query: &ScanQuery) -> Result<SpacePage> {
         let mut page = self.scan_stored(namespace, query).await?;
         if !query.keys_only {
@@ -305,7 +308,7 @@ impl Spaces {
         Ok(page)
     }
 
-    /// The same with what is stored instead of the values.
+    /// Like `scan`, but returns the undecoded records instead of the values.
     pub async fn scan_stored(&self, namespace: &Namespace, query: &ScanQuery) -> Result<SpacePage> {
         let (mut range, read_ts) = self.scan_range(namespace, query).await?;
         if range.is_empty() {
@@ -340,7 +343,7 @@ impl Spaces {
         Ok(page)
     }
 
-    /// What is left to scan, and at which timestamp.
+    /// Returns the range that is left to scan, and the scan's timestamp.
     async fn scan_range(&self, namespace: &Namespace, query: &ScanQuery) -> Result<(proto::KeyRange, Timestamp)> {
         for border in [&query.start, &query.end] {
             if border.len() > KEY_BYTES_MAX {
@@ -366,7 +369,7 @@ impl Spaces {
         Ok((range, token.read_ts))
     }
 
-    /// Lets stamped writes into an eventual namespace; those that come too late have no effect.
+    /// Merges stamped writes into an eventual namespace. A write that is older than the stored one has no effect.
     pub async fn merge(&self, keyspace: u32, writes: &[(Bytes, Stamped)]) -> Result<()> {
         let mut retry = self.client.retry();
         loop {
@@ -392,7 +395,8 @@ impl Spaces {
     }
 }
 
-/// A transaction here is one operation: its own start is after everything that was acknowledged before it.
+/// The commit options of all operations. Each is one transaction, whose start timestamp already follows everything
+/// acknowledged before it.
 const OWN_START: CommitOptions = CommitOptions { floor: Floor::StartTs, max_commit_ts: None };
 
 fn set(txn: &Txn, key: Bytes, value: Option<&[u8]>) -> std::result::Result<(), Error> {

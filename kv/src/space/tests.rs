@@ -1,11 +1,11 @@
-//! Strong namespaces over a kv layer in this process, cut into regions.
+//! Tests of namespaces over an in-process kv layer with several regions.
 
 use futures::future::join_all;
 
 use super::*;
 use crate::local::Local;
 
-/// Regions are cut in the middle of what the first namespace will be.
+/// Starts a kv layer with region boundaries inside the first namespace that will be created.
 fn local() -> (Local, Spaces) {
     let borders = [b"k2".as_slice(), b"k5"].map(|key| keys::encode(1000, key));
     let local = Local::start(&borders, None);
@@ -36,7 +36,7 @@ async fn names_are_made_once() {
     spaces.create("events", Mode::Eventual).await.unwrap();
     let names: Vec<_> = elsewhere.list().await.unwrap().into_iter().map(|n| n.name).collect();
     assert_eq!(names, ["events", "things"]);
-    // At the same time, of one name: one of them wins, both get it.
+    // Two concurrent creations of one name both return the same namespace.
     let both = join_all([0, 1].map(|_| spaces.create("twice", Mode::Strong))).await;
     assert_eq!(both[0], both[1]);
 }
@@ -69,7 +69,7 @@ async fn pages_are_of_one_snapshot_in_both_directions() {
             let page = spaces.scan(&space, &query).await.unwrap();
             assert!(page.rows.len() <= 2);
             seen.extend(page.rows.into_iter().map(|(key, _)| key));
-            // Nobody sees this before the next scan begins.
+            // The running scan must not see this write.
             spaces.write(&space, &[(b("k35"), Some(b("late")))]).await.unwrap();
             query.token = page.token;
             if query.token.is_empty() {
@@ -154,6 +154,6 @@ async fn bad_requests_are_refused() {
     assert!(scan(ScanQuery { start: Bytes::from(vec![1; 3000]), ..ScanQuery::default() }).await.contains("border"));
     let other = Token { keyspace: 7, read_ts: Timestamp(1), reverse: false, border: keys::encode(7, b"a") };
     assert!(scan(ScanQuery { token: other.encode(), ..ScanQuery::default() }).await.contains("token"));
-    // All zeros double when they are escaped.
+    // The longest key of zero bytes, which doubles in length when escaped, is accepted.
     spaces.write(&space, &[(Bytes::from(vec![0; KEY_BYTES_MAX]), Some(b("v")))]).await.unwrap();
 }

@@ -1,4 +1,4 @@
-//! Check of an async commit's other keys, by whoever met one of its locks after its TTL. PURE.
+//! Checks the secondary keys of an async commit, for a client that found one of its locks expired. PURE.
 
 use proto::{
     Batch, Timestamp,
@@ -9,8 +9,9 @@ use crate::mvcc::{Fault, Reader};
 
 use super::keep_out;
 
-/// Evaluates a check. Where neither lock nor version is, the transaction is kept out for good: it never commits. Where a lock
-/// stands that decides nothing, the transaction has gone over to two phases: all is up to its primary.
+/// Evaluates a check. A key with neither lock nor version gets a rollback record, so that the transaction can never
+/// commit. A plain two-phase lock shows that the transaction has fallen back to two-phase commit, so only its primary
+/// decides.
 pub fn check_secondaries(
     reader: &Reader<'_>,
     request: &CheckSecondariesRequest,

@@ -1,6 +1,7 @@
-//! Check: what became of a transaction? Asked at its primary by whoever met one of its locks. PURE.
+//! Checks a transaction's status at its primary key, for a client that found one of its locks. PURE.
 //!
-//! One that has spilled may live for long: it is made to commit above the reader that asks, which then need not wait for it.
+//! A spilled transaction may run for long. Its commit timestamp is pushed above the reader's snapshot, so that the
+//! reader need not wait.
 
 use proto::{
     Batch, Cf, Timestamp,
@@ -11,8 +12,8 @@ use crate::mvcc::{Fault, Lock, Reader};
 
 use super::{keep_out, key_error};
 
-/// Evaluates a check. A transaction whose TTL has run out at `current_ts` is rolled back, unless it is an async commit:
-/// that may be committed, and its other keys have to be asked.
+/// Evaluates a check. A transaction whose TTL has expired at `current_ts` is rolled back, unless it is an async commit.
+/// That may already be committed, so the caller has to check its secondaries.
 pub fn check_txn(reader: &Reader<'_>, request: &CheckTxnRequest) -> Result<(Batch, CheckTxnResponse), Fault> {
     let (start_ts, now) = (Timestamp(request.start_ts), Timestamp(request.current_ts));
     let primary = &request.primary;
@@ -21,7 +22,8 @@ pub fn check_txn(reader: &Reader<'_>, request: &CheckTxnRequest) -> Result<(Batc
         if let Some(secondaries) = lock.secondaries.as_ref().filter(|_| lock.is_expired(now)) {
             Outcome::AsyncLock(AsyncLock { min_commit_ts: lock.min_commit_ts.0, secondaries: secondaries.clone() })
         } else if lock.is_expired(now) {
-            // The record goes here even if the lock names another primary: this key was asked, and the answer must stay true.
+            // Write the rollback record even if the lock names another primary, so that the answer for this key stays
+            // true.
             batch.delete(Cf::Lock, primary.clone());
             keep_out(&mut batch, primary, start_ts);
             Outcome::RolledBack(true)

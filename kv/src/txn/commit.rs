@@ -9,7 +9,7 @@ use crate::mvcc::{Fault, Reader};
 
 use super::{commit_lock, key_error};
 
-/// Evaluates a commit. Keys that are committed already are fine, whoever did it.
+/// Evaluates a commit. Keys that are already committed, by any client, count as a success.
 pub fn commit(reader: &Reader<'_>, request: &CommitRequest) -> Result<(Batch, CommitResponse), Fault> {
     let (start_ts, commit_ts) = (Timestamp(request.start_ts), Timestamp(request.commit_ts));
     let mut batch = Batch::default();

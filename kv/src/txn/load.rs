@@ -15,7 +15,7 @@ use crate::{
 
 use super::key_error;
 
-/// The refusal for a load whose keys must be new: a key has a value, or a lock may become one.
+/// Checks a load whose keys must be new. Returns an error if a key has a value, or a lock that may become one.
 pub fn check_distinct(reader: &Reader<'_>, run: &Run, ts: Timestamp) -> Result<Option<KeyError>, Fault> {
     let (Some(first), Some(last)) = (run.first_key(), run.last_key()) else { return Ok(None) };
     let range = KeyRange::new(first.to_vec(), codec::behind_versions(last));
@@ -37,7 +37,7 @@ pub fn records<E>(run: &Run, ts: Timestamp, mut put: impl FnMut(&[u8], &[u8]) ->
     })
 }
 
-/// The same records as puts, for a run that is too small for a file.
+/// Returns a run's records as a batch of puts, for a run that is too small for a file.
 pub fn puts(run: &Run, ts: Timestamp) -> Batch {
     let mut batch = Batch::default();
     let Ok(()) = records::<std::convert::Infallible>(run, ts, |key, record| {

@@ -1,4 +1,4 @@
-//! The commands of the commit protocol, one a file. PURE: `(snapshot, request) -> (batch, response)`.
+//! The commands of the commit protocol, one per file. PURE: `(snapshot, request) -> (batch, response)`.
 //!
 //! The caller holds the latches of all keys of the request from before the snapshot until the batch is applied, so
 //! what a command reads stays true until what it writes is visible.
@@ -10,19 +10,19 @@
 //!      └──► version    └── rollback, or check_txn after the TTL ──► lock gone, at the primary a rollback record
 //! ```
 //!
-//! A transaction's fate is its primary's: a version there means committed, a rollback record means rolled back, for
-//! ever. Every command may be repeated, and finds its own traces when it is.
+//! The primary key decides a transaction's outcome for good: a version there means committed, a rollback record means
+//! rolled back. Every command is idempotent: a repeated one finds its own earlier writes.
 //!
-//! **Async commit** spares the client the second round: the transaction is committed as soon as locks stand on all its
-//! keys, at the highest `min_commit_ts` of them. Each leader chooses its own above all reads it has served (as 1PC does), and
-//! never changes it. The primary's lock lists the other keys, so that after the TTL anybody can find out: all locks stand,
-//! then the primary is committed at that timestamp; one is missing, then a rollback record takes its place, and the
-//! primary is rolled back. Either is decided at the primary first, and what stands there binds everybody who comes later.
+//! **Async commit** saves the client the second round trip. The transaction is committed as soon as all its keys are
+//! locked, at the highest `min_commit_ts` of the locks. Each leader chooses its `min_commit_ts` above all reads it has
+//! served (as in 1PC), and never changes it. The primary lock lists the other keys, so after the TTL any client can
+//! determine the outcome. If all locks exist, it commits the primary at that timestamp. If one is missing, it writes a
+//! rollback record there and rolls back the primary. Either outcome is recorded at the primary first, and is final.
 //!
-//! **A serializable transaction** commits at a timestamp at which its reads are still what they were (`validate.rs`). Where
-//! that is looked at first, 1PC and async commit have to take exactly that timestamp; a leader that has served a later read
-//! can't, and leaves locks that decide nothing: then the transaction goes on in two phases, and its reads are looked at once
-//! more, at the timestamp that its primary commits at.
+//! **A serializable transaction** commits at a timestamp at which its reads are unchanged (`validate.rs`). If the reads
+//! are validated first, 1PC and async commit must use exactly that timestamp. A leader that has served a later read
+//! cannot, and writes plain locks instead. The transaction then continues with two-phase commit, and its reads are
+//! validated again at the primary's commit timestamp.
 
 mod check_secondaries;
 mod check_txn;
@@ -58,12 +58,13 @@ fn key_error(kind: Kind) -> wire::KeyError {
     wire::KeyError { kind: Some(kind) }
 }
 
-/// Keys of a batch from which the look-ups of its moves hold up the store's loop.
+/// A batch with at least this many keys is large: the lookups for moving its values would delay the store's loop.
 const LARGE_BATCH_KEYS: usize = 64;
-/// A large batch carries values of up to so many bytes again. That costs each replica less than to look them up.
+/// A large batch carries values of up to this many bytes again instead of moving them. That costs each replica less
+/// than a lookup.
 const SHORT_VALUE_BYTES: usize = 512;
 
-/// Turns a lock into a version, in a batch for so many `keys`.
+/// Adds the operations that turn a lock into a version. `keys` is the number of keys in the batch.
 fn commit_lock(batch: &mut Batch, key: &Bytes, lock: &Lock, commit_ts: Timestamp, keys: usize) {
     let version_key = codec::versioned(key, commit_ts);
     let record = |value: &[u8]| record_with_end(lock.kind, lock.start_ts, lock.row_end.as_deref(), value);
@@ -75,7 +76,7 @@ fn commit_lock(batch: &mut Batch, key: &Bytes, lock: &Lock, commit_ts: Timestamp
     }
 }
 
-/// Removes a lock; at the primary, leaves the record that keeps the transaction from coming back.
+/// Removes a lock. At the primary, also writes a rollback record, which rejects late prewrites.
 fn roll_back_lock(batch: &mut Batch, key: &Bytes, lock: &Lock) {
     batch.delete(Cf::Lock, key.clone());
     if lock.primary == key {
@@ -83,7 +84,8 @@ fn roll_back_lock(batch: &mut Batch, key: &Bytes, lock: &Lock) {
     }
 }
 
-/// From now on transaction `start_ts` can't prewrite its primary, if this is it.
+/// Writes a rollback record, which rejects later prewrites of `key` by transaction `start_ts` if the key is its primary
+/// or the commit is async.
 fn keep_out(batch: &mut Batch, key: &[u8], start_ts: Timestamp) {
     batch.put(Cf::Lock, codec::versioned(key, start_ts), rollback_record());
 }

@@ -1,6 +1,6 @@
-//! Prewrite: puts a lock with the new value on every key, if nobody has written them since the transaction's
-//! snapshot. As 1PC it writes the versions at once; for an async commit its locks promise a timestamp that stays above
-//! every read served here. All keys of a request, or none. PURE.
+//! Prewrite: locks every key with its new value, unless another transaction has written one since the snapshot. As a
+//! 1PC it writes the versions at once. For an async commit, the locks carry a minimum commit timestamp above every read
+//! served here. All keys of a request succeed, or none. PURE.
 
 use bytes::Bytes;
 use proto::{
@@ -18,39 +18,40 @@ use crate::{
 
 use super::key_error;
 
-/// What a prewrite leaves.
+/// The kind of records that a prewrite writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PrewriteMode {
     /// Locks, to be committed later.
     Locks,
     /// Versions at this timestamp: the request holds all keys of the transaction.
     OnePc(Timestamp),
-    /// Locks that, with those of the other regions, are the commit, at this timestamp or later.
+    /// Async-commit locks with this minimum commit timestamp. Together with those of the other regions they commit the
+    /// transaction.
     Async(Timestamp),
 }
 
-/// A lock that an earlier sending has left.
+/// A lock that an earlier attempt of the same prewrite has written.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct OwnLock {
-    /// The transaction may commit from there on.
+    /// The lock's minimum commit timestamp.
     min_commit_ts: Timestamp,
-    /// It is one of those that are the commit when all stand.
+    /// Whether it is an async-commit lock.
     decides: bool,
 }
 
-/// What stands in the way of a key.
+/// The reason why a key is not prewritten.
 pub(super) enum Obstacle {
-    /// The transaction has its lock here already.
+    /// The transaction has already locked the key.
     OwnLock(OwnLock),
-    /// This.
+    /// The prewrite fails with this error.
     Error(Kind),
 }
 
-/// Who has a row lock that excludes a mutation.
+/// Returns the transaction whose row lock conflicts with a mutation, if any.
 pub type RowBlocker<'a> = &'a dyn Fn(&Mutation) -> Option<Timestamp>;
 
-/// Evaluates a prewrite. Answers with the commit timestamp when the transaction turns out to be committed: the
-/// request was carried out before and its answer was lost.
+/// Evaluates a prewrite. Returns the commit timestamp if the transaction is already committed, because an earlier
+/// attempt succeeded and its response was lost.
 pub fn prewrite(
     reader: &Reader<'_>,
     request: &PrewriteRequest,
@@ -72,7 +73,7 @@ pub fn prewrite(
             }
         }
     }
-    // An earlier sending fell back to locks: it goes on with locks.
+    // If an earlier attempt fell back from 1PC to locks, this one must use locks too.
     let mode = match mode {
         PrewriteMode::OnePc(_) if own_locks.iter().any(Option::is_some) => PrewriteMode::Locks,
         mode => mode,
@@ -86,7 +87,7 @@ pub fn prewrite(
         return Ok((Batch::default(), refused(Kind::CommitFenced(fenced))));
     }
     let mut batch = Batch::default();
-    // What others have read in the locks that stand is the promise, not what would be chosen now.
+    // Existing locks keep their `min_commit_ts`, because other clients may already have relied on it.
     let new = OwnLock { min_commit_ts: at_least, decides: matches!(mode, PrewriteMode::Async(_)) };
     let (mut min_commit_ts, mut decided) = (Timestamp::ZERO, true);
     for (mutation, own_lock) in request.mutations.iter().zip(own_locks) {
@@ -106,8 +107,8 @@ pub fn prewrite(
     Ok((batch, response))
 }
 
-/// The answer to a prewrite that is too old to be looked at, for the reason `refused`: unless the request was carried out
-/// before, and committed.
+/// Returns the response to a prewrite below the safe point: the error `refused`, unless an earlier attempt has
+/// committed the transaction.
 pub fn prewrite_too_old(
     reader: &Reader<'_>,
     request: &PrewriteRequest,
@@ -121,12 +122,12 @@ pub fn prewrite_too_old(
     Ok(prewrite_failed(refused))
 }
 
-/// The answer to a prewrite that was refused.
+/// Returns the response to a refused prewrite.
 pub fn prewrite_failed(error: KeyError) -> PrewriteResponse {
     PrewriteResponse { errors: vec![error], ..Default::default() }
 }
 
-/// What is in the way of a mutation, if anything is. `lock` is the one on its key.
+/// Returns the obstacle to a mutation, if there is one. `lock` is the lock on its key.
 pub(super) fn obstacle(
     reader: &Reader<'_>,
     request: &PrewriteRequest,
@@ -137,7 +138,8 @@ pub(super) fn obstacle(
     let (key, start_ts) = (&mutation.key, Timestamp(request.start_ts));
     if let Some(lock) = lock {
         return Ok(Some(match lock.start_ts == start_ts {
-            // Only one that must commit at a given timestamp falls back to the other kind.
+            // Only a transaction that must commit at a specific timestamp can have fallen back from async to plain
+            // locks.
             true if lock.secondaries.is_some() != request.async_commit
                 && !request.try_one_pc
                 && (lock.secondaries.is_some() || (request.validated_ts == 0 && !request.only_above_floor)) =>
@@ -151,8 +153,8 @@ pub(super) fn obstacle(
             false => Obstacle::Error(Kind::Locked(lock.to_wire(key))),
         }));
     }
-    // Only the primary's record decides: a late lock elsewhere is found, and resolved, through its primary. In an async
-    // commit every key's does.
+    // Only the primary's rollback record matters: a late lock on another key is resolved through its primary. In an
+    // async commit, every key's rollback record matters.
     let decides = *key == request.primary || request.async_commit;
     if decides && reader.is_rolled_back(key, start_ts)? {
         return Ok(Some(Obstacle::Error(Kind::Aborted(Aborted { start_ts: start_ts.0 }))));
@@ -166,7 +168,7 @@ pub(super) fn obstacle(
         let conflict = WriteConflict { key: key.clone(), start_ts: start_ts.0, conflict_start_ts, conflict_commit_ts };
         Ok(Some(Obstacle::Error(Kind::Conflict(conflict))))
     };
-    // A follower may still have a row whose deletion was collected here.
+    // The follower may have returned a row whose deletion the leader has already garbage-collected.
     if mutation.is_speculative && newest.is_none_or(|newest| newest.commit_ts.0 < mutation.seen_ts) {
         return conflict((Timestamp::ZERO, Timestamp::ZERO));
     }
@@ -177,7 +179,7 @@ pub(super) fn obstacle(
             WriteKind::Delete => false,
             WriteKind::Lock => reader.exists(key)?,
         };
-        // Also when it appeared after the snapshot: running the transaction again would end the same way.
+        // Report a duplicate even if the row appeared after the snapshot: a retry would fail the same way.
         if exists {
             return Ok(Some(Obstacle::Error(Kind::AlreadyExists(AlreadyExists { key: key.clone() }))));
         }

@@ -1,4 +1,4 @@
-//! Resolve: ends locks of a transaction whose outcome is known from its primary. PURE.
+//! Resolve: commits or rolls back the locks of a transaction whose outcome is known from its primary. PURE.
 
 use proto::{
     Batch, Timestamp,
@@ -9,7 +9,7 @@ use crate::mvcc::{Fault, Reader};
 
 use super::{commit_lock, roll_back_lock};
 
-/// Evaluates a resolve. Keys without a lock of the transaction are fine: somebody else was faster.
+/// Evaluates a resolve. Keys without a lock of the transaction are skipped: another client has already resolved them.
 pub fn resolve(reader: &Reader<'_>, request: &ResolveRequest) -> Result<(Batch, ResolveResponse), Fault> {
     let (start_ts, commit_ts) = (Timestamp(request.start_ts), Timestamp(request.commit_ts));
     let mut batch = Batch::default();

@@ -1,4 +1,4 @@
-//! Rollback: removes a transaction's locks and keeps it from coming back. PURE.
+//! Rollback: removes a transaction's locks, and writes rollback records that reject its late prewrites. PURE.
 
 use proto::{
     Batch, Timestamp,
@@ -9,7 +9,7 @@ use crate::mvcc::{Fault, Reader};
 
 use super::{keep_out, roll_back_lock};
 
-/// Evaluates a rollback. When one of the keys is committed nothing is done and the answer says when.
+/// Evaluates a rollback. If one of the keys is committed, changes nothing and returns the commit timestamp.
 pub fn rollback(reader: &Reader<'_>, request: &RollbackRequest) -> Result<(Batch, RollbackResponse), Fault> {
     let start_ts = Timestamp(request.start_ts);
     let mut batch = Batch::default();
@@ -19,7 +19,7 @@ pub fn rollback(reader: &Reader<'_>, request: &RollbackRequest) -> Result<(Batch
         } else if let Some(commit_ts) = reader.commit_of(key, start_ts)? {
             return Ok((Batch::default(), RollbackResponse { error: None, committed_ts: commit_ts.0 }));
         } else if !reader.is_rolled_back(key, start_ts)? {
-            // The prewrite may still be on its way.
+            // The prewrite may still arrive, so write a rollback record.
             keep_out(&mut batch, key, start_ts);
         }
     }

@@ -1,13 +1,13 @@
-//! Spill: a transaction too large for its gateway leaves a part of its writes as locks, and goes on; and takes back what it wrote
-//! behind a place. All keys of a request, or none. PURE.
+//! Spill: writes a part of a large transaction as locks, and rolls such writes back to a savepoint. All keys of a
+//! request succeed, or none. PURE.
 //!
 //! ```text
 //!   key not locked        the checks of a prewrite, then a lock with the write
-//!   own lock, spill 3     request of spill 3 or earlier: it is done, or was overtaken
-//!                         request of spill 4: the write replaces the one that stands, which is kept if it may be gone back to
+//!   own lock, spill 3     request of spill 3 or earlier: ignored, as a duplicate or a late arrival
+//!                         request of spill 4: replaces the current write, which is retained if a savepoint needs it
 //! ```
 //!
-//! What decides is the primary's commit, as in two phases: from there on these are locks like others.
+//! As in two-phase commit, the primary's commit decides the outcome. Spilled locks are then resolved like any others.
 
 use std::borrow::Cow;
 
@@ -50,7 +50,7 @@ pub fn spill(
             },
             other => match obstacle(reader, request, &oldest(mutation), other, row_blocker)? {
                 None => first(request, mutation),
-                // Whoever resolves it has ended it: it was given up before this came.
+                // The transaction is already committed on this key, so this is a late request.
                 Some(_) if reader.commit_of(key, start_ts)?.is_some() => {
                     return refuse(Kind::Aborted(Aborted { start_ts: start_ts.0 }));
                 }
@@ -66,7 +66,7 @@ pub fn spill(
     Ok((batch, PrewriteResponse::default()))
 }
 
-/// Evaluates the taking back of what was written behind a place, under `keys`.
+/// Evaluates a rollback to a savepoint: undoes the spilled writes of `keys` above the generation `request.keep`.
 pub fn drop_generations(reader: &Reader<'_>, request: &DropGenerationsRequest, keys: &[Bytes]) -> Result<Batch, Fault> {
     let mut batch = Batch::default();
     for key in keys {
@@ -78,7 +78,7 @@ pub fn drop_generations(reader: &Reader<'_>, request: &DropGenerationsRequest, k
     Ok(batch)
 }
 
-/// What becomes of an own lock.
+/// The result of applying a spilled mutation to the transaction's own lock.
 enum Over {
     Stands,
     Replaced(Lock),
@@ -107,7 +107,7 @@ fn over(reader: &Reader<'_>, own: Lock, request: &PrewriteRequest, mutation: &Mu
     let Some(mut spilled) = own.spilled.clone() else {
         return Err(Fault::corrupt(key, "one transaction has locks of two kinds"));
     };
-    // A lock says nothing that the write which stands does not say.
+    // Ignore duplicate and late requests, and lock-only mutations, which add nothing to the existing lock.
     if spilled.spill >= request.spill || mutation.kind() == MutationKind::Lock {
         return Ok(Over::Stands);
     }
@@ -121,7 +121,7 @@ fn over(reader: &Reader<'_>, own: Lock, request: &PrewriteRequest, mutation: &Mu
             return Ok(Over::Refused(Kind::AlreadyExists(AlreadyExists { key: key.clone() })));
         }
     }
-    // The first end counts: a later one is that of a row which the transaction itself has put there.
+    // Retain the first row end: a later one concerns a row that the transaction itself has inserted.
     let deleted = (own.kind == WriteKind::Delete)
         .then(|| Box::new(RowEnd { generation: spilled.generation, ..RowEnd::default() }));
     let row_end = own.row_end.clone().or(deleted).or_else(|| mutation.row_end.clone());
@@ -132,7 +132,7 @@ fn over(reader: &Reader<'_>, own: Lock, request: &PrewriteRequest, mutation: &Mu
     Ok(Over::Replaced(Lock { kind, value, spilled: Some(spilled), row_end, ..own }))
 }
 
-/// What the transaction did to the key first: what was there before matters to that alone.
+/// Returns the mutation's first write to its key, the only one that is checked against the key's previous state.
 fn oldest(mutation: &Mutation) -> Cow<'_, Mutation> {
     let Some(first) = mutation.earlier.first() else { return Cow::Borrowed(mutation) };
     Cow::Owned(Mutation {

@@ -1,13 +1,13 @@
-//! Validation: is what a serializable transaction has read still as it was, up to the timestamp at which it commits? PURE.
+//! Validation: checks that a serializable transaction's reads are unchanged up to its commit timestamp. PURE.
 //!
 //! ```text
 //!   start_ts ───────────── at
-//!      │  a version of       │   a version above `at` is none of its business: that transaction comes later;
-//!      │  another one here:  │   a lock that may commit at or below `at` has to be met first
+//!      │  a version of       │   a version above `at` is irrelevant: that transaction comes later;
+//!      │  another one here:  │   a lock that may commit at or below `at` has to be resolved first
 //!      │  a conflict         │
 //! ```
 //!
-//! A version that changes nothing (a row lock that was written down) is no conflict, and neither is the transaction's own.
+//! A version that changes nothing (from a spilled row lock) is no conflict, and neither is the transaction's own.
 
 use bytes::Bytes;
 use proto::{
@@ -19,21 +19,21 @@ use crate::mvcc::{Fault, Reader, changes::Changes, reader::Newest};
 
 use super::key_error;
 
-/// Records that one request looks at, over all its spans: it bounds how long it takes to answer.
+/// Maximum number of records that one request examines over all its spans. Bounds its response time.
 pub const MAX_VISITED: usize = 200_000;
 
-/// What became of reads.
+/// The result of validating reads.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Validity {
-    /// They stand.
+    /// The reads are unchanged.
     Holds,
-    /// As far as this key, which comes next.
+    /// The reads are unchanged below this key, at which validation has to resume.
     HoldsUpTo(Bytes),
-    /// This is in the way, or has happened.
+    /// A lock blocks the validation, or a read has changed.
     Refused(KeyError),
 }
 
-/// Evaluates a request.
+/// Evaluates a validation request.
 pub fn validate(reader: &Reader<'_>, request: &ValidateRequest) -> Result<ValidateResponse, Fault> {
     let spans: Vec<KeyRange> = request.spans.iter().cloned().map(KeyRange::from).collect();
     if request.find_first {
@@ -47,7 +47,7 @@ pub fn validate(reader: &Reader<'_>, request: &ValidateRequest) -> Result<Valida
     })
 }
 
-/// Finds the change with the lowest commit timestamp: after each change, the search goes on below it.
+/// Finds the change with the lowest commit timestamp. After each change, the search continues below its timestamp.
 fn first_change(
     reader: &Reader<'_>,
     spans: Vec<KeyRange>,
@@ -73,8 +73,8 @@ fn first_change(
     Ok(response)
 }
 
-/// Whether the reads that transaction `start_ts` made of `spans` (sorted, apart) are the same at `at`.
-/// It made them at `snapshot_ts`, if that is later than its start.
+/// Checks whether the reads of `spans` (sorted, disjoint) by transaction `start_ts` are unchanged at `at`. They were
+/// made at the later of `snapshot_ts` and `start_ts`.
 pub fn reads_hold(
     reader: &Reader<'_>,
     spans: &[KeyRange],

@@ -1,15 +1,16 @@
-//! Eventual namespaces on this node: writes are accepted here and carried into the regions in the background.
+//! Eventual namespaces on this node: writes are accepted locally, and merged into the regions in the background.
 //!
 //! ```text
 //!   write ──▶ stamp ──▶ queue, synced here ──▶ answer            get ──▶ the later of: queue, this store's replica
-//!                          │ in the background, again until done                        (no replica here: the leader)
+//!                          │ in the background, retried until done                      (no replica here: the leader)
 //!                          ▼
-//!              a transaction that sets what is older (`kv::space::Spaces::merge`)
+//!              a transaction that overwrites older values (`kv::space::Spaces::merge`)
 //! ```
 //!
-//! No quorum, leader or PD is needed to write, nor to read what this store has a replica of. What was accepted survives a
-//! restart of this node, and is lost with its disk as long as it waits. Of two writes of a key the one with the later stamp
-//! wins on all nodes; stamps are wall clocks, so a node whose clock is ahead wins over others.
+//! A write needs no quorum, leader or PD, and neither does a read of a key that this store has a replica of. An
+//! accepted write survives a restart of this node, but is lost with its disk while it is still queued. Of two writes of
+//! a key, the one with the later stamp wins on all nodes. Stamps come from wall clocks, so a node whose clock is ahead
+//! wins over others.
 
 pub mod queue;
 
@@ -31,17 +32,17 @@ use tokio::sync::watch;
 
 use queue::{Full, Queue};
 
-/// Between attempts to carry writes into regions that can't be reached.
+/// The pause between attempts to merge writes into unreachable regions.
 const AGAIN_AFTER: Duration = Duration::from_millis(200);
 
-/// The queue, its disk and its carrier.
+/// This node's durable queue of eventual writes, and the reads and writes that use it.
 pub struct Eventual {
     engine: Arc<dyn Engine>,
     store: StoreHandle,
     spaces: Spaces,
     clock: Arc<dyn Clock>,
     queue: Mutex<Queue>,
-    /// Counts accepted writes, for the carrier.
+    /// Counts accepted writes, to wake the `carry` task.
     accepted: watch::Sender<u64>,
 }
 
@@ -50,7 +51,7 @@ fn broken(e: EngineError) -> SpaceError {
 }
 
 impl Eventual {
-    /// With what a former process left in the queue.
+    /// Opens the queue, with the writes that an earlier process left on disk.
     pub fn open(
         engine: Arc<dyn Engine>,
         store: StoreHandle,
@@ -73,10 +74,10 @@ impl Eventual {
         Ok(Eventual { engine, store, spaces, clock, queue: Mutex::new(queue), accepted: watch::Sender::new(0) })
     }
 
-    /// Accepts changes: they are durable on this node when it returns.
+    /// Accepts `changes`. They are durable on this node when the call returns.
     pub fn write(&self, namespace: &Namespace, changes: &[Change]) -> Result<(), SpaceError> {
         space::check_changes(changes)?;
-        // The disk is waited for under the lock: what is seen here is durable, and records are in the order of stamps.
+        // Sync while holding the lock, so that readers see only durable writes, and records are written in stamp order.
         let mut queue = self.queue.lock();
         let stamped = queue.stamp(namespace.keyspace, changes, self.clock.wall_ms(), self.store.store());
         let full =
@@ -92,12 +93,12 @@ impl Eventual {
         Ok(())
     }
 
-    /// The values of keys as far as this node knows, in the order asked.
+    /// Returns the values of the keys as far as this node knows, in the requested order.
     pub async fn get(&self, namespace: &Namespace, asked: &[Bytes]) -> Result<Vec<Option<Bytes>>, SpaceError> {
         space::check_keys(asked)?;
         let mut values = Vec::with_capacity(asked.len());
         for key in asked {
-            // The queue first: what leaves it meanwhile is in the regions by then.
+            // Read the queue first: a write that leaves it meanwhile is in the regions by then.
             let waiting = self.queue.lock().get(&(namespace.keyspace, key.clone())).cloned();
             let stored = match self.here(&keys::encode(namespace.keyspace, key))? {
                 Some(stored) => stored,
@@ -113,7 +114,7 @@ impl Eventual {
         Ok(values)
     }
 
-    /// What this store's replica holds under a key; `None`: it has no replica of it.
+    /// Reads `key` from this store's replica. Returns `None` if the store has no replica of it.
     fn here(&self, key: &Bytes) -> Result<Option<Option<Bytes>>, SpaceError> {
         let replica = self.store.statuses().into_iter().find(|s| s.view.region.range.contains(key));
         let Some(replica) = replica else { return Ok(None) };
@@ -127,9 +128,9 @@ impl Eventual {
         }
     }
 
-    /// A page of a scan: what has arrived in the regions.
+    /// Returns a page of a scan. It has only the writes that have reached the regions.
     pub async fn scan(&self, namespace: &Namespace, query: &space::ScanQuery) -> Result<space::SpacePage, SpaceError> {
-        // Whether a key is deleted stands in its record.
+        // Always read the values, because deletions are stored in them.
         let records = space::ScanQuery { keys_only: false, ..query.clone() };
         let page = self.spaces.scan_stored(namespace, &records).await?;
         let mut rows = Vec::with_capacity(page.rows.len());
@@ -141,13 +142,13 @@ impl Eventual {
         Ok(space::SpacePage { rows, ..page })
     }
 
-    /// Carries what waits into the regions, as long as the node runs.
+    /// Merges queued writes into the regions until the node stops.
     pub async fn carry(self: Arc<Self>) {
         let (mut accepted, mut failing) = (self.accepted.subscribe(), false);
         loop {
             accepted.borrow_and_update();
             let Some(carried) = self.queue.lock().some() else {
-                // The sender lives as long as this.
+                // This cannot fail, because `self` owns the sender.
                 let _ = accepted.changed().await;
                 continue;
             };
@@ -173,11 +174,11 @@ impl Eventual {
         let (gone, stamp) = self.queue.lock().arrived(carried);
         let mut ops = vec![WriteOp::Put(Cf::Meta, queue::stamp_key(), stamp)];
         ops.extend(gone.into_iter().map(|key| WriteOp::Delete(Cf::Meta, key)));
-        // Not synced: what comes back after a crash is merged again, without effect.
+        // No sync is needed: writes that reappear after a crash are merged again, without effect.
         self.engine.write(WriteBatch { ops })
     }
 
-    /// Whether nothing waits to be carried.
+    /// Returns whether the queue is empty.
     pub fn is_idle(&self) -> bool {
         self.queue.lock().is_empty()
     }
@@ -188,7 +189,7 @@ fn decode(record: Bytes) -> Result<Stamped, SpaceError> {
     decoded.ok_or_else(|| SpaceError::Kv(Error::Corrupt("a value of an eventual namespace does not decode".into())))
 }
 
-/// Whether a view of the engine holds the region's whole state, and the region the key.
+/// Returns whether the snapshot has the region's complete state, and the region contains `key`.
 fn holds(snapshot: &dyn Snapshot, region: proto::RegionId, key: &[u8]) -> Result<bool, EngineError> {
     let half_taken = snapshot.get(Cf::Meta, &raftstore::keys::snapshot_key(region))?.is_some();
     let Some(record) = snapshot.get(Cf::Meta, &raftstore::keys::region_key(region))? else { return Ok(false) };

@@ -1,4 +1,4 @@
-//! The durable queue of accepted writes: what it holds, in memory and as records. PURE.
+//! The durable queue of accepted eventual writes: its in-memory state and its record format. PURE.
 //!
 //! ```text
 //! 'N' 'q' ‖ number u64   1u8 ‖ keyspace u32 ‖ length of key u32 ‖ key ‖ stamped write (see `kv::space::lww`)
@@ -14,16 +14,17 @@ use proto::StoreId;
 const VERSION: u8 = 1;
 const NUMBERED: [u8; 2] = *b"Nq";
 
-/// Bytes of writes that wait at most: what a region that can't be reached costs in memory. Past it writes are refused.
+/// Maximum bytes of queued writes, which bounds the memory used while a region is unreachable. Further writes are
+/// refused.
 pub const QUEUE_BYTES_MAX: usize = 64 << 20;
-/// What an entry costs besides its key and value, roughly.
+/// Approximate memory overhead of an entry, in addition to its key and value.
 const ENTRY_BYTES: usize = 128;
-/// Keys that are carried into regions at once.
+/// Maximum number of keys merged into the regions in one batch.
 const CARRIED_KEYS: usize = 256;
-/// Bytes that are carried at once.
+/// Maximum bytes merged into the regions in one batch.
 const CARRIED_BYTES: usize = 4 << 20;
 
-/// A key of a namespace.
+/// A namespace's keyspace id, and a key in it.
 pub type Place = (u32, Bytes);
 
 /// Key of a queued write's record.
@@ -48,7 +49,7 @@ fn encode(place: &Place, write: &Stamped) -> Bytes {
     let mut out = BytesMut::new();
     out.put_u8(VERSION);
     out.put_u32(place.0);
-    // Keys are far shorter than 4 GiB: they were checked.
+    // The cast is safe: key lengths were validated, and are far below 4 GiB.
     out.put_u32(place.1.len() as u32);
     out.put_slice(&place.1);
     out.put_slice(&write.encode());
@@ -67,35 +68,35 @@ fn decode(mut record: Bytes) -> Option<(Place, Stamped)> {
     Some(((keyspace, key), Stamped::decode(record)?))
 }
 
-/// A write that waits.
+/// A queued write, with the number of its record.
 #[derive(Clone, Debug)]
 struct Waiting {
     number: u64,
     write: Stamped,
 }
 
-/// What waits, by key: of several writes of a key only the last matters.
+/// The queued writes by key. Only the last write of each key is retained.
 #[derive(Debug, Default)]
 pub struct Queue {
     waiting: BTreeMap<Place, Waiting>,
-    /// Records of writes that were replaced while they waited.
+    /// The record numbers of queued writes that a later write has replaced.
     replaced: Vec<u64>,
     bytes: usize,
     next: u64,
     last: Stamp,
 }
 
-/// What is on its way into the regions.
+/// A batch of queued writes that is being merged into the regions.
 #[derive(Debug, Default)]
 pub struct Carried {
-    /// Of which namespace.
+    /// The keyspace id of the writes' namespace.
     pub keyspace: u32,
     /// The writes.
     pub writes: Vec<(Bytes, Stamped)>,
     numbers: Vec<u64>,
 }
 
-/// The queue has no room.
+/// The error for a full queue.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Full;
 
@@ -104,7 +105,7 @@ fn weight(place: &Place, write: &Stamped) -> usize {
 }
 
 impl Queue {
-    /// Takes a record that was found at boot. `Err`: it does not decode.
+    /// Loads a queued write's record at startup. Fails if it does not decode.
     pub fn found(&mut self, key: &[u8], record: Bytes) -> Result<(), String> {
         let number = key.get(2..).and_then(|n| n.try_into().ok()).map(u64::from_be_bytes);
         let decoded = number.zip(decode(record));
@@ -115,7 +116,7 @@ impl Queue {
         Ok(())
     }
 
-    /// Takes the last stamp's record that was found at boot.
+    /// Loads the record of the last stamp at startup.
     pub fn found_stamp(&mut self, record: Bytes) -> Result<(), String> {
         let stamp = Stamped::decode(record).ok_or("the last stamp of eventual writes does not decode")?.stamp;
         self.last = self.last.max(stamp);
@@ -135,7 +136,8 @@ impl Queue {
         }
     }
 
-    /// Stamps changes of a namespace: the records to make durable, and what [`Queue::accept`] takes then.
+    /// Stamps changes of a namespace. The caller makes the returned records durable, then passes them to
+    /// [`Queue::accept`].
     pub fn stamp(
         &mut self,
         keyspace: u32,
@@ -156,27 +158,27 @@ impl Queue {
         Ok(stamped.collect())
     }
 
-    /// Records whose writes were replaced by durable ones while they waited: they may go.
+    /// Takes the record keys of queued writes that durable later writes have replaced. These records can be deleted.
     pub fn replaced(&mut self) -> Vec<Bytes> {
         std::mem::take(&mut self.replaced).into_iter().map(record_key).collect()
     }
 
-    /// They are durable: from now on they are seen here, and carried.
+    /// Queues writes whose records are durable, which makes them visible to local reads.
     pub fn accept(&mut self, accepted: Vec<Accepted>) {
         accepted.into_iter().for_each(|a| self.put(a.place, a.waiting));
     }
 
-    /// What waits for a key.
+    /// Returns the queued write of a key.
     pub fn get(&self, place: &Place) -> Option<&Stamped> {
         self.waiting.get(place).map(|w| &w.write)
     }
 
-    /// Whether nothing waits.
+    /// Returns whether no write is queued.
     pub fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
 
-    /// Some of what waits, of one namespace.
+    /// Returns the next batch of queued writes, all of one namespace.
     pub fn some(&self) -> Option<Carried> {
         let keyspace = self.waiting.keys().next()?.0;
         let mut carried = Carried { keyspace, ..Carried::default() };
@@ -193,11 +195,12 @@ impl Queue {
         Some(carried)
     }
 
-    /// They are in the regions. Gives the records that may go, and the last stamp's record, which must stand before they do.
+    /// Removes a batch that has reached the regions. Returns the keys of the records to delete, and the last stamp's
+    /// record, which must be written before they are deleted.
     pub fn arrived(&mut self, carried: Carried) -> (Vec<Bytes>, Bytes) {
         for (key, write) in carried.writes {
             let place = (carried.keyspace, key);
-            // A newer one may have come meanwhile.
+            // Retain a newer write that has replaced this one meanwhile.
             if self.waiting.get(&place).is_some_and(|w| w.write.stamp == write.stamp) {
                 self.waiting.remove(&place);
                 self.bytes -= weight(&place, &write);
@@ -208,7 +211,7 @@ impl Queue {
     }
 }
 
-/// A stamped write that is not durable yet.
+/// A stamped write whose record is not durable yet.
 #[derive(Debug)]
 pub struct Accepted {
     /// Key and value of its record.
@@ -243,7 +246,7 @@ mod tests {
         let mut queue = Queue::default();
         write(&mut queue, "a", "1", 10);
         write(&mut queue, "b", "1", 10);
-        // The clock went back: stamps do not.
+        // The clock goes backwards, but stamps must not.
         write(&mut queue, "a", "2", 5);
         assert_eq!(value(&queue, "a"), Some(b("2")));
         let carried = queue.some().unwrap();
@@ -266,7 +269,7 @@ mod tests {
         let records =
             [write(&mut queue, "a", "1", 10), write(&mut queue, "a", "2", 10), write(&mut queue, "b", "", 10)];
         let mut again = Queue::default();
-        // In whatever order.
+        // Load the records in reverse: their order must not matter.
         records.iter().rev().for_each(|(key, record)| again.found(key, record.clone()).unwrap());
         assert_eq!((value(&again, "a"), value(&again, "b")), (Some(b("2")), Some(b(""))));
         assert_eq!((again.next, again.last, again.bytes), (queue.next, queue.last, queue.bytes));

@@ -1,4 +1,4 @@
-//! How nodes that know only each other's addresses become one cluster, once and for all.
+//! Cluster bootstrap: how nodes that know only each other's addresses form exactly one cluster.
 //!
 //! ```text
 //!   Looking ──all founders empty, I am the first──▶ compose ─┐
@@ -8,17 +8,17 @@
 //!      └──a record that does not name my UUID──▶ Join (a new store)
 //! ```
 //!
-//! A cluster must not be founded twice, whatever crashes, is wiped or is delivered late. Three rules see to it:
+//! A cluster must never be founded twice, despite crashes, wiped disks and delayed messages. Three rules ensure that:
 //!
 //! 1. A record is composed only when *all* founders are reachable and empty, and a founder that holds one
 //!    accepts no other.
-//! 2. No region runs before every founder has synced the record, or is seen to have lost its data directory (its
-//!    address answers with another UUID): nobody is left who could found differently.
-//! 3. A directory is known by its random UUID, not by its address: a wiped founder is a new store and never
-//!    speaks under its old peer ids, whose votes it has forgotten.
+//! 2. No region runs until every founder has synced the record, or is known to have lost its data directory (its
+//!    address answers with another UUID). Then no node is left that could found a different cluster.
+//! 3. A data directory is identified by its random UUID, not by its address. A wiped founder becomes a new store, and
+//!    never reuses its old peer ids, whose votes it has forgotten.
 //!
-//! The core is asked once a round: what did the others answer, and what follows? It does no I/O; `driver` probes,
-//! syncs and hands records over. After its store has started, a node never founds again.
+//! Once per round, the core takes the other nodes' answers and returns the next step. It does no I/O: `Membership`
+//! probes, syncs and sends records. After its store has started, a node never takes part in a founding again.
 
 pub mod record;
 
@@ -30,43 +30,45 @@ use proto::{
 
 use record::Founder;
 
-/// A round's answers: who was asked, and the answer or why there is none.
+/// The results of one round of probes: each address, with its answer or the reason for the failure.
 pub type Answers = Vec<(String, Result<ProbeResponse, String>)>;
 
-/// What follows from a round.
+/// The action that follows a round of probes.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
-    /// Ask again in a while; for people, what is missing.
+    /// Probe again after a pause. The text tells the user what is missing.
     Wait(String),
-    /// Sync this record, call [`Founding::synced`], and go on at once.
+    /// Sync this record to disk, call [`Founding::synced`], and start the next round at once.
     Sync(FoundingRecord),
-    /// Hand the held record to these addresses, then ask again. For people, what is missing.
+    /// Send the held record to these addresses, then probe again. The text tells the user what is missing.
     Hand(Vec<String>, String),
     /// Founding is done: mark the store as started and run.
     Start(StoreId),
-    /// This directory is not of the founders: register it with the cluster's PD as a new store.
+    /// This data directory is not a founder's. Register it with the cluster's PD as a new store.
     Join(FoundingRecord),
-    /// It can't go on without a person; the reason.
+    /// The founding cannot continue without an administrator, for this reason.
     Fail(String),
 }
 
-/// The core.
+/// The founding state machine of one node.
 #[derive(Clone, Debug)]
 pub struct Founding {
     me: Founder,
-    /// Of everybody's `--join`, sorted, without doubles.
+    /// The addresses of `--join`, sorted and deduplicated. All founders must have the same list.
     founders: Vec<String>,
-    /// For the record, if this node composes it.
+    /// The cluster id to use if this node composes the record.
     cluster_id: u64,
     user_regions: u32,
     held: Option<FoundingRecord>,
     started: bool,
-    /// Another founder asked with another list; it may have given up since, so it is kept.
+    /// Set once another founder has probed with a conflicting list or UUID. It is remembered, because that founder may
+    /// have exited since.
     conflict: Option<String>,
 }
 
 impl Founding {
-    /// A node that may have been here before: with the record it holds, and whether its store has started.
+    /// Creates the state machine from the node's durable state: the record that it holds, and whether its store has
+    /// started.
     pub fn new(
         me: Founder,
         join: &[String],
@@ -89,7 +91,7 @@ impl Founding {
         all.into_iter().filter(|a| *a != self.me.address).collect()
     }
 
-    /// What this node asks the others.
+    /// Returns the probe that this node sends to the others.
     pub fn question(&self) -> ProbeRequest {
         ProbeRequest {
             founders: self.founders.clone(),
@@ -99,7 +101,7 @@ impl Founding {
         }
     }
 
-    /// What this node answers to somebody's question.
+    /// Answers another node's probe.
     pub fn answer(&mut self, asked: &ProbeRequest) -> ProbeResponse {
         let refusal = if asked.uuid == self.me.uuid {
             format!(
@@ -118,7 +120,8 @@ impl Founding {
         } else {
             String::new()
         };
-        // Both have to stop, whoever asked first; a stranger's list is only the stranger's concern.
+        // A conflict between founders stops both, whichever probed first. A node outside the list only gets the
+        // refusal.
         if !refusal.is_empty() && self.founders.contains(&asked.address) {
             self.conflict = Some(refusal.clone());
         }
@@ -132,7 +135,8 @@ impl Founding {
         }
     }
 
-    /// Somebody hands a record over. `Ok(true)`: sync it, then call [`Founding::synced`]; `Ok(false)`: held already.
+    /// Checks a record that another founder has sent. `Ok(true)`: sync it, then call [`Founding::synced`]. `Ok(false)`:
+    /// this node already holds it.
     pub fn accept(&self, record: &FoundingRecord) -> Result<bool, String> {
         let me = &self.me.address;
         if let Some(held) = &self.held {
@@ -154,23 +158,23 @@ impl Founding {
         Ok(true)
     }
 
-    /// The record is durable here.
+    /// Records that `record` is durable on this node.
     pub fn synced(&mut self, record: FoundingRecord) {
         assert!(self.held.as_ref().is_none_or(|h| *h == record), "a founder holds one record for good");
         self.held = Some(record);
     }
 
-    /// The store runs.
+    /// Records that the store has started.
     pub fn started(&mut self) {
         assert!(self.held.is_some());
         self.started = true;
     }
 
-    /// One round: what the others answered, and what follows.
+    /// Takes the other nodes' answers of one round, and returns the next step.
     pub fn round(&self, answers: &Answers) -> Step {
         for (address, answer) in answers {
             match answer {
-                // Who holds a record already does not depend on lists any more.
+                // Refusals no longer matter to a node that already holds a record.
                 Ok(a) if !a.refusal.is_empty() && self.held.is_none() => {
                     return Step::Fail(format!("{address} refuses: {}", a.refusal));
                 }
@@ -189,7 +193,7 @@ impl Founding {
         }
     }
 
-    /// A node whose store runs looks around once more: whether `--join` leads to another cluster than its own.
+    /// For a running node: returns an error message if an address of `--join` belongs to another cluster.
     pub fn stray(&self, answers: &Answers) -> Option<String> {
         let own = self.held.as_ref()?.cluster_id;
         let foreign = |(at, answer): &(String, Result<ProbeResponse, String>)| {
@@ -248,7 +252,7 @@ impl Founding {
 
     fn holding(&self, record: &FoundingRecord, answers: &Answers) -> Step {
         let Some(store) = record::store_of(record, &self.me.uuid) else {
-            // Joined as a new store before, and stopped before PD had answered.
+            // This node began to join as a new store earlier, and stopped before PD had answered.
             return Step::Join(record.clone());
         };
         let (mut hold, mut to_hand, mut waiting) = (1, Vec::new(), Vec::new());
@@ -267,7 +271,8 @@ impl Founding {
                     }
                     None => to_hand.push(founder.address.clone()),
                 },
-                // Another directory answers there: the founder's is gone, and with it whatever it might have held.
+                // Another data directory answers at this address, so the founder's is gone, with any record that it
+                // held.
                 Some(Ok(_)) => {}
                 Some(Err(reason)) => waiting.push(format!("{} ({reason})", founder.address)),
                 None => waiting.push(founder.address.clone()),
@@ -288,14 +293,14 @@ impl Founding {
     }
 }
 
-/// Who did not answer, and why.
+/// Describes the nodes that did not answer, with the reasons.
 fn missing(answers: &Answers) -> Option<String> {
     let silent: Vec<_> =
         answers.iter().filter_map(|(at, a)| a.as_ref().err().map(|why| format!("{at} ({why})"))).collect();
     (!silent.is_empty()).then(|| format!("no answer from {}", silent.join(", ")))
 }
 
-/// The UUID of a data directory as people read it.
+/// Formats the UUID of a data directory in hexadecimal.
 pub fn show_uuid(uuid: &Bytes) -> String {
     uuid.iter().map(|b| format!("{b:02x}")).collect()
 }

@@ -1,4 +1,4 @@
-//! The founding record: who the cluster is, and its first regions.
+//! The founding record: the cluster's id, its founders and its first regions.
 
 use bytes::Bytes;
 use proto::{
@@ -8,22 +8,22 @@ use proto::{
 
 /// Format of the records this version writes and reads.
 pub const RECORD_FORMAT: u32 = 1;
-/// Replicas of a region, if there are that many founders.
+/// The number of replicas of each initial region, if there are that many founders.
 pub const REPLICAS: usize = 3;
-/// User regions a cluster may be founded with; more come by splitting.
+/// Maximum number of user regions at founding. More are created by splits.
 pub const MAX_USER_REGIONS: u32 = 10_000;
 
-/// What a record says about one founder.
+/// One founder, as the record names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Founder {
-    /// As in everybody's `--join`.
+    /// The address as it appears in every founder's `--join`.
     pub address: String,
-    /// Of its data directory.
+    /// The UUID of the founder's data directory.
     pub uuid: Bytes,
 }
 
-/// Makes the record. Founders become stores 1, 2, … in the given order; region 1 is PD's, and `user_regions`
-/// share the rest, cut at the first user tables.
+/// Builds the founding record. Founders become stores 1, 2, … in the given order. Region 1 is PD's, and `user_regions`
+/// regions share the remaining keys, split at the first user tables.
 pub fn compose(cluster_id: u64, founders: &[Founder], user_regions: u32) -> FoundingRecord {
     assert!(!founders.is_empty() && (1..=MAX_USER_REGIONS).contains(&user_regions));
     let stores = founders.iter().zip(1..).map(|(f, id)| wire::Store {
@@ -34,7 +34,7 @@ pub fn compose(cluster_id: u64, founders: &[Founder], user_regions: u32) -> Foun
     });
     let (mut next_peer, count) = (1, founders.len());
     let regions = ranges(user_regions).into_iter().zip(0..).map(|(range, index)| {
-        // Turned by one from region to region, so that leaders and, with many founders, replicas spread.
+        // Rotate the stores by one for each region, to spread the leaders and, with many founders, the replicas.
         let peers = (0..count.min(REPLICAS)).map(|i| {
             let store = StoreId(((index + i) % count) as u64 + 1);
             next_peer += 1;
@@ -63,7 +63,7 @@ pub fn store_of(record: &FoundingRecord, uuid: &[u8]) -> Option<StoreId> {
     record.founders.iter().find(|f| f.uuid == uuid).map(|f| StoreId(f.id))
 }
 
-/// Reads a record's regions, and refuses one that this version can't found a cluster with.
+/// Returns a record's regions. Fails if the record is invalid, or has a format that this version does not know.
 pub fn regions(record: &FoundingRecord) -> Result<Vec<Region>, String> {
     if record.format != RECORD_FORMAT {
         return Err(format!("founding record of format {}, this program knows {RECORD_FORMAT}", record.format));

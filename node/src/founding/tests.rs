@@ -1,4 +1,5 @@
-//! Golden scripts (`node/testscripts/founding`) and a property over a few nodes that crash, are wiped and hear late.
+//! Golden scripts (`node/testscripts/founding`), and a property test with nodes that crash, are wiped and get delayed
+//! messages.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,7 +12,7 @@ use test_each_file::test_each_path;
 
 use super::*;
 
-/// A node of the scripted world: its durable part, and its list.
+/// A node of the test world: its founding state, and whether it is reachable.
 #[derive(Clone)]
 struct Host {
     founding: Founding,
@@ -26,7 +27,7 @@ struct World {
 }
 
 impl World {
-    /// A node with an empty directory; a second one at the same address is a wiped one.
+    /// Adds a node with an empty data directory. Reusing an address simulates a wiped node.
     fn add(&mut self, address: &str, list: &str) {
         self.made += 1;
         let me = Founder { address: address.into(), uuid: Bytes::copy_from_slice(&[self.made; 16]) };
@@ -49,7 +50,7 @@ impl World {
         &mut self.hosts.get_mut(of).expect("a known node").founding
     }
 
-    /// Follows a step as the driver does.
+    /// Performs a step as the real driver does.
     fn follow(&mut self, of: &str, step: &Step) -> Vec<String> {
         match step {
             Step::Sync(record) => self.me(of).synced(record.clone()),
@@ -100,7 +101,7 @@ impl Runner for World {
                 self.add(&at, args.take_key("join").ok_or("join=")?);
                 String::new()
             }
-            // Started again on its directory with another list.
+            // Restarts the node on its data directory with another `--join` list.
             "relist" => {
                 let list: Vec<String> = args.take_key("join").ok_or("join=")?.split(',').map(Into::into).collect();
                 let old = self.hosts[&at].founding.clone();
@@ -122,7 +123,7 @@ impl Runner for World {
                 let answers = self.answers(&at);
                 self.hosts[&at].founding.stray(&answers).unwrap_or("at home".into())
             }
-            // A record that was composed long ago and arrives now.
+            // Delivers a delayed record that was composed long ago.
             "late" => {
                 let cluster = u64::from_str_radix(args.take_key("cluster").ok_or("cluster=")?, 16)?;
                 let uuids = args.take_key("uuids").ok_or("uuids=")?.split(',');
@@ -140,7 +141,7 @@ impl Runner for World {
 
 #[derive(Clone, Debug)]
 enum Event {
-    /// A node makes a round.
+    /// A node runs one round of probes.
     Round(usize),
     /// A node is cut off, or comes back.
     Toggle(usize),
@@ -162,7 +163,7 @@ fn event() -> impl Strategy<Value = Event> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
-    /// Directories of two clusters never run at the same time, and nobody runs under a store id that another directory had.
+    /// Data directories of two clusters never run at the same time, and no store id is used by two directories.
     #[test]
     fn a_cluster_is_founded_once(events in prop::collection::vec(event(), 1..80)) {
         let names = ["a", "b", "c"];

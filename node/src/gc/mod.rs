@@ -1,14 +1,16 @@
-//! Collects old versions: on every node what the regions led there hold, and where PD is the safe point's steps.
+//! Garbage collection of old versions. Every node sweeps the regions that it leads, and PD's node advances the safe
+//! point.
 //!
 //! ```text
-//!   report    the oldest snapshot in use here, and whether anything is to collect ──► PD, with the heartbeat
-//!   rounds    where PD is: a safe point is chosen ─► refused by all stores ─► locks below it ended ─► collected
+//!   report    the oldest snapshot in use here, and whether there is garbage ──► PD, with the heartbeat
+//!   rounds    on PD's node: choose a safe point ─► all stores enforce it ─► resolve older locks ─► allow collection
 //!   sweeps    on each leader's store: region by region, a page at a time, through the log
 //! ```
 //!
-//! What goes is deleted by entries of the region's log, so replicas stay equal and `verify` needs to know nothing. A sweep reads
-//! this store's state as it is, without asking who leads: it wakes no sleeping region that has nothing to collect, and what it finds
-//! to go may go whoever wrote meanwhile ([`kv::gc`]); the entry is refused if this store does not lead any more.
+//! Garbage is deleted through the region's Raft log, so replicas stay identical and `verify` needs no special case. A
+//! sweep reads this store's engine without confirming leadership, so it wakes no hibernating region that has no
+//! garbage. That is safe, because garbage stays garbage whatever is written meanwhile ([`kv::gc`]). The proposal is
+//! refused if this store no longer leads.
 
 pub mod rounds;
 
@@ -34,19 +36,19 @@ use raftstore::{
     engine::{Engine, Snapshot},
 };
 
-/// Between two looks for regions with something to do.
+/// The interval between checks for regions to sweep.
 const PAUSE: Duration = Duration::from_secs(1);
-/// A page takes some milliseconds to read, and its deletions are one entry of the log.
+/// The limits of a page, which takes a few milliseconds to read. Its deletions are one entry of the log.
 const PAGE: PageLimit = PageLimit { records: 4_096, goes: 1_024 };
 
-/// What is known of a region led here since its last sweep.
+/// The state of a region at its last sweep by this store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Swept {
     version: u64,
-    /// What had been applied; if more has been since, there may be more to collect.
+    /// The applied index. If it has advanced since, there may be new garbage.
     applied: LogIndex,
     safe_point: Timestamp,
-    /// Something goes at this safe point even if nothing more is written.
+    /// The safe point at which a record becomes garbage even without further writes.
     next_garbage: Option<Timestamp>,
 }
 
@@ -60,16 +62,16 @@ impl Swept {
     }
 }
 
-/// How much was collected here since the node's start.
+/// Counters of this node's garbage collection since it started.
 #[derive(Debug, Default)]
 pub struct GcCounts {
-    /// Versions and rollback records.
+    /// The number of deleted versions and rollback records.
     pub records: AtomicU64,
-    /// Regions swept.
+    /// The number of completed sweeps of a region.
     pub sweeps: AtomicU64,
 }
 
-/// Old versions of the regions that a store leads.
+/// The garbage collector of the regions that a store leads.
 pub struct OldVersions {
     store: StoreHandle,
     engine: Arc<dyn Engine>,
@@ -83,7 +85,7 @@ pub struct OldVersions {
 }
 
 impl OldVersions {
-    /// Of the regions of `store`, whose requests `service` answers; `client` is this node's.
+    /// Creates the collector of `store`. `service` is the store's kv service, and `client` is this node's client.
     pub fn new(
         (store, engine): (StoreHandle, Arc<dyn Engine>),
         (service, client): (Service, kv::Client),
@@ -94,12 +96,12 @@ impl OldVersions {
         OldVersions { store, engine, service, client, clock, plant, garbage, swept, counts }
     }
 
-    /// How much was collected.
+    /// Returns the collector's counters.
     pub fn counts(&self) -> Arc<GcCounts> {
         self.counts.clone()
     }
 
-    /// For PD.
+    /// Returns the safe point report for the next heartbeat to PD.
     pub fn report(&self) -> wire::SafePointReport {
         wire::SafePointReport {
             oldest_snapshot: self.client.oldest_snapshot().map_or(0, |ts| ts.0),
@@ -108,14 +110,14 @@ impl OldVersions {
         }
     }
 
-    /// PD's answer to what was asked at `asked`.
+    /// Records the safe point that PD granted in response to a heartbeat sent at `asked`.
     pub fn granted(&self, asked: Instant, grant: &wire::SafePointGrant) {
         self.service.safe_point_granted(asked, grant);
     }
 
     /// Sweeps until the node stops.
     pub async fn run(self: Arc<Self>) {
-        // The look after which nothing was left to do: changes of replicas, and the safe point.
+        // The store's change counter and the safe point at the last pass that left nothing to do.
         let mut done = None;
         loop {
             self.clock.sleep(PAUSE).await;
@@ -150,7 +152,7 @@ impl OldVersions {
         swept.is_other(replica) || (safe_point > swept.safe_point && (ripe || swept.applied != replica.applied))
     }
 
-    /// Sweeps regions as one job. A region that fails has its turn again, here or where it is led then.
+    /// Sweeps regions as one job. A region that fails is swept again later, by whichever store leads it then.
     async fn sweep_all(&self, replicas: &[&ReplicaStatus]) -> Result<(), String> {
         let (job, mut outcome) =
             (self.client.jobs().start(JobKind::OldVersions, Bytes::new(), replicas.len() as u64), Ok(()));
@@ -169,7 +171,7 @@ impl OldVersions {
         let target = Target { region: region.id, epoch: region.epoch, term: Some(replica.view.term) };
         let (next_garbage, proposals) = self.walk(region, (&target, job), safe_point).await?;
         self.counts.sweeps.fetch_add(1, Ordering::Relaxed);
-        // What this sweep itself has changed is known.
+        // If the only new entries are this sweep's own deletions, they are no reason to sweep again.
         let now = self.store.status(region.id).map_or(replica.applied, |now| now.applied);
         let own = now.0.checked_sub(replica.applied.0) == Some(proposals);
         let applied = if own { now } else { replica.applied };
@@ -177,7 +179,8 @@ impl OldVersions {
         Ok(())
     }
 
-    /// The next safe point at which something goes, and how many entries were proposed.
+    /// Deletes a region's garbage. Returns the next safe point at which there is new garbage, and the number of
+    /// proposals.
     async fn walk(
         &self,
         region: &Region,
@@ -195,7 +198,7 @@ impl OldVersions {
         let lowest = |a: Option<Timestamp>, b: Option<Timestamp>| a.into_iter().chain(b).min();
         let page = |view: &dyn Snapshot, from: &[u8]| {
             let (page, stay) = rollbacks(view, from, end, safe_point, PAGE).map_err(|e| e.to_string())?;
-            // It goes at the next safe point above.
+            // A retained rollback record becomes garbage at any safe point above its timestamp.
             next = lowest(next, stay.map(Timestamp::next));
             Ok(page)
         };
@@ -212,7 +215,7 @@ impl OldVersions {
         let (mut from, mut proposals) = (start.clone(), 0);
         loop {
             let Page { goes, resume } = job.batch(async { page(&*self.engine.snapshot(), &from) }).await?;
-            // All of a page at once; one by one only where the bug is that this shows.
+            // Propose a whole page at once. The planted bug needs one proposal for each record to become visible.
             let part = if self.plant.has(Planted::GcMarkerFirst) { 1 } else { goes.len().max(1) };
             for part in goes.chunks(part) {
                 job.batch(self.propose(target, part)).await?;

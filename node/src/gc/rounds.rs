@@ -1,4 +1,4 @@
-//! The safe point's steps, where PD is.
+//! Advances the GC safe point while this node is PD.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,24 +8,24 @@ use proto::Timestamp;
 
 use crate::pd::role::{PdRole, now};
 
-/// How often it is looked whether a step is due.
+/// The interval between checks for a new safe point.
 const PAUSE: Duration = Duration::from_secs(1);
-/// How long locks below a safe point are looked for before that begins anew: a transaction may hold its lock, or PD be
-/// elsewhere. Ten thousand regions take some minutes.
+/// The timeout of one search for locks below a safe point, which then starts again. A transaction may keep its lock, or
+/// PD may have moved. Ten thousand regions take a few minutes.
 const PATIENCE: Duration = Duration::from_secs(20 * 60);
 
-/// The steps of one node, while it is PD.
+/// The task that advances the safe point while this node is PD.
 pub struct Rounds {
-    /// Whether it is.
+    /// Tells whether this node is PD.
     pub role: Arc<PdRole>,
-    /// Looks for locks.
+    /// Finds and resolves old locks.
     pub client: kv::Client,
-    /// Time.
+    /// The node's clock.
     pub clock: Arc<dyn Clock>,
 }
 
 impl Rounds {
-    /// Goes on until the node stops.
+    /// Runs until the node stops.
     pub async fn run(self) {
         loop {
             self.clock.sleep(PAUSE).await;
@@ -42,7 +42,7 @@ impl Rounds {
         }
     }
 
-    /// Ends all locks of transactions that began below; whether none is left.
+    /// Resolves all locks of transactions that began below `safe_point`. Returns `false` on a timeout.
     async fn end_locks(&self, safe_point: Timestamp) -> bool {
         let ending = std::pin::pin!(self.client.finish_older(safe_point));
         matches!(select(ending, self.clock.sleep(PATIENCE)).await, Either::Left(_))

@@ -1,7 +1,7 @@
-//! Finds PD and asks it, until a deadline.
+//! The PD client: finds PD's node, and retries requests until a deadline.
 //!
-//! PD is whoever leads region 1: this very node (then nothing is sent), the one that answered last, the one an
-//! answer names, or else the stores of region 1 in turn.
+//! PD is the leader of region 1. The client tries this node itself (without sending anything), the store that answered
+//! last or that a leader hint names, and otherwise the stores of region 1 in turn.
 
 use std::{
     sync::{
@@ -35,40 +35,40 @@ use tokio::sync::{Notify, oneshot};
 use super::role::{MAX_WAIT_MS, PdRole};
 use crate::{AddressBook, CallError, NodeRpc};
 
-/// How long a call looks for PD: several elections.
+/// How long a call keeps searching for PD: the time of several elections.
 const DEADLINE: Duration = Duration::from_secs(10);
-/// How long one attempt may take before another store is asked, beside what the request itself waits.
+/// The timeout of one attempt before another store is tried, in addition to any wait that the request asks for.
 const ATTEMPT: Duration = Duration::from_secs(2);
 /// Pause after the first failed attempt, doubled up to [`MAX_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
-/// Short against an election, so that a new PD is found soon after it took office.
+/// The longest pause between attempts. Short compared with an election, so that a new PD is found soon.
 const MAX_PAUSE: Duration = Duration::from_millis(160);
-/// How long a report of waits looks for PD: it would soon be out of date.
+/// The deadline of a report of row lock waits, which would soon be out of date.
 const REPORT_DEADLINE: Duration = Duration::from_millis(500);
-/// How long PD is asked to wait for gateways at a time.
+/// How long one request asks PD to wait for the gateways to acknowledge a catalog version.
 const PUBLISH_WAIT_MS: u64 = 5_000;
-/// How long a DDL may take to become known everywhere: any lease has run out long before.
+/// The deadline for publishing a catalog version to all gateways. Any lease expires long before it.
 const PUBLISH_DEADLINE: Duration = Duration::from_secs(60);
 
-/// Timestamps that a request to another node takes beyond those that callers wait for.
+/// The number of extra timestamps that each request to a remote PD fetches, beyond those that callers wait for.
 const SPARE_TIMESTAMPS: u32 = 32;
-/// A spare timestamp is used for so long after it was asked for: far less than any retention of old versions.
+/// How long a spare timestamp stays usable after it was requested: far less than any retention of old versions.
 const SPARE_LIFETIME: Duration = Duration::from_millis(50);
 
-/// Doors and clocks of a [`PdClient`].
+/// The network, clock and task spawner of a [`PdClient`].
 #[derive(Clone)]
 pub struct Doors {
-    /// To other nodes.
+    /// Calls other nodes.
     pub rpc: Arc<dyn NodeRpc>,
-    /// Where they are.
+    /// The addresses of the stores.
     pub book: Arc<AddressBook>,
-    /// Time.
+    /// The node's clock.
     pub clock: Arc<dyn Clock>,
-    /// Tasks.
+    /// Starts background tasks.
     pub spawn: Arc<dyn Spawn>,
 }
 
-/// Asks PD. Cheap to clone.
+/// A client of PD. Cheap to clone.
 #[derive(Clone)]
 pub struct PdClient {
     inner: Arc<Inner>,
@@ -77,38 +77,39 @@ pub struct PdClient {
 struct Inner {
     cluster: ClusterId,
     doors: Doors,
-    /// This node's store and its role, once it has a store.
+    /// This node's store id and PD role, once it has a store.
     local: RwLock<Option<(StoreId, Arc<PdRole>)>>,
-    /// Which start of its process this is.
+    /// The boot id of this process.
     boot_id: AtomicU64,
-    /// Whatever earlier ones have sent is over.
+    /// Whether all requests of this store's earlier processes are fenced off.
     outlived: AtomicBool,
     target: Mutex<Target>,
     timestamps: Mutex<Queue>,
-    /// Wakes whoever waits for an answer, in order, when this node sees another leader of region 1.
+    /// Wakes pending calls, in order, when this node sees a new leader of region 1.
     moved: Notify,
 }
 
-/// Whom to ask.
+/// The state of the search for PD.
 #[derive(Default)]
 struct Target {
     /// Stores with a peer of region 1.
     candidates: Vec<StoreId>,
-    /// Answered last, or was named by somebody.
+    /// The store that answered last, or that a leader hint has named.
     leader: Option<StoreId>,
-    /// Next of the candidates.
+    /// The round-robin position in `candidates`.
     turn: usize,
 }
 
-/// Where an attempt goes.
+/// The destination of an attempt.
 enum Door {
-    /// To this node's own role.
+    /// This node's own PD role.
     Here(StoreId, Arc<PdRole>),
-    /// To another node.
+    /// Another node, with its address.
     There(StoreId, String),
 }
 
-/// Callers that wait for a timestamp. One request is in flight at most; the next one carries all that queued.
+/// The callers that wait for a timestamp. At most one request is in flight; the next one serves all callers that have
+/// queued.
 #[derive(Default)]
 struct Queue {
     waiting: Vec<oneshot::Sender<Result<Timestamp, PdError>>>,
@@ -118,7 +119,7 @@ struct Queue {
 }
 
 impl PdClient {
-    /// A client of the cluster whose region 1 has (or had) these peers.
+    /// Creates a client that first searches for PD among the peers of `pd_region`.
     pub fn new(cluster: ClusterId, doors: Doors, pd_region: &Region) -> Self {
         let inner = Inner {
             cluster,
@@ -135,13 +136,13 @@ impl PdClient {
         client
     }
 
-    /// From now on this node, as `store` since the start `boot_id` of its process, may be PD itself.
+    /// Registers this node's store, boot id and PD role, so that calls are served locally while this node is PD.
     pub fn set_local(&self, (store, boot_id): (StoreId, u64), role: Arc<PdRole>) {
         let mut leadership = role.leadership();
         self.inner.boot_id.store(boot_id, Ordering::Relaxed);
         *self.inner.local.write() = Some((store, role));
-        // Nobody but this task follows region 1: a watch wakes its receivers in no order, and what woke up would go on in
-        // none (the simulator repeats its runs).
+        // Only this task watches region 1, and it wakes the callers in order. A watch wakes its receivers in an
+        // arbitrary order, which would make simulator runs unrepeatable.
         let inner = Arc::downgrade(&self.inner);
         self.inner.doors.spawn.spawn(Box::pin(async move {
             while leadership.changed().await.is_ok() {
@@ -152,12 +153,13 @@ impl PdClient {
         }));
     }
 
-    /// Nothing that earlier processes of this node's store have sent can be written any more: PD is told with each lease.
+    /// Records that all requests of this store's earlier processes are fenced off. Every later lease request tells PD
+    /// so.
     pub fn has_outlived(&self) {
         self.inner.outlived.store(true, Ordering::Relaxed);
     }
 
-    /// Region 1 has these peers; whether that is new.
+    /// Updates the known peers of region 1. Returns whether they have changed.
     pub fn set_pd_region(&self, region: &Region) -> bool {
         let peers: Vec<_> = region.peers.iter().map(|p| p.store).collect();
         let mut target = self.inner.target.lock();
@@ -176,9 +178,9 @@ impl PdClient {
         target.candidates.get(target.turn % count).copied()
     }
 
-    /// `asked` is not PD; `hint` may be.
+    /// Records that `asked` is not PD, and that `hint` may be.
     fn learn(&self, asked: StoreId, hint: Option<StoreId>) {
-        // A store that names itself is between terms: ask around.
+        // A store that names itself is between terms, so try the others.
         self.inner.target.lock().leader = hint.filter(|h| *h != asked);
     }
 
@@ -186,7 +188,7 @@ impl PdClient {
         self.inner.target.lock().leader = Some(store);
     }
 
-    /// One attempt, at whoever seems to be PD.
+    /// Sends a request once, to the store that seems to be PD.
     async fn attempt(&self, request: PdRequest, limit: Duration) -> Result<PdResponse, String> {
         let (store, response) = match self.door()? {
             Door::Here(store, role) => {
@@ -215,7 +217,7 @@ impl PdClient {
         }
         let store = self.pick().ok_or("region 1 has no known peers")?;
         match local {
-            // Not PD, but its replica of region 1 may know who is.
+            // This node is not PD, but its replica of region 1 may have a leader hint.
             Some((own, role)) if own == store => Ok(Door::Here(own, role)),
             _ => match self.inner.doors.book.address(store) {
                 Some(address) => Ok(Door::There(store, address)),
@@ -227,8 +229,8 @@ impl PdClient {
         }
     }
 
-    /// Calls another node. A call that hangs ends as soon as this node's replica of region 1 hears of another leader:
-    /// the one asked may be a stopped process whose connections still stand.
+    /// Calls another node. Gives up as soon as this node's replica of region 1 learns of another leader, because the
+    /// callee may be a hung process whose connections are still open.
     async fn ask<T>(
         &self,
         store: StoreId,
@@ -267,7 +269,7 @@ impl PdClient {
         }
     }
 
-    /// Asks until an answer or the deadline. PD's requests may all be repeated.
+    /// Retries a request until PD answers or the deadline passes. All PD requests are safe to repeat.
     async fn call(&self, body: Body, deadline: Instant) -> Result<Out, PdError> {
         let clock = &self.inner.doors.clock;
         let waits = match &body {
@@ -304,7 +306,8 @@ impl PdClient {
         self.inner.doors.clock.now() + DEADLINE
     }
 
-    /// One heartbeat to whoever seems to be PD. `Err`: it was not, or did not answer; the reason.
+    /// Sends one heartbeat to the store that seems to be PD. Fails with the reason if that store is not PD or does not
+    /// answer.
     pub async fn heartbeat(&self, request: HeartbeatRequest) -> Result<HeartbeatResponse, String> {
         let limit = ATTEMPT + Duration::from_millis(request.listen_ms);
         let (store, response) = match self.door()? {
@@ -323,7 +326,7 @@ impl PdClient {
         Ok(response)
     }
 
-    /// What PD knows of the cluster.
+    /// Returns the cluster's status as PD knows it.
     pub async fn cluster_status(&self) -> Result<ClusterStatusResponse, PdError> {
         match self.call(Body::ClusterStatus(ClusterStatusRequest {}), self.deadline()).await? {
             Out::ClusterStatus(status) => Ok(status),
@@ -331,7 +334,7 @@ impl PdClient {
         }
     }
 
-    /// Asks PD to change regions: the operators that do it; none when it is so already.
+    /// Asks PD to change regions. Returns the operators that do so; none if no change is needed.
     pub async fn plan(&self, request: PlanRequest) -> Result<PlanResponse, PdError> {
         match self.call(Body::Plan(request), self.deadline()).await? {
             Out::Plan(planned) => Ok(planned),
@@ -339,7 +342,7 @@ impl PdClient {
         }
     }
 
-    /// What PD is doing, and has done lately.
+    /// Returns PD's running and recently finished operators.
     pub async fn operators(&self, request: OperatorsRequest) -> Result<OperatorsResponse, PdError> {
         match self.call(Body::Operators(request), self.deadline()).await? {
             Out::Operators(found) => Ok(found),
@@ -347,7 +350,7 @@ impl PdClient {
         }
     }
 
-    /// Ends an operator.
+    /// Cancels an operator.
     pub async fn cancel_operator(&self, id: u64) -> Result<CancelOperatorResponse, PdError> {
         match self.call(Body::CancelOperator(CancelOperatorRequest { id }), self.deadline()).await? {
             Out::CancelOperator(ended) => Ok(ended),
@@ -355,7 +358,7 @@ impl PdClient {
         }
     }
 
-    /// Drains a store, takes that back, or removes it.
+    /// Drains a store, cancels its draining, or removes it.
     pub async fn change_store(&self, request: StoreChangeRequest) -> Result<StoreChangeResponse, PdError> {
         match self.call(Body::StoreChange(request), self.deadline()).await? {
             Out::StoreChange(changed) => Ok(changed),
@@ -363,7 +366,7 @@ impl PdClient {
         }
     }
 
-    /// PD's schedulers, after the named one was switched.
+    /// Enables or disables the named scheduler, and returns the list of PD's schedulers.
     pub async fn schedulers(&self, request: SchedulersRequest) -> Result<SchedulersResponse, PdError> {
         match self.call(Body::Schedulers(request), self.deadline()).await? {
             Out::Schedulers(list) => Ok(list),
@@ -371,7 +374,7 @@ impl PdClient {
         }
     }
 
-    /// One region, and what is being done with it.
+    /// Returns one region, with any operator that is running on it.
     pub async fn find_region(&self, request: FindRegionRequest) -> Result<FindRegionResponse, PdError> {
         match self.call(Body::FindRegion(request), self.deadline()).await? {
             Out::FindRegion(found) => Ok(found),
@@ -379,7 +382,7 @@ impl PdClient {
         }
     }
 
-    /// Gives a data directory its store id.
+    /// Registers a data directory with PD, which assigns its store id.
     pub async fn register(&self, store: wire::Store) -> Result<RegisterStoreResponse, PdError> {
         match self.call(Body::RegisterStore(RegisterStoreRequest { store: Some(store) }), self.deadline()).await? {
             Out::RegisterStore(registered) => Ok(registered),
@@ -387,7 +390,7 @@ impl PdClient {
         }
     }
 
-    /// Carries waiting callers' requests until nobody waits.
+    /// Fetches timestamps in batches until no caller is waiting.
     async fn fetch_timestamps(self) {
         loop {
             let waiting = {
@@ -403,7 +406,7 @@ impl PdClient {
                 (waiting.len() as u32 + SPARE_TIMESTAMPS, SPARE_TIMESTAMPS, self.inner.doors.clock.now());
             let answer = match self.call(Body::Timestamp(TimestampRequest { count, spare }), self.deadline()).await {
                 Ok(Out::Timestamp(t)) if t.count == count && t.last >= u64::from(count) => {
-                    // The callers get the newest ones.
+                    // The callers get the newest timestamps, and the oldest become spares.
                     let (first, spare) = (t.last - u64::from(count) + 1, u64::from(spare));
                     self.inner.timestamps.lock().spare = (first..first + spare, asked);
                     Ok(first + spare - 1)

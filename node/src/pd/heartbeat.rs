@@ -1,8 +1,9 @@
-//! What this store reports to PD, and when.
+//! The store's heartbeats to PD: their content and their timing.
 //!
-//! A beat a second says that the store is there, and which of its regions have moved on. A change of what it leads is
-//! reported within a fifth of that, or within milliseconds when a step has ended; to a new PD, which knows nothing yet, everything it
-//! leads at once. The answers bring steps for [`Steps`]; between reports the store listens for more.
+//! A heartbeat every second shows that the store is alive, and lists its regions that have made progress. A change of
+//! its leaderships is reported within 200 ms, or within milliseconds after an operator step. A new PD knows nothing
+//! yet, and at once gets all regions that the store leads. The responses carry steps for [`Steps`], and between
+//! heartbeats the store long-polls for more.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,56 +32,57 @@ use crate::{
     steps::Steps,
 };
 
-/// How often the store looks for changes worth a report.
+/// The interval between checks for changes to report.
 const POLL: Duration = Duration::from_millis(200);
-/// A step has ended: what it made of the region, a leader of what was split off above all, shows within milliseconds. So
-/// soon the store looks again,
+/// The shorter check interval after an operator step has ended. Its result, such as the leader of a newly split region,
+/// shows within milliseconds.
 const SOON: Duration = Duration::from_millis(5);
-/// and so often.
+/// The number of checks at the interval `SOON`.
 const SOON_ROUNDS: u32 = 4;
-/// A report at least this often: PD calls a store disconnected after five.
+/// The longest interval between heartbeats. PD considers a store disconnected after five of them.
 const BEAT: Duration = Duration::from_secs(1);
-/// Everything is reported at least this often, so that a picture with a gap mends.
+/// The longest interval between full reports, which repair any gaps in PD's view.
 const FULL: Duration = Duration::from_secs(30);
-/// After a failed report.
+/// The pause after a failed heartbeat.
 const RETRY: Duration = Duration::from_millis(100);
-/// How long PD may keep the answer to a store that listens.
+/// How long PD may hold a long poll for steps before it answers.
 const LISTEN: Duration = Duration::from_secs(2);
 
-/// Bytes of the disk under the store.
+/// The size and free space of the store's disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskSpace {
-    /// In all.
+    /// The total size, in bytes.
     pub capacity_bytes: u64,
-    /// Free.
+    /// The free space, in bytes.
     pub available_bytes: u64,
 }
 
-/// What of a led region PD is told.
+/// The state of a led region as it was reported to PD.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Told {
     epoch: Epoch,
     term: Term,
     applied: LogIndex,
-    /// Peers that follow closely: PD waits for learners to.
+    /// The peers that have caught up. PD waits for a learner to appear here.
     following: Vec<PeerId>,
-    /// The region's affinity has changed since.
+    /// Whether the region's affinity has changed since the report.
     is_outdated: bool,
 }
 
 impl Told {
-    /// What is worth a report at once.
+    /// Returns the fields whose change is reported at once.
     fn matters(&self) -> (Epoch, Term, &[PeerId], bool) {
         (self.epoch, self.term, &self.following, self.is_outdated)
     }
 }
 
-/// All replicas, looked at again only when one of them looks different: with 10,000 a look takes milliseconds.
+/// A cached status of all replicas, refreshed only when one has changed. With 10,000 replicas a refresh takes
+/// milliseconds.
 #[derive(Default)]
 struct Look {
-    /// [`StoreHandle::changes`] before it was taken.
+    /// The value of [`StoreHandle::changes`] before the status was read.
     changes: u64,
-    /// By region: that of PD's comes first, and is always of now.
+    /// The replicas, sorted by region. PD's region comes first, and is refreshed every time.
     replicas: Vec<ReplicaStatus>,
 }
 
@@ -98,33 +100,33 @@ impl Look {
         look
     }
 
-    /// PD's region, if it is led here.
+    /// Returns PD's region, if this store leads it.
     fn pd_region(&self) -> Option<&ReplicaStatus> {
         self.replicas.first().filter(|r| r.view.region.id == PD_REGION && r.view.serves)
     }
 }
 
-/// Decides what is due. PURE.
+/// Decides when a heartbeat is due, and which regions it includes. PURE.
 #[derive(Default)]
 struct Reporter {
-    /// Everything that a look of this number shows was reported.
+    /// The store's change counter at which everything was last reported.
     settled: Option<u64>,
     leaders: usize,
-    /// Led regions as last reported to the PD of this term.
+    /// The led regions as last reported to the PD of `pd_term`.
     reported: BTreeMap<RegionId, Told>,
     pd_term: u64,
     last: Option<Instant>,
     last_full: Option<Instant>,
 }
 
-/// A report to make.
+/// A heartbeat that is due.
 struct Due<'a> {
     full: bool,
-    /// Everything that differs is in it, also what was merely written to.
+    /// Whether this is a periodic heartbeat, which also includes regions whose only change is their applied index.
     beat: bool,
     changes: u64,
     regions: Vec<&'a ReplicaStatus>,
-    /// How many this store leads.
+    /// The number of regions that this store leads.
     leaders: usize,
 }
 
@@ -144,7 +146,7 @@ fn told(replica: &ReplicaStatus) -> Told {
 }
 
 impl Reporter {
-    /// The region is due, though its replica looks as before.
+    /// Makes a region due for a report, although its replica's status is unchanged.
     fn outdate(&mut self, region: RegionId) {
         if let Some(told) = self.reported.get_mut(&region) {
             (told.is_outdated, self.settled) = (true, None);
@@ -156,7 +158,7 @@ impl Reporter {
         let (beat, changes) = (over(self.last, BEAT), look.changes);
         let changed = |r: &ReplicaStatus| {
             let (now, before) = (told(r), self.reported.get(&r.view.region.id));
-            // What was merely written to is worth no report of its own.
+            // A mere advance of the applied index waits for the next periodic heartbeat.
             before.is_none_or(|b| b.matters() != now.matters() || (beat && *b != now))
         };
         let leads_pd = look.pd_region().is_some();
@@ -170,7 +172,7 @@ impl Reporter {
         }
         let serving: Vec<_> = look.replicas.iter().filter(|r| r.view.serves).collect();
         let leaders = serving.len();
-        // Of a region that is led no more only a full report can tell.
+        // Only a full report can tell PD that this store no longer leads a region.
         let led: BTreeSet<_> = serving.iter().map(|r| r.view.region.id).collect();
         let lost = self.reported.keys().any(|id| !led.contains(id));
         if lost || over(self.last_full, FULL) {
@@ -180,7 +182,7 @@ impl Reporter {
         (beat || !regions.is_empty()).then_some(Due { full: false, beat, changes, regions, leaders })
     }
 
-    /// PD took it. True: it is another PD than the last one, and must be told everything.
+    /// Records that PD has accepted a heartbeat. Returns true if it is a new PD that still needs a full report.
     fn taken(&mut self, now: Instant, pd_term: u64, due: &Due<'_>) -> bool {
         self.last = Some(now);
         if due.beat {
@@ -198,39 +200,39 @@ impl Reporter {
     }
 }
 
-/// The store's reports, and what PD tells in return.
+/// Sends the store's heartbeats, and acts on PD's responses.
 pub struct Heartbeat {
-    /// Of this node.
+    /// This node's cluster membership.
     pub membership: Arc<Membership>,
     /// The cluster.
     pub cluster: ClusterId,
-    /// The store's record as PD shall keep it.
+    /// The store's record, for PD to save.
     pub record: wire::Store,
     /// The store.
     pub store: StoreHandle,
-    /// Finds PD.
+    /// The PD client.
     pub pd: PdClient,
-    /// Follows PD's list of stores.
+    /// The address book, which is updated from PD's list of stores.
     pub book: Arc<AddressBook>,
-    /// Time.
+    /// The node's clock.
     pub clock: Arc<dyn Clock>,
-    /// The disk.
+    /// Reports the space of the store's disk.
     pub disk: DiskProbe,
-    /// The CPU.
+    /// Reports the CPU time of the process.
     pub cpu: CpuProbe,
-    /// The state, to measure regions.
+    /// The state engine, for measuring regions.
     pub engine: Arc<dyn Engine>,
-    /// What regions have to do.
+    /// The load of the regions.
     pub load: Arc<LoadMeter>,
-    /// How large they are.
+    /// The sizes of the regions.
     pub sizes: Arc<Sizes>,
-    /// What is said of old versions.
+    /// The garbage collector, which exchanges the safe point with PD.
     pub old_versions: Arc<OldVersions>,
-    /// Carries out what PD answers.
+    /// Runs the operator steps in PD's responses.
     pub steps: Arc<Steps>,
     /// Set when the process is about to end.
     pub stopping: Arc<AtomicBool>,
-    /// Why this node must end, once it must.
+    /// Set to the reason once this node must stop.
     pub end: watch::Sender<Option<String>>,
 }
 
@@ -277,7 +279,7 @@ impl Heartbeat {
                     continue;
                 }
             }
-            // A new PD may be there, or a step has ended.
+            // Wake early if PD has changed or a step has ended.
             let news = select(Box::pin(region_one.changed()), Box::pin(ended.changed()));
             let pause = if soon > 0 { SOON } else { POLL };
             soon = match select(news, self.clock.sleep(pause)).await {
@@ -298,13 +300,13 @@ impl Heartbeat {
             };
             match self.pd.heartbeat(request).await {
                 Ok(answer) if answer.refusal.is_empty() => self.steps.begin(answer.steps),
-                // The reports say why.
+                // `run` logs the reason for the failure.
                 _ => self.clock.sleep(BEAT).await,
             }
         }
     }
 
-    /// What PD hears of at once: whether the process is about to end, and how much room its disk has.
+    /// Returns the state whose change is reported at once: whether the process is stopping, and how full its disk is.
     fn fitness(&self) -> (bool, DiskRoom) {
         (self.stopping.load(Ordering::Relaxed), self.store.disk_room())
     }
@@ -349,7 +351,8 @@ impl Heartbeat {
         }
     }
 
-    /// PD says that this store was removed. It holds nothing, or what others have too; it never comes back as this store.
+    /// Stops the node because PD reports that its store was removed. Its data, if any, exists elsewhere, and the store
+    /// id is never used again.
     fn must_end(&self) {
         let reason = format!(
             "store {} was removed from the cluster: this node ends. With an empty data directory it joins as a new store",
@@ -372,7 +375,8 @@ impl Heartbeat {
         *before = now;
     }
 
-    /// A region goes on without this store's replica, which has not heard: told as another replica would tell it.
+    /// Removes a local replica that has missed its removal from the region, by delivering the message that another
+    /// replica would send.
     fn leave(&self, gone: wire::Region) {
         let replica = self.store.status(RegionId(gone.id));
         let (Some(replica), Some(from)) = (replica, gone.peers.first().copied()) else { return };
@@ -380,11 +384,12 @@ impl Heartbeat {
         let (region_id, epoch) = (gone.id, gone.epoch);
         let message =
             wire::RaftMessage { region_id, from: Some(from), to, epoch, gone: Some(gone), ..Default::default() };
-        // When too much waits, the next full report asks again.
+        // If the inbox is full, the next full report finds the stale replica again.
         let _ = self.store.deliver(wire::RaftFrame { messages: vec![message], ..Default::default() });
     }
 
-    /// Region 1's peers and the stores' addresses, as PD knows them.
+    /// Acts on PD's response: starts steps, removes stale replicas, and updates region 1's peers and the stores'
+    /// addresses.
     async fn follow(&self, answer: HeartbeatResponse, full: bool) {
         self.steps.begin(answer.steps);
         answer.gone.into_iter().for_each(|region| self.leave(region));
@@ -395,7 +400,7 @@ impl Heartbeat {
         {
             tracing::error!(%error, "region 1's peers could not be remembered");
         }
-        // A new store may be about to get a replica from here.
+        // Also refresh the addresses when the number of stores changes: a new store may soon get a replica from here.
         if !full && answer.store_count as usize == self.book.stores().len() {
             return;
         }
@@ -409,7 +414,8 @@ impl Heartbeat {
     }
 }
 
-/// A replica that hears of no leader, or sleeps and hears of nobody: its region may have gone on without it.
+/// Returns a report for a replica that may have been removed from its region without noticing: it has no leader, or is
+/// a hibernating follower.
 fn orphan(replica: &ReplicaStatus) -> Option<StaleReplica> {
     let view = &replica.view;
     let hears = view.leader.is_some() && !(view.asleep && view.role == Role::Follower);
@@ -420,7 +426,7 @@ fn orphan(replica: &ReplicaStatus) -> Option<StaleReplica> {
     })
 }
 
-/// A replica as PD and people are told about it.
+/// Builds a replica's status for PD and for users.
 pub fn region_status(replica: &ReplicaStatus, sizes: &Sizes, load: &LoadMeter, now: Instant) -> RegionStatus {
     let view = &replica.view;
     let leads = view.role == Role::Leader;
@@ -476,10 +482,11 @@ mod tests {
         ReplicaStatus { view: Arc::new(view), applied, committed: applied, progress: Vec::new() }
     }
 
-    /// What is due at a millisecond, as (full, region ids); PD of `pd_term` takes it.
+    /// Sends the heartbeat due at `ms` to the PD of `pd_term`. Returns whether it is full, its region ids, and whether
+    /// a full one must follow.
     fn report(r: &mut Reporter, ms: u64, pd_term: u64, replicas: &[ReplicaStatus]) -> Option<(bool, Vec<u64>, bool)> {
         let now = Instant(Duration::from_millis(ms));
-        // Another look at the same is no news.
+        // Derive the change counter from the replicas, so that the same input counts as unchanged.
         let changes = replicas.iter().map(|r| r.view.region.id.0 * 1_000 + r.applied.0).sum();
         let look = Look { changes, replicas: replicas.to_vec() };
         let due = r.due(now, &look)?;

@@ -1,4 +1,4 @@
-//! This node's side of PD: the role it may have, its reports, and the client that finds whoever has the role.
+//! This node's part of PD: the role that it may hold, its heartbeats, and the client that finds the current PD.
 
 pub mod client;
 pub mod heartbeat;

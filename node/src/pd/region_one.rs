@@ -1,4 +1,4 @@
-//! PD's memory, kept in region 1: keys as they are in the `data` column family, without versions.
+//! PD's durable state, stored in region 1 as plain keys of the `data` column family, without MVCC versions.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -10,16 +10,16 @@ use proto::{
 };
 use raftstore::{ProposeError, RegionSnapshot, StoreHandle, Target};
 
-/// Region 1 in one term of this store's leadership.
+/// PD's `MetaStore` on region 1, valid for one term of this store's leadership.
 pub struct RegionOne {
     store: StoreHandle,
     term: Term,
-    /// Its epoch changes with its peers, also within a term.
+    /// The region's epoch, which changes with its peers, even within a term.
     epoch: Mutex<Epoch>,
 }
 
 impl RegionOne {
-    /// Region 1 as its leader sees it in `term`.
+    /// Creates the store for the leader of region 1 in `term`.
     pub fn new(store: StoreHandle, region: &Region, term: Term) -> Self {
         RegionOne { store, term, epoch: Mutex::new(region.epoch) }
     }
@@ -28,7 +28,7 @@ impl RegionOne {
         Target { region: PD_REGION, epoch: *self.epoch.lock(), term: Some(self.term) }
     }
 
-    /// Whether the error only told a newer epoch, with which to try again.
+    /// Updates the epoch from an epoch mismatch. Returns whether it has changed, so that the caller can retry.
     fn learn(&self, error: &RegionError) -> bool {
         let Some(Kind::EpochMismatch(now)) = &error.kind else { return false };
         let told = now.regions.iter().find(|r| r.id == PD_REGION.0).and_then(|r| r.epoch);

@@ -1,11 +1,11 @@
-//! PD as a role: it starts when this store serves region 1, and stops when it does not any more.
+//! Runs PD's service while this store leads region 1.
 //!
 //! ```text
 //!   this replica of region 1:  follower │ leader t7, serves        │ follower │ leader t9, serves
 //!   role:                      –        │ Service(t7) ─────────────┤ –        │ Service(t9)
 //! ```
 //!
-//! A service that lingers a moment too long does no harm: whatever it does is fenced by its term.
+//! A service that outlives its leadership briefly does no harm, because its term fences everything it does.
 
 use std::{sync::Arc, time::Duration};
 
@@ -26,53 +26,54 @@ use tokio::sync::watch;
 use super::region_one::RegionOne;
 use crate::load::LoadMeter;
 
-/// How often a PD that leads looks after its timestamp window: a few times within [`pd::tso::REFRESH_BELOW_MS`].
+/// The interval at which PD checks its timestamp window: a few times within [`pd::tso::REFRESH_BELOW_MS`].
 const TICK: Duration = Duration::from_millis(250);
-/// Between attempts to take office while region 1 can't be read.
+/// The pause between attempts to start PD while region 1 can't be read.
 const RETRY: Duration = Duration::from_millis(100);
-/// A PD that has taken over from another one has no affinity for so long. Each new PD starts the timers of GC and merges again.
+/// How long a PD that has replaced another has no affinity, and so is not moved. Each new PD restarts the timers of GC
+/// and merges.
 const STAYS_FOR: Duration = Duration::from_secs(600);
-/// The longest a call may wait for something to happen; callers ask again.
+/// The longest wait of a long-polling call, in milliseconds. Callers then repeat it.
 pub const MAX_WAIT_MS: u64 = 10_000;
 
-/// What a PD starts from, besides region 1.
+/// The initial data of a PD, besides the state in region 1.
 #[derive(Clone, Debug)]
 pub struct Origin {
     /// The cluster.
     pub cluster: ClusterId,
-    /// From the founding record.
+    /// The founders, from the founding record.
     pub founders: Vec<wire::Store>,
-    /// From the founding record.
+    /// The initial regions, from the founding record.
     pub founded: Vec<Region>,
-    /// What PD strives for.
+    /// The scheduling rules.
     pub rules: pd::Rules,
-    /// An invariant to break.
+    /// A planted bug.
     #[cfg(feature = "planted-bugs")]
     pub planted: Option<pd::Planted>,
 }
 
-/// The role of this node.
+/// This node's PD role, which is active while its store leads region 1.
 pub struct PdRole {
     origin: Origin,
     store: StoreHandle,
     clock: Arc<dyn Clock>,
-    /// Of region 1, of which there may be no replica here.
+    /// The leadership of region 1. This store need not have a replica of it.
     leadership: watch::Receiver<Leadership>,
     running: RwLock<Option<Arc<Service>>>,
-    /// Who waits for whom on all stores. Every PD hears it anew.
+    /// The wait-for graph of all stores. Each new PD rebuilds it from their reports.
     deadlocks: Mutex<Detector>,
     load: Arc<LoadMeter>,
     /// When this node last saw another node as PD.
     other_pd_seen: Mutex<Option<Instant>>,
 }
 
-/// Both clocks of this node, as PD's cores take them.
+/// Returns this node's monotonic and wall clock times, in the form that PD's cores take.
 pub fn now(clock: &dyn Clock) -> Now {
     Now { monotonic_ms: clock.now().0.as_millis() as u64, wall_ms: clock.wall_ms() }
 }
 
 impl PdRole {
-    /// The role over this node's store. Inactive until [`PdRole::run`].
+    /// Creates the role for this node's store. It is inactive until [`PdRole::run`].
     pub fn new(origin: Origin, store: StoreHandle, load: Arc<LoadMeter>, clock: Arc<dyn Clock>) -> Self {
         let leadership = store.watch(PD_REGION);
         let (running, deadlocks, other_pd_seen) = Default::default();
@@ -84,24 +85,26 @@ impl PdRole {
         self.running.read().is_some()
     }
 
-    /// PD, while this node is it.
+    /// Returns PD's service, if this node is PD.
     pub fn service(&self) -> Option<Arc<Service>> {
         self.running.read().clone()
     }
 
-    /// What this PD has done; nothing, on any other node.
+    /// Returns PD's counters, if this node is PD.
     pub fn counts(&self) -> Option<pd::Counts> {
         self.running.read().as_ref().map(|service| service.counts())
     }
 
-    /// Who leads region 1, as this store's replica sees it from now on; nobody, while there is no replica here.
+    /// Subscribes to future changes of region 1's leader, as this store's replica sees them. Without a replica there is
+    /// no leader.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         let mut leadership = self.leadership.clone();
         leadership.mark_unchanged();
         leadership
     }
 
-    /// Starts and stops the service as region 1's leadership comes and goes. Ends when the store is gone.
+    /// Starts and stops the service as this store gains and loses the leadership of region 1. Ends when the store
+    /// stops.
     pub async fn run(self: Arc<Self>) {
         let mut leadership = self.leadership.clone();
         loop {
@@ -120,12 +123,12 @@ impl PdRole {
         }
     }
 
-    /// How long nothing has to be done if leadership does not change.
+    /// Returns how long to sleep if the leadership does not change.
     fn pause(&self, seen: Leadership) -> Duration {
         match (seen.serves, self.is_running()) {
             (true, true) => TICK,
             (true, false) => RETRY,
-            // Only a change can bring work; the sleep merely ends.
+            // There is no work until the leadership changes, so any long sleep will do.
             (false, _) => Duration::from_secs(3_600),
         }
     }
@@ -186,14 +189,15 @@ impl PdRole {
         }
     }
 
-    /// `count` timestamps if this node is PD and nothing has to be waited for; the last of them.
+    /// Allocates `count` timestamps and returns the last, if this node is PD and need not wait.
     pub fn try_timestamps(&self, count: u32) -> Option<Timestamp> {
         let last = self.running.read().as_ref()?.try_timestamps(now(&*self.clock), count)?;
         self.count_timestamps(self.store.store(), count);
         Some(last)
     }
 
-    /// The same for one spare timestamp. It does not count for PD's affinity, because another node's gateway gets it as cheaply.
+    /// Like `try_timestamps`, for one spare timestamp. It does not count for PD's affinity, because a remote gateway
+    /// gets spares as cheaply.
     pub fn try_spare_timestamp(&self) -> Option<Timestamp> {
         self.running.read().as_ref()?.try_timestamps(now(&*self.clock), 1)
     }
@@ -205,7 +209,7 @@ impl PdRole {
         }
     }
 
-    /// "Not here", and where perhaps.
+    /// Returns the error that this node is not PD, with a leader hint if there is one.
     fn not_pd(&self) -> RegionError {
         let seen = *self.leadership.borrow();
         if seen.leader.is_none() && self.region_one().is_none() {
@@ -243,12 +247,13 @@ impl PdRole {
                 return otherwise;
             }
             let pause = recheck_ms.map_or(left, |ms| left.min(Duration::from_millis(ms)));
-            // Whatever ends the wait, the request is looked at anew.
+            // After a change or a timeout, evaluate the request again.
             let _ = select(std::pin::pin!(changes.changed()), self.clock.sleep(pause)).await;
         }
     }
 
-    /// Looks for deadlocks. A PD that is none any more does no harm: the waits it is told of stand.
+    /// Adds a store's waits to the deadlock detector. No leadership check is needed, because the reported waits are
+    /// real either way.
     fn waits_reported(&self, report: wire::ReportWaitsRequest) -> PdResponse {
         let waits = report.waits.into_iter().map(Into::into).collect();
         let found = self.deadlocks.lock().report(report.store_id, waits, self.clock.now());
@@ -257,13 +262,13 @@ impl PdRole {
         PdResponse { body, ..PdResponse::default() }
     }
 
-    /// Keeps a store that listens until there is a step for it.
+    /// Holds a store's long poll until there is a step for it, or the poll times out.
     async fn listen(&self, service: &Service, request: &HeartbeatRequest) -> Result<HeartbeatResponse, MetaError> {
         let until = self.clock.now() + Duration::from_millis(request.listen_ms.min(MAX_WAIT_MS));
         let mut changes = service.changes();
         loop {
             changes.mark_unchanged();
-            // An empty answer would make the store ask again at once, until this role has followed.
+            // Return an error: an empty answer would make the store poll again at once, until the role has resigned.
             if service.has_failed() {
                 return Err(MetaError::NotLeading(Box::new(self.not_pd())));
             }
@@ -278,7 +283,7 @@ impl PdRole {
         }
     }
 
-    /// Takes a store's report as PD, or keeps it while it listens. `pd_term` 0 in the answer: this node is not PD.
+    /// Handles a store's heartbeat or long poll as PD. A `pd_term` of 0 in the response means that this node is not PD.
     pub async fn heartbeat(&self, request: HeartbeatRequest) -> HeartbeatResponse {
         let service = self.running.read().clone();
         let answer = match service {

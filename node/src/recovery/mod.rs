@@ -1,4 +1,4 @@
-//! Unsafe recovery: regions that lost their quorum for good go on with what is left.
+//! Unsafe recovery: restarts regions that have permanently lost their quorum from a surviving replica.
 //!
 //! ```text
 //!   each surviving store, stopped     survey ──┐
@@ -6,14 +6,14 @@
 //!                                     survey ──┘
 //! ```
 //!
-//! It is offline, because no log entry can be committed that would do it, and it loses what only the lost stores had:
-//! acknowledged writes, halves of transactions. Entries that no quorum ever had are committed instead. [`plan`] decides
-//! which replica of each region goes on; `raftstore::store::recovery` does the surgery; where region 1 is among them,
-//! `pd::after_loss` moves PD's records ahead of what the lost stores may have handed out. What was done stays in the data
-//! directory, and each start says so.
+//! Recovery is offline, because without a quorum no log entry can change the membership. It loses the data that only
+//! the lost stores had, including acknowledged writes and parts of transactions. It may also commit entries that no
+//! quorum ever had. [`plan`] chooses the surviving replica of each region, and `raftstore::store::recovery` rewrites
+//! its state. If region 1 is affected, `pd::after_loss` advances PD's records past anything that the lost stores may
+//! have issued. The recovery is recorded in the data directory, and logged at every start.
 //!
-//! The lost stores must never run again: two of them may be a quorum of the old members, and would go on beside this one.
-//! One alone is told that its regions have other members, and by PD that it was removed.
+//! The lost stores must never run again: two of them may form a quorum of the old members, and diverge from the
+//! recovered cluster. A single one learns that its regions have other members, and PD tells it that it was removed.
 
 pub mod plan;
 
@@ -35,13 +35,13 @@ use raftstore::{
 use crate::identity::Identity;
 pub use plan::{FORMAT, Wishes};
 
-/// Why a store was not surveyed, or a plan not carried out.
+/// Why a store could not be surveyed, or a plan not applied.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum RecoveryError {
-    /// A person must look.
+    /// The problem needs an administrator.
     #[error("{0}")]
     Refused(String),
-    /// The disk failed, or holds what it should not.
+    /// The disk failed, or its data is corrupt.
     #[error(transparent)]
     Boot(#[from] BootError),
 }
@@ -56,7 +56,7 @@ fn refused<T>(why: impl Into<String>) -> Result<T, RecoveryError> {
     Err(RecoveryError::Refused(why.into()))
 }
 
-/// A stopped store.
+/// The data directory of a stopped store, opened for a survey or a recovery.
 pub struct Stopped {
     engine: Arc<dyn Engine>,
     log: Arc<dyn LogEngine>,
@@ -66,7 +66,7 @@ pub struct Stopped {
 }
 
 impl Stopped {
-    /// The store of a data directory that no process runs on. Changes nothing.
+    /// Opens the store of a data directory that no process is running on. Changes nothing.
     pub fn look(engine: Arc<dyn Engine>, log: Arc<dyn LogEngine>) -> Result<Stopped, RecoveryError> {
         let Some(identity) = Identity::look(engine.clone())? else { return refused("the directory is empty") };
         match (identity.store, identity.cluster()) {
@@ -75,7 +75,7 @@ impl Stopped {
         }
     }
 
-    /// What it holds.
+    /// Returns a survey of the store's replicas, and of the stores that it knows.
     pub fn survey(&self) -> Result<RecoverySurvey, RecoveryError> {
         let found = remains(&*self.engine, &*self.log)?;
         let founders = self.identity.record.iter().flat_map(|r| &r.founders).map(|s| s.id);
@@ -104,7 +104,7 @@ impl Stopped {
         })
     }
 
-    /// Whether this very store is in the plan, as it was surveyed.
+    /// Checks that the plan includes this store, and that the store has not run since its survey.
     fn check(&self, plan: &RecoveryPlan) -> Result<(), RecoveryError> {
         if plan.format != FORMAT {
             return refused(format!("a plan of format {}, this program knows {FORMAT}", plan.format));
@@ -124,7 +124,7 @@ impl Stopped {
         Ok(())
     }
 
-    /// Whether the plan was carried out here already; an error when it is not for this store as it is.
+    /// Returns whether the plan was already applied here. Fails if the plan does not match this store's current state.
     pub fn is_done(&self, plan: &RecoveryPlan) -> Result<bool, RecoveryError> {
         let done = self.identity.recoveries()?.notes.iter().any(|note| note.plan_id == plan.plan_id);
         if !done {
@@ -133,8 +133,8 @@ impl Stopped {
         Ok(done)
     }
 
-    /// Carries the plan out on this store: the regions that go on here, as they are now. `wall_ms`: Unix milliseconds.
-    /// Doing it twice is doing it once.
+    /// Applies the plan to this store, and returns the regions recovered here. `wall_ms` is the Unix time in
+    /// milliseconds. Idempotent.
     pub fn apply(&self, plan: &RecoveryPlan, wall_ms: u64) -> Result<Vec<Region>, RecoveryError> {
         if self.is_done(plan)? {
             let notes = self.identity.recoveries()?.notes;
@@ -146,7 +146,7 @@ impl Stopped {
         for rescue in plan.rescues.iter().filter(|r| r.store_id == self.store.0) {
             let id = region_of(rescue);
             if self.engine.snapshot().get(Cf::Meta, &raftstore::keys::region_key(id))?.is_none() {
-                // A neighbour's log has taken it over.
+                // A merge in a neighbour's log has absorbed this region.
                 continue;
             }
             let keeps = rescue.keeps.clone().map(|range| (range.into(), rescue.version_floor));
@@ -165,7 +165,8 @@ impl Stopped {
         Ok(regions)
     }
 
-    /// All logs first: a region takes its neighbour over only while both are as they were when that was proposed.
+    /// Applies the logs of all recovered regions before any is changed: a merge only applies while both regions are as
+    /// they were when it was proposed.
     fn catch_up(&self, plan: &RecoveryPlan) -> Result<(), RecoveryError> {
         let here = |id: RegionId| self.engine.snapshot().get(Cf::Meta, &raftstore::keys::region_key(id));
         let mine = plan.rescues.iter().filter(|r| r.store_id == self.store.0).map(region_of);
@@ -204,11 +205,12 @@ impl Stopped {
         Ok(go_on_alone(&self.engine, &*self.log, self.store, region, floor, also)?)
     }
 
-    /// Regions that came out of a survivor's log, which no survey could show; without a quorum as their parent was.
+    /// Recovers the regions created by splits in a survivor's log. No survey could show them, and they lack a quorum
+    /// like their parents.
     fn born(&self, plan: &RecoveryPlan) -> Result<Vec<Region>, RecoveryError> {
         let lost = plan.lost_stores.iter().map(|id| StoreId(*id)).collect();
         let found = remains(&*self.engine, &*self.log)?;
-        // A region that was split off has nothing applied; one that was here before was in the survey.
+        // A newly split region has applied nothing, and was not in the survey.
         let born = found.into_iter().filter(|r| r.applied == INITIAL && !plan.known_regions.contains(&r.region.id.0));
         let mut regions = Vec::new();
         for remains in born {
@@ -225,7 +227,7 @@ fn region_of(rescue: &wire::Rescue) -> RegionId {
     RegionId(rescue.region.as_ref().map_or(0, |r| r.id))
 }
 
-/// PD's records, moved on.
+/// Returns the writes that advance PD's records past anything that the lost stores may have issued.
 fn pd_records(state: &dyn Snapshot, plan: &RecoveryPlan, wall_ms: u64) -> Result<Vec<WriteOp>, EngineError> {
     let range = pd::keys::all();
     let mut cursor = state.cursor(Cf::Data, &range.start, &range.end);
@@ -244,7 +246,7 @@ fn pd_records(state: &dyn Snapshot, plan: &RecoveryPlan, wall_ms: u64) -> Result
     Ok(writes.into_iter().map(op).collect())
 }
 
-/// Region 1 as it goes on by the plan, for stores that have to find PD.
+/// Returns region 1 as the plan recovers it, so that the stores can find PD.
 fn region_one(plan: &RecoveryPlan) -> Option<wire::Region> {
     let rescue = plan.rescues.iter().find(|r| r.region.as_ref().is_some_and(|r| r.id == PD_REGION.0))?;
     let peer = wire::Peer { id: rescue.peer_id, store_id: rescue.store_id, role: wire::PeerRole::Voter as i32 };

@@ -1,8 +1,9 @@
-//! From what the surviving stores hold and who is lost to which replica each region goes on with.
+//! Plans an unsafe recovery: chooses the replica that each region continues with, from the surveys and the list of lost
+//! stores.
 //!
-//! Of the surviving replicas of a region that lost its quorum the one with the newest log wins, as in an election: whatever
-//! was committed and is on any survivor is in it. Everything that makes the result doubtful is refused: a store nobody
-//! accounts for, a late survivor of whose keys newer regions leave parts.
+//! Among the surviving replicas of a region without a quorum, the one with the newest log wins, as in an election: it
+//! has every committed entry that any survivor has. Doubtful cases are refused: a store that is neither surveyed nor
+//! lost, or a stale survivor of whose range newer regions leave nothing, or several pieces.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,25 +14,26 @@ use proto::{
 
 /// Format of surveys and plans that this version writes and reads.
 pub const FORMAT: u32 = 1;
-/// Changes of the membership that the lost stores may have made without a survivor: far above what a region sees in days.
+/// Added to `conf_ver`, to skip any membership changes that only the lost stores saw. Far more than a region has in
+/// days.
 const CONF_VERS_SKIPPED: u64 = 100_000;
-/// Elections that the lost stores may have held among themselves.
+/// Added to the term, to skip any elections that the lost stores held among themselves.
 const TERMS_SKIPPED: u64 = 100_000;
 
 /// A region's replicas on the surveyed stores.
 struct Known<'a> {
-    /// As the replica with the newest epoch knows it.
+    /// The region according to the replica with the newest epoch.
     region: Region,
     replicas: Vec<(StoreId, &'a ReplicaRemains, Region)>,
 }
 
-/// What is wanted besides the surveys.
+/// The administrator's input to a plan, besides the surveys.
 pub struct Wishes<'a> {
     /// Stores that never come back.
     pub lost: &'a [StoreId],
-    /// Regions that stay as they are, whatever has become of them.
+    /// The regions to leave unchanged, whatever their state.
     pub leave: &'a [u64],
-    /// Random.
+    /// A random id for the plan.
     pub plan_id: u64,
 }
 
@@ -82,7 +84,7 @@ fn names<'a>(stores: impl IntoIterator<Item = &'a StoreId>) -> String {
     stores.into_iter().map(|s| s.0.to_string()).collect::<Vec<_>>().join(", ")
 }
 
-/// Every store is either surveyed or lost, and of this cluster.
+/// Checks that every known store is either surveyed or lost, and that all surveys are from one cluster.
 fn check_stores(surveys: &[RecoverySurvey], lost: &BTreeSet<StoreId>) -> Result<(), String> {
     let Some(first) = surveys.first() else { return Err("no survey: at least one store must be left".into()) };
     let mut surveyed = BTreeSet::new();
@@ -138,7 +140,7 @@ fn by_region(surveys: &[RecoverySurvey]) -> Result<BTreeMap<u64, Known<'_>>, Str
     Ok(regions)
 }
 
-/// Whether enough voters are left, of both sets while there are two.
+/// Returns whether a majority of the voters is left, in both configurations of a joint state.
 pub(super) fn has_quorum(region: &Region, lost: &BTreeSet<StoreId>) -> bool {
     let enough = |votes: &dyn Fn(&&Peer) -> bool| {
         let all = region.peers.iter().filter(votes).count();
@@ -179,15 +181,16 @@ fn rescue(known: &Known<'_>, lost: &BTreeSet<StoreId>) -> Result<Rescue, String>
     })
 }
 
-/// A region that goes on must not hold keys of another one. Where its survivor has not heard of a split or merge, it keeps
-/// what newer regions leave of it.
+/// Narrows a recovered region so that it overlaps no other. If its survivor has missed a split or merge, it retains
+/// only the keys that no newer region has.
 fn narrow(regions: &[&Known<'_>], rescue: &mut Rescue) -> Result<(), String> {
     let Some(region) = rescue.region.clone().and_then(|r| Region::try_from(r).ok()) else { return Ok(()) };
     let mut keeps = vec![region.range.clone()];
     for other in regions.iter().map(|k| &k.region).filter(|other| other.id != region.id) {
         let Some(common) = other.range.intersect(&region.range) else { continue };
         if other.epoch.version <= region.epoch.version {
-            // The other one is told to keep less, if it goes on; if it lives on, two regions say that they are the newer.
+            // The other region is not newer. If it is recovered too, it is narrowed itself; if it still has a quorum,
+            // both claim to be the newer one.
             continue;
         }
         rescue.version_floor = rescue.version_floor.max(other.epoch.version);
@@ -210,7 +213,7 @@ fn narrow(regions: &[&Known<'_>], rescue: &mut Rescue) -> Result<(), String> {
     }
 }
 
-/// What is left of a range.
+/// Returns the parts of `range` outside of `cut`.
 fn without(range: &KeyRange, cut: &KeyRange) -> Vec<KeyRange> {
     let Some(cut) = range.intersect(cut) else { return vec![range.clone()] };
     let before = (range.start < cut.start).then(|| KeyRange::new(range.start.clone(), cut.start.clone()));

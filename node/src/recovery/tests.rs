@@ -17,8 +17,8 @@ fn ids(text: &str) -> Result<Vec<u64>, Box<dyn Error>> {
     Ok(text.split(',').filter(|t| !t.is_empty()).map(str::parse).collect::<Result<_, _>>()?)
 }
 
-/// `1,2,-3`: voters on stores 1 and 2, a learner on store 3; peers' ids are ten times the stores'. `+4` and `~4` are
-/// members of a joint state that come and go.
+/// Parses peers. `1,2,-3` means voters on stores 1 and 2, and a learner on store 3. `+4` is an incoming and `~4` a
+/// demoting voter of a joint state. A peer's id is ten times its store's.
 fn peers(text: &str) -> Result<Vec<Peer>, Box<dyn Error>> {
     let peer = |word: &str| {
         let (role, store) = match word.split_at_checked(1) {
@@ -90,7 +90,7 @@ impl Runner for Surveys {
     fn run(&mut self, command: &Command, _: &Context) -> Result<String, Box<dyn Error>> {
         let mut args = command.consume_args();
         let output = match command.name.as_str() {
-            // Another story.
+            // Starts a new scenario.
             "anew" => {
                 self.0.clear();
                 String::new()
@@ -162,7 +162,7 @@ fn a_plan_is_carried_out_once_and_only_where_it_was_made_for() {
     let told = stopped().identity.pd_region().unwrap().unwrap();
     assert_eq!(told.peers.iter().map(|p| p.store_id).collect::<Vec<_>>(), [1]);
 
-    // Another plan, and a start in between.
+    // A second plan finds nothing to recover, and a plan is refused if the store has run since its survey.
     let again = stopped().survey().unwrap();
     assert!(plan::make(&[again], &Wishes { lost: &lost, leave: &[], plan_id: 6 }).unwrap_err().contains("nothing to"));
     Identity::open(engine.clone(), [1; 16]).unwrap();

@@ -1,4 +1,4 @@
-//! What a store answers: it marks a region that it leads, and tells its replica's hash.
+//! A store's side of a replica comparison: proposes a mark in a region that it leads, and reports its replica's hash.
 
 use std::sync::Arc;
 
@@ -15,12 +15,12 @@ use raftstore::{
     },
 };
 
-/// Answers for a store; the cluster was checked.
+/// Answers a verification request. The caller has checked the cluster id.
 pub async fn answer(store: &StoreHandle, request: &VerifyRequest) -> VerifyResponse {
     let (region, mark) = (RegionId(request.region_id), request.mark);
     if let Some(epoch) = request.begin {
         let target = Target { region, epoch: epoch.into(), term: None };
-        // The outcome of a mark may be unknown: it is asked for then, and may be there.
+        // An unknown outcome is no refusal: the mark may have been applied, which the requests for hashes will show.
         let refusal = match store.mark(&target, mark).await {
             Err(raftstore::ProposeError::Region(error)) => error.to_string(),
             Ok(()) | Err(raftstore::ProposeError::Unknown(_)) => String::new(),
@@ -44,7 +44,7 @@ fn level(level: &Level) -> HashLevel {
     HashLevel { bits: level.bits, nodes: level.nodes.iter().map(node).collect() }
 }
 
-/// The tree in an answer; the reason when there is none.
+/// Decodes the Merkle tree of a response. Fails with the reason if it is missing or malformed.
 pub(super) fn tree(hash: Option<ReplicaHash>) -> Result<Arc<Tree>, String> {
     let hash = hash.ok_or("it is gone")?;
     let range: KeyRange = hash.region.and_then(|r| r.range).ok_or("it has no range")?.into();

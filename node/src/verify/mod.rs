@@ -1,20 +1,20 @@
-//! Whether the replicas of a region hold the same: asked of all its stores, for people and in the background.
+//! Checks that all replicas of a region hold the same data, on request and in the background.
 //!
 //! ```text
-//!   leader's store ◄── begin(mark) ── Verifier ── root? ──► every store with a replica      (over the nodes' doors)
+//!   leader's store ◄── begin(mark) ── Verifier ── root? ──► every store with a replica      (over `NodeRpc`)
 //!                                        │ roots differ
 //!                                        └──── all hashes? ──► one store of each kind ──► the key ranges that differ
 //! ```
 //!
-//! Any node can ask. The stores hash by themselves ([`raftstore::verify`]); here is only who asks whom, and what to make
-//! of the answers. Replicas that do not answer are named, and the comparison is incomplete then, never equal.
+//! Any node can run a comparison. The stores compute the hashes ([`raftstore::verify`]); this module collects and
+//! compares them. If a replica does not answer, it is listed, and the result is never "equal".
 //!
-//! Nothing is taken out of service when replicas differ: two of three may be wrong, and a region without its leader serves
-//! nobody. A person decides, moves the replica away that is wrong (which makes it anew from the leader's), and
-//! looks again. `docs/operations.md` says how.
+//! No replica is taken out of service when replicas differ: two of three may be wrong, and a region without its leader
+//! is unavailable. An administrator decides which replica is wrong, moves it (which rebuilds it from the leader's), and
+//! verifies again. See `docs/operations.md`.
 //!
-//! - [`answer`]: what a store answers.
-//! - [`rounds`]: the slow pass over all regions.
+//! - [`answer`]: a store's side of a comparison.
+//! - [`rounds`]: the background pass over all regions.
 
 pub mod answer;
 pub mod rounds;
@@ -33,36 +33,36 @@ use raftstore::{StoreHandle, verify::differences};
 
 use crate::{AddressBook, NodeRpc, PdClient};
 
-/// The longest an answer may wait; callers ask again.
+/// The longest wait of one call. Callers then repeat it.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// Between looks for hashes.
+/// The interval between polls for the replicas' hashes.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
-/// How often a leader is looked for, which may be another one or have another epoch by the time it is asked.
+/// The number of attempts to mark a region. Its leader or epoch may change between the lookup and the request.
 const BEGIN_ATTEMPTS: u32 = 10;
-/// Between these attempts: an election takes some of them.
+/// The pause between attempts to mark a region. An election takes several such pauses.
 const BEGIN_AGAIN: Duration = Duration::from_millis(200);
 
-/// Asks the stores of a region.
+/// Compares the replicas of a region by asking their stores for hashes.
 pub struct Verifier {
     /// The cluster.
     pub cluster: ClusterId,
     /// This node's store.
     pub store: StoreHandle,
-    /// Knows the regions.
+    /// Looks up regions.
     pub pd: PdClient,
-    /// To other nodes.
+    /// Calls other nodes.
     pub rpc: Arc<dyn NodeRpc>,
-    /// Where they are.
+    /// The addresses of the stores.
     pub book: Arc<AddressBook>,
-    /// Time.
+    /// The node's clock.
     pub clock: Arc<dyn Clock>,
 }
 
-/// What a store said: its hash, nothing yet, or why there is none.
+/// A store's answer: its hash, `None` if it has none yet, or the reason for a failure.
 type Said = Result<Option<ReplicaHash>, String>;
 
 impl Verifier {
-    /// Compares the replicas of a region, or goes on with a comparison.
+    /// Starts to compare the replicas of a region, or continues the comparison that `request.mark` names.
     pub async fn verify(&self, request: &VerifyRegionRequest) -> Result<VerifyRegionResponse, PdError> {
         let id = RegionId(request.region_id);
         let end = self.clock.now() + Duration::from_millis(request.wait_ms).min(WAIT_MAX);
@@ -77,7 +77,7 @@ impl Verifier {
                     said.insert(peer.store, self.ask(peer.store, id, mark, false).await);
                 }
             }
-            // The first that knows the mark knows who was a peer then.
+            // Any replica that has applied the mark knows the region's peers at that point.
             let marked = said.values().find_map(|s| s.as_ref().ok()?.as_ref()?.region.clone());
             if let Some(marked) = marked.and_then(|r| Region::try_from(r).ok())
                 && marked.peers != region.peers
@@ -99,7 +99,7 @@ impl Verifier {
         found.region.ok_or_else(|| PdError::Refused(format!("no region {}", region.0)))
     }
 
-    /// Has the region's leader mark it.
+    /// Makes the region's leader propose a new mark. Returns the mark's id and the region.
     async fn begin(&self, id: RegionId) -> Result<(u64, Region), PdError> {
         let mut trouble = String::new();
         for attempt in 0..BEGIN_ATTEMPTS {
@@ -112,7 +112,7 @@ impl Verifier {
                 trouble = "it has no leader".into();
                 continue;
             };
-            // Timestamps are given once.
+            // A timestamp serves as the mark's unique id.
             let mark = self.pd.timestamp().await?.0;
             let request = VerifyRequest { begin: Some(region.epoch.into()), ..self.request(id, mark, false) };
             match self.call(StoreId(leader.store_id), request).await {
@@ -171,7 +171,7 @@ impl Verifier {
         }
     }
 
-    /// What one replica holds otherwise than another one.
+    /// Finds the key ranges in which the replica on `store` differs from the one on `usual`.
     async fn difference(
         &self,
         region: RegionId,
@@ -187,7 +187,7 @@ impl Verifier {
         let trees = a.and_then(answer::tree).and_then(|a| Ok((a, b.and_then(answer::tree)?)));
         difference.ranges = match trees {
             Ok((a, b)) => differences(&a, &b).iter().map(Into::into).collect(),
-            // It has gone meanwhile: what is left to say is that they differ.
+            // A tree is no longer available, so report the region's whole range as different.
             Err(_) if expected.root != other.root => other.region.iter().filter_map(|r| r.range.clone()).collect(),
             Err(_) => vec![],
         };
@@ -219,7 +219,7 @@ fn alike(a: &ReplicaHash, b: &ReplicaHash) -> bool {
     a.root == b.root && a.region == b.region && a.index == b.index
 }
 
-/// A store of the largest group that is alike; of equal groups the one with the smallest id.
+/// Returns a store from the largest group of identical replicas. Ties go to the smallest store id.
 fn most_alike(hashes: &BTreeMap<StoreId, ReplicaHash>) -> Option<StoreId> {
     let friends = |store: &StoreId| hashes.values().filter(|other| alike(other, &hashes[store])).count();
     hashes.keys().copied().rev().max_by_key(friends)

@@ -1,7 +1,7 @@
-//! The slow pass: where PD is, one region after another is compared, round and round.
+//! The background replica check: PD's node compares one region after another, in an endless cycle.
 //!
-//! A region that sleeps is woken for it. At one a minute a thousand regions take most of a day, and a comparison reads the
-//! region once on each of its stores.
+//! The check wakes a hibernating region, and reads the region once on each of its stores. At one region a minute, a
+//! thousand regions take most of a day.
 
 use std::{
     sync::{
@@ -21,45 +21,45 @@ use proto::{
 use super::{Verifier, WAIT_MAX};
 use crate::pd::role::PdRole;
 
-/// How often a comparison that is not ended is asked after: a large region on a slow disk takes a minute or two.
+/// Maximum number of polls for one comparison. A large region on a slow disk takes a minute or two.
 const LOOKS_AT_MOST: u32 = 24;
 
-/// How comparisons of the slow pass ended, since the node's start.
+/// Counts the outcomes of the background comparisons since the node started.
 #[derive(Debug, Default)]
 pub struct VerifyCounts {
-    /// All replicas hold the same.
+    /// Comparisons in which all replicas were identical.
     pub equal: AtomicU64,
-    /// Some do not.
+    /// Comparisons in which some replicas differed.
     pub differs: AtomicU64,
-    /// Some did not answer, or nobody could be asked.
+    /// Comparisons in which some replicas did not answer, or that could not be started.
     pub incomplete: AtomicU64,
 }
 
-/// The pass of one node.
+/// One node's task for the background replica check.
 pub struct Rounds {
-    /// Asks.
+    /// Runs the comparisons.
     pub verifier: Arc<Verifier>,
-    /// Only where PD is.
+    /// The check runs only while this role is active.
     pub role: Arc<PdRole>,
-    /// Between two regions.
+    /// The pause between two regions.
     pub every: Duration,
-    /// Time.
+    /// The node's clock.
     pub clock: Arc<dyn Clock>,
-    /// What came of it.
+    /// The counters of the outcomes.
     pub counts: Arc<VerifyCounts>,
 }
 
 impl Rounds {
-    /// Goes on until the node stops.
+    /// Runs until the node stops.
     pub async fn run(self) {
-        // Where the next region begins.
+        // The start key of the next region.
         let mut at = Bytes::new();
         loop {
             self.clock.sleep(self.every).await;
             if !self.role.is_running() {
                 continue;
             }
-            // Without an answer it stays where it is.
+            // If PD does not answer, try the same key again next time.
             if let Some(region) = self.region_at(&at).await {
                 self.one(region.id).await;
                 at = region.range.end;
@@ -76,7 +76,7 @@ impl Rounds {
         let count = |counter: &AtomicU64| counter.fetch_add(1, Ordering::Relaxed);
         let answer = match self.outcome(region).await {
             Ok(answer) => answer,
-            // It may have ended since; otherwise its turn comes again.
+            // The region may no longer exist. Otherwise the next cycle checks it.
             Err(error) => {
                 count(&self.counts.incomplete);
                 return tracing::info!(region = region.0, %error, "a region was not verified");

@@ -1,4 +1,4 @@
-//! A founded cluster: PD, timestamps, transactions, and what the loss of a node does to them.
+//! Tests of a running cluster: PD, timestamps and transactions, also after the loss of a node.
 
 use std::{collections::BTreeSet, sync::atomic::Ordering, time::Duration};
 
@@ -89,7 +89,7 @@ async fn timestamps_grow_over_every_node_and_over_the_loss_of_pd() {
     ready(&hosts[0]).await;
     let mut newest = Timestamp::ZERO;
     for round in 0..3 {
-        // Many callers at once share requests, and all get their own.
+        // Concurrent callers share requests, but each gets a distinct timestamp.
         let mut waiting = Vec::new();
         for n in 0..300 {
             let pd = hosts[n % hosts.len()].node.pd_client();
@@ -110,7 +110,7 @@ async fn timestamps_grow_over_every_node_and_over_the_loss_of_pd() {
         assert!(after > newest);
         newest = after;
         write(&hosts[1], round, "again").await.expect("two of three are enough");
-        // It comes back as who it was, with a wall clock that is an hour behind.
+        // The node restarts on its disk, with a wall clock that is an hour behind.
         let back = Host::open(&net, &address, "a,b,c", disk, -3_600_000);
         back.node.start().await.expect("starts on its disk");
         assert_eq!(read(&back, round).await, vec![Some(Bytes::from_static(b"again")); 3]);
@@ -129,7 +129,7 @@ async fn a_pd_that_is_cut_off_serves_nobody() {
     let new_pd = async || others.iter().any(|&i| hosts[i].node.is_pd());
     wait_for("another PD", new_pd).await;
     let newest = hosts[others[0]].node.pd_client().timestamp().await.expect("PD answers");
-    // Whatever the old one hands out, if anything, must be later than what it was asked after.
+    // The old PD must not issue a timestamp below one that the new PD has already issued.
     let asked = tokio::time::timeout(Duration::from_secs(1), hosts[old].node.pd_client().timestamp()).await;
     assert!(!matches!(asked, Ok(Ok(stale)) if stale <= newest), "a timestamp of the past");
     hosts[old].cut(false);
@@ -147,7 +147,7 @@ async fn a_pd_that_hangs_is_left_as_soon_as_another_is_elected() {
     let other = &hosts[(old + 1) % 3];
     other.node.pd_client().timestamp().await.expect("PD answers");
     hosts[old].hang();
-    // Ten ticks of 20 ms make an election; a call that waited for its own time-out would need two seconds.
+    // An election takes ten ticks of 20 ms. A call that waited for its own timeout would need two seconds.
     let answer = tokio::time::timeout(Duration::from_millis(1_500), other.node.pd_client().timestamp()).await;
     assert!(matches!(answer, Ok(Ok(_))), "{answer:?}");
 }

@@ -1,4 +1,4 @@
-//! Getting into a cluster, or not.
+//! Tests of founding and joining a cluster, and of the cases that are refused.
 
 use std::time::Duration;
 
@@ -50,7 +50,7 @@ async fn a_wiped_founder_and_a_newcomer_join_as_new_stores() {
     let txn = newcomer.node.client().begin().await.expect("PD answers");
     assert_eq!(txn.get(b"\0\0\0\x01\0\0\0\x64\0\0\0\0x").await, Ok(None));
 
-    // It keeps its id over a restart.
+    // The newcomer keeps its store id across a restart.
     let again = Host::start(&net, "d", "a,b,c", newcomer.kill()).await.expect("starts");
     assert_eq!(again.node.store().expect("runs").0, ids[1]);
 }

@@ -31,12 +31,12 @@ use raftstore::{
 };
 use tokio::task::AbortHandle;
 
-/// A wait in these tests ends after this long: something is broken.
+/// The timeout of any wait in these tests.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
 pub struct Clock {
     start: StdInstant,
-    /// Added to the wall clock: this node's is wrong by so much.
+    /// The error of this node's wall clock, in milliseconds.
     wall_skew_ms: i64,
 }
 
@@ -56,7 +56,7 @@ impl kv::Clock for Clock {
     }
 }
 
-/// Tasks of one life of a node.
+/// The tasks of one run of a node.
 #[derive(Default)]
 pub struct Tasks(Mutex<Vec<AbortHandle>>);
 
@@ -70,7 +70,7 @@ impl kv::Spawn for Tasks {
 struct State {
     nodes: BTreeMap<String, Arc<Node>>,
     cut: BTreeSet<String>,
-    /// Stopped processes: their connections stand, and nobody answers.
+    /// The addresses of hung processes, whose connections stay open but never answer.
     hung: BTreeSet<String>,
 }
 
@@ -78,14 +78,14 @@ struct State {
 #[derive(Clone, Default)]
 pub struct Net(Arc<RwLock<State>>);
 
-/// One node's way into it.
+/// One node's connection to the network.
 struct Door {
     net: Net,
     from: String,
 }
 
 impl Door {
-    /// The node at an address, for a call; a stopped one never answers.
+    /// Returns the node at an address, for a call. Never completes if that node hangs.
     async fn call(&self, to: &str) -> Result<Arc<Node>, CallError> {
         if self.net.0.read().hung.contains(to) {
             std::future::pending::<()>().await;
@@ -135,7 +135,7 @@ impl NodeRpc for Door {
 impl FrameSender for Door {
     fn send(&self, address: &str, frame: RaftFrame) {
         if let Ok(node) = self.reach(address) {
-            // A refused frame is lost; the node says so itself.
+            // A refused frame is dropped; the node logs the reason itself.
             let _ = node.raft(frame);
         }
     }
@@ -151,11 +151,11 @@ impl FrameSender for Door {
 pub struct Disk {
     engine: Arc<MemoryEngine>,
     log: Arc<MemoryLog>,
-    /// Somebody else's files leave next to nothing free.
+    /// Set to simulate a disk that other files have almost filled.
     pub full: Arc<AtomicBool>,
 }
 
-/// A node that runs; stops when dropped, as a killed process does.
+/// A running node. Dropping it stops the node as if its process were killed.
 pub struct Host {
     pub node: Arc<Node>,
     pub address: String,
@@ -166,7 +166,7 @@ pub struct Host {
 }
 
 impl Host {
-    /// Opens a node on a disk; not started yet, but it answers.
+    /// Opens a node on a disk. It is not started yet, but answers probes.
     pub fn open(net: &Net, address: &str, join: &str, disk: Disk, wall_skew_ms: i64) -> Host {
         let clock = Arc::new(Clock { start: StdInstant::now(), wall_skew_ms });
         let tasks = Arc::new(Tasks::default());
@@ -181,7 +181,7 @@ impl Host {
         let door = Arc::new(Door { net: net.clone(), from: address.into() });
         let uuid = *uuid(address, Arc::as_ptr(&disk.engine) as u64);
         let mut store = StoreConfig::new(StoreId(0), u64::from(uuid[1]));
-        // Fail-over five times faster than in production, so that tests are.
+        // Fail over five times faster than in production, to speed up the tests.
         store.tick = Duration::from_millis(20);
         store.clock_drift = Duration::from_millis(10);
         let config = NodeConfig {
@@ -224,18 +224,18 @@ impl Host {
         Ok(host)
     }
 
-    /// Ends it at once; the disk stays.
+    /// Kills the node, and returns its disk.
     pub fn kill(self) -> Disk {
         self.disk.clone()
     }
 
-    /// Changes a record behind the log's back, as a failing disk does.
+    /// Corrupts a record without going through the Raft log, as a failing disk does.
     pub fn rot(&self, cf: Cf, key: Bytes) {
         let rot = WriteOp::Put(cf, key, "rotten".into());
         self.disk.engine.write(WriteBatch { ops: vec![rot] }).expect("memory does not fail");
     }
 
-    /// Cuts it off, or connects it again.
+    /// Disconnects the node from the network, or reconnects it.
     pub fn cut(&self, off: bool) {
         let cut = &mut self.net.0.write().cut;
         if off {
@@ -245,7 +245,7 @@ impl Host {
         };
     }
 
-    /// Stops it as SIGSTOP does, as far as others can tell.
+    /// Makes the node appear to others as if it had been stopped by SIGSTOP.
     pub fn hang(&self) {
         self.net.0.write().hung.insert(self.address.clone());
     }
@@ -261,7 +261,7 @@ impl Drop for Host {
     }
 }
 
-/// Unlike for every directory.
+/// Returns a UUID that differs for every data directory.
 fn uuid(address: &str, salt: u64) -> Box<[u8; 16]> {
     let mut uuid = [0; 16];
     uuid[..8].copy_from_slice(&salt.to_be_bytes());
@@ -287,7 +287,7 @@ pub async fn wait_for(what: &str, mut condition: impl AsyncFnMut() -> bool) {
     }
 }
 
-/// Waits until PD has heard of everybody.
+/// Waits until PD reports the cluster as ready.
 pub async fn ready(host: &Host) {
     let pd = host.node.pd_client();
     wait_for("a ready cluster", async || pd.cluster_status().await.is_ok_and(|s| s.ready)).await;

@@ -1,4 +1,4 @@
-//! PD and the stores together: what is planned is carried out, and what makes no sense is refused with the reason.
+//! Tests of PD with real stores: planned operators are executed, and invalid requests are refused with the reason.
 
 use bytes::Bytes;
 use kv::{CommitOptions, Pd, PdError};
@@ -24,7 +24,7 @@ async fn plan(host: &Host, kind: Kind) -> Result<Vec<u64>, PdError> {
     host.node.pd_client().plan(request).await.map(|p| p.operator_ids)
 }
 
-/// The reason why PD refuses.
+/// Returns the reason for which PD refuses a plan.
 async fn refused(host: &Host, kind: Kind) -> String {
     match plan(host, kind).await {
         Err(PdError::Refused(reason)) => reason,
@@ -90,7 +90,7 @@ async fn regions_split_at_keys_and_in_half_while_transactions_run() {
     assert_eq!(plan(&hosts[1], Kind::Split(at_keys)).await, Ok(vec![]), "they are there already");
     assert_eq!(count(&hosts[2], 100).await, 100);
 
-    // In half: the region of rows 30 to 69.
+    // Split the region of rows 30 to 69 in half.
     let middle = hosts[0].node.pd_client().region_of(&key(100, 50)).await.expect("PD answers");
     let region_id = middle.region.expect("is there").id;
     let half = Kind::Split(SplitRegionRequest { region_id, keys: vec![] });

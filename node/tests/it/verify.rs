@@ -1,4 +1,4 @@
-//! Replicas are compared over the nodes' doors, by hand and by the slow pass.
+//! Tests of replica comparison across nodes, on request and by the background pass.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

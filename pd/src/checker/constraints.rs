@@ -1,4 +1,4 @@
-//! A replica on a store that its policy does not allow moves. It stays while no allowed store can take it.
+//! Moves a replica off a store that its placement policy does not allow, as soon as an allowed store can take it.
 
 use crate::{
     cluster::RegionView,
@@ -7,10 +7,10 @@ use crate::{
     survey::Survey,
 };
 
-/// See the module.
+/// Plans the move of one of the region's voters from a disallowed store to an allowed one.
 pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
     let eligibility = survey.eligibility(view);
-    // The leader goes last: by then an allowed store can take over.
+    // The leader's replica moves last, so that an allowed store can take over the leadership by then.
     let misplaced = view.voters().map(|peer| peer.store).filter(|store| !eligibility.allows(*store));
     let from = misplaced.min_by_key(|store| (survey.is_live(*store), view.is_led_by(*store)))?;
     if !survey.may_leave(from) {

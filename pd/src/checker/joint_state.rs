@@ -1,4 +1,4 @@
-//! A joint state that nobody is about to leave: its operator's PD is gone.
+//! Ends a Raft joint configuration that was left behind, for example when PD failed over during an operator.
 
 use crate::{
     cluster::RegionView,
@@ -7,7 +7,7 @@ use crate::{
     survey::Survey,
 };
 
-/// See the module.
+/// Plans leaving the joint state, if the region is in one.
 pub fn check(_: &Survey<'_>, view: &RegionView) -> Option<Plan> {
     if !view.is_joint() {
         return None;

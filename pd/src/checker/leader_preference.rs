@@ -1,4 +1,5 @@
-//! A leader outside its policy's leader preference hands over. A region without a replica on a preferred store gets one first.
+//! Moves a leader to a store that matches its policy's leader preference. If the region has no replica on a preferred
+//! store, a replica is moved there first.
 
 use proto::StoreId;
 
@@ -11,7 +12,7 @@ use crate::{
 
 const RULE: &str = "leader-preference";
 
-/// See the module.
+/// Plans a leader transfer or a replica move if the region's leader is not on a preferred store.
 pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
     let (eligibility, leader) = (survey.eligibility(view), view.leader?.store);
     if eligibility.prefers(leader) {
@@ -21,7 +22,7 @@ pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
     if eligibility.prefers_any(&stores) {
         let to = placement::best_leader(survey, view, &[]).filter(|to| eligibility.prefers(*to))?;
         let reason = format!("{leader} is outside {preference}");
-        // An improvement: it waits for the row locks of transactions.
+        // `Kind::Improve` lets the transfer wait until transactions have released their row locks.
         return Some(plan(view, Kind::Improve, RULE, vec![Step::TransferLeader { to }], reason));
     }
     if !view.is_settled() {

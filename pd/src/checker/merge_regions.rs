@@ -1,5 +1,5 @@
-//! Two neighbours that are small and idle become one. Never over a table's border: it will be wanted again.
-//! Never across two placement policies.
+//! Merges two adjacent regions that are small and idle. It never merges across a table boundary, which would be needed
+//! again, or across two placement policies.
 
 use proto::{KeyRange, PD_REGION, StoreId, keyspace};
 
@@ -10,10 +10,10 @@ use crate::{
     survey::Survey,
 };
 
-/// Above this load a region is not idle; a hundredth of what splits one.
+/// Two regions are idle if their total load is at most `split_load` divided by this.
 const IDLE_PART: u64 = 100;
 
-/// See the module. The region is the left one of the two; the smaller of them ends.
+/// Plans a merge of the region with its right neighbour. The smaller of the two is merged into the larger.
 pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
     if view.approximate_bytes >= survey.rules.merge_bytes {
         return None;
@@ -39,7 +39,7 @@ pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
     Some(plan(source, Kind::Improve, "merge-regions", steps, reason))
 }
 
-/// Whether two regions may become one at all: of the same keyspace, and none of them PD's.
+/// Returns whether two regions may be merged at all: they share a keyspace, and neither is PD's region.
 pub fn may_merge(a: &RegionView, b: &RegionView) -> bool {
     let keyspace = |v: &RegionView| keyspace_of(&v.region.range.start);
     let same = keyspace(a) == keyspace(b);
@@ -50,7 +50,7 @@ fn keyspace_of(start: &[u8]) -> Option<u32> {
     start.first_chunk::<4>().map(|word| u32::from_be_bytes(*word))
 }
 
-/// The steps of a merge: the source's replicas come to the target's stores first.
+/// Returns the steps of a merge. The source's replicas first move to the target's stores.
 pub fn steps(survey: &Survey<'_>, source: &RegionView, target: &RegionView) -> Option<Vec<Step>> {
     let (from, to) = (Survey::stores_of(&source.region), Survey::stores_of(&target.region));
     let not_in = |list: &[StoreId], other: &[StoreId]| -> Vec<StoreId> {
@@ -65,7 +65,7 @@ pub fn steps(survey: &Survey<'_>, source: &RegionView, target: &RegionView) -> O
     Some(steps)
 }
 
-/// Whether a table starts exactly here.
+/// Returns whether the range starts exactly at a table boundary.
 fn is_table_border(range: &KeyRange) -> bool {
     range.start.len() <= keyspace::PREFIX_LEN - 4
 }

@@ -1,4 +1,4 @@
-//! Checkers: what must be mended in a region. One file each, the most urgent first; a region's first finding is what counts.
+//! Checkers, one per file, find what must be repaired in a region. They run in order of urgency; the first plan wins.
 
 pub mod constraints;
 pub mod joint_state;
@@ -14,10 +14,10 @@ pub mod zone_spread;
 
 use crate::{cluster::RegionView, operator::Plan, survey::Survey};
 
-/// A checker: what it finds in one region that nobody has. Pure.
+/// A checker: a pure function that inspects one region and may return a plan for it.
 pub type Checker = fn(&Survey<'_>, &RegionView) -> Option<Plan>;
 
-/// All of them, in order.
+/// All checkers, the most urgent first.
 pub const CHECKERS: &[Checker] = &[
     joint_state::check,
     store_down::check,
@@ -32,6 +32,6 @@ pub const CHECKERS: &[Checker] = &[
     merge_regions::check,
 ];
 
-/// What can't wait for a scheduler's operator that has the region. Only what no step of such an operator looks like: its
-/// learners are no orphans.
+/// The checkers that may preempt a scheduler's running operator. Other checkers would mistake that operator's
+/// intermediate state for a fault, such as its learner for an orphan.
 pub const URGENT: &[Checker] = &[store_down::check];

@@ -1,4 +1,4 @@
-//! A learner whose operator is gone: promoted where a voter is missing, removed otherwise.
+//! Handles a learner whose operator is gone: promotes it if a voter is missing, and removes it otherwise.
 
 use super::{replica_count::wanted, store_down::is_lost};
 use crate::{
@@ -8,7 +8,7 @@ use crate::{
     survey::Survey,
 };
 
-/// See the module.
+/// Plans the promotion or removal of the region's leftover learners.
 pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
     let learners: Vec<_> = view.learners().filter(|p| !is_lost(survey, p.store)).collect();
     let voters = view.voters().count();
@@ -18,7 +18,7 @@ pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
         let reason = format!("a learner on {} that nobody waits for: {voters} vote", peer.store);
         return Some(plan(view, Kind::Repair, "orphan-learner", vec![Step::Remove { store: peer.store }], reason));
     }
-    // Together, so that no even number of voters comes between; those that still catch up are waited for.
+    // Wait until all needed learners have caught up and promote them together, to avoid an even number of voters.
     if useful.is_empty() || useful.len() < missing || !useful.iter().all(|p| view.is_caught_up(p)) {
         return None;
     }

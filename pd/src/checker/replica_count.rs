@@ -1,4 +1,5 @@
-//! As many voters as the placement policy says, as far as there are stores, and an odd number: two voters survive less than one.
+//! Keeps the number of voters at the placement policy's count, limited by the available stores. The count is always
+//! odd, because two voters are less available than one.
 
 use proto::wire::StoreState;
 
@@ -12,7 +13,7 @@ use crate::{
 
 /// How many voters the region should have.
 pub fn wanted(survey: &Survey<'_>, view: &RegionView) -> usize {
-    // Stores that have one already count while they live, whatever their disk and their labels say.
+    // A store that already has a replica counts whatever its disk and labels, unless it is lost or draining.
     let eligibility = survey.eligibility(view);
     let may = |s: &crate::survey::Site| {
         (s.takes_replicas() && eligibility.allows(s.store))
@@ -24,7 +25,7 @@ pub fn wanted(survey: &Survey<'_>, view: &RegionView) -> usize {
     most - usize::from(most % 2 == 0)
 }
 
-/// See the module.
+/// Plans adding or removing voters if the region has too few or too many.
 pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
     let (voters, wanted) = (view.voters().count(), wanted(survey, view));
     match voters.cmp(&wanted) {
@@ -54,12 +55,12 @@ fn too_few(survey: &Survey<'_>, view: &RegionView, missing: usize) -> Option<Pla
     Some(plan(view, Kind::Repair, "replica-count", steps, reason))
 }
 
-/// One too many goes: one that is not allowed, never the last preferred one, from the most crowded place, then the heaviest store.
-/// Stores that leave anyway are the affair of
-/// their own checker, which never lowers the count.
+/// Plans the removal of one surplus voter. It picks a dead or disallowed store first and avoids the last preferred
+/// store; then it picks the most crowded location, a follower, and the heaviest store. Draining stores are left to
+/// `store_leaving`, which never lowers the count.
 fn too_many(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
     let (wanted, eligibility) = (wanted(survey, view), survey.eligibility(view));
-    // A region on two of three stores of which one is full would lose its second copy for nothing.
+    // Do not shrink just because usable stores are scarce: the region would lose a copy for nothing.
     if wanted < eligibility.replicas {
         return None;
     }

@@ -9,10 +9,10 @@ use crate::{
     survey::Survey,
 };
 
-/// Keys of one split: each is an election.
+/// The maximum number of keys in one split, because each new region holds an election.
 const KEYS_MAX: usize = 64;
 
-/// See the module.
+/// Plans a split at the keys inside the region where the placement policy changes.
 pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
     let borders = survey.cluster.placement_rules().borders_in(&view.region.range);
     let keys = Vec::from_iter(borders.take(KEYS_MAX).cloned());

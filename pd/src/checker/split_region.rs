@@ -1,6 +1,6 @@
-//! A region that is too large, or has too much to do, is split. The store that leads it finds the keys.
+//! Splits a region that is too large or too busy. The leader's store chooses the split keys.
 //!
-//! Load splits no region that its affinity binds to a store: both halves would stay there.
+//! A region that affinity binds to a store is not split by load, because both halves would stay on that store.
 
 use proto::PD_REGION;
 
@@ -11,10 +11,10 @@ use crate::{
     survey::Survey,
 };
 
-/// Regions that come out of one split by size: each is an election.
+/// The maximum number of parts in one split by size, because each new region holds an election.
 const PARTS_MAX: u64 = 16;
 
-/// See the module.
+/// Plans a split if the region exceeds the size or load threshold.
 pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
     if view.id() == PD_REGION || view.is_joint() {
         return None;

@@ -1,4 +1,4 @@
-//! A replica on a store that is down for good is made anew elsewhere; its place is given up only when the new one votes.
+//! Replaces a replica on a store that is down. The old peer is removed only after its replacement has become a voter.
 
 use proto::{StoreId, wire::StoreState};
 
@@ -17,7 +17,7 @@ pub fn is_lost(survey: &Survey<'_>, store: StoreId) -> bool {
     }
 }
 
-/// See the module.
+/// Plans the replacement (or, for a learner, the removal) of the region's first replica on a lost store.
 pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
     let lost = view.region.peers.iter().find(|p| is_lost(survey, p.store)).filter(|_| !view.is_joint())?;
     let stores = Survey::stores_of(&view.region);
@@ -27,7 +27,7 @@ pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
         let steps = placement::replace(survey, view, &[], &[lost.store])?;
         return repair(steps, format!("a learner on {}, which is down", lost.store));
     }
-    // A learner that is on its way anyway takes the place.
+    // If the region already has a learner, that learner replaces the lost voter.
     if let Some(learner) = view.learners().find(|p| kept.contains(&p.store)) {
         let (promote, demote) = (vec![learner.store], vec![lost.store]);
         let steps = vec![Step::Joint { promote, demote }, Step::Remove { store: lost.store }];

@@ -1,4 +1,4 @@
-//! A replica on a store that drains (or was removed and still lives) moves; the number of replicas never falls.
+//! Moves a replica off a store that is draining, or removed but still running. The replica count never drops.
 
 use proto::wire::StoreState;
 
@@ -9,7 +9,7 @@ use crate::{
     survey::Survey,
 };
 
-/// See the module.
+/// Plans the move of one of the region's replicas off a draining or removed store.
 pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
     let leaves =
         |store| survey.site(store).is_some_and(|s| matches!(s.state, StoreState::Draining | StoreState::Removed));

@@ -1,4 +1,4 @@
-//! Replicas that are closer together than they need to be: one of them moves to where it shares less.
+//! Spreads a region's replicas over failure domains: moves one if fewer would then share a zone, rack or other label.
 
 use crate::{
     cluster::RegionView,
@@ -7,14 +7,14 @@ use crate::{
     survey::{Site, Survey},
 };
 
-/// See the module.
+/// Plans the replica move that reduces the region's crowding most, if there is one.
 pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
     if !view.is_settled() {
         return None;
     }
     let stores = Survey::stores_of(&view.region);
     let (now, eligibility) = (crowding(survey, stores.iter().copied()), survey.eligibility(view));
-    // With fewer zones than replicas every region is crowded. The search for a better store is spared where there is none.
+    // With fewer zones than replicas every region is crowded, so skip the search if no better spread exists.
     let is_usual = || {
         stores.len() == eligibility.replicas && stores.iter().all(|s| survey.site(*s).is_some_and(Site::takes_replicas))
     };
@@ -26,7 +26,7 @@ pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
         let to = placement::best_store(survey, view, &kept, &stores)
             .filter(|to| eligibility.permits_move(&stores, from, *to))?;
         let after = crowding(survey, kept.into_iter().chain([to]));
-        // Rather not the leader's replica.
+        // Among equally good moves, prefer moving a follower.
         (after < now).then_some((after, view.is_led_by(from), from, to))
     });
     let (after, _, from, to) = moves.min()?;

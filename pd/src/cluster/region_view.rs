@@ -7,51 +7,52 @@ use proto::{
 
 use crate::Now;
 
-/// A learner whose log lacks no more entries than this has caught up: a second or so of writes, which it gets while the
-/// next step is on its way.
+/// A learner that lags by at most this many entries counts as caught up. That is about a second of writes, which it
+/// receives while the operator's next step is being sent.
 pub const CAUGHT_UP_ENTRIES: u64 = 256;
 
 /// A peer as the region's leader sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
-    /// Which.
+    /// The peer's id.
     pub peer: PeerId,
-    /// The last entry it is known to have.
+    /// The last log entry that the peer is known to have.
     pub matched: LogIndex,
-    /// It answered lately.
+    /// Whether the peer has responded to the leader recently.
     pub active: bool,
-    /// It can't be brought up from the log.
+    /// Whether the peer needs a snapshot, because it cannot catch up from the log.
     pub needs_snapshot: bool,
 }
 
-/// What a region's leader had to do, per second.
+/// The load on a region's leader, per second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Load {
-    /// Requests.
+    /// Read requests per second.
     pub reads: u64,
-    /// Requests.
+    /// Write requests per second.
     pub writes: u64,
-    /// Bytes.
+    /// Bytes read per second.
     pub read_bytes: u64,
-    /// Bytes.
+    /// Bytes written per second.
     pub write_bytes: u64,
 }
 
 /// Bytes that count as much as one request, in [`Load::score`]: a page of a few rows.
 const BYTES_A_REQUEST: u64 = 4 << 10;
-/// A leader averages load over seconds, and what it counted first weighs half: so long it says too little.
+/// A new leader's load is a moving average, which understates the real load for this long.
 const LOAD_IS_KNOWN_AFTER_MS: u64 = 15_000;
-/// An affinity is kept so long after its last report. A leader that left in a pause of the load would come back with cold caches.
+/// How long an affinity is kept after its last report. Otherwise a leader would move away during a pause in the load,
+/// and return to cold caches.
 const AFFINITY_KEPT_MS: u64 = 600_000;
 
 impl Load {
-    /// One number to compare by: requests a second, large ones counted several times. A write costs three replicas a log
-    /// write, a read costs one a look: counted as four.
+    /// Returns the load as one number: requests per second, with large requests counted several times. A write counts
+    /// as four reads, because it costs a log write on three replicas.
     pub fn score(&self) -> u64 {
         let requests = |count: u64, bytes: u64| count.max(bytes / BYTES_A_REQUEST);
         requests(self.reads, self.read_bytes).saturating_add(requests(self.writes, self.write_bytes).saturating_mul(4))
     }
-    /// Without a part of it.
+    /// Returns this load minus `part`, saturating at zero.
     pub fn minus(&self, part: &Load) -> Load {
         Load {
             reads: self.reads.saturating_sub(part.reads),
@@ -60,7 +61,7 @@ impl Load {
             write_bytes: self.write_bytes.saturating_sub(part.write_bytes),
         }
     }
-    /// Both together.
+    /// Returns the sum of both loads.
     pub fn plus(&self, other: &Load) -> Load {
         Load {
             reads: self.reads.saturating_add(other.reads),
@@ -76,34 +77,35 @@ impl Load {
 pub struct RegionView {
     /// Range, epoch, peers.
     pub region: Region,
-    /// Who leads it, as far as known.
+    /// The region's leader, if known.
     pub leader: Option<Peer>,
-    /// In which term; 0: nobody has reported it to this PD, it is known from the founding record only.
+    /// The leader's term; 0 if the region is known only from the founding record and has not been reported to this PD.
     pub term: Term,
-    /// What the leader has applied.
+    /// The leader's applied index.
     pub applied_index: u64,
-    /// Committed by the leader.
+    /// The leader's commit index.
     pub committed_index: u64,
-    /// Data of the region, roughly.
+    /// The approximate size of the region's data.
     pub approximate_bytes: u64,
-    /// Records, roughly.
+    /// The approximate number of keys in the region.
     pub approximate_keys: u64,
     /// The other peers, as the leader sees them.
     pub progress: Vec<Progress>,
-    /// What the leader had to do lately.
+    /// The leader's recent load.
     pub load: Load,
-    /// What the one before it had to do, and since when (monotonic, ms) it is another one.
+    /// The previous leader's load, and when the leader changed (monotonic clock, ms).
     pub load_before: (Load, u64),
-    /// What its short requests are tied to. It outlasts a change of the leader and a pause of the load.
+    /// The gateway or regions that the region's short requests are tied to. Kept across leader changes and idle
+    /// periods.
     pub affinity: Option<wire::Affinity>,
-    /// Since when (monotonic, ms) the reports have no affinity, while `affinity` is an earlier one.
+    /// When reports stopped including an affinity (monotonic clock, ms), if `affinity` is kept from an earlier report.
     pub affinity_unreported_ms: Option<u64>,
     /// Since when (monotonic, ms) `affinity` names the same gateway.
     pub gateway_since_ms: u64,
 }
 
 impl RegionView {
-    /// A region nobody has reported yet.
+    /// Creates the view of a region from the founding record, before any report of it.
     pub fn founded(region: Region) -> Self {
         RegionView {
             region,
@@ -122,14 +124,15 @@ impl RegionView {
         }
     }
 
-    /// What has to be done for it: a new leader has counted next to nothing yet, but the region is as busy as it was.
+    /// Returns the region's load. Shortly after a leader change this is at least the previous leader's load, because
+    /// the new leader has measured almost nothing yet.
     pub fn load_at(&self, now: Now) -> Load {
         let (before, since_ms) = self.load_before;
         let is_known = now.monotonic_ms.saturating_sub(since_ms) >= LOAD_IS_KNOWN_AFTER_MS;
         if is_known || self.load.score() >= before.score() { self.load } else { before }
     }
 
-    /// The report before this one was `old`.
+    /// Carries the load and affinity history over from `old`, the region's previous report.
     pub(super) fn follows(&mut self, now: Now, old: &RegionView) {
         let led_by = |view: &RegionView| view.leader.map(|leader| leader.store);
         let stays = led_by(old) == led_by(self);
@@ -142,7 +145,8 @@ impl RegionView {
         self.gateway_since_ms = if gateway(self) == gateway(old) { old.gateway_since_ms } else { now.monotonic_ms };
     }
 
-    /// Whether planners see the same in both: how far its log is matters only as far as peers lag behind it.
+    /// Returns whether the two views are equivalent for planning. Log indexes matter only for which peers are caught
+    /// up.
     pub fn looks_like(&self, other: &RegionView) -> bool {
         let follows = |v: &RegionView| v.region.peers.iter().map(|p| v.is_caught_up(p)).collect::<Vec<_>>();
         let rest = |v: &RegionView| (v.approximate_bytes, v.approximate_keys, v.term, v.leader, v.load.score());
@@ -153,19 +157,19 @@ impl RegionView {
             && self.progress.iter().map(|p| (p.peer, p.active)).eq(other.progress.iter().map(|p| (p.peer, p.active)))
     }
 
-    /// Its id.
+    /// The region's id.
     pub fn id(&self) -> RegionId {
         self.region.id
     }
-    /// Its epoch.
+    /// The region's epoch.
     pub fn epoch(&self) -> Epoch {
         self.region.epoch
     }
-    /// Whether it is led on that store.
+    /// Returns whether the region's leader is on `store`.
     pub fn is_led_by(&self, store: StoreId) -> bool {
         self.leader.is_some_and(|l| l.store == store)
     }
-    /// Whether a peer on that store is one of its.
+    /// Returns whether the region has a peer on `store`.
     pub fn is_on(&self, store: StoreId) -> bool {
         self.region.peer_on(store).is_some()
     }
@@ -181,7 +185,7 @@ impl RegionView {
     pub fn learners(&self) -> impl Iterator<Item = &Peer> {
         self.region.peers.iter().filter(|p| p.role == PeerRole::Learner)
     }
-    /// What its leader said of a peer; nothing about itself.
+    /// Returns a peer's progress as the leader reported it; `None` for the leader itself.
     pub fn progress_of(&self, peer: PeerId) -> Option<&Progress> {
         self.progress.iter().find(|p| p.peer == peer)
     }
@@ -192,7 +196,7 @@ impl RegionView {
                 p.active && !p.needs_snapshot && p.matched.0.saturating_add(CAUGHT_UP_ENTRIES) >= self.committed_index
             })
     }
-    /// All peers vote, and all of them follow: nothing is under way or to be mended.
+    /// Returns whether the region has a leader and all its peers are voters that have caught up.
     pub fn is_settled(&self) -> bool {
         self.leader.is_some() && self.region.peers.iter().all(|p| p.role == PeerRole::Voter && self.is_caught_up(p))
     }

@@ -1,14 +1,14 @@
-//! The picture against a cluster that really splits and moves its leaders, whose reports come late, twice and in any order.
+//! Tests `Cluster` against a model whose regions split and change leaders, with late, repeated and reordered reports.
 
 use proptest::prelude::*;
 use proto::{Epoch, Peer, PeerId, PeerRole, Term};
 
 use super::*;
 
-/// What happens to the real regions.
+/// A change to the model's regions.
 #[derive(Clone, Debug)]
 enum Change {
-    /// A region (by position) is cut at a key, if it lies inside.
+    /// Splits a region (by position) at a key, if the key lies inside it.
     Split(usize, u8),
     /// A region gets another leader.
     Lead(usize, u64),
@@ -25,7 +25,7 @@ fn peer(store: u64) -> Peer {
     Peer { id: PeerId(store), store: StoreId(store), role: PeerRole::Voter }
 }
 
-/// Plays the changes: every region as it is reported after each, and as all are in the end.
+/// Applies the changes. Returns the reports that they produce, and the final regions.
 fn play(changes: Vec<Change>) -> (Vec<RegionStatus>, Vec<RegionView>) {
     let first = Region {
         id: RegionId(1),
@@ -79,7 +79,8 @@ proptest! {
             cluster.observe_region(Now::default(), index.get(&reports).clone());
             check_picture(&cluster)?;
         }
-        // In the end every leader reports, starting anywhere; twice, since a parent's old picture may hide a child.
+        // Finally every region is reported twice, from a random start: a parent's stale entry may hide a child at
+        // first.
         let start = last.index(truth.len());
         for at in (0..truth.len() * 2).map(|i| (start + i) % truth.len()) {
             cluster.observe_region(Now::default(), (&truth[at]).into());
@@ -92,7 +93,7 @@ proptest! {
     }
 }
 
-/// No two regions overlap, and both maps tell the same.
+/// Checks that no two regions overlap, and that `by_start` and `regions` agree.
 fn check_picture(cluster: &Cluster) -> Result<(), TestCaseError> {
     prop_assert_eq!(cluster.by_start.len(), cluster.regions.len());
     let mut border: Option<&Bytes> = None;

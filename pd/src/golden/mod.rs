@@ -42,7 +42,7 @@ fn run(script: &mut impl Runner, path: &std::path::Path) {
 
 type Output = Result<String, Box<dyn Error>>;
 
-/// A number given as `key=…`, if it is.
+/// Parses the optional argument `key=…` as a number.
 fn number<T: FromStr<Err: Error + 'static>>(
     args: &mut ArgumentConsumer<'_>,
     key: &str,

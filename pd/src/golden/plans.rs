@@ -1,4 +1,4 @@
-//! Planning, with a cluster that does as it is told.
+//! The golden-script runner for planning, with a model cluster that executes every step it is sent. Commands:
 //!
 //! ```text
 //! store ID [zone=Z] [state=draining|removed] [free=PERCENT] [cpu=PERCENT] [slow|stopping|full=yes]   registers and reports
@@ -35,7 +35,7 @@ use crate::{
     placement, planner, violations,
 };
 
-/// What a leader has committed; who lags has a tenth.
+/// The commit index of every leader. A lagging peer has a tenth of it.
 const COMMITTED: u64 = 10_000;
 
 pub(super) struct PlanScript {
@@ -115,7 +115,7 @@ impl PlanScript {
         Ok(said)
     }
 
-    /// Carries out the next step of every operator whose store is there, and tells PD.
+    /// Executes the next step of every operator whose leader's store is not silent, and reports the results to PD.
     fn carry_out(&mut self) -> String {
         let mut out = String::new();
         let sent: BTreeSet<_> =

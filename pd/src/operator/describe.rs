@@ -1,4 +1,4 @@
-//! Steps and operators as people read them, and as stores get them.
+//! Converts steps and operators to human-readable text, and to the messages that stores receive.
 
 use std::fmt;
 
@@ -43,7 +43,7 @@ impl fmt::Display for Step {
     }
 }
 
-/// The step as the region's leader gets it. `None`: the region is not as the step needs it.
+/// Builds the message for step `index` of `op`. Returns `None` if the step, or a peer or region it needs, is missing.
 pub fn for_store(op: &Operator, index: usize, view: &RegionView, cluster: &Cluster) -> Option<RegionStep> {
     use region_step::Kind;
     let kind = match op.plan.steps.get(index)? {
@@ -94,7 +94,7 @@ fn changes(step: &Step, view: &RegionView) -> Option<Vec<PeerChangeStep>> {
 }
 
 impl Operator {
-    /// As people see it while it runs.
+    /// Returns the status of the running operator, for display.
     pub fn status(&self, now: Now) -> OperatorStatus {
         OperatorStatus {
             id: self.id.0,
@@ -112,7 +112,7 @@ impl Operator {
 }
 
 impl Finished {
-    /// As people see it.
+    /// Returns the status of the finished operator, for display.
     pub fn status(&self, now: Now) -> OperatorStatus {
         let (state, outcome) = match &self.outcome {
             Outcome::Done => (OperatorState::Done, String::new()),

@@ -10,12 +10,11 @@
 //!
 //! A move is `AddLearner(to) → [TransferLeader off] → Joint(promote to, demote from) → Remove(from)`.
 //!
-//! Nobody tells an operator that a step was carried out: a step is done when the region, as its leader reports it, shows
-//! it. So a lost answer, a repeated step, a new leader and a new PD make no difference: a new PD simply plans
-//! anew from what it sees. If the region shows something that no step of the operator leads to, somebody else changed it,
-//! and the operator is cancelled.
+//! Stores do not acknowledge steps: a step is done when the leader's report of the region shows its effect. Lost
+//! responses, repeated steps and leader changes therefore do no harm, and a new PD simply plans again. If the region
+//! shows a change that none of the operator's steps causes, the operator is cancelled.
 //!
-//! Before a step leaves, [`safety`] looks once more whether it leaves fewer live voters than a quorum.
+//! Before a step is sent, [`safety`] checks again that it would leave a quorum of live voters.
 
 pub mod describe;
 pub mod progress;
@@ -27,102 +26,102 @@ use proto::{Epoch, PeerId, RegionId, StoreId};
 
 pub use registry::{Operators, Refused};
 
-/// An operator's name, unique in the cluster's life: PD's term and a count.
+/// An operator's id, unique over the cluster's lifetime: PD's term combined with a counter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct OperatorId(pub u64);
 
-/// How urgent: a plan replaces a running operator of a lower kind on its region, and is refused otherwise.
+/// A plan's priority. A plan replaces a running operator of lower priority on its region, and is refused otherwise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// Makes a good thing better: schedulers, and borders.
+    /// An optimization: a scheduler's plan, or a split or merge by size or load.
     Improve,
-    /// Mends: checkers of replicas.
+    /// A repair, such as a checker's fix of a region's replicas.
     Repair,
-    /// A person asked for it.
+    /// Requested by an administrator.
     Admin,
 }
 
 /// How the keys of a split are found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SplitBy {
-    /// They are given.
+    /// At the given keys.
     Keys(Vec<Bytes>),
-    /// Into so many parts of like size.
+    /// Into this many parts of similar size.
     Size(u32),
-    /// In two, by what is asked for.
+    /// Into two parts, by the keys that requests access.
     Load,
 }
 
 /// Ids for a region that a split makes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChildIds {
-    /// The region's.
+    /// The new region's id.
     pub region: RegionId,
-    /// Its peers', in the order of the parent's.
+    /// The ids of the new region's peers, in the order of the parent's peers.
     pub peers: Vec<PeerId>,
 }
 
-/// What a region's leader does at once. Peers are named by their store: a region has at most one on each.
+/// One step that a region's leader executes. Peers are identified by store, since a region has at most one on each.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// A learner comes to `store`; done when it has caught up.
+    /// Adds a learner on `store`. The step is done when the learner has caught up.
     AddLearner {
-        /// Where.
+        /// The store that gets the learner.
         store: StoreId,
-        /// Its id; given when the plan is admitted.
+        /// The learner's peer id, assigned when the plan is admitted.
         peer: PeerId,
     },
-    /// Learners become voters and voters learners, in one joint state (or, if it is only one, at once). Also ends a joint
-    /// state that was left over, when there is nothing to change.
+    /// Promotes learners and demotes voters through one joint state (a single change needs none). With both lists
+    /// empty, it leaves a leftover joint state.
     Joint {
-        /// Become voters.
+        /// The stores whose learners become voters.
         promote: Vec<StoreId>,
-        /// Become learners.
+        /// The stores whose voters become learners.
         demote: Vec<StoreId>,
     },
-    /// The learner on that store leaves.
+    /// Removes the learner on `store`.
     Remove {
-        /// Where.
+        /// The store that loses its learner.
         store: StoreId,
     },
-    /// That store's replica leads.
+    /// Transfers the leadership to the replica on `to`.
     TransferLeader {
-        /// Where.
+        /// The new leader's store.
         to: StoreId,
     },
-    /// The region is cut; it keeps the left part.
+    /// Splits the region, which keeps the leftmost part.
     Split {
-        /// Where.
+        /// How the split keys are chosen.
         by: SplitBy,
-        /// Given when the plan is admitted; as many as there may be new regions.
+        /// The ids for the new regions, assigned when the plan is admitted. Some may stay unused.
         ids: Vec<ChildIds>,
     },
-    /// The region ends, and its range belongs to its neighbour.
+    /// Merges the region into a neighbour, which takes over its range.
     Merge {
-        /// Which.
+        /// The neighbour, which is the merge's target.
         into: RegionId,
     },
 }
 
-/// What somebody wants done with a region.
+/// A proposed change to a region, from a checker, a scheduler or an administrator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
-    /// Which.
+    /// The region to change.
     pub region: RegionId,
-    /// As it was seen; another one by the time of admission is refused.
+    /// The region's epoch at planning time. The plan is refused if the epoch differs at admission.
     pub epoch: Epoch,
-    /// How urgent.
+    /// The plan's priority.
     pub kind: Kind,
-    /// In order; not empty.
+    /// The steps in order; never empty.
     pub steps: Vec<Step>,
     /// The checker's or scheduler's name, or "admin".
     pub rule: &'static str,
-    /// Why, with scores before and after where there are any.
+    /// The human-readable reason, with scores before and after where there are any.
     pub reason: String,
 }
 
 impl Plan {
-    /// Ids that admission has to bring: for learners, and for the regions of splits, of a region with so many peers.
+    /// Returns how many ids the plan needs for its learners and new regions, if the region has `peers` peers.
     pub fn wants_ids(&self, peers: usize) -> u32 {
         let of = |step: &Step| match step {
             Step::AddLearner { .. } => 1,
@@ -132,7 +131,7 @@ impl Plan {
         self.steps.iter().map(of).sum()
     }
 
-    /// Gives out ids, from `next` on, as many as [`Plan::wants_ids`] said.
+    /// Assigns [`Plan::wants_ids`] consecutive ids to the steps, starting at `next`.
     pub fn give_ids(&mut self, mut next: u64, peers: usize) {
         let mut take = || {
             next += 1;
@@ -151,7 +150,7 @@ impl Plan {
         }
     }
 
-    /// The other region it changes, if it does.
+    /// Returns the merge target, if the plan is a merge.
     pub fn neighbour(&self) -> Option<RegionId> {
         self.steps.iter().find_map(|step| match step {
             Step::Merge { into } => Some(*into),
@@ -173,25 +172,25 @@ impl Plan {
             _ => None,
         })
     }
-    /// Whether it changes a peer on that store.
+    /// Returns whether the plan adds or removes a peer on `store`.
     pub fn is_about(&self, store: StoreId) -> bool {
         self.arrivals().chain(self.departures()).any(|s| s == store)
     }
-    /// Who shall lead in the end, if that changes.
+    /// Returns the target store of the plan's last leader transfer, if it has one.
     pub fn new_leader(&self) -> Option<StoreId> {
         self.steps.iter().rev().find_map(|step| match step {
             Step::TransferLeader { to } => Some(*to),
             _ => None,
         })
     }
-    /// Whether it changes borders.
+    /// Returns whether the plan splits or merges the region.
     pub fn changes_borders(&self) -> bool {
         self.steps.iter().any(|step| matches!(step, Step::Split { .. } | Step::Merge { .. }))
     }
 }
 
 impl SplitBy {
-    /// How many regions come out of it besides the parent.
+    /// Returns the number of new regions, not counting the parent.
     pub fn parts(&self) -> u32 {
         match self {
             SplitBy::Keys(keys) => keys.len() as u32,
@@ -201,28 +200,28 @@ impl SplitBy {
     }
 }
 
-/// A plan on its way.
+/// An admitted plan that is being executed.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Operator {
-    /// Its name.
+    /// The operator's id.
     pub id: OperatorId,
-    /// What it does.
+    /// The plan being executed.
     pub plan: Plan,
-    /// Where the region's peers were when it was admitted, sorted.
+    /// The stores of the region's peers at admission, sorted.
     pub(crate) stores: Vec<StoreId>,
-    /// Where a step of an operator that it took the region from may still bring a learner, or take one away.
+    /// Stores on which an in-flight step of a replaced operator may still add or remove a learner.
     pub(crate) loose: Vec<StoreId>,
     /// The first step that is not done.
     pub(crate) at: usize,
-    /// When it was admitted, PD's monotonic clock.
+    /// The time of admission, on PD's monotonic clock.
     pub(crate) since_ms: u64,
-    /// When that step became the next.
+    /// When step `at` became the current step.
     pub(crate) step_since_ms: u64,
-    /// When that step last left, and in which term of the region.
+    /// When the current step was last sent, and the region's term then.
     pub(crate) sent: Option<(u64, proto::Term)>,
-    /// How often its leader refused that step.
+    /// How often the region's leader has refused the current step.
     pub(crate) refusals: u32,
-    /// What the leader last said against it.
+    /// The latest reason why the current step was refused or held back.
     pub(crate) trouble: String,
 }
 
@@ -231,18 +230,18 @@ pub struct Operator {
 pub enum Outcome {
     /// All steps are done.
     Done,
-    /// It makes no sense any more, or a person said so.
+    /// The region was changed by something else, or an administrator cancelled the operator.
     Cancelled(String),
-    /// A more urgent one took its region.
+    /// An operator of higher priority took over the region.
     Replaced(OperatorId),
     /// A step took too long.
     TimedOut(String),
-    /// A step was refused for good.
+    /// The region's leader refused a step too often.
     Failed(String),
 }
 
 impl Outcome {
-    /// In one word.
+    /// Returns the outcome as a one-word label.
     pub fn name(&self) -> &'static str {
         match self {
             Outcome::Done => "done",
@@ -257,10 +256,10 @@ impl Outcome {
 /// An operator that has ended.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Finished {
-    /// As it was.
+    /// The operator's final state.
     pub operator: Operator,
     /// How it ended.
     pub outcome: Outcome,
-    /// When, PD's monotonic clock.
+    /// When the operator ended, on PD's monotonic clock.
     pub at_ms: u64,
 }

@@ -1,12 +1,12 @@
-//! Is a step done, by what its region looks like? Or has somebody else changed the region?
+//! Derives an operator's progress from its region's reports, and detects changes that the operator did not cause.
 
 use proto::{PeerId, PeerRole, StoreId};
 
 use super::{Operator, Step};
 use crate::cluster::{Cluster, RegionView};
 
-/// The limits of a step's stay as the next one, ms. Behind the outer ones of the service levels: a split or merge within a
-/// minute, a move within five.
+/// Returns a step's timeout in ms. The values follow the service levels: a minute for a split or merge, five minutes
+/// for a move.
 pub fn limit_ms(step: &Step) -> u64 {
     match step {
         Step::AddLearner { .. } => 300_000,
@@ -15,20 +15,20 @@ pub fn limit_ms(step: &Step) -> u64 {
     }
 }
 
-/// How an operator stands.
+/// An operator's progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// So many of its steps are done.
+    /// This many steps are done.
     At(usize),
-    /// The region is not what its steps can have made of it; why.
+    /// The region has changed in a way that the steps cannot explain; the string says how.
     Astray(String),
 }
 
-/// Looks where an operator stands by now.
+/// Determines an operator's progress from the current state of its region.
 pub fn look(op: &Operator, cluster: &Cluster) -> Standing {
     let steps = &op.plan.steps;
     let Some(view) = cluster.region(op.plan.region) else {
-        // It is gone from the picture when a newer one covers its range.
+        // A region disappears from the cluster view when a newer region covers its range.
         return match steps.get(op.at) {
             Some(Step::Merge { .. }) => Standing::At(steps.len()),
             _ => Standing::Astray(format!("region {} is not there any more", op.plan.region.0)),
@@ -63,7 +63,7 @@ fn is_done(step: &Step, op: &Operator, view: &RegionView) -> bool {
     }
 }
 
-/// Where peers are when the first `at` steps are done.
+/// Returns the stores that have a peer once the first `at` steps are done, sorted.
 fn stores_at(op: &Operator, at: usize) -> Vec<StoreId> {
     let mut stores = op.stores.clone();
     for step in &op.plan.steps[..at.min(op.plan.steps.len())] {
@@ -77,7 +77,7 @@ fn stores_at(op: &Operator, at: usize) -> Vec<StoreId> {
     stores
 }
 
-/// The ids of the learners it brings, by store.
+/// Returns the id of the learner that the operator adds on `store`, if any.
 fn arrives_as(op: &Operator, store: StoreId) -> Option<PeerId> {
     op.plan.steps.iter().find_map(|step| match step {
         Step::AddLearner { store: at, peer } if *at == store => Some(*peer),
@@ -87,7 +87,7 @@ fn arrives_as(op: &Operator, store: StoreId) -> Option<PeerId> {
 
 fn astray(op: &Operator, at: usize, view: &RegionView) -> Option<String> {
     let splits = op.plan.steps.iter().any(|s| matches!(s, Step::Split { .. }));
-    // A merge's source is of a new epoch while it waits, and of another one when that came to nothing.
+    // A merge's source gets a new epoch when the merge is prepared, and another one if it is rolled back.
     let merges = matches!(op.plan.steps.get(at), Some(Step::Merge { .. }));
     if view.region.epoch.version != op.plan.epoch.version && !splits && !merges {
         return Some("the region's borders have changed".into());
@@ -96,7 +96,7 @@ fn astray(op: &Operator, at: usize, view: &RegionView) -> Option<String> {
     let mut now: Vec<_> = view.region.peers.iter().map(|p| p.store).collect();
     now.sort_unstable();
     let now = own(now);
-    // The step under way may have come half as far: a learner that is there and has not caught up.
+    // The current step may be half done: its learner exists but has not caught up.
     if now != own(stores_at(op, at)) && now != own(stores_at(op, at + 1)) {
         let list: Vec<_> = now.iter().map(ToString::to_string).collect();
         return Some(format!("somebody else changed its peers, they are on {} now", list.join(" ")));

@@ -1,4 +1,4 @@
-//! The operators that run, and those that ended lately.
+//! The registry of running and recently finished operators.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,44 +14,45 @@ use crate::{
     cluster::{Cluster, RegionView},
 };
 
-/// Ended operators that are kept for people: a working day of a busy cluster.
+/// The number of finished operators kept for inspection: about a working day of a busy cluster.
 pub const HISTORY: usize = 1_000;
-/// A step is sent again when nothing has come of it for this long: the store may have restarted.
+/// A step that has had no effect for this long is sent again, because the store may have restarted.
 pub const RESEND_MS: u64 = 1_000;
-/// A rule whose operator did not succeed leaves the region alone for so long, a repair for a sixth of it.
+/// After an operator fails or times out, its rule skips the region for this long (a sixth of it for repairs).
 const COOL_DOWN_MS: u64 = 60_000;
-/// A leader refuses also what only comes too early (its picture of a learner is a moment older): it is asked a few times.
+/// An operator fails after this many refusals of a step. One is not enough: a leader also refuses a step that merely
+/// comes too early, when its view of a learner lags.
 pub const REFUSALS_MAX: u32 = 3;
-/// Operators of one term of PD.
+/// The low bits of an operator id, which count the operators of one PD term.
 const COUNT_BITS: u32 = 24;
 
-/// A plan was not admitted; why.
+/// The reason why a plan was not admitted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Refused(pub String);
 
-/// The core.
+/// All running operators, and a history of finished ones.
 #[derive(Clone, Debug, Default)]
 pub struct Operators {
     next: u64,
     running: BTreeMap<OperatorId, Operator>,
-    /// Which operator has a region, also as a merge's target.
+    /// The operator that holds each region, including the targets of merges.
     holders: BTreeMap<RegionId, OperatorId>,
     finished: VecDeque<Finished>,
-    /// How many ended, by rule and outcome.
+    /// The number of finished operators, by rule and outcome.
     ended: BTreeMap<(&'static str, &'static str), u64>,
-    /// Nobody asks whether a step is safe: `Planted::RemovalBelowQuorum`.
+    /// Skips the safety check of steps, for `Planted::RemovalBelowQuorum`.
     #[cfg(feature = "planted-bugs")]
     pub(crate) reckless: bool,
 }
 
 impl Operators {
-    /// Of a PD that took office in that term of region 1. Its predecessor's are forgotten.
+    /// Creates an empty registry for the PD of this term of region 1.
     pub fn new(term: Term) -> Self {
         Operators { next: term.0 << COUNT_BITS, ..Operators::default() }
     }
 
-    /// Whether the plan would be admitted now; who has to give way to it then.
+    /// Checks whether the plan would be admitted now. Returns the operators that it would replace, or the refusal.
     pub fn objection(&self, now: Now, plan: &Plan, cluster: &Cluster) -> Result<Vec<OperatorId>, Refused> {
         let refuse = |why: String| Err(Refused(why));
         let Some(view) = cluster.region(plan.region) else { return refuse(format!("no region {}", plan.region.0)) };
@@ -84,7 +85,7 @@ impl Operators {
         }
     }
 
-    /// Whether the plan's rule has failed on its region so lately that the plan would be refused.
+    /// Returns whether the plan would be refused because its rule recently failed on the same region.
     pub fn is_cooling(&self, now: Now, plan: &Plan) -> bool {
         let pause = if plan.kind == Kind::Repair { COOL_DOWN_MS / 6 } else { COOL_DOWN_MS };
         self.finished.iter().rev().take_while(|f| now.monotonic_ms.saturating_sub(f.at_ms) < pause).any(|f| {
@@ -93,7 +94,7 @@ impl Operators {
         })
     }
 
-    /// Takes a plan whose ids are given.
+    /// Admits a plan whose ids are assigned, replacing any operators of lower priority on its regions.
     pub fn admit(&mut self, now: Now, mut plan: Plan, cluster: &Cluster) -> Result<OperatorId, Refused> {
         let replaced = self.objection(now, &plan, cluster)?;
         let under_way = replaced.iter().filter_map(|old| self.running.get(old));
@@ -125,7 +126,7 @@ impl Operators {
         Ok(id)
     }
 
-    /// Looks how far all operators are; those that are through, astray or too slow end. How many ended.
+    /// Updates all operators' progress, and ends those that are done, invalidated or timed out. Returns how many ended.
     pub fn advance(&mut self, now: Now, cluster: &Cluster) -> usize {
         let mut ended = Vec::new();
         for op in self.running.values_mut() {
@@ -167,7 +168,7 @@ impl Operators {
         safety::objection(step, view, live).filter(|_| !self.reckless)
     }
 
-    /// What `store` shall do now: steps of regions it leads that were not sent lately.
+    /// Returns the steps that are due for the regions that `store` leads, and marks them as sent.
     pub fn steps_for(&mut self, now: Now, store: StoreId, cluster: &Cluster) -> Vec<RegionStep> {
         let live = |store| cluster.is_live(now, store);
         let mut steps = Vec::new();
@@ -187,14 +188,14 @@ impl Operators {
         steps
     }
 
-    /// Operators whose next step should leave now, with their regions.
+    /// Returns the operators whose current step should be sent to `store` now, with their regions.
     fn due<'a>(&self, now: Now, store: StoreId, cluster: &'a Cluster) -> Vec<(OperatorId, &'a RegionView)> {
         let led = |op: &Operator| cluster.region(op.plan.region).filter(|v| v.is_led_by(store));
         let due = |op: &Operator| led(op).filter(|view| is_due(op, now, view)).map(|view| (op.id, view));
         self.running.values().filter_map(due).collect()
     }
 
-    /// Whether [`Operators::steps_for`] would bring any.
+    /// Returns whether [`Operators::steps_for`] would return any step.
     pub fn has_steps_for(&self, now: Now, store: StoreId, cluster: &Cluster) -> bool {
         let live = |store| cluster.is_live(now, store);
         self.due(now, store, cluster).into_iter().any(|(id, view)| {
@@ -204,7 +205,7 @@ impl Operators {
         })
     }
 
-    /// A store could not carry a step out.
+    /// Records that a store could not execute a step. With `again`, the failure is transient and counts as no refusal.
     pub fn step_failed(&mut self, now: Now, id: OperatorId, index: usize, reason: String, again: bool) {
         let Some(op) = self.running.get_mut(&id).filter(|op| op.at == index) else { return };
         op.trouble.clone_from(&reason);
@@ -215,7 +216,7 @@ impl Operators {
         }
     }
 
-    /// Ends an operator; what its steps have done stays done. False: it does not run.
+    /// Cancels an operator without undoing its completed steps. Returns `false` if it is not running.
     pub fn cancel(&mut self, now: Now, id: OperatorId, why: &str) -> bool {
         let runs = self.running.contains_key(&id);
         self.end(now, id, Outcome::Cancelled(why.into()));
@@ -232,38 +233,39 @@ impl Operators {
         self.finished.push_back(Finished { operator, outcome, at_ms: now.monotonic_ms });
     }
 
-    /// Those that run, the oldest first.
+    /// The running operators, oldest first.
     pub fn running(&self) -> impl ExactSizeIterator<Item = &Operator> {
         self.running.values()
     }
-    /// Those that ended, the latest last.
+    /// The recently finished operators, oldest first.
     pub fn finished(&self) -> impl DoubleEndedIterator<Item = &Finished> {
         self.finished.iter()
     }
-    /// How many have ended since this PD took office, by rule and outcome.
+    /// The number of operators finished under this PD, by rule and outcome.
     pub fn ended_by_rule(&self) -> &BTreeMap<(&'static str, &'static str), u64> {
         &self.ended
     }
-    /// The one that has a region.
+    /// Returns the running operator that holds the region.
     pub fn of_region(&self, region: RegionId) -> Option<&Operator> {
         self.holders.get(&region).and_then(|id| self.running.get(id))
     }
-    /// Whether somebody has the region.
+    /// Returns whether a running operator holds the region.
     pub fn holds(&self, region: RegionId) -> bool {
         self.holders.contains_key(&region)
     }
-    /// One that runs.
+    /// Returns a running operator by id.
     pub fn get(&self, id: OperatorId) -> Option<&Operator> {
         self.running.get(&id)
     }
-    /// One that ended.
+    /// Returns a finished operator by id, if it is still in the history.
     pub fn ended(&self, id: OperatorId) -> Option<&Finished> {
         self.finished.iter().rev().find(|f| f.operator.id == id)
     }
 }
 
-/// Steps of others that have left can't be called back: a learner they bring is taken for the plan's own where it wants
-/// one; where it does not, what becomes of that store's peer is no concern of it. Those stores.
+/// Accounts for steps that the replaced operators `others` have already sent and that cannot be recalled. If such a
+/// step adds a learner where `plan` wants one, `plan` adopts its peer id. Returns the other affected stores, whose peer
+/// changes the new operator must ignore.
 fn take_over<'a>(plan: &mut Plan, others: impl Iterator<Item = &'a Operator>) -> Vec<StoreId> {
     let mut loose = Vec::new();
     for other in others.filter(|other| other.plan.region == plan.region) {
@@ -287,11 +289,11 @@ fn take_over<'a>(plan: &mut Plan, others: impl Iterator<Item = &'a Operator>) ->
     loose
 }
 
-/// Hand-overs that are put into one operator at most.
+/// No further leader transfer is inserted into an operator that has this many.
 const DETOURS_MAX: usize = 3;
 
-/// Leaderships move also by elections, and by steps of others that had left: who leads now is to be demoted next. Whether
-/// a hand-over comes before that now.
+/// Inserts a leader transfer if the current step would demote the leader, which can happen after an election or an
+/// in-flight step of a replaced operator. Returns whether it inserted one.
 fn lead_elsewhere_first(op: &mut Operator, now: Now, cluster: &Cluster) -> bool {
     let Some(Step::Joint { demote, .. }) = op.plan.steps.get(op.at) else { return false };
     let Some(view) = cluster.region(op.plan.region).filter(|v| !v.is_joint()) else { return false };
@@ -311,9 +313,9 @@ fn lead_elsewhere_first(op: &mut Operator, now: Now, cluster: &Cluster) -> bool 
 fn is_due(op: &Operator, now: Now, view: &RegionView) -> bool {
     op.sent.is_none_or(|(at, term)| term != view.term || now.monotonic_ms.saturating_sub(at) >= RESEND_MS)
         && match &op.plan.steps[op.at] {
-            // It is there and has to catch up.
+            // Once the learner exists, it only has to catch up.
             Step::AddLearner { store, .. } => !view.is_on(*store),
-            // A joint state that was entered is left by the leader itself.
+            // The leader leaves a joint state by itself once it has entered it.
             Step::Joint { promote, demote } => !view.is_joint() || (promote.is_empty() && demote.is_empty()),
             _ => true,
         }

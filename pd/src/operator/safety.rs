@@ -1,11 +1,11 @@
-//! Would a step leave fewer live voters than a quorum? Asked when a plan is admitted and again before each step leaves.
+//! Checks that a step leaves a quorum of live voters, both when a plan is admitted and before each step is sent.
 
 use proto::{Peer, PeerRole, StoreId};
 
 use super::Step;
 use crate::cluster::RegionView;
 
-/// Why the step must not be taken now, if so. `live`: the store has been heard of lately.
+/// Returns why the step is unsafe now, or `None` if it is safe. `live` tells whether a store has a recent heartbeat.
 pub fn objection(step: &Step, view: &RegionView, live: &dyn Fn(StoreId) -> bool) -> Option<String> {
     match step {
         Step::AddLearner { store, .. } => (!live(*store)).then(|| format!("{store} is not there")),
@@ -26,8 +26,8 @@ pub fn objection(step: &Step, view: &RegionView, live: &dyn Fn(StoreId) -> bool)
     }
 }
 
-/// Whether the peer counts: its store reports, its leader hears it, and it does not wait for a snapshot (without data it
-/// grants no votes).
+/// Returns whether the peer counts towards a quorum: its store is live, it responds to the leader, and it does not need
+/// a snapshot (a replica without data grants no votes).
 pub fn is_live(view: &RegionView, peer: &Peer, live: &dyn Fn(StoreId) -> bool) -> bool {
     live(peer.store) && view.progress_of(peer.id).is_none_or(|p| p.active && !p.needs_snapshot)
 }
@@ -67,7 +67,7 @@ fn below_quorum<'a>(
     (alive < quorum).then(|| format!("{alive} of {all} voters {when} are alive, a quorum is {quorum}"))
 }
 
-/// What `Planted::RemovalBelowQuorum` adds to a round of planning.
+/// Returns the unsafe plans that `Planted::RemovalBelowQuorum` adds to a planning round.
 #[cfg(feature = "planted-bugs")]
 pub(crate) fn removals_below_quorum(now: crate::Now, cluster: &crate::Cluster) -> Vec<super::Plan> {
     let removal = |view: &RegionView| {

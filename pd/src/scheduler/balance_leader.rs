@@ -1,7 +1,9 @@
-//! Leaderships move from stores that lead many regions to stores that lead few, the idle regions first; a busy one never to
-//! a store that has more to do already. A region that its affinity binds to a store stays (`colocate_leader`).
-//! So does one in use on PD's store, where its commits get their timestamps without a message; only `hot_region` takes that away.
-//! No leader leaves the stores that its placement policy prefers.
+//! Moves leaders from stores that lead many regions to stores that lead few, idle regions first. A busy region never
+//! moves to a store that already has more load.
+//!
+//! Three kinds of leader stay: one that affinity binds to its store (`colocate_leader`); one in use on PD's store,
+//! where commits get timestamps without a message (only `hot_region` moves it); and one that would leave the stores
+//! that its placement policy prefers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,10 +19,10 @@ use crate::{
 
 const RULE: &str = "balance-leader";
 
-/// The regions that one store may hand over, by the store that could take them; the idle last.
+/// The regions whose leadership one store may transfer, by target store. The idlest region is last.
 type Transfers<'a> = BTreeMap<StoreId, Vec<&'a RegionView>>;
 
-/// See the module.
+/// Plans leader transfers until the stores' leader counts are even or a limit is reached.
 pub fn plan(survey: &Survey<'_>) -> Vec<Plan> {
     let (mut survey, mut plans) = (survey.clone(), Vec::new());
     // A round looks at a store's regions once, however many it moves.
@@ -49,7 +51,7 @@ fn transfers_of<'a>(survey: &Survey<'a>, from: StoreId) -> Transfers<'a> {
     transfers
 }
 
-/// Those that have room for one more change, by what they lead.
+/// Returns the stores that can take part in another leader transfer, sorted by their leader count.
 fn sites<'a>(survey: &'a Survey<'_>) -> Vec<&'a Site> {
     let limit = survey.rules.limits.leaders_per_store;
     let mut sites: Vec<&Site> = survey.sites().filter(|s| s.takes_leaders() && s.leaders_moving < limit).collect();
@@ -64,11 +66,11 @@ fn one<'a>(
 ) -> Option<Plan> {
     let sites = sites(survey);
     for from in sites.iter().rev() {
-        // One more there and one less here must not turn the two around.
+        // A gap of less than two would only be reversed by the transfer.
         for to in sites.iter().take_while(|to| to.leaders + 2 <= from.leaders) {
             let own = transfers.entry(from.store).or_insert_with(|| transfers_of(survey, from.store));
             let Some(views) = own.get(&to.store) else { continue };
-            // What hot-region would bring back stays.
+            // Skip a transfer that `hot_region` would undo.
             let stays = |load: u64| hot_region::evens_out(load, to.load + load, from.load.saturating_sub(load));
             let goes = |v: &&&RegionView| !taken.contains(&v.id()) && !stays(v.load_at(survey.now).score());
             let Some(view) = views.iter().rfind(goes) else { continue };

@@ -1,7 +1,7 @@
 //! Replicas move from the heaviest stores to the lightest, as long as that evens out more than it costs.
 //!
-//! Weight is bytes, and an empty region weighs something too, so that a cluster without data is spread as well.
-//! A move is made only when the two stores are still in the same order after it, or equal: nothing ever moves back.
+//! A store's weight is its bytes, and an empty region has a minimum weight, so that an empty cluster is balanced too. A
+//! move never makes the target heavier than the source, so no replica moves back.
 
 use std::{
     cmp::Reverse,
@@ -19,10 +19,10 @@ use crate::{
 };
 
 const RULE: &str = "balance-region";
-/// Regions that a round tries for all pairs of stores together, about. Labels and policies can keep stores uneven for good, and
-/// every round would try all regions of each store for each lighter store.
+/// Roughly how many regions a round tries, over all pairs of stores. Labels and policies can keep stores uneven
+/// permanently; without this limit every round would try all regions of each store for each lighter store.
 const TRIES_A_ROUND: usize = 200_000;
-/// Regions that a round tries for one pair of stores, at least.
+/// The minimum number of regions that a round tries for one pair of stores.
 const TRIES_A_PAIR_MIN: usize = 16;
 
 /// The movable regions on each store.
@@ -33,11 +33,11 @@ struct Balance<'a> {
     survey: Survey<'a>,
     replicas: Replicas<'a>,
     taken: BTreeSet<RegionId>,
-    /// Stores for whose replicas this round has found no place.
+    /// The stores for whose replicas this round has found no target.
     exhausted: BTreeSet<StoreId>,
 }
 
-/// See the module.
+/// Plans replica moves until the stores' weights are even or a limit is reached.
 pub fn plan(survey: &Survey<'_>) -> Vec<Plan> {
     let (sites, mut plans) = (sites(survey), Vec::new());
     let lightest = sites.iter().find(|site| survey.may_arrive(site)).map_or(u64::MAX, |site| site.weight);
@@ -85,7 +85,7 @@ impl<'a> Balance<'a> {
             if self.exhausted.contains(&from.store) {
                 continue;
             }
-            // A smaller gap has no room even for an empty region.
+            // With a smaller gap, moving even an empty region would make the target the heavier store.
             let lighter = sites.iter().take_while(|to| to.weight + 2 * EMPTY_REGION_BYTES <= from.weight);
             let plans = lighter.filter(|to| survey.may_arrive(to)).map(|to| self.best_move(from, to, tries));
             match plans.flatten().find(|plan| survey.has_room(plan)) {
@@ -96,7 +96,7 @@ impl<'a> Balance<'a> {
         None
     }
 
-    /// The best move among `tries` replicas. Of a store with more, each round and each target tries others.
+    /// Returns the best move among a sample of `tries` replicas. The sample rotates with the round and the target.
     fn best_move(&self, from: &Site, to: &Site, tries: usize) -> Option<Plan> {
         let (survey, views) = (&self.survey, self.replicas.get(&from.store)?);
         let turn = (survey.now.monotonic_ms / 1_000).wrapping_add(to.store.0) as usize;
@@ -125,7 +125,7 @@ impl<'a> Balance<'a> {
     }
 }
 
-/// From here to there within the placement policy, and not closer together than before.
+/// Returns whether moving the replica from `from` to `to` obeys the placement policy and does not increase crowding.
 pub(super) fn may_move(survey: &Survey<'_>, view: &RegionView, from: StoreId, to: StoreId) -> bool {
     if view.is_on(to) {
         return false;

@@ -1,4 +1,5 @@
-//! Leaderships move to the store of the gateway that uses them, or else to the leader of the regions that they commit with.
+//! Moves a region's leader to the store of the gateway that uses it, or else to the leader of the regions that take
+//! part in the same transactions.
 //!
 //! A request to the gateway's own store needs no message, and commits on one store share their log syncs.
 //! PD's own region follows the gateway that takes the timestamps. [`Survey::home`] names the store.
@@ -16,7 +17,7 @@ use crate::{
 /// The scheduler's name.
 pub const RULE: &str = "colocate-leader";
 
-/// See the module.
+/// Plans leader transfers for the regions that are not led on the store that their affinity names.
 pub fn plan(survey: &Survey<'_>) -> Vec<Plan> {
     let (mut survey, mut plans) = (survey.clone(), Vec::new());
     let (users, pd): (Vec<_>, Vec<_>) =
@@ -27,7 +28,8 @@ pub fn plan(survey: &Survey<'_>) -> Vec<Plan> {
             plans.push(plan);
         }
     }
-    // A new PD forgets the operators, and for how long a store has been silent.
+    // Move PD's leader only in a quiet cluster: a new PD forgets running operators and how long a store has been
+    // silent.
     let is_quiet = survey.borders == 0
         && survey.sites().all(|site| site.arriving + site.leaving + site.leaders_moving == 0)
         && survey.cluster.member_ids().into_iter().all(|store| survey.is_live(store));

@@ -1,10 +1,10 @@
-//! The regions that one gateway uses move to the same stores: that gateway's, and those that follow it by id.
+//! Moves the regions that one gateway uses to the same stores: the gateway's own store and the next ones by id.
 //!
 //! `colocate-leader` can then make the gateway's requests local. And commits that span these regions need the same followers, so they
 //! share frames and log syncs, however large the cluster is. Such a group of stores is a copyset (Cidon et al., USENIX ATC 2013).
 //!
-//! Balance comes first: no replica comes to a store that is much heavier than the mean, and `balance-region` may take any from one
-//! that has become heavier still.
+//! Balance has priority: no replica moves to a store that is much heavier than the mean, and `balance-region` may move
+//! any replica off a store that has become heavier still.
 
 use std::collections::BTreeMap;
 
@@ -20,18 +20,18 @@ use crate::{
 
 /// The scheduler's name.
 pub const RULE: &str = "colocate-replica";
-/// A gateway must have used a region for so long, ms: a move costs a snapshot.
+/// How long one gateway must have used a region before it is moved, in ms, because a move costs a snapshot.
 const STEADY_MS: u64 = 10_000;
-/// A region is worth a move from one request a second on for so many of its bytes.
+/// A region is worth moving if it gets at least one request per second for each this many bytes of its size.
 const BYTES_A_REQUEST: u64 = 1 << 20;
-/// Replicas come to a store up to this weight, in percent of the mean, and two more regions.
+/// A store receives replicas up to this weight, in percent of the mean, plus twice the region's weight.
 const ARRIVE_PERCENT: u64 = 125;
-/// They stay there up to this weight. The gap keeps them from going back and forth.
+/// A store keeps such replicas up to this weight, in percent of the mean. The gap prevents moves back and forth.
 const STAY_PERCENT: u64 = 150;
 
 /// The copysets of one round of planning.
 pub(super) struct Copysets {
-    /// By the gateway's store and the placement policy.
+    /// The copysets computed so far, by the gateway's store and the placement policy.
     known: BTreeMap<(StoreId, usize), Vec<StoreId>>,
     mean_weight: u64,
 }
@@ -73,7 +73,7 @@ impl Copysets {
         self.mean_weight / 100 * percent + 2 * weight(view)
     }
 
-    /// One move towards the region's copyset.
+    /// Plans one move towards the region's copyset.
     fn next_move(&mut self, survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
         let limit = self.limit(ARRIVE_PERCENT, view);
         let copyset = self.of(survey, view);
@@ -84,7 +84,8 @@ impl Copysets {
         let from = strays.filter(|from| may_move(survey, view, *from, to)).min_by_key(|from| view.is_led_by(*from))?;
         let reason =
             format!("the gateway of {gateway} sends most of its requests, and its regions gather on the same stores");
-        // A transfer of its own waits for the region's row locks. One within a move would cost their owners a 40001.
+        // A standalone leader transfer waits for row locks. One within a move would abort their owners with SQLSTATE
+        // 40001.
         let steps = match view.is_led_by(from) && view.region.peers.len() > 1 {
             true => vec![Step::TransferLeader { to: placement::best_leader(survey, view, &[from])? }],
             false => placement::replace(survey, view, &[to], &[from])?,
@@ -93,7 +94,7 @@ impl Copysets {
     }
 }
 
-/// See the module.
+/// Plans moves towards their copysets for the regions that one gateway uses steadily and often enough.
 pub fn plan(survey: &Survey<'_>) -> Vec<Plan> {
     let (mut survey, mut plans) = (survey.clone(), Vec::new());
     let (mut copysets, now) = (Copysets::new(&survey), survey.now);

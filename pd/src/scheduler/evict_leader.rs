@@ -1,4 +1,4 @@
-//! Leaderships move off stores that drain, are removed, or whose disk is slow or full. Also PD's own.
+//! Moves leaders, including PD's, off stores that are draining, removed or stopping, or whose disk is slow or full.
 
 use proto::wire::StoreState;
 
@@ -10,7 +10,7 @@ use crate::{
 
 const RULE: &str = "evict-leader";
 
-/// See the module.
+/// Plans a leader transfer for each region that is led on such a store, within the limits.
 pub fn plan(survey: &Survey<'_>) -> Vec<Plan> {
     let (mut survey, mut plans) = (survey.clone(), Vec::new());
     for view in survey.cluster.views() {

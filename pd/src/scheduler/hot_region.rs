@@ -9,12 +9,12 @@ use crate::{
 };
 
 const RULE: &str = "hot-region";
-/// A store is busy from this load on; below, balance of load is nobody's concern.
+/// The load from which a store counts as busy. Lower loads are not balanced.
 const BUSY_FROM: u64 = 1_000;
-/// Moves of one round: load is measured over seconds, and what a move did is seen only then.
+/// The maximum number of concurrent transfers. Load is averaged over seconds, so a transfer's effect shows late.
 const MOVES: usize = 2;
 
-/// See the module.
+/// Plans leader transfers from the busiest store to less busy ones.
 pub fn plan(survey: &Survey<'_>) -> Vec<Plan> {
     let (mut survey, mut plans, mut taken) = (survey.clone(), Vec::<Plan>::new(), Vec::new());
     let under_way = survey.operators.running().filter(|op| op.plan.rule == RULE).count();
@@ -28,8 +28,8 @@ pub fn plan(survey: &Survey<'_>) -> Vec<Plan> {
     plans
 }
 
-/// Whether a region is worth a move from a store that is so busy to another one: an eighth of the gap at least, else it is
-/// noise; and never so much that the two change places.
+/// Returns whether moving a region with `load` helps, between stores with the loads `from` and `to`. The load must be
+/// at least an eighth of the gap (less is noise) and at most half of it (more would reverse the imbalance).
 pub(super) fn evens_out(load: u64, from: u64, to: u64) -> bool {
     let gap = from.saturating_sub(to);
     from >= BUSY_FROM && load > 0 && load * 8 >= gap && load * 2 <= gap

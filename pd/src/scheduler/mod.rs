@@ -1,4 +1,4 @@
-//! Schedulers: what could be better in the cluster. One file each; each can be switched off.
+//! Schedulers, one per file, optimize the placement of replicas and leaders. Each can be disabled.
 
 pub mod balance_leader;
 pub mod balance_region;
@@ -9,17 +9,17 @@ pub mod hot_region;
 
 use crate::{operator::Plan, survey::Survey};
 
-/// A scheduler. Pure.
+/// A scheduler: a named, pure planning function.
 pub struct Scheduler {
-    /// What people call it.
+    /// The name that administrators use.
     pub name: &'static str,
-    /// What it does, for people.
+    /// A one-line description for administrators.
     pub does: &'static str,
-    /// Its plans, within the survey's limits.
+    /// Returns the scheduler's plans, within the survey's limits.
     pub plan: fn(&Survey<'_>) -> Vec<Plan>,
 }
 
-/// All of them, the more urgent first.
+/// All schedulers, the most urgent first.
 pub const SCHEDULERS: &[Scheduler] = &[
     Scheduler {
         name: "evict-leader",

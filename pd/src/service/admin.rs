@@ -1,5 +1,5 @@
-//! What people ask for: plans for regions, states of stores. Refused with the reason, or admitted; asking again for what
-//! is so already is no error.
+//! Administrators' requests: region operations and store state changes. A request is admitted, or refused with a
+//! reason. Requesting the current state is not an error.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ use crate::{
     survey::{Site, Survey},
 };
 
-/// Keys of one split; each becomes a region and an election.
+/// The maximum number of keys in one split request, because each creates a region and an election.
 const SPLIT_KEYS_MAX: usize = 1_000;
 const RULE: &str = "admin";
 
@@ -97,13 +97,13 @@ impl Service {
     }
 }
 
-/// Not all stores and regions have been reported to this PD.
+/// Returns whether some stores or regions have not yet been reported to this PD.
 fn is_new(state: &State, now: Now) -> bool {
     !state.cluster.has_settled(now) || !state.cluster.is_complete()
 }
 
-/// Why a plan can't be judged yet: a region that it names has no leader for the moment, or this PD has not heard of it. The
-/// caller asks again until its own deadline.
+/// Returns why the request cannot be evaluated yet, if so: a region that it names has no leader, or has not been
+/// reported to this PD. The caller retries until its deadline.
 fn not_yet(state: &State, now: Now, request: &PlanRequest) -> Option<String> {
     let (ids, keys) = match &request.kind {
         Some(Asked::Split(r)) => (vec![r.region_id], &r.keys[..]),
@@ -115,7 +115,7 @@ fn not_yet(state: &State, now: Now, request: &PlanRequest) -> Option<String> {
     let named = ids.into_iter().filter(|id| *id != 0).map(|id| (state.cluster.region(RegionId(id)), id.to_string()));
     let of_keys = keys.iter().map(|key| (state.cluster.region_of(key), format!("of key {}", hex(key))));
     named.chain(of_keys).find_map(|(view, what)| match view {
-        // Whether it exists at all is known only later.
+        // A new PD cannot tell yet whether the region exists.
         None if is_new(state, now) => Some(format!("PD is new, and has not heard of region {what} yet")),
         Some(view) if view.leader.is_none() || view.term.0 == 0 => {
             Some(format!("region {} has no leader right now", view.id().0))
@@ -124,7 +124,7 @@ fn not_yet(state: &State, now: Now, request: &PlanRequest) -> Option<String> {
     })
 }
 
-/// The store's record as it shall be; `None`: as it is.
+/// Returns the store's record after `change`, or `None` if nothing changes.
 fn changed_store(state: &State, now: Now, id: StoreId, change: StoreChange) -> Result<Option<wire::Store>, String> {
     let known = state.cluster.store(id).ok_or_else(|| format!("no store {}", id.0))?;
     let is = known.state();
@@ -159,7 +159,7 @@ fn changed_store(state: &State, now: Now, id: StoreId, change: StoreChange) -> R
     Ok(Some(wire::Store { state: to as i32, ..known.clone() }))
 }
 
-/// Draining moves replicas: there must be stores for them.
+/// Checks that enough other stores can take the replicas of store `id`, before it is drained.
 fn room_without(state: &State, now: Now, id: StoreId) -> Result<(), String> {
     let survey = Survey::new(&state.cluster, &state.operators, &state.rules, now);
     let mut left = BTreeMap::new();
@@ -204,7 +204,7 @@ fn split(survey: &Survey<'_>, request: &SplitRegionRequest) -> Plans {
         }
         is_users(view)?;
         match by_region.last_mut() {
-            // A border is there already.
+            // The key is already a region boundary.
             _ if view.region.range.start == key => {}
             Some((last, keys)) if last.id() == view.id() => keys.push(key),
             _ => by_region.push((view, vec![key])),

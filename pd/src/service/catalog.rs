@@ -1,7 +1,7 @@
-//! Catalog leases and the wait of a DDL.
+//! Serves catalog lease requests, and lets a DDL statement wait until its version is settled.
 //!
 //! PD passes the journal entry of the published version on to the gateways, which saves each gateway a read.
-//! The version's number is made durable only for a gateway that has not acknowledged it. That gateway may ask the next PD for a lease.
+//! The version number is persisted only if some gateway has not acknowledged it and may ask the next PD for a lease.
 
 use std::collections::BTreeSet;
 
@@ -22,11 +22,11 @@ use crate::{
 };
 
 impl State {
-    /// A gateway's process has outlived the earlier ones of its store. Whether a lease has ended by that.
+    /// Records that `process` has outlived its store's earlier processes. Returns whether that ended any lease.
     fn outlived(&mut self, process: Process, granted: Option<Grant>) -> bool {
         let over = self.gateways.outlived(process);
         self.catalog.end(&over);
-        // Without a lease of this PD it may still have one of the last, with an older version.
+        // A gateway without a lease from this PD may still hold one from the previous PD, on an older version.
         let has_lease = granted.is_some_and(|grant| grant.expires_at > Timestamp::ZERO);
         let knows_all = has_lease && self.gateways.knows(process.store, self.cluster.store_ids());
         if knows_all {
@@ -63,7 +63,7 @@ impl Service {
         let grant = granted.ok_or_else(|| {
             Failure::Refused(format!("{MAX_GATEWAYS} gateways hold a catalog lease already; try again in a minute"))
         })?;
-        // Renewals that wait are looked at anew after a change: were each of them one, they would wake one another for ever.
+        // Notify only on real changes. If every renewal counted as one, waiting renewals would wake each other forever.
         if grant.news || ended {
             self.changed();
         }
@@ -78,7 +78,7 @@ impl Service {
         GatewayAliveResponse { alive: self.state.lock().gateways.is_alive(gateway, now.monotonic_ms) }
     }
 
-    /// By leases that end at timestamps, and by a clock: what a gateway may still commit, and what it may still show.
+    /// Lists the gateways that may still commit (by timestamp leases) or believe in their lease (by monotonic clock).
     pub(super) async fn live_gateways(&self, now: Now) -> Result<LiveGatewaysResponse, Failure> {
         let at = self.allocate(now, 1).await?;
         let state = self.state.lock();

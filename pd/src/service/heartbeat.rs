@@ -1,4 +1,4 @@
-//! What stores report.
+//! Handles the stores' heartbeats.
 
 use proto::{
     PD_REGION, PeerId, RegionId, StoreId,
@@ -9,7 +9,7 @@ use super::{Service, State, stores::record_write};
 use crate::{Cluster, MetaError, Now, cluster::Observed, operator::OperatorId};
 
 impl Service {
-    /// Takes a store's report and answers with what the store shall do. `Err`: this node is not PD (any more).
+    /// Processes a store's heartbeat and responds with the steps to execute. Fails if this node is no longer PD.
     pub async fn heartbeat(&self, now: Now, request: HeartbeatRequest) -> Result<HeartbeatResponse, MetaError> {
         let store = StoreId(said_by(&request).map_or(0, |s| s.id));
         let removed = self.was_removed(&request);
@@ -40,7 +40,7 @@ impl Service {
         })
     }
 
-    /// Answers a store that listens, if there is something for it to do now.
+    /// Serves a store's long poll for steps. Returns `None` while there is neither a due step nor a refusal.
     pub async fn listen(&self, now: Now, request: &HeartbeatRequest) -> Result<Option<HeartbeatResponse>, MetaError> {
         let store = StoreId(said_by(request).map_or(0, |s| s.id));
         let due = {
@@ -62,7 +62,7 @@ impl Service {
         }))
     }
 
-    /// The answer to a store that listened in vain.
+    /// Returns the response to a long poll that timed out.
     pub fn nothing_to_do(&self) -> HeartbeatResponse {
         HeartbeatResponse {
             pd_term: self.settings.term.0,
@@ -92,7 +92,7 @@ impl Service {
         }
     }
 
-    /// The directory that reports is a store that people have removed.
+    /// Returns whether the heartbeat comes from a store that an administrator has removed.
     fn was_removed(&self, request: &HeartbeatRequest) -> bool {
         let Some(said) = said_by(request).filter(|_| request.cluster_id == self.settings.cluster.0) else {
             return false;
@@ -102,7 +102,7 @@ impl Service {
         known.is_some_and(|known| known.state() == proto::wire::StoreState::Removed)
     }
 
-    /// A store that moved (or changed its doors or labels) says so in its heartbeat.
+    /// Persists the store's record if the heartbeat shows new addresses, labels or a new boot id.
     async fn follow_record(&self, request: &HeartbeatRequest) -> Result<(), MetaError> {
         let Some(said) = said_by(request) else { return Ok(()) };
         let moved = |known: &Store| {
@@ -157,7 +157,7 @@ impl Service {
     }
 }
 
-/// The replica's region as it goes on without it, if its leader told this PD so.
+/// Returns the replica's region if its leader has reported a newer membership without that replica.
 fn without(cluster: &Cluster, replica: &StaleReplica) -> Option<proto::wire::Region> {
     let conf_ver = replica.epoch.map_or(0, |e| e.conf_ver);
     let view = cluster.region(RegionId(replica.region_id))?;

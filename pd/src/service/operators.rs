@@ -23,14 +23,14 @@ use crate::{
     survey::Survey,
 };
 
-/// Between two rounds of planning: what a store reports changes once a second.
+/// The interval between planning rounds. Stores report once a second.
 const PLAN_EVERY_MS: u64 = 1_000;
-/// A cluster at rest is looked at again after so long: borders come of age.
+/// An unchanged cluster is still planned this often, because regions become old enough to merge.
 const LOOK_AGAIN_MS: u64 = 10_000;
 /// Format of the settings this version writes and reads.
 const SETTINGS_FORMAT: u32 = 1;
 
-/// Schedulers that people have switched off.
+/// Reads the names of the disabled schedulers from PD's durable records.
 pub(super) fn disabled_schedulers(durable: &BTreeMap<Bytes, Bytes>) -> Result<Vec<String>, MetaError> {
     let key = keys::settings();
     let Some(value) = durable.get(&key) else { return Ok(vec![]) };
@@ -43,7 +43,7 @@ pub(super) fn disabled_schedulers(durable: &BTreeMap<Bytes, Bytes>) -> Result<Ve
 }
 
 impl Service {
-    /// Looks after the operators and, once a second, plans new ones. To be called a few times a second.
+    /// Advances the running operators and, once a second, plans new ones. Call it a few times a second.
     pub async fn plan(&self, now: Now) -> Result<(), MetaError> {
         let plans = {
             let mut state = self.state.lock();
@@ -72,14 +72,14 @@ impl Service {
             match self.admit(now, plan).await {
                 Ok(_) => {}
                 Err(Failure::Meta(error)) => return Err(error),
-                // It was overtaken while its ids were written.
+                // The plan became invalid while its ids were being persisted.
                 Err(Failure::Refused(reason) | Failure::Busy(reason)) => tracing::debug!(reason, "a plan was dropped"),
             }
         }
         Ok(())
     }
 
-    /// Gives a plan its ids, durably, and admits it.
+    /// Allocates and persists the plan's ids, then admits it.
     pub(super) async fn admit(&self, now: Now, mut plan: Plan) -> Result<OperatorId, Failure> {
         let refused = |e: crate::operator::Refused| Failure::Refused(e.to_string());
         let peers = {
@@ -109,7 +109,7 @@ impl Service {
         Ok(id)
     }
 
-    /// Steps that the store is to carry out now. Confirmed by the caller.
+    /// Returns the steps that the store should execute now. The caller must have confirmed PD's leadership.
     pub(super) fn steps_for(&self, now: Now, store: StoreId) -> Vec<RegionStep> {
         let mut state = self.state.lock();
         let State { cluster, operators, .. } = &mut *state;
@@ -135,7 +135,7 @@ impl Service {
     ) -> Result<CancelOperatorResponse, Failure> {
         let id = OperatorId(request.id);
         let mut state = self.state.lock();
-        // Again: what has ended has ended.
+        // Cancelling is idempotent: an operator that has already ended is just reported.
         state.operators.cancel(now, id, "a person cancelled it");
         let ended = state.operators.ended(id).map(|f| f.status(now));
         let operator = ended.ok_or_else(|| Failure::Refused(format!("no operator {}", request.id)))?;

@@ -12,7 +12,7 @@ use proto::{
 use super::{Failure, Service};
 use crate::{MetaError, keys, placement_rules::PlacementRules};
 
-/// The rules among what is durable.
+/// Reads the placement rules from PD's durable records.
 pub(super) fn load(durable: &BTreeMap<Bytes, Bytes>) -> Result<PlacementRules, MetaError> {
     let key = keys::placement_rules();
     let Some(value) = durable.get(&key) else { return Ok(PlacementRules::default()) };

@@ -1,4 +1,4 @@
-//! The GC safe point: reports in, grants out, and its steps.
+//! Drives the GC safe point: takes the nodes' reports, grants leases, and advances the phases.
 
 use proto::{StoreId, wire};
 
@@ -9,8 +9,8 @@ use crate::{
 };
 
 impl Service {
-    /// A node reports, and is told. To be called before [`crate::MetaStore::confirm`]: a grant counts only when this PD was
-    /// in office after it.
+    /// Records a node's report and returns its grant. Call it before [`crate::MetaStore::confirm`]: a grant is valid
+    /// only if this PD was still leader after making it.
     pub(super) fn safe_point_reported(
         &self,
         now: Now,
@@ -31,13 +31,13 @@ impl Service {
         to_wire(grant, state.rules.gc.lease_ms)
     }
 
-    /// As it is; nobody may rely on it for longer than a look.
+    /// Returns the current safe points for display only, with a lease of zero.
     pub(super) fn safe_point(&self) -> wire::SafePointGrant {
         to_wire(self.state.lock().safe_point.now(), 0)
     }
 
-    /// Chooses the next safe point when its time has come. `Some`: locks of transactions that began below are to be ended
-    /// now, and then [`Service::locks_cleared`] to be called. To be called about once a second.
+    /// Chooses and persists the next safe point when it is due; call it about once a second. If it returns `Some`, the
+    /// caller must resolve the locks of all older transactions and then call [`Service::locks_cleared`].
     pub async fn next_safe_point(&self, now: Now) -> Result<Option<proto::Timestamp>, MetaError> {
         let _writer = self.writer.lock().await;
         let next = {
@@ -53,7 +53,7 @@ impl Service {
         Ok(self.state.lock().safe_point.refused(now.monotonic_ms))
     }
 
-    /// No lock of a transaction that began below `safe_point` is left anywhere: what nobody sees any more may go.
+    /// Allows garbage collection below `safe_point`, once no transaction that started before it has a lock left.
     pub fn locks_cleared(&self, safe_point: proto::Timestamp) {
         tracing::debug!(%safe_point, "versions that nobody at or above sees go");
         self.state.lock().safe_point.cleared(safe_point);

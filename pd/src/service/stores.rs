@@ -1,4 +1,4 @@
-//! Stores: the founders, and those that came later.
+//! Loads the stores' records, and registers new stores.
 
 use std::collections::BTreeMap;
 
@@ -12,12 +12,12 @@ use proto::{
 use super::{Failure, Service};
 use crate::{MetaError, MetaStore, MetaWrite, Now, cluster::DISCONNECTED_AFTER_MS, ids::Sequence, keys};
 
-/// Stores of a cluster. Far above what one region can keep heartbeats of; it bounds a client gone wild.
+/// The maximum number of stores. It is far above what one PD can serve, and only bounds a faulty client.
 const MAX_STORES: usize = 1_000;
 /// Length of a data directory's UUID.
 const UUID_LEN: usize = 16;
 
-/// All stores' records among what is durable. In a new cluster there are none yet: writes the founders'.
+/// Reads all store records from PD's durable records. In a new cluster there are none, so it writes the founders'.
 pub(super) async fn load_or_found(
     meta: &dyn MetaStore,
     durable: &BTreeMap<Bytes, Bytes>,
@@ -36,12 +36,12 @@ pub(super) async fn load_or_found(
 }
 
 pub(super) fn record_write(store: &wire::Store) -> MetaWrite {
-    // The state is judged from heartbeats; only what people decide (draining, removed) is durable.
+    // Only states set by an administrator (draining, removed) are persisted; the others derive from heartbeats.
     (keys::store(StoreId(store.id)), Some(store.encode_to_vec().into()))
 }
 
 impl Service {
-    /// Gives a data directory its store id: the one it has, or a new one.
+    /// Returns the store id of a data directory, registering a new store if its UUID is unknown.
     pub(super) async fn register_store(
         &self,
         now: Now,
@@ -77,8 +77,9 @@ impl Service {
         Ok(id)
     }
 
-    /// Stores that were at this address and are not any more: a wiped data directory, or a machine that moved. One that
-    /// was heard of just now is there: two nodes with one address would take it from each other in turn.
+    /// Returns the records, with the address cleared, of stores that lose `address` to a new store (after a wiped data
+    /// directory or a moved machine). Fails if one of them is still live: two nodes would keep taking the address from
+    /// each other.
     fn evicted_by(&self, now: Now, address: &str) -> Result<Vec<wire::Store>, Failure> {
         let state = self.state.lock();
         if state.cluster.store_count() >= MAX_STORES {

@@ -1,4 +1,4 @@
-//! The service over a map that stands for region 1, and that can be taken from it.
+//! Tests the service on an in-memory stand-in for region 1, whose term a test can advance to depose the service.
 
 use std::{
     collections::BTreeMap,
@@ -17,7 +17,7 @@ use proto::{
 
 use super::*;
 
-/// Region 1: its pairs, and the term that may write.
+/// A fake region 1: its key-value pairs, and the only term that may access them.
 #[derive(Default)]
 struct Region1 {
     pairs: Mutex<BTreeMap<Bytes, Bytes>>,
@@ -194,7 +194,7 @@ async fn a_ddl_waits_for_a_gateway_and_a_new_pd_for_the_leases_of_the_old_one() 
     let Some(pd_response::Body::CatalogPublish(p)) = otherwise.body else { panic!("a publish answer") };
     assert_eq!((p.done, p.waiting_for), (false, vec![7]));
     let mut changes = pd.changes();
-    ask(&pd, now(3), lease(1)).await; // is told of 2 at once
+    ask(&pd, now(3), lease(1)).await; // Returns at once, with version 2.
     assert!(!changes.has_changed().expect("alive"), "renewals that bring nothing new wake nobody");
     let _ = pd.call(now(4), &PdRequest { header: None, body: Some(lease(2)) }).await;
     assert!(changes.has_changed().expect("alive"));
@@ -214,7 +214,7 @@ async fn a_ddl_waits_for_a_gateway_and_a_new_pd_for_the_leases_of_the_old_one() 
     assert!(at > crate::catalog_lease::LEASE_MS, "gateway 7 may commit under version 2 until then");
 }
 
-/// The answer to the gateway of a store, without a wait for news.
+/// Requests a catalog lease for the gateway of `store`, and returns the response without waiting for a new version.
 async fn lease_of(pd: &Service, at: Now, store: u64, version: u64) -> wire::CatalogLeaseResponse {
     let request =
         CatalogLeaseRequest { gateway_id: store, store_id: store, acknowledged_version: version, ..Default::default() };
@@ -251,7 +251,7 @@ async fn a_catalog_version_is_durable_only_when_a_gateway_has_missed_it() {
     }
 }
 
-/// A leader's report of the user region: three voters, all of which follow.
+/// Builds a leader's report of the user region, with one caught-up voter on each of `stores`.
 fn led_by(leader: u64, stores: &[u64]) -> wire::RegionStatus {
     let peer = |id: u64| wire::Peer { id: id * 10, store_id: id, role: 0 };
     let end = keyspace::keyspace_range(keyspace::PD_KEYSPACE).end;
@@ -361,7 +361,7 @@ async fn ids_of_a_split_are_durable_before_anybody_learns_them() {
     let Some(wire::region_step::Kind::Split(step)) = &steps[0].kind else { panic!("{steps:?}") };
     let used = step.ids[0].peer_ids.iter().chain([&step.ids[0].region_id]).max().copied();
     assert_eq!((step.ids.len(), step.ids[0].peer_ids.len()), (1, 3));
-    // The next PD gives none of them again.
+    // The next PD must not reuse any of those ids.
     let new = lead(&region, 6, now(0)).await;
     report_all(&new, now(0)).await;
     report(&new, now(0), 1, vec![led_by(1, &[1, 2, 3])]).await;

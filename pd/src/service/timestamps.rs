@@ -1,4 +1,4 @@
-//! Timestamps: allocate under the window, extend it durably, confirm behind.
+//! Serves timestamps: allocates within the window, extends the window durably, and confirms leadership afterwards.
 
 use proto::{Timestamp, wire::TimestampResponse};
 
@@ -10,10 +10,10 @@ use crate::{
     tso::{MAX_COUNT, Shortage},
 };
 
-/// All that a timestamp needs. It has a lock of its own, so that no transaction waits for a round of planning.
+/// The state needed to issue timestamps. It has its own lock, so that no transaction waits for a planning round.
 pub(super) struct Oracle {
     pub tso: Tso,
-    /// A copy of the picture's, as of the last heartbeat.
+    /// A copy of `Cluster::clocks`, as of the last heartbeat.
     pub clocks: StoreClocks,
 }
 
@@ -24,13 +24,14 @@ impl Oracle {
 }
 
 impl Service {
-    /// `count` timestamps without waiting: only while the window lasts and the lease holds. `None`: use [`Service::call`].
+    /// The fast path: allocates `count` timestamps and returns the last, if the window has room and the leader lease is
+    /// valid. On `None`, use [`Service::call`].
     pub fn try_timestamps(&self, now: Now, count: u32) -> Option<Timestamp> {
         if !(1..=MAX_COUNT).contains(&count) || self.has_failed() {
             return None;
         }
         let last = self.oracle.lock().allocate(now, count).ok()?;
-        // Behind the allocation: at this instant nobody else can have handed out a later one.
+        // Check the lease after allocating: if it is valid now, no newer PD can have issued a later timestamp.
         self.meta.holds_lease().then_some(last)
     }
 
@@ -42,7 +43,7 @@ impl Service {
         Ok(TimestampResponse { last: last.0, count })
     }
 
-    /// Allocates, extending the window when it must. Not confirmed yet.
+    /// Allocates timestamps, extending the window if necessary. The caller must confirm PD's leadership afterwards.
     pub(super) async fn allocate(&self, now: Now, count: u32) -> Result<Timestamp, Failure> {
         loop {
             let shortage = match self.oracle.lock().allocate(now, count) {
@@ -59,7 +60,7 @@ impl Service {
         }
     }
 
-    /// Extends the window in time for a PD that is in use. To be called a few times within
+    /// Extends the window ahead of time if timestamps are being requested. Call it several times per
     /// [`crate::tso::REFRESH_BELOW_MS`].
     pub async fn tick(&self, now: Now) -> Result<(), MetaError> {
         let wanted = {

@@ -7,13 +7,13 @@ use crate::{Cluster, Rules, placement::Crowding};
 /// The stores that one policy admits.
 #[derive(Clone, Debug)]
 pub struct Eligibility {
-    /// The voters of a region, when there are stores enough.
+    /// The number of voters that a region should have, if there are enough stores.
     pub replicas: usize,
-    /// The crowding of the best spread that stores with room offer.
+    /// The lowest crowding achievable on the allowed stores that can take replicas.
     pub least_crowding: Crowding,
     /// The stores that match the constraints, sorted. `None`: all.
     allowed: Option<Vec<StoreId>>,
-    /// Those of them that match the leader preference, sorted. `None`: there is no preference.
+    /// The allowed stores that match the leader preference, sorted; `None` if there is no preference.
     preferred: Option<Vec<StoreId>>,
 }
 
@@ -37,17 +37,18 @@ impl Eligibility {
         self.allowed.as_ref().is_none_or(|stores| stores.binary_search(&store).is_ok())
     }
 
-    /// Whether the store should lead. Without a preference every store is preferred.
+    /// Returns whether the store matches the leader preference. Without a preference every store does.
     pub fn prefers(&self, store: StoreId) -> bool {
         self.preferred.as_ref().is_none_or(|stores| stores.binary_search(&store).is_ok())
     }
 
-    /// Whether one of the stores should lead.
+    /// Returns whether any of the stores matches the leader preference.
     pub fn prefers_any(&self, stores: &[StoreId]) -> bool {
         stores.iter().any(|store| self.prefers(*store))
     }
 
-    /// Whether a replica of a region on `stores` may move: to an allowed store, and not away from the last preferred one.
+    /// Returns whether a region on `stores` may move a replica from `from` to `to`: `to` must be allowed, and the
+    /// region must not lose its last preferred store.
     pub fn permits_move(&self, stores: &[StoreId], from: StoreId, to: StoreId) -> bool {
         let keeps_preferred = || stores.iter().any(|store| *store != from && self.prefers(*store));
         self.allows(to) && (self.prefers(to) || !self.prefers(from) || keeps_preferred())

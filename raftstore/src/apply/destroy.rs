@@ -1,4 +1,4 @@
-//! What is left of a replica that is no peer any more.
+//! The engine writes that destroy a replica which is no longer a member of its region.
 
 use proto::{Cf, Region, RegionId};
 
@@ -7,7 +7,7 @@ use crate::{
     keys::{self, Tombstone},
 };
 
-/// Records go, a tombstone stays; the data does, too.
+/// Returns the writes that replace a replica's metadata records by a tombstone. The region's data is kept.
 pub(crate) fn burial(region: RegionId, tombstone: Tombstone) -> [WriteOp; 4] {
     [
         WriteOp::Put(Cf::Meta, keys::tombstone_key(region), keys::encode_tombstone(tombstone)),
@@ -17,7 +17,7 @@ pub(crate) fn burial(region: RegionId, tombstone: Tombstone) -> [WriteOp; 4] {
     ]
 }
 
-/// Data and records go, a tombstone stays; all in one batch. Doing it twice does no harm.
+/// Returns the writes that delete a replica's data and metadata and leave a tombstone. They are idempotent.
 pub(crate) fn destruction(region: &Region, tombstone: Tombstone) -> Vec<WriteOp> {
     let mut ops = burial(region.id, tombstone).to_vec();
     if !region.range.is_empty() {
@@ -26,7 +26,7 @@ pub(crate) fn destruction(region: &Region, tombstone: Tombstone) -> Vec<WriteOp>
     ops
 }
 
-/// The data of a range goes.
+/// Returns the writes that delete all data and locks in the region's range.
 pub(super) fn clearing(region: &Region) -> [WriteOp; 2] {
     let (start, end) = (&region.range.start, &region.range.end);
     [Cf::Data, Cf::Lock].map(|cf| WriteOp::DeleteRange(cf, start.clone(), end.clone()))

@@ -1,4 +1,4 @@
-//! Entries with sorted files. The engine ingests a file outside of its batches, and durably at once.
+//! Applies entries that carry sorted files. The engine ingests a file outside its write batches, and durably at once.
 //!
 //! All earlier entries are made durable first. After a crash the state is then ahead of its applied index by this entry's files at most.
 //! The entry is committed, so the replica applies the entry again, with the same result.
@@ -9,7 +9,7 @@ use super::Round;
 use crate::{engine::EngineError, log::Position};
 
 impl Round<'_> {
-    /// Ingests the files of the entry whose operations begin at `first_op`. `previous` is the task's entry before.
+    /// Ingests the files of the entry whose operations begin at `first_op`. `previous` is the task's preceding entry.
     pub(super) fn ingest(
         &mut self,
         region: &Region,

@@ -1,4 +1,4 @@
-//! Marks: what was applied so far becomes visible, and a view of it is taken, before anything that follows.
+//! Applies marks: writes everything applied so far and takes an engine snapshot, before any later entry is applied.
 
 use std::sync::Arc;
 
@@ -13,14 +13,14 @@ use crate::{
 };
 
 impl Applier {
-    /// Views taken at marks since the last call, for whoever hashes them.
+    /// Returns the snapshots taken at marks since the last call, to be hashed.
     pub fn take_marked(&self) -> Vec<Marked> {
         std::mem::take(&mut *self.marked.lock())
     }
 }
 
 impl Round<'_> {
-    /// Takes views for the marks of the entry at `position`, all of which is applied.
+    /// Takes an engine snapshot for the marks of the entry at `position`, which must be completely applied.
     pub(super) fn views(&mut self, region: &Arc<Region>, position: Position) -> Result<(), EngineError> {
         if self.marks.is_empty() {
             return Ok(());
@@ -31,7 +31,7 @@ impl Round<'_> {
         }
         let snapshot = self.engine.snapshot();
         for id in std::mem::take(&mut self.marks) {
-            // Who applies but never takes them (a replay at boot) does not pile views up.
+            // Bound the list, because a log replay at startup never collects the snapshots.
             if self.marked.len() < WAITING_AT_MOST {
                 self.marked.push(Marked { id, region: region.clone(), position, snapshot: snapshot.clone() });
             }

@@ -1,5 +1,5 @@
-//! Entries by which two regions become one. The target's new range, the end of the source's replica and how far the target
-//! has applied are in one batch; the source's log stays until that is synced.
+//! Applies merge entries. The target's new range, the source replica's tombstone and the target's applied index are
+//! written in one batch; the source's log is kept until that batch is synced.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::{
 };
 
 impl Round<'_> {
-    /// The region begins to wait for its target, and serves nobody.
+    /// Applies PrepareMerge: the source region stops serving requests and waits for its target.
     pub(super) fn prepare_merge(
         &mut self,
         region: &mut Arc<Region>,
@@ -38,7 +38,7 @@ impl Round<'_> {
         Ok(Ok(RegionChange::Merge { region: now, step: MergeStep::Prepared { into } }))
     }
 
-    /// The target never takes the region over: it serves again.
+    /// Applies RollbackMerge: the merge can never commit, so the source region serves requests again.
     pub(super) fn rollback_merge(
         &mut self,
         region: &mut Arc<Region>,
@@ -55,7 +55,7 @@ impl Round<'_> {
         Ok(Ok(RegionChange::Merge { region: now, step: MergeStep::RolledBack }))
     }
 
-    /// Nothing that was prepared for this epoch happens any more.
+    /// Applies AbandonMerge: advances the target's epoch, so that no merge prepared for the old epoch can commit.
     pub(super) fn abandon_merge(&mut self, region: &mut Arc<Region>, position: Position) -> Changed {
         let now = Arc::new(merge::next_version(region));
         self.becomes(region, now.clone());
@@ -63,7 +63,7 @@ impl Round<'_> {
         Ok(RegionChange::Merge { region: now, step: MergeStep::Abandoned })
     }
 
-    /// The region takes over its neighbour, whose replica here is no more.
+    /// Applies CommitMerge: the target takes over the source's range, and the source's local replica is destroyed.
     pub(super) fn commit_merge(
         &mut self,
         region: &mut Arc<Region>,
@@ -90,7 +90,7 @@ impl Round<'_> {
         Ok(Ok(RegionChange::Merge { region: now, step: MergeStep::Absorbed { source: source.id } }))
     }
 
-    /// The source's replica here has applied what it was prepared by, and nothing has happened to it since.
+    /// Checks that the source's local replica has applied its PrepareMerge entry and is unchanged since.
     fn check_source(
         &mut self,
         region: &Region,
@@ -128,7 +128,7 @@ impl Round<'_> {
         });
     }
 
-    /// A record as of this round.
+    /// Reads a metadata record, including this round's unwritten changes.
     fn stored(&mut self, key: Bytes) -> Result<Option<Bytes>, EngineError> {
         self.value(&(Cf::Meta, key))
     }

@@ -1,16 +1,17 @@
-//! Committed entries into the state: one engine batch a round, with the data and how far it is applied.
+//! Applies committed entries to the state engine. Each round writes one batch with the data and the applied indexes.
 //!
-//! A refusal here (epoch) has no effect and is the same on every replica, because it depends on nothing but the log
-//! and the state. Anything else that goes wrong is not deterministic or means that something is corrupt: the store stops.
+//! A proposal that is refused here (wrong epoch) has no effect. Every replica refuses it alike, because the check
+//! depends only on the log and the state. Any other failure is nondeterministic or means corruption, and stops the
+//! store.
 //!
-//! The current region of a replica is known here first: an entry that changes it is seen by the next one, while the core
-//! learns of it with [`Applied`] and may still send tasks that carry the region as it was.
+//! The applier learns of region changes first: the next entry already sees the change, while the core learns of it
+//! through [`Applied`] and may still send tasks with the old metadata.
 //!
 //! - `region_change`: entries that split the region or change its peers.
 //! - `ingest`: entries with sorted files.
 //! - `mark`: entries at which all replicas are compared.
 //! - `merge`: entries by which two regions become one.
-//! - `destroy`: what is left of a replica that is no peer any more.
+//! - `destroy`: the removal of a replica that is no longer a member.
 
 mod destroy;
 mod ingest;
@@ -43,7 +44,7 @@ use crate::{
 
 pub(crate) use destroy::{burial, destruction};
 
-/// Regions that the core does not know yet as they are, by what was applied. Few: the core catches up within a turn or two.
+/// The metadata of regions whose latest applied change the core has not seen yet. It catches up within a turn or two.
 type Ahead = BTreeMap<RegionId, Arc<Region>>;
 
 /// Applies the committed entries of all regions of a store.
@@ -51,10 +52,10 @@ pub struct Applier {
     engine: Arc<dyn Engine>,
     store: StoreId,
     ahead: Mutex<Ahead>,
-    /// Views at marks that nobody has fetched yet.
+    /// The engine snapshots taken at marks that have not been collected yet.
     marked: Mutex<Vec<Marked>>,
-    /// Regions that others have taken over here. What the core still sends of them changes nothing. Their ids are never
-    /// used again, and few: one for each merge in the life of a process.
+    /// The regions merged away on this store; tasks that the core still sends for them are ignored. Region ids are
+    /// never reused, and the set grows by only one per merge.
     absorbed: Mutex<BTreeSet<RegionId>>,
     torn: bool,
     trusts_any_epoch: bool,
@@ -96,9 +97,9 @@ impl Applier {
         if !marked.is_empty() {
             self.marked.lock().extend(marked);
         }
-        // A tombstone is durable before the log goes: a log without one would be a voter that forgot its votes. And a region
-        // that is split off is durable before its replica speaks: what it promised is in a log that begins now, and the
-        // split may never be applied here again (a snapshot of the parent skips it).
+        // A tombstone must be durable before the log is deleted, or the replica could return as a voter that forgot its
+        // votes. A split must be durable before the new replica sends messages: its promises are in a new log, and
+        // after a crash a snapshot of the parent could skip the split.
         let to_be_durable = |done: &Applied| match done {
             Applied::Destroyed(_) => true,
             Applied::Entries { outcomes, .. } => self.syncs_births && outcomes.iter().any(gives_birth),
@@ -130,7 +131,7 @@ fn gives_birth(outcome: &EntryOutcome) -> bool {
     matches!(&outcome.change, Some(Ok(RegionChange::Split { born, .. })) if !born.is_empty())
 }
 
-/// One batch in the making.
+/// The state of one apply round, which builds one engine batch.
 struct Round<'a> {
     engine: &'a dyn Engine,
     store: StoreId,
@@ -138,21 +139,21 @@ struct Round<'a> {
     absorbed: &'a mut BTreeSet<RegionId>,
     trusts_any_epoch: bool,
     marks_early: bool,
-    /// The state before this round; made when the first move needs it.
+    /// An engine snapshot from before this round's unwritten operations, taken on first use.
     before: OnceLock<Arc<dyn Snapshot>>,
     ops: Vec<WriteOp>,
-    /// Values as of `ops[..seen]`; kept up only once there are moves.
+    /// The values written by `ops[..seen]`. It is updated only when `value` needs it.
     pending: HashMap<(Cf, Bytes), Option<Bytes>>,
     /// Ranges that `ops[..seen]` delete.
     deleted: Vec<(Cf, Bytes, Bytes)>,
     seen: usize,
-    /// Of the entry that is being applied.
+    /// The mark ids of the entry that is being applied.
     marks: Vec<u64>,
     files: Vec<(Cf, wire::Ingest)>,
     marked: Vec<Marked>,
 }
 
-/// What is wrong with an entry.
+/// Builds the corruption error for an entry.
 fn corrupt(region: &Region, position: Position, why: impl std::fmt::Display) -> EngineError {
     let (index, term) = (position.index.0, position.term.0);
     EngineError::Corrupt(format!("entry {index} of region {} (term {term}): {why}", region.id.0))
@@ -207,7 +208,7 @@ impl<'a> Round<'a> {
     }
 
     fn note_applied(&mut self, region: &Region, position: Position) {
-        // The commit index on disk must not be ahead of the log on disk; what is applied was synced there.
+        // The persisted commit index must not be ahead of the synced log. Applied entries are known to be synced.
         let state = ApplyState { applied: position, commit: position.index };
         self.ops.push(WriteOp::Put(Cf::Meta, keys::apply_key(region.id), keys::encode_apply(state)));
     }
@@ -215,7 +216,7 @@ impl<'a> Round<'a> {
     /// Writes the operations so far. They must end with their applied index.
     fn write_so_far(&mut self) -> Result<(), EngineError> {
         self.engine.write(WriteBatch { ops: std::mem::take(&mut self.ops) })?;
-        // From here on moves see what was written.
+        // Later reads must see what was just written, so drop the cached state.
         self.before = Default::default();
         self.pending.clear();
         self.deleted.clear();
@@ -223,7 +224,7 @@ impl<'a> Round<'a> {
         Ok(())
     }
 
-    /// The region as of what was applied. Epochs only grow along a log.
+    /// Returns the newer of `known` and the applier's own metadata of the region. Epochs only grow along a log.
     fn current(&mut self, known: Arc<Region>) -> Arc<Region> {
         match self.ahead.get(&known.id) {
             Some(ahead) if ahead.epoch > known.epoch => ahead.clone(),
@@ -283,7 +284,7 @@ impl<'a> Round<'a> {
         Ok(())
     }
 
-    /// What of a proposal is checked again when its entry is applied.
+    /// Checks a proposal's term and epoch again at apply time.
     fn check(
         &self,
         region: &Region,
@@ -330,7 +331,7 @@ impl<'a> Round<'a> {
         Ok(())
     }
 
-    /// The value of a key as of the operations so far.
+    /// Returns a key's value, including the effect of this round's unwritten operations.
     fn value(&mut self, key: &(Cf, Bytes)) -> Result<Option<Bytes>, EngineError> {
         for op in &self.ops[self.seen..] {
             match op {
@@ -360,13 +361,13 @@ impl<'a> Round<'a> {
         self.before.get_or_init(|| self.engine.snapshot()).get(key.0, &key.1)
     }
 
-    /// Whether this round deletes a range with the key, which it did not put itself.
+    /// Returns whether one of this round's range deletions covers the key.
     fn range_deleted(&self, (cf, key): &(Cf, Bytes)) -> bool {
         self.deleted.iter().any(|(c, start, end)| c == cf && start <= key && (end.is_empty() || key < end))
     }
 }
 
-/// Whether all operations stay inside the region and off the store's own records.
+/// Checks that all operations stay inside the region's range and do not touch the store's metadata.
 pub(crate) fn check_keys(region: &Region, ops: &[wire::Op]) -> Result<(), RegionError> {
     let key_in = |cf: i32, key: &[u8]| {
         let users = cf == Cf::Data as i32 || cf == Cf::Lock as i32;

@@ -1,4 +1,4 @@
-//! Entries that change the region itself. Both halves of a split and how far the parent has applied are in one batch.
+//! Applies splits and membership changes. All parts of a split and the parent's applied index are written in one batch.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use crate::{
     region::{membership, message, split},
 };
 
-/// What an entry made of the region, or the refusal that is the same on all replicas.
+/// The region change that an entry made, or its refusal, which is the same on all replicas.
 pub(super) type Changed = Result<RegionChange, RegionError>;
 
 impl Round<'_> {
@@ -64,8 +64,9 @@ impl Round<'_> {
         Ok(Ok(RegionChange::Split { regions, born }))
     }
 
-    /// The first records of a new region, unless its replica here has been destroyed already: then it was split off
-    /// elsewhere, had its membership changed, and this store comes late; what it holds of it belongs to nobody.
+    /// Writes the first records of a region created by a split, and returns `true`. If this store is not a member, or
+    /// has a tombstone because the region moved away before the split was applied here, it deletes the range's data
+    /// instead.
     fn gives_birth(&mut self, new: &Region, position: Position) -> Result<bool, EngineError> {
         let peer = new.peer_on(self.store);
         let before = self.before.get_or_init(|| self.engine.snapshot());
@@ -101,7 +102,7 @@ impl Round<'_> {
         Ok(Ok(RegionChange::Peers { region: now, change }))
     }
 
-    /// From here on the region is another one.
+    /// Replaces the region's metadata by `now`, both on disk and for later entries.
     pub(super) fn becomes(&mut self, region: &mut Arc<Region>, now: Arc<Region>) {
         self.ops.push(WriteOp::Put(Cf::Meta, keys::region_key(now.id), keys::encode_region(&now)));
         self.ahead.insert(now.id, now.clone());
@@ -146,7 +147,7 @@ mod tests {
             let value = self.engine.snapshot().get(Cf::Meta, &keys::region_key(RegionId(region))).unwrap()?;
             Some(keys::decode_region(&value).unwrap())
         }
-        /// Applies entries that the core sends with the region as it was at first.
+        /// Applies entries in a task that carries the region's original metadata, as a lagging core would.
         fn apply(&self, entries: Vec<Entry>) -> Vec<EntryOutcome> {
             let task = ApplyTask { region: Arc::new(region()), work: ApplyWork::Entries(entries) };
             match self.applier.run(vec![task]).unwrap().remove(0) {
@@ -194,7 +195,7 @@ mod tests {
         assert_eq!(bed.stored(7).unwrap().range, KeyRange::new("g", "m"));
         let apply = bed.engine.snapshot().get(Cf::Meta, &keys::apply_key(RegionId(7))).unwrap().unwrap();
         assert_eq!(keys::decode_apply(&apply).unwrap().applied, INITIAL);
-        // The core may not have heard yet: its next task says what the region was.
+        // The core may not know of the split yet, so its next task still carries the old metadata.
         let outcomes = bed.apply(vec![put(9, after, "h"), split(10, before, "d", 8)]);
         assert!(outcomes[0].proposals[0].is_err(), "outside by now");
         assert!(matches!(outcomes[1].change, Some(Err(_))), "of an epoch that is over");

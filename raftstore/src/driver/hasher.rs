@@ -1,4 +1,4 @@
-//! The thread that hashes marked regions, one after another. It fails nobody: a tree that can't be made says why.
+//! The thread that hashes marked regions, one at a time. A failure is reported in the result and never stops the store.
 
 use std::{
     sync::mpsc::{self, SyncSender, TrySendError},
@@ -10,13 +10,13 @@ use crate::{
     verify::{Marked, WAITING_AT_MOST},
 };
 
-/// The thread; ends when dropped, after what it is doing.
+/// Owns the hashing thread. Dropping it ends the thread after its pending work.
 pub(super) struct Hasher {
     thread: Option<JoinHandle<()>>,
     queue: Option<Queue>,
 }
 
-/// What waits.
+/// The sending side of the hashing thread's bounded queue.
 #[derive(Clone)]
 pub(super) struct Queue {
     sender: SyncSender<Marked>,

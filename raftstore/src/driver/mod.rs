@@ -1,16 +1,16 @@
-//! Threads around a store core, in production.
+//! The threads that drive a store core in production.
 //!
 //! ```text
 //!  store loop   inbox ─► turn ─► answers, sends ─► apply ─► turn ─► answers ─► log write + fdatasync ─► turn …
 //!  upkeep       sync of the state engine, purge of the log, free space
 //!  verify       hashing marked regions
-//!  snapshots    making them for others · taking those that have arrived
+//!  snapshots    building outgoing snapshots · installing received ones
 //! ```
 //!
-//! The store loop does turns, log writes and applying: a commit costs one fdatasync on each of the quorum's stores.
-//! What arrives while the disk works waits in the inbox and becomes one batch: the busier the store, the bigger the batches.
-//! A stalled disk stalls the loop, so that heartbeats stop and others elect: a dead disk is a dead store.
-//! The core does not depend on it: completions are events.
+//! The store loop runs the core's turns, writes the log and applies entries, so a commit costs one fdatasync on each
+//! store of the quorum. Events that arrive during a disk write wait in the inbox and form one batch: the busier the
+//! store, the bigger the batches. A stalled disk stalls the loop, so heartbeats stop and other stores elect new
+//! leaders. The core does not rely on this design, because it receives completions as events.
 //!
 //! While the loop is parked, a worker that brings an event takes the turn itself (flat combining: Hendler et al., 2010).
 //! So a proposal leaves, and the last acknowledgement is applied and answered, without a change of thread.
@@ -46,12 +46,12 @@ use crate::{
 
 use slice::{DEFAULT_SLICE_NS, SHORT_SLICE_NS, set_slice};
 
-/// Messages that go to the transport in one call, bytes; a message alone may be bigger.
+/// The approximate byte limit of one frame of messages passed to the transport. A single message may exceed it.
 const FRAME_BYTES_ABOUT: usize = 4 << 20;
 
-/// A worker's turn that takes longer has met a write stall or a large tick.
+/// A worker's turn that takes longer than this has hit a write stall or a large tick.
 const SLOW_TURN: Duration = Duration::from_millis(20);
-/// After a slow turn the store loop takes all turns for so long.
+/// After a slow turn on a worker, only the store loop takes turns for this long.
 const AFTER_SLOW_TURN: Duration = Duration::from_secs(1);
 
 thread_local! {
@@ -65,30 +65,30 @@ pub fn become_worker() {
     IS_WORKER.set(true);
 }
 
-/// Undoes [`become_worker`] for a thread that computes for long. The kernel may preempt it for a long time in the middle of a turn.
+/// Undoes [`become_worker`] for a CPU-bound thread, which the kernel might preempt for long in the middle of a turn.
 pub fn cease_to_be_worker() {
     set_slice(DEFAULT_SLICE_NS);
     IS_WORKER.set(false);
 }
 
-/// What a store runs on.
+/// The engines, transport, clock and callbacks that a store runs on.
 pub struct Drivers {
-    /// The state.
+    /// The state engine.
     pub engine: Arc<dyn Engine>,
     /// The Raft log.
     pub log: Arc<dyn LogEngine>,
-    /// The way to other stores.
+    /// The transport to other stores.
     pub transport: Arc<dyn Transport>,
-    /// Time.
+    /// The monotonic clock.
     pub clock: Arc<dyn MonotonicClock>,
     /// How many bytes this process may still write to the disk.
     pub free_bytes: Arc<dyn Fn() -> u64 + Send + Sync>,
-    /// Called, from any thread, when the store can't go on: a log write or sync failed, a record is corrupt. What
-    /// was promised may not be on disk: the process must end without running anything that depends on it.
+    /// Called, from any thread, when the store cannot continue: a log write or sync failed, or a record is corrupt.
+    /// Promised data may not be on disk, so the process must exit without running anything that depends on it.
     pub failed: Arc<dyn Fn(String) + Send + Sync>,
 }
 
-/// A store that runs; stops when dropped.
+/// A running store. Dropping it stops its threads.
 pub struct RunningStore {
     stopping: Arc<AtomicBool>,
     store_loop: Option<JoinHandle<()>>,
@@ -147,7 +147,7 @@ impl RunningStore {
         })
     }
 
-    /// Stops the threads; what waits for an answer learns that the outcome is unknown.
+    /// Stops the threads. Pending requests fail with an unknown outcome.
     pub fn stop(&mut self) {
         self.stopping.store(true, Ordering::Release);
         if let Some(thread) = self.store_loop.take() {
@@ -167,7 +167,7 @@ impl Drop for RunningStore {
     }
 }
 
-/// What a panic said.
+/// Extracts the message from a panic's payload.
 pub(crate) fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().cloned();
     text.or_else(|| panic.downcast_ref::<&str>().map(|s| s.to_string())).unwrap_or_else(|| "a panic".into())
@@ -177,9 +177,10 @@ fn caught<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
     std::panic::catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| Err(panic_message(&*panic)))
 }
 
-/// The thread of the store loop. The loop is in `shared` only while it is parked, so no worker finds a loop that has ended.
+/// Runs the store loop's thread. The loop is in `shared` only while parked, so a worker never finds one that has ended.
 fn run(shared: &Mutex<Option<StoreLoop>>, held: &mut Option<StoreLoop>, stopping: &AtomicBool) -> Result<(), String> {
-    // What was committed before the start is applied, and a lone voter leads, without waiting for a tick.
+    // Take a first turn at once, so that committed entries are applied and a sole voter leads without waiting for a
+    // tick.
     let mut is_first = true;
     loop {
         *held = shared.lock().take();
@@ -203,22 +204,22 @@ fn run(shared: &Mutex<Option<StoreLoop>>, held: &mut Option<StoreLoop>, stopping
             }
         };
         *shared.lock() = held.take();
-        // An event that has arrived since the last look has left its mark, and the call returns at once.
+        // An event that arrived since the inbox was checked has already called `unpark`, so this returns at once.
         std::thread::park_timeout(pause);
     }
 }
 
-/// What workers have to know of the parked loop, and what they leave for it.
+/// The state shared between the parked store loop and the workers that take its turns.
 #[derive(Default)]
 struct Workers {
-    /// `None` before the loop's first round.
+    /// When the parked loop will wake by itself; `None` before it first parks.
     loop_wakes_at: Option<Instant>,
-    /// No worker takes a turn before that.
+    /// Workers take no turns before this time.
     not_before: Option<Instant>,
     failure: Option<String>,
 }
 
-/// The core with what carries out its effects.
+/// The store core, together with the drivers that execute its effects.
 struct StoreLoop {
     core: StoreCore,
     handle: StoreHandle,
@@ -230,9 +231,9 @@ struct StoreLoop {
     snapshots: snapshots::Queues,
     hasher: hasher::Queue,
     stopping: Arc<AtomicBool>,
-    /// Not begun yet, in order.
+    /// The log writes that have not started yet, in order.
     writes: Vec<LogWrite>,
-    /// Put off for one turn, in order.
+    /// The apply tasks deferred by one turn, in order.
     applies: Vec<ApplyTask>,
     workers: Workers,
 }
@@ -263,10 +264,10 @@ impl StoreLoop {
         self.is_at_rest() && self.workers.loop_wakes_at <= Some(self.core.next_turn())
     }
 
-    /// Goes on until neither applying nor writing is left to do.
+    /// Runs turns and log writes until no completion or write is pending.
     fn finish(&mut self, mut completed: Vec<Event>) -> Result<(), String> {
         while (!completed.is_empty() || !self.writes.is_empty()) && !self.stopping.load(Ordering::Acquire) {
-            // Applied entries are answered before the disk is waited for.
+            // Respond for applied entries before blocking on the disk.
             if !completed.is_empty() {
                 completed = self.turn(completed)?;
             }
@@ -278,15 +279,15 @@ impl StoreLoop {
         Ok(())
     }
 
-    /// One turn and what can be done about it at once; gives back what was completed.
+    /// Runs one turn of the core, and applies entries unless that can wait. Returns the completion events.
     fn turn(&mut self, events: Vec<Event>) -> Result<Vec<Event>, String> {
-        // A follower writes and acknowledges first, because a commit waits for that and nobody waits for its applying.
+        // A follower writes and acknowledges first, because the commit waits for that but not for the follower's apply.
         let was_put_off = !self.applies.is_empty();
         let may_wait = !self.decide(events) && !was_put_off && !self.writes.is_empty();
         if may_wait || self.applies.is_empty() { Ok(Vec::new()) } else { self.apply() }
     }
 
-    /// One turn of the core, with the effects that never wait. Returns whether a leader has entries to apply.
+    /// Runs one turn of the core and its non-blocking effects. Returns whether a leader has entries to apply.
     fn decide(&mut self, events: Vec<Event>) -> bool {
         let mut effects: Effects = self.core.turn(self.clock.now(), events);
         self.handle.answer(&mut effects);
@@ -311,7 +312,7 @@ impl StoreLoop {
         Ok(vec![Event::Applied(applied)])
     }
 
-    /// Does all log writes that wait, with one sync.
+    /// Performs all pending log writes, with at most one sync.
     fn write(&mut self) -> Result<Option<Event>, String> {
         let Some(last) = self.writes.last().map(|w| w.sequence) else { return Ok(None) };
         let sync = self.writes.iter().any(|w| w.sync);
@@ -327,7 +328,7 @@ impl StoreLoop {
     }
 }
 
-/// What the loop does is counted; nobody waits for it.
+/// The store loop's metrics.
 impl StoreLoop {
     fn count_applied(&self, begun: Instant, applied: &[Applied]) {
         let counters = self.handle.counters();
@@ -347,7 +348,7 @@ impl StoreLoop {
     }
 }
 
-/// Cuts what one store gets into frames: a peer that catches up is sent more at once than a frame should carry.
+/// Splits the messages for one store into frames, because a peer that catches up gets more than one frame should hold.
 fn in_frames(messages: Vec<RaftMessage>, mut send: impl FnMut(Vec<RaftMessage>)) {
     let mut frame = Vec::with_capacity(messages.len());
     let mut bytes = 0;

@@ -1,13 +1,13 @@
-//! How soon a thread runs again after the disk or the network has answered.
+//! Short scheduler time slices, which let a thread run sooner after disk or network I/O completes.
 //!
-//! On a machine whose cores are busy Linux lets the thread that computes finish its slice, a tick of 4 ms at 250 Hz,
-//! before one that just woke up. The store loop sleeps nearly always and computes for microseconds: with a short slice
-//! of its own (Linux 6.12 and later, no privilege needed) it is let in at once. Measured on two busy cores: a loop of
-//! small writes and fdatasync takes 0.15 ms a round instead of 4.0 ms.
+//! When all cores are busy, Linux lets a CPU-bound thread finish its slice (a 4 ms tick at 250 Hz) before it runs one
+//! that just woke up. The store loop mostly sleeps and computes for microseconds; with a short slice of its own (Linux
+//! 6.12 and later, no privilege needed) it is scheduled at once. Measured on two busy cores: a loop of small writes and
+//! fdatasync takes 0.15 ms per round instead of 4.0 ms.
 
-/// The time slice of threads that mostly wait, in ns: the least that the kernel takes.
+/// The time slice of threads that mostly wait, in ns: the minimum that the kernel accepts.
 pub(super) const SHORT_SLICE_NS: u64 = 100_000;
-/// Stands for the kernel's own time slice.
+/// The value that selects the kernel's default time slice.
 pub(super) const DEFAULT_SLICE_NS: u64 = 0;
 
 /// Sets the time slice of the calling thread. An older kernel refuses or ignores it: then nothing changes.
@@ -47,6 +47,6 @@ pub(super) fn set_slice(slice_ns: u64) {
     }
 }
 
-/// Other systems have no such call.
+/// Does nothing, because only Linux has per-thread time slices.
 #[cfg(not(target_os = "linux"))]
 pub(super) fn set_slice(_: u64) {}

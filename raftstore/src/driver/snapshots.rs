@@ -1,5 +1,5 @@
-//! The threads that make and take snapshots: one for each, so that a replica that needs its state does not wait while
-//! another one's is read.
+//! Two threads, one that builds snapshots and one that installs them, so that a replica waiting for its state is not
+//! delayed by an outgoing snapshot.
 
 use std::{
     panic::AssertUnwindSafe,
@@ -15,13 +15,13 @@ use tracing::{debug, error};
 use super::Drivers;
 use crate::{SnapshotDriver, StoreHandle, effect::SnapshotTask};
 
-/// The threads; end when dropped, after what they are doing.
+/// Owns the snapshot threads. Dropping it ends them after their pending work.
 pub(super) struct Snapshots {
     threads: Vec<JoinHandle<()>>,
     queues: Option<Queues>,
 }
 
-/// What waits. Not bounded here: the core orders a few tasks for each snapshot it may keep, and one for each that arrived.
+/// The threads' task queues. They need no bound: the core issues only a few tasks per snapshot, and limits snapshots.
 #[derive(Clone)]
 pub(super) struct Queues {
     giving: Sender<SnapshotTask>,

@@ -1,4 +1,4 @@
-//! The thread for what takes long and nobody waits for: syncing the state, purging the log, watching the disk and compaction.
+//! The thread for slow background work: syncing the state engine, purging the log, polling free space and compaction.
 
 use std::{
     panic::AssertUnwindSafe,
@@ -12,10 +12,10 @@ use tracing::{debug, error};
 use super::Drivers;
 use crate::{Event, StoreHandle};
 
-/// How often free space is looked at: a disk does not fill half of its reserve faster.
+/// How often free disk space is checked. A disk cannot fill half of its reserve faster than this.
 const DISK_EVERY: Duration = Duration::from_millis(250);
 
-/// The thread; ends when dropped.
+/// Owns the upkeep thread. Dropping it ends the thread.
 pub(super) struct Upkeep {
     starter: Option<Starter>,
     thread: Option<JoinHandle<()>>,
@@ -31,7 +31,7 @@ enum Order {
 }
 
 impl Starter {
-    /// The core asks for one round at a time, so there is room.
+    /// Requests a round. The channel is never full, because the core requests one round at a time.
     pub(super) fn start(&self) {
         if self.0.try_send(Order::Round).is_err() {
             debug!("the upkeep thread has ended");
@@ -41,7 +41,7 @@ impl Starter {
 
 impl Upkeep {
     pub(super) fn start(drivers: &Drivers, handle: StoreHandle) -> std::io::Result<Upkeep> {
-        // One round and the end.
+        // The capacity holds one `Round` and the `End`.
         let (sender, orders) = mpsc::sync_channel(2);
         let (engine, log, failed) = (drivers.engine.clone(), drivers.log.clone(), drivers.failed.clone());
         let free_bytes = drivers.free_bytes.clone();
@@ -58,7 +58,7 @@ impl Upkeep {
                         handle.complete(Event::UpkeepDone);
                     }
                     Ok(Order::End) | Err(RecvTimeoutError::Disconnected) => {
-                        // A clean end leaves little to replay.
+                        // Sync on shutdown, so that the next start has little log to replay.
                         return engine.sync().map_err(|e| format!("syncing the state failed: {e}"));
                     }
                     Err(RecvTimeoutError::Timeout) => {}
@@ -86,7 +86,7 @@ impl Upkeep {
 impl Drop for Upkeep {
     fn drop(&mut self) {
         if let Some(Starter(sender)) = self.starter.take() {
-            // It may have ended by itself.
+            // The thread may have ended already.
             let _ = sender.send(Order::End);
         }
         if let Some(thread) = self.thread.take() {

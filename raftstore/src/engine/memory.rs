@@ -1,7 +1,7 @@
-//! The state in memory: for the simulator, whose crashes lose what was not synced, and for tests without a disk.
+//! An in-memory state engine, for tests without a disk and for the simulator, whose crashes lose unsynced writes.
 //!
-//! Every key holds its versions, newest last; a snapshot is a sequence number and sees the newest version at
-//! or below it. Versions nobody can see any more go when the next write comes.
+//! Every key holds its versions, newest last. A snapshot is a sequence number and sees the newest version at or below
+//! it. Versions that no snapshot can see are dropped at the next write.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -26,10 +26,10 @@ const CF_COUNT: usize = 3;
 /// One key's history: (sequence, value or tombstone), oldest first.
 type Versions = Vec<(u64, Option<Bytes>)>;
 
-/// Keys of one column family with all versions somebody may still see.
+/// The keys of one column family, with all versions that a snapshot may still see.
 type VersionedMap = BTreeMap<Bytes, Versions>;
 
-/// What is in memory, and what a crash would leave.
+/// The engine's current contents, and what would survive a crash.
 #[derive(Default)]
 struct State {
     maps: [VersionedMap; CF_COUNT],
@@ -51,12 +51,12 @@ struct Durability {
 /// A change since the last sync.
 enum Unsynced {
     Written(WriteBatch),
-    /// On disk at once, whatever of the writes before it is not.
+    /// An ingested file. It is durable at once, even if earlier writes are not.
     Ingested(Cf, Vec<(Bytes, Bytes)>),
 }
 
 impl Durability {
-    /// Applies what of the unsynced changes survives when `kept` batches do.
+    /// Applies the unsynced changes that survive a crash: the first `kept` batches, and all ingested files.
     fn replay(synced: &mut [BTreeMap<Bytes, Bytes>; CF_COUNT], unsynced: &VecDeque<Unsynced>, kept: usize) {
         let mut batches = 0;
         for change in unsynced {
@@ -76,7 +76,7 @@ impl Durability {
 #[derive(Default)]
 struct Shared {
     state: RwLock<State>,
-    /// Sequence → how many snapshots stand on it.
+    /// The number of open snapshots at each sequence number.
     live: Mutex<BTreeMap<u64, usize>>,
 }
 
@@ -89,12 +89,12 @@ pub struct MemoryEngine {
 }
 
 impl MemoryEngine {
-    /// Loses nothing but everything at the end of the process.
+    /// Creates an engine that does not simulate crashes.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Remembers what was not synced, so that [`MemoryEngine::after_crash`] can lose it.
+    /// Creates an engine that tracks unsynced writes, so that [`MemoryEngine::after_crash`] can lose them.
     pub fn crashable() -> Self {
         let engine = Self::default();
         engine.shared.state.write().durability = Some(Durability::default());
@@ -107,8 +107,8 @@ impl MemoryEngine {
         self.shared.state.read().durability.as_ref().map_or(0, written)
     }
 
-    /// What a restart finds when of the unsynced batches only the first `kept` reached the disk. Only for
-    /// [`MemoryEngine::crashable`] engines; another one keeps everything.
+    /// Returns the engine as a restart would find it if only the first `kept` unsynced batches reached the disk. An
+    /// engine that is not [`MemoryEngine::crashable`] keeps everything.
     pub fn after_crash(&self, kept: usize) -> Self {
         let state = self.shared.state.read();
         let Some(durability) = &state.durability else { return self.clone() };
@@ -240,7 +240,7 @@ impl Engine for MemoryEngine {
                 .filter_map(|(key, versions)| versions.last()?.1.as_ref().map(|value| key.len() + value.len()))
                 .sum::<usize>() as u64
         };
-        // `meta` is the store's own and lies in no region's range.
+        // `Cf::Meta` is left out: it holds the store's own records, which belong to no region's range.
         Ok(size(&state.maps[Cf::Data as usize]) + size(&state.maps[Cf::Lock as usize]))
     }
 
@@ -291,7 +291,7 @@ impl MemoryEngine {
     }
 }
 
-/// Length-prefixed keys and values.
+/// A part writer whose format is a sequence of length-prefixed keys and values.
 struct Records<'a> {
     files: &'a MemoryFiles,
     folder: String,

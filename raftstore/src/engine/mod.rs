@@ -1,7 +1,7 @@
-//! The one door to a store's state on disk.
+//! The interface to the state engine, which stores the applied state of all regions.
 //!
-//! Writes are not synced one by one: after a crash the state is a prefix of what was written, and
-//! [`Engine::sync`] moves the start of what may be lost. What was acknowledged lives in the synced Raft log.
+//! Writes are not synced individually. After a crash the state is a prefix of the writes, which includes everything
+//! before the last [`Engine::sync`]. Acknowledged writes are durable through the synced Raft log.
 
 #[cfg(test)]
 mod contract;
@@ -21,7 +21,7 @@ pub use observer::{Observer, ObserverSlot};
 pub use parts::{PART_FAMILIES, Part, check_parts, part_name};
 pub use proto::Cf;
 
-/// The disk failed or holds something it should not. The store stops.
+/// A disk failure or corrupt data. The store stops on such an error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EngineError {
     /// Read or write failed.
@@ -49,25 +49,25 @@ pub enum WriteOp {
 /// Changes that become visible, and survive a crash, together.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WriteBatch {
-    /// In order.
+    /// The operations, in the order in which they are applied.
     pub ops: Vec<WriteOp>,
 }
 
-/// Keys of the data family that differ only in so many last bytes are a key group. The versions of one row are such a group.
+/// Keys of the data family that differ only in this many final bytes form a key group, such as one row's versions.
 pub const GROUP_SUFFIX_LEN: usize = 8;
 
-/// Takes one record: key and value.
+/// A callback that receives one record's key and value.
 pub type PutRecord<'a> = dyn FnMut(&[u8], &[u8]) -> Result<(), EngineError> + 'a;
-/// Hands over one record or more, in key order.
+/// A function that passes one or more records, in key order, to a `PutRecord` callback.
 pub type SortedRecords<'a> = dyn Fn(&mut PutRecord<'_>) -> Result<(), EngineError> + 'a;
 
 /// State of all regions of a store. Implemented by RocksDB and by memory (the simulator); both pass one contract suite.
 pub trait Engine: Send + Sync + 'static {
-    /// A view that later writes do not change.
+    /// Returns a snapshot, which later writes do not change.
     fn snapshot(&self) -> Arc<dyn Snapshot>;
     /// Applies a batch atomically; visible when it returns, durable after the next `sync`.
     fn write(&self, batch: WriteBatch) -> Result<(), EngineError>;
-    /// Where [`Engine::write`] reports its batches.
+    /// Returns the slot of the observer that [`Engine::write`] notifies.
     fn observer(&self) -> &ObserverSlot;
     /// Makes everything written so far durable.
     fn sync(&self) -> Result<(), EngineError>;
@@ -78,15 +78,16 @@ pub trait Engine: Send + Sync + 'static {
         Ok(0)
     }
 
-    /// Folders beside the state, for the two below.
+    /// Returns the folders that `export` writes to and `ingest` reads from.
     fn files(&self) -> &dyn Files;
-    /// Writes what `snapshot` shows of `range` in the families of users' records into new parts in `folder`. Takes as
-    /// long as reading the range: never on the store loop.
+    /// Exports the user data and locks of `range` in `snapshot` as new parts in `folder`. It reads the whole range, so
+    /// never call it on the store loop.
     fn export(&self, snapshot: &dyn Snapshot, range: &KeyRange, folder: &str) -> Result<Vec<Part>, EngineError>;
-    /// Lays the records of one family's parts over what is there. Visible when it returns, and durable even if writes
-    /// before it are not: what it must not be mixed with has to be deleted in the same attempt. The parts stay.
+    /// Ingests one column family's parts over the existing data, and keeps the part files. The result is visible on
+    /// return and durable even if earlier writes are not, so each attempt must first delete any data to be replaced.
     fn ingest(&self, folder: &str, parts: &[Part], cf: Cf) -> Result<(), EngineError>;
-    /// Builds a file of the data family that every engine of this kind can take with [`Engine::ingest_file`]. Changes no state.
+    /// Builds a file for the data family that any engine of this kind accepts in [`Engine::ingest_file`]. Changes no
+    /// state.
     fn sorted_file(&self, records: &SortedRecords<'_>) -> Result<Bytes, EngineError>;
     /// As [`Engine::ingest`], for one file in memory.
     fn ingest_file(&self, cf: Cf, file: Bytes) -> Result<(), EngineError>;
@@ -98,34 +99,34 @@ pub trait Snapshot: Send + Sync {
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
     /// A cursor over `lower..upper` (empty `upper`: no border). It starts invalid: seek first.
     fn cursor<'a>(&'a self, cf: Cf, lower: &[u8], upper: &[u8]) -> Box<dyn Cursor + 'a>;
-    /// The same over the data family, for [`Cursor::seek`] and [`Cursor::next`] alone. All keys of `lower..upper` must be in one key group, and
-    /// each seek must be to such a key ([`GROUP_SUFFIX_LEN`]). The engine may then skip files without that group.
+    /// A cursor over the data family that supports only [`Cursor::seek`] and [`Cursor::next`]. The range and every seek
+    /// must stay in one key group ([`GROUP_SUFFIX_LEN`]), so that the engine may skip files without that group.
     fn group_cursor<'a>(&'a self, lower: &[u8], upper: &[u8]) -> Box<dyn Cursor + 'a> {
         self.cursor(Cf::Data, lower, upper)
     }
 }
 
-/// Walks keys in byte order. `Ok(true)`: stands on a record; `Ok(false)`: there is none (left).
+/// Iterates over keys in byte order. A move returns `Ok(true)` if the cursor is on a record, `Ok(false)` if not.
 pub trait Cursor: Send {
-    /// To the first key at or after `key`.
+    /// Moves to the first key at or after `key`.
     fn seek(&mut self, key: &[u8]) -> Result<bool, EngineError>;
-    /// To the last key at or before `key`.
+    /// Moves to the last key at or before `key`.
     fn seek_for_prev(&mut self, key: &[u8]) -> Result<bool, EngineError>;
-    /// To the first key.
+    /// Moves to the first key.
     fn seek_to_first(&mut self) -> Result<bool, EngineError>;
-    /// To the last key.
+    /// Moves to the last key.
     fn seek_to_last(&mut self) -> Result<bool, EngineError>;
-    /// One on.
+    /// Moves to the next key.
     fn next(&mut self) -> Result<bool, EngineError>;
-    /// One back.
+    /// Moves to the previous key.
     fn prev(&mut self) -> Result<bool, EngineError>;
-    /// The key it stands on. Panics when it stands on none.
+    /// Returns the current key. Panics if the cursor is not on a record.
     fn key(&self) -> &[u8];
-    /// The value it stands on. Panics when it stands on none.
+    /// Returns the current value. Panics if the cursor is not on a record.
     fn value(&self) -> &[u8];
 }
 
-/// Makes sure that files can be created in `directory`, which is created when missing; the reason when not.
+/// Creates `directory` if it is missing, and checks that files can be created in it.
 pub(crate) fn writable_directory(directory: &std::path::Path) -> Result<(), EngineError> {
     let refused = |what: &str, e: std::io::Error| {
         EngineError::Directory(format!("{what} {}: {e}; check the path and its permissions", directory.display()))

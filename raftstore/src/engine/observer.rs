@@ -1,4 +1,4 @@
-//! Tells a cache above the engine of every change to the state.
+//! Notifies a cache above the engine of every change to the state.
 
 use std::sync::Arc;
 
@@ -7,8 +7,8 @@ use proto::KeyRange;
 
 use super::WriteOp;
 
-/// Hears of each change on the writer's thread, after the change is visible and before the writer goes on.
-/// So the observer knows a log entry before the entry counts as applied.
+/// Is called for each change on the writer's thread, after the change is visible and before the writer continues. The
+/// observer therefore sees a log entry's writes before the entry counts as applied.
 pub trait Observer: Send + Sync + 'static {
     /// A batch was written.
     fn written(&self, ops: &[WriteOp]);
@@ -30,7 +30,8 @@ impl ObserverSlot {
         self.0.read().iter().for_each(|observer| observer.written(ops));
     }
 
-    /// The caller of an ingestion calls this, because the engine does not know the keys of a file.
+    /// Notifies the observer of an ingestion. The ingesting caller must do this, because the engine does not know the
+    /// keys.
     pub fn ingested(&self, range: &KeyRange) {
         self.0.read().iter().for_each(|observer| observer.ingested(range));
     }

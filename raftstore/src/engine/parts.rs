@@ -7,16 +7,16 @@ use super::{Cf, EngineError, Files, Snapshot};
 
 /// The families that hold users' records, in the order in which they are exported and ingested.
 pub const PART_FAMILIES: [Cf; 2] = [Cf::Data, Cf::Lock];
-/// A part is closed when its records have this many bytes: small enough that a broken transfer costs seconds, big
-/// enough that a region makes few files for the engine to look into.
+/// A part is closed when its records reach this size: small enough that a broken transfer costs seconds, and big enough
+/// that a region needs few files.
 const PART_BYTES_ABOUT: usize = 8 << 20;
-/// Read at a time to compute a checksum.
+/// The read size for computing a checksum.
 const BLOCK_BYTES: usize = 1 << 20;
 
 /// One file of an exported range; its name follows from its place in the list ([`part_name`]).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Part {
-    /// Whose records.
+    /// The column family of the part's records.
     pub cf: Cf,
     /// Size of the file.
     pub bytes: u64,
@@ -35,10 +35,10 @@ pub(super) trait PartWriter {
     fn finish(self: Box<Self>) -> Result<(), EngineError>;
 }
 
-/// A part that was made, or why it could not be.
+/// A new part's writer, or the error from creating it.
 type Opened<'w> = Result<Box<dyn PartWriter + 'w>, EngineError>;
 
-/// Writes what `snapshot` shows of `range` into parts that `open` makes by name.
+/// Exports `range` of `snapshot` as parts. `open` creates the writer for a part's file name.
 pub(super) fn export<'w>(
     files: &dyn Files,
     snapshot: &dyn Snapshot,
@@ -80,7 +80,7 @@ fn measure(files: &dyn Files, folder: &str, file: &str) -> Result<(u64, u32), En
     }
 }
 
-/// Whether a folder holds exactly these parts, byte for byte.
+/// Checks that the folder's files have the sizes and checksums listed in `parts`.
 pub fn check_parts(files: &dyn Files, folder: &str, parts: &[Part]) -> Result<(), EngineError> {
     for (at, part) in parts.iter().enumerate() {
         let found = measure(files, folder, &part_name(at))?;

@@ -1,8 +1,8 @@
-//! The state in RocksDB: one database, a column family for data, locks and the store's own records.
+//! The RocksDB state engine: one database with a column family each for data, locks and the store's metadata.
 //!
-//! The write-ahead log is written but not synced on the commit path: what was acknowledged lives in the
-//! Raft log, and after a crash RocksDB recovers to a point in time (a prefix of the batches), behind which the
-//! log is replayed. [`Engine::sync`] moves that point and with it how far the log may be cut.
+//! RocksDB's write-ahead log is not synced on the commit path, because acknowledged writes are in the Raft log. After a
+//! crash RocksDB recovers to a point in time (a prefix of the batches), and the Raft log is replayed from there.
+//! [`Engine::sync`] advances that point, and with it how far the Raft log may be truncated.
 
 use std::{
     fs,
@@ -45,31 +45,32 @@ impl Default for RocksOptions {
     }
 }
 
-/// All memtables together, in memtables of the data family: past it RocksDB flushes the oldest.
+/// The limit on all memtables together, as a multiple of the data memtable's size. Beyond it RocksDB flushes the
+/// oldest.
 const MEMTABLES_AT_MOST: usize = 3;
 /// Past this much write-ahead log the oldest memtable is flushed, so that recovery stays a matter of seconds.
 const WAL_BYTES_AT_MOST: u64 = 256 << 20;
-/// Bits of bloom filter a key: about 1 % false positives.
+/// Bloom filter bits per key, for about 1 % false positives.
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
-/// RocksDB's own text logs kept.
+/// The number of RocksDB's own text log files to keep.
 const TEXT_LOGS_KEPT: usize = 4;
-/// Files held open; each costs index and filter memory, all of them would cost descriptors.
+/// The limit on open files. Each costs a file descriptor, and memory for its index and filter.
 const OPEN_FILES_AT_MOST: i32 = 1024;
 
-/// A file is compacted when of so many records in a row,
+/// The size of the sliding window, in records, in which a file's deletions are counted.
 const DELETIONS_WINDOW: usize = 16 << 10;
-/// so many are deletions,
+/// A file is compacted if one window holds this many deletions.
 const DELETIONS_IN_WINDOW: usize = 8 << 10;
-/// or this part of all its records.
+/// A file is also compacted if this fraction of all its records are deletions.
 const DELETIONS_PART: f64 = 0.5;
 
-/// Files in level 0 of one family from which compaction counts as behind, up to `level0_slowdown_writes_trigger`.
+/// The level-0 file counts at which compaction debt is 0 and 100; the latter is `level0_slowdown_writes_trigger`.
 const LEVEL_0_FILES: (u64, u64) = (10, 20);
-/// The same for the bytes that compaction has to rewrite, up to `soft_pending_compaction_bytes_limit`.
+/// The pending compaction bytes at which the debt is 0 and 100; the latter is `soft_pending_compaction_bytes_limit`.
 const PENDING_COMPACTION_BYTES: (u64, u64) = (16 << 30, 64 << 30);
 
-/// RocksDB would at once rewrite each file that it has ingested beside a snapshot: `findings/rocksdb_ingest_rewrite.sh`.
-/// The option can only delay that, here by 30 days.
+/// RocksDB would immediately rewrite each file ingested while a snapshot was open (see
+/// `findings/rocksdb_ingest_rewrite.sh`). This option delays that by 30 days; it cannot be turned off.
 const REWRITE_LATE: &str = "bottommost_file_compaction_delay=2592000";
 
 const CF_NAMES: [(Cf, &str); 3] = [(Cf::Data, "data"), (Cf::Lock, "lock"), (Cf::Meta, "meta")];
@@ -83,7 +84,7 @@ pub struct RocksEngine {
     observer: Arc<ObserverSlot>,
 }
 
-/// The directory of the snapshots' folders, in RocksDB's own: ingested files are linked from there.
+/// The subdirectory for snapshot folders. It is inside RocksDB's directory, because ingestion hard-links from it.
 const FILES: &str = "snapshots";
 /// The directory of sorted files while they are built or ingested. Emptied at the start.
 const SCRATCH: &str = "scratch";
@@ -115,7 +116,7 @@ impl RocksEngine {
         self.db.path().join(SCRATCH).join(format!("{}.sst", self.scratch_files.fetch_add(1, Ordering::Relaxed)))
     }
 
-    /// RocksDB syncs the files and takes them for its own.
+    /// Ingests the files. RocksDB syncs them and takes ownership of them.
     fn take_files(&self, cf: Cf, paths: Vec<PathBuf>) -> Result<(), EngineError> {
         let mut options = IngestExternalFileOptions::default();
         options.set_move_files(true);
@@ -132,7 +133,7 @@ fn database_options(options: RocksOptions) -> Options {
     db.create_if_missing(true);
     db.create_missing_column_families(true);
     db.set_wal_recovery_mode(rocksdb::DBRecoveryMode::PointInTime);
-    // The log buffer goes to the file when it is full, at a memtable switch and in sync(): no system call a write.
+    // Avoid a system call per write: the WAL buffer is flushed only when full, at a memtable switch, and in `sync`.
     db.set_manual_wal_flush(true);
     db.set_max_total_wal_size(WAL_BYTES_AT_MOST);
     db.set_db_write_buffer_size(options.memtable_bytes * MEMTABLES_AT_MOST);
@@ -145,7 +146,7 @@ fn database_options(options: RocksOptions) -> Options {
     db
 }
 
-/// How files of the state are built, ingested ones too.
+/// The table options of all SST files, including ingested ones.
 fn table_options() -> BlockBasedOptions {
     let mut table = BlockBasedOptions::default();
     table.set_bloom_filter(BLOOM_BITS_PER_KEY, false);
@@ -154,14 +155,15 @@ fn table_options() -> BlockBasedOptions {
     table
 }
 
-/// Filters of the data family have key groups in place of keys. Without a family: for files of any family, whose filters have both.
+/// The SST options for `cf`. The data family's filters hold key groups instead of whole keys. With `None`, filters hold
+/// both, so that the file suits any family.
 fn file_options(mut table: BlockBasedOptions, cf: Option<Cf>) -> Options {
     let mut options = Options::default();
     if cf == Some(Cf::Data) {
         options = options.get_options_from_string(REWRITE_LATE).expect("RocksDB has the option");
     }
     if matches!(cf, None | Some(Cf::Data)) {
-        // Files record the name. RocksDB ignores the groups in a file with another name.
+        // SST files record this name, and RocksDB ignores the prefix filter of a file with another name.
         let groups = SliceTransform::create("flaredb.KeyGroup.8", group_of, Some(|key| key.len() >= GROUP_SUFFIX_LEN));
         options.set_prefix_extractor(groups);
     }
@@ -182,7 +184,7 @@ fn family_options(cf: Cf, memtable_bytes: usize, cache: &Cache) -> Options {
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
     let mut family = file_options(table, Some(cf));
     family.set_level_compaction_dynamic_level_bytes(true);
-    // What was deleted is read past until it is compacted away: files with many deletions in a row are compacted soon.
+    // Reads must skip tombstones until they are compacted away, so compact files with many deletions early.
     family.add_compact_on_deletion_collector_factory(DELETIONS_WINDOW, DELETIONS_IN_WINDOW, DELETIONS_PART);
     match cf {
         Cf::Data => {
@@ -191,11 +193,11 @@ fn family_options(cf: Cf, memtable_bytes: usize, cache: &Cache) -> Options {
             family.set_write_buffer_size(memtable_bytes);
         }
         Cf::Lock => {
-            // Nearly every look-up of a lock finds none: the filter answers in the memtable too.
+            // Nearly every lock lookup finds nothing, so give the memtable a filter too.
             family.set_memtable_prefix_bloom_ratio(0.05);
             family.set_memtable_whole_key_filtering(true);
             family.set_write_buffer_size(memtable_bytes / 2);
-            // A lock is deleted soon after it was flushed.
+            // Compression does not pay off, because locks are deleted soon after they are flushed.
             family.set_compression_type(DBCompressionType::None);
         }
         Cf::Meta => family.set_write_buffer_size(4 << 20),
@@ -225,7 +227,7 @@ fn io(error: rocksdb::Error) -> EngineError {
     }
 }
 
-/// RocksDB wants an end of every range: after all keys of ours, which start with the number of a keyspace.
+/// Replaces an empty `end`, since RocksDB needs one, by a key above all of ours, which start with a keyspace number.
 fn end_key(end: &[u8]) -> &[u8] {
     const AFTER_ALL: [u8; 16] = [0xff; 16];
     if end.is_empty() { &AFTER_ALL } else { end }
@@ -314,7 +316,7 @@ impl Engine for RocksEngine {
         for (at, _) in parts.iter().enumerate().filter(|(_, part)| part.cf == cf) {
             let part = directory.join(part_name(at));
             let link = part.with_extension("link");
-            // RocksDB takes the link for its own; an attempt before a crash may have left one.
+            // RocksDB takes ownership of the link. An attempt before a crash may have left one behind.
             let _ = fs::remove_file(&link);
             fs::hard_link(&part, &link).map_err(|e| file_error(&link, &e))?;
             links.push(link);
@@ -329,7 +331,7 @@ impl Engine for RocksEngine {
         let written =
             records(&mut |key, value| writer.put(key, value).map_err(io)).and_then(|()| writer.finish().map_err(io));
         let file = written.and_then(|()| fs::read(&path).map_err(|e| file_error(&path, &e)));
-        // What is left goes at the next start.
+        // If this fails, the file is removed at the next start.
         let _ = fs::remove_file(&path);
         file.map(Bytes::from)
     }
@@ -341,7 +343,7 @@ impl Engine for RocksEngine {
     }
 }
 
-/// One part in the making.
+/// A part writer that builds an SST file.
 struct SstFile<'a>(SstFileWriter<'a>);
 
 impl PartWriter for SstFile<'_> {
@@ -402,7 +404,7 @@ impl Snapshot for RocksSnapshot {
 }
 
 struct RocksCursor<'a> {
-    /// Or why there is none; told at the first seek.
+    /// The iterator, or the error from creating it, which the first seek returns.
     iterator: Result<DBRawIterator<'a>, EngineError>,
 }
 
@@ -486,7 +488,7 @@ mod tests {
         let ingested = files();
         engine.write(WriteBatch { ops: vec![WriteOp::Put(Cf::Meta, "a".into(), "1".into())] }).unwrap();
         drop(snapshot);
-        // A rewrite would be pending, then running, then done.
+        // A rewrite would show as a pending compaction, a running one, or changed files, so check them in that order.
         for property in ["rocksdb.compaction-pending", "rocksdb.num-running-compactions"] {
             assert_eq!(engine.db.property_int_value_cf(engine.family(Cf::Data).unwrap(), property), Ok(Some(0)));
         }

@@ -1,4 +1,4 @@
-//! Where events wait for the store loop: bounded, many senders, one receiver that takes all at once.
+//! The store loop's event queue: bounded, with many senders and one receiver that takes all events at once.
 
 use std::{
     cell::RefCell,
@@ -12,15 +12,14 @@ use crate::{config::Limits, effect::Event};
 type Waker = Arc<dyn Fn() + Send + Sync>;
 
 thread_local! {
-    /// Whom to wake when [`together`] ends; `None` outside.
+    /// The wakers to call when [`together`] ends; `None` outside of it.
     static LATER: RefCell<Option<Vec<Waker>>> = const { RefCell::new(None) };
 }
 
-/// What `send` queues for stores on this thread they find together: they are woken when it returns. Requests to several regions
-/// then share a turn of the store, one sync of its log and one message to each peer; woken by the first of them, the store would be
-/// under way without the others.
+/// Runs `send`, and wakes the stores that it queued events for only when it returns. Requests to several regions then
+/// share one turn of the store, one log sync and one message to each peer.
 pub fn together<T>(send: impl FnOnce() -> T) -> T {
-    /// Wakes even when `send` panics.
+    /// A guard that calls the deferred wakers on drop, even if `send` panics.
     struct Wake;
     impl Drop for Wake {
         fn drop(&mut self) {
@@ -45,10 +44,10 @@ pub fn wake_together(wake: &Arc<dyn Fn() + Send + Sync>) {
     }
 }
 
-/// The event was not taken.
+/// The reason why the inbox rejected an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NotTaken {
-    /// Too much waits.
+    /// The inbox is at its limit.
     Full,
     /// The store has stopped.
     Closed,
@@ -74,7 +73,7 @@ impl Inbox {
         Inbox { queue: Mutex::default(), limits, waker: OnceLock::new() }
     }
 
-    /// Sets what is called when the queue stops being empty. Only the first call counts.
+    /// Sets the callback for when the queue becomes non-empty. Only the first call has an effect.
     pub(crate) fn set_waker(&self, waker: Waker) {
         if self.waker.set(waker).is_ok() && !self.queue.lock().events.is_empty() {
             self.wake();
@@ -85,7 +84,7 @@ impl Inbox {
         self.waker.get().into_iter().for_each(wake_together);
     }
 
-    /// Queues an event; completions of the store's own work are always taken.
+    /// Queues an event. Only requests and Raft messages count against the limits; completions are always accepted.
     pub(crate) fn push(&self, event: Event) -> Result<(), NotTaken> {
         let mut queue = self.queue.lock();
         if queue.closed {
@@ -115,14 +114,14 @@ impl Inbox {
         Ok(())
     }
 
-    /// Takes everything.
+    /// Removes and returns all queued events.
     pub(crate) fn drain(&self) -> Vec<Event> {
         let mut queue = self.queue.lock();
         (queue.requests, queue.messages) = (0, 0);
         std::mem::take(&mut queue.events)
     }
 
-    /// Requests and messages that wait.
+    /// Returns the numbers of queued requests and Raft messages.
     pub(crate) fn lengths(&self) -> (usize, usize) {
         let queue = self.queue.lock();
         (queue.requests, queue.messages)
@@ -132,7 +131,7 @@ impl Inbox {
         self.queue.lock().events.is_empty()
     }
 
-    /// Takes nothing any more and forgets what waits.
+    /// Discards the queued events and rejects all further ones.
     pub(crate) fn close(&self) {
         let mut queue = self.queue.lock();
         *queue = Queue { closed: true, ..Queue::default() };

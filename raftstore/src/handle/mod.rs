@@ -1,8 +1,8 @@
-//! How the rest of a node uses a store: from any thread, without passing through the store loop where a lease holds.
+//! The handle through which any thread uses a store. Reads under a lease bypass the store loop.
 //!
-//! The core and the handles share an inbox, the list of those who wait for an answer, and what each replica looked
-//! like at the end of the last turn. The driver of the core stands between: it takes the events that wait, and brings
-//! back what a turn has changed ([`StoreHandle::answer`]) before any message of that turn leaves.
+//! The core and the handles share an inbox, the table of pending requests, and each replica's state as of the last
+//! turn. The core's driver connects them: it takes the queued events, and publishes a turn's results
+//! ([`StoreHandle::answer`]) before it sends that turn's messages.
 
 mod inbox;
 mod receive;
@@ -34,19 +34,19 @@ pub use shared::Leadership;
 use shared::ReplicaShared;
 pub(crate) use shared::Shared;
 
-/// How long somebody should wait when the store's inbox is full, ms.
+/// The backoff suggested to a caller when the store's inbox is full.
 const BUSY_BACKOFF_MS: u64 = 20;
 
-/// A replica's state for PD, people and tests.
+/// A replica's state, for PD, administrators and tests.
 #[derive(Clone, Debug)]
 pub struct ReplicaStatus {
     /// Region, role, term, leader, lease.
     pub view: Arc<ReplicaView>,
-    /// Applied at least up to here.
+    /// A lower bound of the applied index.
     pub applied: LogIndex,
-    /// Known committed at least up to here.
+    /// A lower bound of the commit index.
     pub committed: LogIndex,
-    /// When it leads: how far every peer is.
+    /// Every peer's progress, if the replica is the leader.
     pub progress: Vec<PeerProgress>,
 }
 
@@ -56,7 +56,7 @@ pub struct StoreHandle {
     shared: Arc<Shared>,
 }
 
-/// Ends what handles wait for when the core is dropped.
+/// A guard owned by the core, which fails all pending requests when the core is dropped.
 pub(crate) struct Closer(Arc<Shared>);
 
 impl Drop for Closer {
@@ -66,7 +66,7 @@ impl Drop for Closer {
 }
 
 impl StoreHandle {
-    /// A handle to a store with these replicas, and what the core keeps of it.
+    /// Creates a handle to a store with these replicas, and the `Closer` for the core.
     pub(crate) fn new(
         config: Arc<StoreConfig>,
         engine: Arc<dyn Engine>,
@@ -77,12 +77,13 @@ impl StoreHandle {
         (StoreHandle { shared: shared.clone() }, Closer(shared))
     }
 
-    /// Which store this is.
+    /// The store's id.
     pub fn store(&self) -> StoreId {
         self.shared.config.store
     }
 
-    /// A current view, without waiting; `None` when there is no lease and [`StoreHandle::snapshot`] must ask the quorum.
+    /// Takes a current snapshot under the leader lease. `None` without a lease; [`StoreHandle::snapshot`] then asks a
+    /// quorum.
     pub fn try_snapshot(&self, target: &Target) -> Option<Result<RegionSnapshot, RegionError>> {
         let look = |replica: &ReplicaShared| self.snapshot_under_lease(replica, target);
         self.shared.replicas.with(target.region, look).unwrap_or_else(|| Some(Err(self.not_here(target.region))))
@@ -102,7 +103,7 @@ impl StoreHandle {
         }
         let applied = replica.applied();
         let engine = self.shared.engine.snapshot();
-        // Nobody else led between the two looks, so the snapshot holds all that was acknowledged before the first.
+        // If the lease held before and after, in one term, the snapshot has every write acknowledged before this call.
         let after = replica.view();
         if let Err(e) = check(&self.shared.config, &after, target) {
             return Some(Err(e));
@@ -118,12 +119,14 @@ impl StoreHandle {
         self.shared.clock.now() < until || self.shared.config.has(Planted::ServeExpiredLease)
     }
 
-    /// Whether this store alone serves the region right now. Cheap; `false` is no proof of the contrary.
+    /// Returns whether this store holds the region's leader lease. Cheap; `false` does not prove that it is not the
+    /// leader.
     pub fn holds_lease(&self, target: &Target) -> bool {
         self.leased(target).is_some()
     }
 
-    /// The region, while [`StoreHandle::holds_lease`] is true. The state then has all acknowledged writes of the region.
+    /// Returns the region's metadata if [`StoreHandle::holds_lease`] is true. The engine then has all acknowledged
+    /// writes.
     pub fn leased(&self, target: &Target) -> Option<Arc<Region>> {
         let look = |replica: &ReplicaShared| {
             let view = replica.view();
@@ -132,8 +135,8 @@ impl StoreHandle {
         self.shared.replicas.with(target.region, look)?
     }
 
-    /// A current view: under the lease at once, otherwise when a quorum has confirmed who leads. Answers within an
-    /// election timeout or two.
+    /// Takes a linearizable snapshot: at once under the lease, or else after a quorum has confirmed the leader
+    /// (ReadIndex). Returns within one or two election timeouts.
     pub async fn snapshot(&self, target: &Target) -> Result<RegionSnapshot, RegionError> {
         if let Some(answer) = self.try_snapshot(target) {
             return answer;
@@ -152,7 +155,7 @@ impl StoreHandle {
         }
         let applied = replica.applied();
         let engine = self.shared.engine.snapshot();
-        // The replica that was asked may have gone; then its last view is no proof of anything.
+        // The replica may have been destroyed meanwhile, in which case its last view proves nothing.
         let here = self.shared.replicas.get(target.region).is_some_and(|now| Arc::ptr_eq(&now, &replica));
         let view = replica.view();
         check(&self.shared.config, &view, &pinned)?;
@@ -162,13 +165,13 @@ impl StoreHandle {
         Ok(RegionSnapshot { engine, region: view.region.clone(), term, applied })
     }
 
-    /// Waits until the replica here knows who leads the region and no merge of it is under way, or it is not here any more.
+    /// Waits until the local replica knows its leader and is not being merged, or until it is removed.
     pub async fn settled(&self, region: RegionId) {
         self.shared.replicas.settled(region).await;
     }
 
-    /// A view of a replica that need not lead, in which all is that can ever be visible at `at`; `None` when this replica is
-    /// not that far, or is not known to be. The view may lack what is visible later than `at`.
+    /// Takes a snapshot for a follower read, with every write that can ever be visible at `at`. Later writes may be
+    /// missing. Returns `None` unless the replica is known to have caught up to `at`.
     pub fn past_snapshot(&self, target: &Target, at: Timestamp) -> Option<RegionSnapshot> {
         let replica = self.shared.replicas.get(target.region)?;
         let before = replica.view();
@@ -185,7 +188,8 @@ impl StoreHandle {
         }
         let applied = replica.applied();
         let engine = self.shared.engine.snapshot();
-        // Still there, and nobody has begun to replace what it holds: that would have been seen before it was begun.
+        // Check that the replica was not removed or overwritten by a snapshot meanwhile. Both are published before they
+        // start.
         let here = self.shared.replicas.get(target.region).is_some_and(|now| Arc::ptr_eq(&now, &replica));
         let after = replica.view();
         let unchanged = after.restorations == before.restorations || config.has(Planted::ReadRestoring);
@@ -193,24 +197,26 @@ impl StoreHandle {
         stood.then(|| RegionSnapshot { engine, region: before.region.clone(), term: before.term, applied })
     }
 
-    /// The regions that are led here and do not sleep, but for PD's own.
+    /// Returns the regions that this store leads and that are not hibernating, except PD's.
     pub fn led_awake(&self) -> Vec<Arc<Region>> {
         self.shared.replicas.led_awake()
     }
 
-    /// Nothing that is proposed here to these regions from now on is visible at `ts`; what was proposed before and may be
-    /// is applied. Tells the followers of those that are led here under a lease, in this epoch, so that they can be read.
+    /// Advances these regions' resolved timestamp to `ts`. The caller guarantees that all writes visible at `ts` are
+    /// applied and that no later proposal is visible there. The store tells the followers of each region that it leads
+    /// under a lease in the given epoch, so that they can serve reads.
     pub fn resolve(&self, ts: Timestamp, regions: Vec<(RegionId, Epoch)>) {
-        // A store that stops leads nothing.
+        // A stopping store leads nothing, so the error can be ignored.
         let _ = self.shared.inbox.push(Event::Resolve(ts, regions));
     }
 
-    /// Up to which timestamp the replica here can be read by [`StoreHandle::past_snapshot`].
+    /// Returns the highest timestamp at which [`StoreHandle::past_snapshot`] can read the local replica.
     pub fn resolved(&self, region: RegionId) -> Option<Timestamp> {
         self.shared.replicas.with(region, |replica| replica.resolved().0)?
     }
 
-    /// Replicates and applies a batch. `Ok`: it is applied here. A `Region` error: it certainly is and will be nowhere.
+    /// Replicates and applies a batch. On `Ok` it is applied locally; on a `Region` error it will never be applied
+    /// anywhere.
     pub async fn propose(&self, target: &Target, batch: Batch) -> Result<(), ProposeError> {
         let look = |replica: &ReplicaShared| check(&self.shared.config, &replica.view(), target);
         self.shared.replicas.with(target.region, look).unwrap_or_else(|| Err(self.not_here(target.region)))?;
@@ -236,8 +242,8 @@ impl StoreHandle {
         result
     }
 
-    /// Splits a region that is led here; `at` in key order. Answers, when it is applied here, with all regions that
-    /// came out of it, in key order: the region keeps its id and the left part, every part gets the same new epoch.
+    /// Splits a region that this store leads; `at` must be in key order. Once the split is applied locally, returns all
+    /// resulting regions in key order. The parent keeps its id and the leftmost part, and all get the same new epoch.
     pub async fn split(&self, target: &Target, at: Vec<NewRegion>) -> Result<Vec<Region>, AdminError> {
         if target.region == PD_REGION {
             return Err(AdminError::Refused(format!("{PD_REGION} is PD's own and is never split")));
@@ -245,22 +251,22 @@ impl StoreHandle {
         self.change(target, AdminChange::Split(at)).await
     }
 
-    /// Changes the peers of a region that is led here. Changes of voters go through one joint state, which the leader
-    /// ends by itself. Answers, when the final membership is applied here, with the region as it is then.
+    /// Changes the peers of a region that this store leads. Voter changes go through one joint state, which the leader
+    /// leaves by itself. Returns the region's metadata once the final membership is applied locally.
     pub async fn change_peers(&self, target: &Target, changes: Vec<PeerChange>) -> Result<Region, AdminError> {
         let mut regions = self.change(target, AdminChange::Peers(changes)).await?;
         regions.pop().ok_or_else(|| AdminError::Unknown("the answer names no region".into()))
     }
 
-    /// Hands the leadership of a region over. Answers when this replica sees another leader, or with the reason why
-    /// it still leads.
+    /// Transfers a region's leadership. Returns when this replica sees another leader, or fails with the reason why it
+    /// still leads.
     pub async fn transfer_leader(&self, target: &Target, to: StoreId) -> Result<(), AdminError> {
         self.change(target, AdminChange::Transfer(to)).await.map(drop)
     }
 
-    /// Merges the region of `source`, led here, into its neighbour `into`, whose peers live on the same stores and which
-    /// is exactly as the caller says. The source serves nobody meanwhile: a few round trips, or, if a peer is away or
-    /// the target changes, until it is given up. Answers, when it is done here, with the target as it is then.
+    /// Merges `source`, which this store leads, into its neighbour `into`. That must be the target's current metadata,
+    /// with peers on the same stores. The source serves no requests meanwhile: for a few round trips or, if a peer is
+    /// down or the target changes, until the merge is abandoned. Returns the merged region once it is applied locally.
     pub async fn merge(&self, source: &Target, into: &Region) -> Result<Region, AdminError> {
         let mut regions = self.change(source, AdminChange::Merge(Box::new(into.clone()))).await?;
         regions.pop().ok_or_else(|| AdminError::Unknown("the answer names no region".into()))
@@ -277,13 +283,13 @@ impl StoreHandle {
         }
     }
 
-    /// Takes a frame from another store. False: it was dropped because too much waits; Raft repairs that.
+    /// Queues a frame from another store. Returns `false` if it was dropped because the inbox is full; Raft resends.
     pub fn deliver(&self, frame: wire::RaftFrame) -> bool {
         frame.messages.is_empty() || self.shared.inbox.push(Event::Received(frame.messages)).is_ok()
     }
 
-    /// Begins to take a snapshot that another store sends; the reason, when it is not wanted here or not now. The blocks
-    /// come next, then [`Receiving::finish`].
+    /// Starts receiving a snapshot from another store, or returns why it is refused. The caller then passes the blocks
+    /// and calls [`Receiving::finish`].
     pub fn receive_snapshot(&self, message: wire::RaftMessage) -> Result<Receiving, String> {
         let (_, content) = message::decode_snapshot(&message).map_err(|refused| refused.to_string())?;
         if self.disk_room() != DiskRoom::Enough {
@@ -292,7 +298,7 @@ impl StoreHandle {
         let replicas = self.statuses();
         if let Err(reason) = receive::check(&content, self.shared.config.store, &replicas) {
             if receive::is_here(&content, &replicas) {
-                // Its leader does not know, or would not send it: it is told. A store that stops tells nobody.
+                // The leader does not know that the replica is this far, so let the core respond to the message.
                 let _ = self.shared.inbox.push(Event::Received(vec![message]));
             }
             return Err(reason);
@@ -311,25 +317,25 @@ impl StoreHandle {
         receiving
     }
 
-    /// Has every replica of a region that is led here hash it as it is at one entry of its log; `id` is drawn at random by
-    /// the caller. `Ok`: the mark is applied here, and is or will be at the others. See [`crate::verify`].
+    /// Proposes a mark, at which every replica hashes the region. This store must lead the region, and the caller picks
+    /// `id` at random. On `Ok` the mark is applied locally. See [`crate::verify`].
     pub async fn mark(&self, target: &Target, id: u64) -> Result<(), ProposeError> {
         let mut batch = Batch::default();
         batch.mark(id);
         self.propose(target, batch).await
     }
 
-    /// What this store's replica has to say to a mark; `None`: nothing yet, or nothing any more.
+    /// Returns the local replica's hashing result for a mark; `None` if it is not ready yet or was discarded.
     pub fn verified(&self, region: RegionId, id: u64) -> Option<Verified> {
         self.shared.kept.of(region, id)
     }
 
-    /// For drivers: a marked region was hashed, or not.
+    /// For drivers: stores the result of hashing a marked region.
     pub fn keep_verified(&self, verified: Verified) {
         self.shared.kept.keep(verified);
     }
 
-    /// The store's counters, with what is so right now.
+    /// Returns the store's metrics, after updating the gauges.
     pub fn metrics(&self) -> &Metrics {
         let counted = |r: &ReplicaStatus| Counted {
             region: r.view.region.id,
@@ -344,12 +350,12 @@ impl StoreHandle {
         &self.shared.metrics
     }
 
-    /// What the store does with snapshots.
+    /// Returns the counts of snapshots sent and received.
     pub fn snapshots(&self) -> SnapshotCounts {
         self.shared.metrics.snapshots()
     }
 
-    /// How slow the log's disk is: 0 (as it should be) to 100.
+    /// Returns how slow the log's disk is, from 0 (healthy) to 100.
     pub fn slow_score(&self) -> u32 {
         self.shared.metrics.slow_score.get().clamp(0, 100) as u32
     }
@@ -359,7 +365,7 @@ impl StoreHandle {
         self.shared.metrics.compaction_debt.get().clamp(0, 100) as u32
     }
 
-    /// For drivers: to count in.
+    /// For drivers: returns the metrics without updating the gauges.
     pub(crate) fn counters(&self) -> &Metrics {
         &self.shared.metrics
     }
@@ -369,14 +375,14 @@ impl StoreHandle {
         &self.shared.config
     }
 
-    /// Messages to `store` were lost: leaders go back to asking what it has.
+    /// Reports that messages to `store` were lost, so that leaders go back to probing its replicas.
     pub fn unreachable(&self, store: StoreId) {
-        // A store that stops needs no news.
+        // A stopping store does not need the event.
         let _ = self.shared.inbox.push(Event::Unreachable(store));
     }
 
-    /// Like [`StoreHandle::transfer_leader`], whatever the epoch, for who does not wait. Nothing happens when this
-    /// replica does not lead.
+    /// Like [`StoreHandle::transfer_leader`], but at any epoch and without waiting for the result. Does nothing if this
+    /// replica is not the leader.
     pub fn transfer(&self, region: RegionId, to: StoreId) {
         let epoch = self.shared.replicas.with(region, |replica| replica.view().region.epoch);
         if let Some(epoch) = epoch {
@@ -386,17 +392,17 @@ impl StoreHandle {
         }
     }
 
-    /// Asks the replica of a region to stand for election now. Nothing happens shortly after a restart.
+    /// Makes the region's replica start an election now. Does nothing shortly after a restart.
     pub fn campaign(&self, region: RegionId) {
         let _ = self.shared.inbox.push(Event::Campaign(region));
     }
 
-    /// So many bytes are free on the disk; to be told several times a second.
+    /// Reports the number of free bytes on the disk. Call it several times a second.
     pub fn disk_free(&self, bytes: u64) {
         let _ = self.shared.inbox.push(Event::DiskFree(bytes));
     }
 
-    /// How much room the store has on its disk. With less than enough it leads only what nobody else can.
+    /// Returns the store's disk space level. Below `Enough`, it leads only regions that no other store can lead.
     pub fn disk_room(&self) -> DiskRoom {
         DiskRoom::try_from(self.shared.metrics.disk_room.get() as i32).unwrap_or_default()
     }
@@ -406,8 +412,8 @@ impl StoreHandle {
         self.shared.replicas.all().iter().map(|replica| status(replica)).collect()
     }
 
-    /// The same, not as the last turn left them but as they are at some time after the call, and a view of the engine taken
-    /// later, which proves nothing by itself. Wakes no region. No replicas when the store stops or is too busy.
+    /// Like `statuses`, but current as of some time after the call, and with an engine snapshot taken afterwards that
+    /// no lease protects. Wakes no region. The list is empty if the store is stopping or too busy.
     pub async fn look(&self) -> (Vec<ReplicaStatus>, Arc<dyn Snapshot>) {
         let answer = match self.shared.ask(Event::Look) {
             Ok(answer) => answer.await.ok(),
@@ -417,7 +423,7 @@ impl StoreHandle {
         (replicas, self.shared.engine.snapshot())
     }
 
-    /// Tells `observer` of every change to the state from now on, in place of an earlier observer.
+    /// Registers `observer` for all later changes to the state, replacing any earlier observer.
     pub fn observe(&self, observer: Arc<dyn Observer>) {
         self.shared.engine.observer().set(observer);
     }
@@ -427,13 +433,13 @@ impl StoreHandle {
         self.shared.engine.sorted_file(records)
     }
 
-    /// One of them.
+    /// Returns the status of the region's local replica, if there is one.
     pub fn status(&self, region: RegionId) -> Option<ReplicaStatus> {
         self.shared.replicas.with(region, status)
     }
 
-    /// Grows whenever something in [`StoreHandle::statuses`] is different, leases excepted, and PD's region, which is never at
-    /// rest: while it does not, nobody has to look at all of them again.
+    /// Returns a counter that grows whenever [`StoreHandle::statuses`] changes, so that callers can skip unchanged
+    /// scans. It ignores lease renewals, and PD's region, which changes all the time.
     pub fn changes(&self) -> u64 {
         self.shared.replicas.changes()
     }
@@ -443,42 +449,43 @@ impl StoreHandle {
         self.shared.engine.approximate_size(&range.start, &range.end)
     }
 
-    /// Follows who leads a region, as the replica here sees it; while there is none, nobody does. Meant for a few
-    /// regions: what was watched once stays watched.
+    /// Subscribes to a region's leadership as the local replica sees it; without a replica, no leader is shown. Meant
+    /// for a few regions only, because subscriptions are never removed.
     pub fn watch(&self, region: RegionId) -> watch::Receiver<Leadership> {
         self.shared.replicas.watch(region)
     }
 
-    // What drivers use.
+    // The methods below are for drivers.
 
-    /// Sets what is called when events start to wait. For the driver; only the first call counts.
+    /// Sets the callback for when the inbox becomes non-empty. Only the first call has an effect.
     pub fn set_waker(&self, waker: impl Fn() + Send + Sync + 'static) {
         self.shared.inbox.set_waker(Arc::new(waker));
     }
 
-    /// Whether nothing waits.
+    /// Returns whether the inbox is empty.
     pub fn is_idle(&self) -> bool {
         self.shared.inbox.is_empty()
     }
 
-    /// Takes all events that wait, for [`crate::StoreCore::turn`].
+    /// Takes all queued events, for [`crate::StoreCore::turn`].
     pub fn take_events(&self) -> Vec<Event> {
         self.shared.inbox.drain()
     }
 
     /// Queues the completion of an effect.
     pub fn complete(&self, event: Event) {
-        // A store that stops needs no news.
+        // A stopping store does not need the event.
         let _ = self.shared.inbox.push(event);
     }
 
-    /// Shows what a turn has changed and hands out its answers. Before its messages leave: with one of them
-    /// (TimeoutNow) a lease ends.
+    /// Publishes a turn's changes and delivers its answers. Call it before sending the turn's messages, because a lease
+    /// must end before TimeoutNow is sent.
     pub fn answer(&self, effects: &mut Effects) {
         for seen in effects.seen.drain(..) {
             self.shared.replicas.publish(seen);
         }
-        // Before it is gone, so that nobody is told that it is nowhere.
+        // Record merges before removals, so that callers are redirected to the target instead of getting
+        // RegionNotFound.
         effects.merged.drain(..).for_each(|(source, target)| self.shared.replicas.inherited(source, target));
         effects.gone.drain(..).for_each(|region| self.shared.replicas.remove(region));
         effects.resolved.drain(..).for_each(|(region, mark)| self.shared.replicas.told(region, mark));
@@ -489,7 +496,7 @@ impl StoreHandle {
         self.shared.metrics.disk_room.set(effects.room as i64);
     }
 
-    /// It is not here, or not any more.
+    /// Returns the error for a region without a local replica: a redirect if it was merged, or else RegionNotFound.
     fn not_here(&self, region: RegionId) -> RegionError {
         match self.shared.replicas.heir(region) {
             Some(heir) => heir.view().epoch_mismatch(),
@@ -514,10 +521,10 @@ fn not_taken(reason: NotTaken, region: RegionId) -> RegionError {
     }
 }
 
-/// Whether this replica leads the region that the caller means.
+/// Checks that this replica leads the target region in the expected term and epoch, and is not being merged.
 fn check(config: &StoreConfig, view: &ReplicaView, target: &Target) -> Result<(), RegionError> {
     if view.role != Role::Leader || target.term.is_some_and(|term| term != view.term) {
-        // Whoever has an older picture may not know the leader's store: with this one it does.
+        // A caller with an old epoch may not know the leader's store, so send it the current metadata.
         if moved_on(view.region.epoch, target.epoch) && !config.has(Planted::StaleEpoch) {
             return Err(view.epoch_mismatch());
         }

@@ -1,17 +1,17 @@
-//! Whether a snapshot is worth its transfer, from what the store's replicas look like now.
+//! Decides from the local replicas' current state whether an offered snapshot is worth receiving.
 
 use proto::StoreId;
 
 use super::ReplicaStatus;
 use crate::snapshot::Content;
 
-/// Whether a replica has all of it already.
+/// Returns whether the local replica has already applied everything in the snapshot.
 pub(super) fn is_here(content: &Content, replicas: &[ReplicaStatus]) -> bool {
     let of_it = |replica: &&ReplicaStatus| replica.view.region.id == content.region.id;
     replicas.iter().find(of_it).is_some_and(|replica| content.position.index <= replica.applied)
 }
 
-/// The core asks again when it has arrived; this only spares the transfer.
+/// Rejects a useless snapshot early, to save the transfer. The core checks again once the snapshot has arrived.
 pub(super) fn check(content: &Content, store: StoreId, replicas: &[ReplicaStatus]) -> Result<(), String> {
     let region = &content.region;
     if region.peer_on(store).is_none() {

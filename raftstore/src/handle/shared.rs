@@ -1,4 +1,4 @@
-//! What handles and the store core have in common: the inbox, who waits for an answer, and the replicas' views.
+//! The state shared by the handles and the store core: the inbox, the pending requests, and the replicas' views.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -32,13 +32,13 @@ use crate::{
 /// Who leads a region, as one replica of it sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leadership {
-    /// What this replica is.
+    /// This replica's Raft role.
     pub role: Role,
-    /// Its term.
+    /// This replica's current term.
     pub term: Term,
-    /// Whom it takes for the leader.
+    /// The leader, as far as this replica knows.
     pub leader: Option<Peer>,
-    /// It leads and knows everything that was committed before.
+    /// Whether this replica leads and knows everything that was committed in earlier terms.
     pub serves: bool,
 }
 
@@ -49,17 +49,17 @@ impl From<&ReplicaView> for Leadership {
 }
 
 impl Leadership {
-    /// There is no replica here: nothing is known.
+    /// The value shown when the store has no replica of the region.
     const NONE: Leadership = Leadership { role: Role::Follower, term: Term(0), leader: None, serves: false };
 }
 
-/// One replica as others see it.
+/// The published state of one replica.
 pub(crate) struct ReplicaShared {
-    /// Changes with each renewal of the lease. A store into an `ArcSwap` would visit a record for each of the sessions' threads.
+    /// Replaced at each lease renewal. Not an `ArcSwap`, whose writes cost time for each of the many session threads.
     view: RwLock<Arc<ReplicaView>>,
-    /// Set when somebody watches; survives the replica.
+    /// The leadership watch channel, set once there is a subscriber. The channel outlives the replica.
     leadership: OnceLock<watch::Sender<Leadership>>,
-    /// Whoever waits for another view, or for the replica's end.
+    /// Notified when the view changes or the replica is removed.
     changed: Notify,
     applied: AtomicU64,
     committed: AtomicU64,
@@ -85,7 +85,7 @@ impl ReplicaShared {
         }
     }
 
-    /// Up to which timestamp this replica can be read, and up to which some replica can.
+    /// Returns the timestamp up to which this replica can be read, and the latest that the leader has announced.
     pub(crate) fn resolved(&self) -> (Option<Timestamp>, Option<Timestamp>) {
         let (epoch, applied) = (self.view().region.epoch, self.applied());
         let mut resolved = self.resolved.lock();
@@ -97,18 +97,18 @@ impl ReplicaShared {
         self.progress.lock().clone()
     }
 
-    /// What had been applied, at least.
+    /// A lower bound of the applied index.
     pub(crate) fn applied(&self) -> LogIndex {
         LogIndex(self.applied.load(Ordering::Acquire))
     }
 
-    /// What was known to be committed, at least.
+    /// A lower bound of the commit index.
     pub(crate) fn committed(&self) -> LogIndex {
         LogIndex(self.committed.load(Ordering::Acquire))
     }
 
-    /// At the end of a turn, before its messages leave. Whether it looks different now: a lease that was renewed is nothing
-    /// to tell others.
+    /// Publishes the replica's state at the end of a turn, before the turn's messages are sent. Returns whether
+    /// anything other than the lease changed.
     fn publish(&self, Seen { view, applied, committed, progress }: Seen) -> bool {
         let applies = self.applied.swap(applied.0, Ordering::AcqRel) != applied.0;
         let moved = self.committed.swap(committed.0, Ordering::AcqRel) != committed.0 || applies;
@@ -131,7 +131,8 @@ impl ReplicaShared {
         moved || followed || ReplicaView { lease_until: before.lease_until, ..ReplicaView::clone(&view) } != *before
     }
 
-    /// Tells those who watch. The view is read under the channel's lock, so that the last to tell has the latest.
+    /// Notifies the leadership watchers. The view is read under the channel's lock, so that the last update is the
+    /// newest.
     fn tell(&self, watched: &watch::Sender<Leadership>) {
         tell(watched, || Leadership::from(&*self.view()));
     }
@@ -144,8 +145,8 @@ fn tell(watched: &watch::Sender<Leadership>, leadership: impl Fn() -> Leadership
     });
 }
 
-/// Replicas that come and go while others look them up: a reader takes no lock and shares no counter with others.
-/// Whoever adds or removes one copies a shard; with 10,000 regions that is a map of 160.
+/// The number of shards of the replica map. Lookups take no lock and share no counter; adding or removing a replica
+/// copies one shard, which has 160 entries with 10,000 regions.
 const SHARDS: usize = 64;
 
 type Shard = BTreeMap<RegionId, Arc<ReplicaShared>>;
@@ -153,13 +154,13 @@ type Shard = BTreeMap<RegionId, Arc<ReplicaShared>>;
 /// All replicas of a store, by region.
 pub(crate) struct Replicas {
     shards: [ArcSwap<Shard>; SHARDS],
-    /// Who was ever asked after; also keeps additions and removals in order.
+    /// The watch channel of every region ever watched. The lock also serializes adding and removing replicas.
     watched: Mutex<BTreeMap<RegionId, watch::Sender<Leadership>>>,
-    /// What took over regions that were here, since the start: whoever asks for one is sent there.
+    /// The merge target of each region merged away since the start, to redirect its requests.
     heirs: Mutex<BTreeMap<RegionId, RegionId>>,
-    /// Grows whenever a replica comes or goes, or one that is none of PD's region looks different.
+    /// Incremented whenever a replica is added or removed, or changes (except in PD's region).
     changes: AtomicU64,
-    /// Led here, and in use.
+    /// The regions that this store leads and that are not hibernating.
     led_awake: Mutex<BTreeSet<RegionId>>,
 }
 
@@ -181,28 +182,28 @@ impl Replicas {
         }
     }
 
-    /// The regions that are led here and do not sleep, but for PD's.
+    /// Returns the regions that this store leads and that are not hibernating, except PD's.
     pub(crate) fn led_awake(&self) -> Vec<Arc<Region>> {
         let ids: Vec<RegionId> = self.led_awake.lock().iter().copied().filter(|id| *id != PD_REGION).collect();
         ids.into_iter().filter_map(|id| self.with(id, |replica| replica.view().region.clone())).collect()
     }
 
-    /// What a leader has said of the past.
+    /// Records a resolved timestamp that the region's leader has announced.
     pub(crate) fn told(&self, region: RegionId, mark: Mark) {
         self.with(region, |replica| replica.resolved.lock().told(mark, replica.applied()));
     }
 
-    /// What `look` makes of a replica; `None` when it is not here.
+    /// Calls `look` on the region's replica; `None` if the store has none.
     pub(crate) fn with<T>(&self, region: RegionId, look: impl FnOnce(&ReplicaShared) -> T) -> Option<T> {
         self.shards[shard(region)].load().get(&region).map(|replica| look(replica))
     }
 
-    /// The replica, to be kept over an `await`.
+    /// Returns the region's replica as an `Arc`, which can be held across an `await`.
     pub(crate) fn get(&self, region: RegionId) -> Option<Arc<ReplicaShared>> {
         self.shards[shard(region)].load().get(&region).cloned()
     }
 
-    /// All of them, by region id.
+    /// Returns all replicas, sorted by region id.
     pub(crate) fn all(&self) -> Vec<Arc<ReplicaShared>> {
         let mut all = Vec::new();
         self.shards.iter().for_each(|shard| all.extend(shard.load().iter().map(|(id, r)| (*id, r.clone()))));
@@ -210,7 +211,7 @@ impl Replicas {
         all.into_iter().map(|(_, replica)| replica).collect()
     }
 
-    /// Another number than before: something looks different, or has come or gone.
+    /// Returns a counter that grows whenever a replica changes, or is added or removed.
     pub(crate) fn changes(&self) -> u64 {
         self.changes.load(Ordering::Acquire)
     }
@@ -219,7 +220,7 @@ impl Replicas {
         self.changes.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Shows a replica at the end of a turn; it may be a new one.
+    /// Publishes a replica's state at the end of a turn, adding the replica if it is new.
     pub(crate) fn publish(&self, seen: Seen) {
         let region = seen.view.region.id;
         let awake = is_led_awake(&seen.view);
@@ -232,7 +233,7 @@ impl Replicas {
                     led.remove(&region)
                 };
             }
-            // PD's region is never at rest.
+            // PD's region changes all the time, so it does not count.
             if known.publish(seen) && region != PD_REGION {
                 self.changed();
             }
@@ -249,12 +250,12 @@ impl Replicas {
         self.change(region, |shard| shard.insert(region, Arc::new(replica)));
     }
 
-    /// A region is part of another one now.
+    /// Records that `source` was merged into `target`.
     pub(crate) fn inherited(&self, source: RegionId, target: RegionId) {
         self.heirs.lock().insert(source, target);
     }
 
-    /// A replica here of the region that has taken over one that was here.
+    /// Returns the local replica of the region that `region` was merged into, following chains of merges.
     pub(crate) fn heir(&self, mut region: RegionId) -> Option<Arc<ReplicaShared>> {
         let heirs = self.heirs.lock();
         while let Some(heir) = heirs.get(&region) {
@@ -266,7 +267,7 @@ impl Replicas {
         None
     }
 
-    /// Waits until the replica here knows who leads the region and no merge of it is under way, or it is not here any more.
+    /// Waits until the local replica knows its leader and is not being merged, or until it is removed.
     pub(crate) async fn settled(&self, region: RegionId) {
         while let Some(replica) = self.get(region) {
             let mut changed = pin!(replica.changed.notified());
@@ -303,14 +304,14 @@ impl Replicas {
         self.changed();
     }
 
-    /// Follows who leads a region as the replica here sees it, now or once there is one.
+    /// Subscribes to a region's leadership as its local replica sees it, even if that replica does not exist yet.
     pub(crate) fn watch(&self, region: RegionId) -> watch::Receiver<Leadership> {
         let mut watched = self.watched.lock();
         let replica = self.get(region);
         let now = replica.as_ref().map_or(Leadership::NONE, |r| Leadership::from(&*r.view()));
         let sender = watched.entry(region).or_insert_with(|| watch::Sender::new(now));
         if let Some(replica) = replica {
-            // A turn may have been shown between the look and the attaching.
+            // A new view may have been published between reading it above and attaching the sender.
             replica.tell(replica.leadership.get_or_init(|| sender.clone()));
         }
         sender.subscribe()
@@ -325,7 +326,7 @@ fn shard(region: RegionId) -> usize {
     region.0 as usize % SHARDS
 }
 
-/// Between handles and core.
+/// The state shared by the handles and the core.
 pub(crate) struct Shared {
     pub(crate) config: Arc<StoreConfig>,
     pub(crate) engine: Arc<dyn Engine>,
@@ -334,10 +335,10 @@ pub(crate) struct Shared {
     pub(crate) replicas: Replicas,
     waiting: Mutex<HashMap<Ticket, oneshot::Sender<Answer>>>,
     pub(crate) next_ticket: AtomicU64,
-    /// Snapshots that are arriving.
+    /// The number of snapshots being received.
     pub(crate) receiving: AtomicUsize,
     pub(crate) metrics: Metrics,
-    /// Trees of marks.
+    /// The hash trees of recent marks.
     pub(crate) kept: Kept,
 }
 
@@ -362,7 +363,7 @@ impl Shared {
         }
     }
 
-    /// Sends a request and gives what its answer arrives in; the receiver fails when the store stops.
+    /// Queues a request and returns the receiver of its answer, which fails if the store stops.
     pub(crate) fn ask(&self, event: impl FnOnce(Ticket) -> Event) -> Result<oneshot::Receiver<Answer>, NotTaken> {
         let ticket = Ticket(self.next_ticket.fetch_add(1, Ordering::Relaxed));
         let (sender, receiver) = oneshot::channel();
@@ -374,12 +375,12 @@ impl Shared {
         Ok(receiver)
     }
 
-    /// How many wait for an answer.
+    /// Returns the number of pending requests.
     pub(crate) fn waiting(&self) -> usize {
         self.waiting.lock().len()
     }
 
-    /// Hands out answers.
+    /// Delivers answers to their waiting callers.
     pub(crate) fn answer(&self, replies: Vec<(Ticket, Answer)>) {
         if replies.is_empty() {
             return;
@@ -389,12 +390,12 @@ impl Shared {
             replies.into_iter().filter_map(|(ticket, answer)| Some((waiting.remove(&ticket)?, answer))).collect()
         };
         for (sender, answer) in senders {
-            // Who asked may have gone.
+            // The caller may have stopped waiting.
             let _ = sender.send(answer);
         }
     }
 
-    /// The store stops: whoever waits learns that the outcome is unknown.
+    /// Closes the inbox and fails all pending requests, whose outcome is then unknown.
     pub(crate) fn close(&self) {
         self.inbox.close();
         self.waiting.lock().clear();

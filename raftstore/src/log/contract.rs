@@ -1,4 +1,4 @@
-//! What every [`LogEngine`] must do, written once and run against each of them.
+//! The contract test suite that every [`LogEngine`] implementation must pass.
 
 use std::sync::Arc;
 
@@ -21,14 +21,14 @@ pub(super) fn entry(index: u64, term: u64) -> Entry {
     Entry { index, term, data: vec![7; 100].into(), ..Entry::default() }
 }
 
-/// A batch that appends entries of these terms from `first` on to a region that starts behind (5, 5).
+/// Builds a batch that appends entries with these terms, from index `first`, to a log that starts after (5, 5).
 pub(super) fn append(region: u64, first: u64, terms: &[u64]) -> LogBatch {
     let entries = terms.iter().enumerate().map(|(i, &term)| entry(first + i as u64, term)).collect();
     let hard_state = Some(HardState { term: *terms.last().unwrap(), commit: 5, ..HardState::default() });
     LogBatch { regions: vec![(RegionId(region), RegionLog { entries, hard_state, ..RegionLog::default() })] }
 }
 
-/// Bootstraps a region: its log is empty and starts behind (5, 5).
+/// Bootstraps a region with an empty log that starts after index 5, term 5.
 pub(super) fn start(log: &dyn LogEngine, region: u64) -> RegionLog {
     let truncated = Some(Position { index: LogIndex(5), term: Term(5) });
     let hard_state = Some(HardState { term: 5, vote: 3, commit: 5, ..HardState::default() });
@@ -99,7 +99,7 @@ fn reads_are_bounded(log: &dyn LogEngine) {
     assert_eq!(entries.len(), 1, "at least one");
 }
 
-/// A batch that lets a region's log begin anew behind an index, with one entry.
+/// Builds a batch that replaces a region's log by one that has a single entry, after index `behind`.
 pub(super) fn restart(region: u64, behind: u64) -> LogBatch {
     let truncated = Some(Position { index: LogIndex(behind), term: Term(7) });
     let hard_state = Some(HardState { term: 9, commit: behind, ..HardState::default() });
@@ -108,7 +108,7 @@ pub(super) fn restart(region: u64, behind: u64) -> LogBatch {
 }
 
 fn a_restarted_log_forgets_everything(log: &dyn LogEngine) {
-    // Behind its end, in its middle, and where nothing was.
+    // Restart the log after its end, in its middle, and for a region without a log.
     for (region, behind) in [(1, 20), (2, 8), (3, 50)] {
         if region != 3 {
             start(log, region);

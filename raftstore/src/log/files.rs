@@ -18,12 +18,12 @@ const COMPRESS_FROM_BYTES: u64 = 16 << 10;
 
 /// Key of a region's hard state in raft-engine's per-region key-value space.
 const HARD_STATE: &[u8] = b"h";
-/// Key of where a region's log was cut.
+/// Key of the position at which a region's log was truncated.
 const TRUNCATED: &[u8] = b"t";
 
-/// Of no region: ids begin with 1.
+/// A region id for records that belong to no region; real ids start at 1.
 const NO_REGION: u64 = 0;
-/// Key of what is written when nothing but a sync is wanted.
+/// Key of the dummy record that forces a sync when there is nothing else to write.
 const SYNCED: &[u8] = b"s";
 
 /// Tells raft-engine where an entry keeps its index.
@@ -36,7 +36,7 @@ impl MessageExt for Entries {
     }
 }
 
-/// The log in files.
+/// The Raft log on disk, in raft-engine.
 pub struct FileLog {
     engine: Engine,
 }
@@ -82,7 +82,7 @@ fn io(error: raft_engine::Error) -> LogError {
     }
 }
 
-/// Writes or syncs. raft-engine 0.4 panics when a sync fails; the store stops after any error.
+/// Runs a write or sync, and converts the panic of raft-engine 0.4 on a failed sync into an error.
 fn durably<T>(write: impl FnOnce() -> raft_engine::Result<T>) -> Result<(), LogError> {
     match std::panic::catch_unwind(AssertUnwindSafe(write)) {
         Ok(written) => written.map(drop).map_err(io),
@@ -94,7 +94,7 @@ fn encode(region: RegionId, change: &RegionLog, batch: &mut raft_engine::LogBatc
     let position = |at: Position| keys::encode_position(at).to_vec();
     if change.removed {
         batch.add_command(region.0, Command::Clean);
-        // Entries of the same change follow it.
+        // The new log starts at `truncated`; the change's entries follow it.
         if let Some(begins) = change.truncated {
             batch.put(region.0, TRUNCATED.to_vec(), position(begins)).map_err(io)?;
         }
@@ -167,14 +167,14 @@ impl LogEngine for FileLog {
     }
 
     fn sync(&self) -> Result<(), LogError> {
-        // raft-engine 0.4 returns at once for an empty batch, also from its own `sync`: a disk that hangs would not be noticed.
+        // raft-engine 0.4 skips an empty batch, even in its own `sync`, so write a record to notice a disk that hangs.
         let mut writes = raft_engine::LogBatch::default();
         writes.put(NO_REGION, SYNCED.to_vec(), Vec::new()).map_err(io)?;
         durably(|| self.engine.write(&mut writes, true))
     }
 
     fn purge(&self) -> Result<(), LogError> {
-        // Returns regions whose old entries hold files back; the store cuts their logs by its own rules.
+        // Ignore the returned list of regions that pin old files: the store truncates logs by its own rules.
         self.engine.purge_expired_files().map(drop).map_err(io)
     }
 }

@@ -48,7 +48,7 @@ type Logs = BTreeMap<RegionId, Log>;
 #[derive(Default)]
 struct State {
     now: Logs,
-    /// What a crash leaves; kept only when crashes are simulated.
+    /// The logs that would survive a crash; kept only when crashes are simulated.
     synced: Option<Logs>,
     unsynced: VecDeque<LogBatch>,
 }
@@ -60,12 +60,12 @@ pub struct MemoryLog {
 }
 
 impl MemoryLog {
-    /// Loses nothing but everything at the end of the process.
+    /// Creates a log that does not simulate crashes.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Remembers what was not synced, so that [`MemoryLog::after_crash`] can lose it.
+    /// Creates a log that tracks unsynced batches, so that [`MemoryLog::after_crash`] can lose them.
     pub fn crashable() -> Self {
         MemoryLog { state: Mutex::new(State { synced: Some(Logs::new()), ..State::default() }) }
     }
@@ -75,8 +75,8 @@ impl MemoryLog {
         self.state.lock().unsynced.len()
     }
 
-    /// What a restart finds when of the unsynced batches only the first `kept` reached the disk. Only for
-    /// [`MemoryLog::crashable`] logs; another one keeps everything.
+    /// Returns the log as a restart would find it if only the first `kept` unsynced batches reached the disk. A log
+    /// that is not [`MemoryLog::crashable`] keeps everything.
     pub fn after_crash(&self, kept: usize) -> Self {
         let state = self.state.lock();
         let Some(synced) = &state.synced else {
@@ -84,7 +84,7 @@ impl MemoryLog {
         };
         let mut logs = synced.clone();
         for batch in state.unsynced.iter().take(kept) {
-            // They were accepted once; on top of the same prefix they are accepted again.
+            // This cannot fail, because the batch was accepted before on top of the same prefix.
             write(&mut logs, batch.clone()).expect("an accepted batch is accepted again");
         }
         MemoryLog { state: Mutex::new(State { now: logs.clone(), synced: Some(logs), unsynced: VecDeque::new() }) }
@@ -96,7 +96,7 @@ fn write(logs: &mut Logs, batch: LogBatch) -> Result<(), LogError> {
         if change.removed {
             logs.remove(&region);
             if let Some(truncated) = change.truncated {
-                // Entries of the same change follow it.
+                // The new log starts at `truncated`; the change's entries follow it.
                 logs.insert(region, Log { truncated, ..Log::default() });
             }
         }
@@ -110,7 +110,7 @@ fn write(logs: &mut Logs, batch: LogBatch) -> Result<(), LogError> {
 impl LogEngine for MemoryLog {
     fn load(&self, region: RegionId) -> Result<Option<LogState>, LogError> {
         let state = self.state.lock();
-        // A replica without data has written a hard state and waits for a snapshot: that is no log yet.
+        // An uninitialised replica that waits for a snapshot has only a hard state, which does not count as a log.
         let begun = state.now.get(&region).filter(|log| log.truncated != Position::default());
         Ok(begun.map(|log| LogState { hard_state: log.hard_state.clone(), truncated: log.truncated, last: log.last() }))
     }

@@ -1,4 +1,4 @@
-//! The Raft log of all regions of a store: entries, hard states, where a log was cut.
+//! The Raft log of all regions of a store: entries, hard states and truncation points.
 //!
 //! One batch carries what all dirty regions have to write and is synced once: the only sync on the commit
 //! path. Implemented by raft-engine and by memory (the simulator); both pass one contract suite.
@@ -14,7 +14,7 @@ use raft::eraftpb::{Entry, HardState};
 pub use files::FileLog;
 pub use memory::MemoryLog;
 
-/// The log failed. The store stops: what it promised may not be there.
+/// A failure of the log. The store stops, because acknowledged entries may be missing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LogError {
     /// Read, write or sync failed.
@@ -31,23 +31,23 @@ pub enum LogError {
 /// A position in a log and the term of the entry there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
-    /// Where.
+    /// The entry's index.
     pub index: LogIndex,
-    /// Of the entry there.
+    /// The entry's term.
     pub term: Term,
 }
 
-/// What of one region a batch changes.
+/// One region's changes in a log batch.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RegionLog {
-    /// Replace everything from the first one's index on. Their indexes are consecutive and join the log's end or overlap it.
+    /// Consecutive entries that continue or overlap the log's end. They replace everything from their first index on.
     pub entries: Vec<Entry>,
-    /// Term, vote and commit from now on.
+    /// The new term, vote and commit index.
     pub hard_state: Option<HardState>,
-    /// The log is cut: this entry and all before it go.
+    /// Truncates the log, removing this entry and all before it.
     pub truncated: Option<Position>,
-    /// First of all everything there was of the region goes: its replica was destroyed, or takes a snapshot, behind
-    /// which (`truncated`) the log begins anew.
+    /// Whether to delete all of the region's log first, because its replica was destroyed or installs a snapshot. After
+    /// a snapshot the log restarts at `truncated`.
     pub removed: bool,
 }
 
@@ -59,18 +59,18 @@ pub struct LogBatch {
 }
 
 impl LogBatch {
-    /// Nothing to write.
+    /// Returns whether the batch has no changes.
     pub fn is_empty(&self) -> bool {
         self.regions.is_empty()
     }
 }
 
-/// What a log holds of a region at boot.
+/// A region's log state, as loaded at startup.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LogState {
     /// Term, vote, commit.
     pub hard_state: HardState,
-    /// The entry before the first.
+    /// The position of the last truncated entry, just before the first one in the log.
     pub truncated: Position,
     /// The last entry, `truncated` when there is none.
     pub last: Position,
@@ -78,7 +78,7 @@ pub struct LogState {
 
 /// The Raft log of all regions.
 pub trait LogEngine: Send + Sync + 'static {
-    /// What there is of a region; `None` when it was never written.
+    /// Loads a region's log state; `None` if its log was never written.
     fn load(&self, region: RegionId) -> Result<Option<LogState>, LogError>;
     /// Appends to `into` the entries `low..high` of a region, at least one and then as many as fit `max_bytes`.
     /// An index that is cut off or not there yet is an error.
@@ -94,6 +94,6 @@ pub trait LogEngine: Send + Sync + 'static {
     fn write(&self, batch: LogBatch, sync: bool) -> Result<(), LogError>;
     /// Makes all batches written so far durable.
     fn sync(&self) -> Result<(), LogError>;
-    /// Gives back the space of what was cut off. May take long: never on the store loop.
+    /// Reclaims the space of truncated entries. It may take long, so never call it on the store loop.
     fn purge(&self) -> Result<(), LogError>;
 }

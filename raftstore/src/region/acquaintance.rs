@@ -1,19 +1,20 @@
 //! Messages between replicas that see the membership differently.
 //!
 //! ```text
-//!   the sender is          what it sends is                what happens
-//!   a peer                 anything                        Raft takes it
-//!   none, epoch is newer   anything                        Raft takes it: we have not applied yet what made it a peer
-//!   none, epoch is older   a request for votes, a question it is told the region as it is now, and destroys itself
-//!   none, without data     a question                      the same, but only by a leader that has applied all before its term
-//!   none, epoch is older   anything else                   dropped
+//!   the sender is            its message is              result
+//!   a member                 anything                    passed to Raft
+//!   unknown, newer epoch     anything                    passed to Raft: its addition is not applied here yet
+//!   unknown, older epoch     vote request or `asks`      it is sent the current region, and destroys itself
+//!   unknown, uninitialised   `asks`                      the same, only by a leader that applied in its term
+//!   unknown, older epoch     anything else               dropped
 //! ```
 //!
-//! A peer's epoch is one in which it was a member, so whoever is ahead of it and does not know it has seen it removed. A replica
-//! without data has no epoch: who does not know it may not have applied yet what made it a peer.
+//! A replica's epoch is one in which it was a member, so a receiver with a newer epoch that does not list it knows that
+//! it was removed. An uninitialised replica has no epoch, so a receiver may simply not have applied its addition yet.
 //!
-//! A replica that hears of no leader for long asks the peers it knows of; those that know better answer. So one that was
-//! away while it was removed finds out, and pre-vote keeps it from disturbing anybody before. Those that sleep wake.
+//! A replica that hears no leader for a long time asks the peers it knows whether it is still a member. One that was
+//! removed while it was down finds out this way, and pre-vote keeps it from disrupting the group until then. The
+//! question also wakes hibernating replicas.
 
 use std::collections::VecDeque;
 
@@ -30,12 +31,12 @@ use super::{
     outbox::{Outbox, Removal},
 };
 
-/// How many senders that are no peers yet are remembered: more than one change of the membership brings.
+/// How many senders that are not yet known as members are remembered: more than one membership change can add.
 const REMEMBERED: usize = 16;
-/// Without a leader for so many election timeouts, a replica asks whether it is still a peer.
+/// After this many election timeouts without a leader, a replica asks whether it is still a member.
 const ASKS_AFTER_TIMEOUTS: u32 = 5;
 
-/// Senders that this replica does not know as peers yet, newest last, and how long no leader was heard of.
+/// The senders not yet known as members (newest last), and the number of ticks without a leader.
 #[derive(Default)]
 pub(super) struct Acquaintances {
     peers: VecDeque<Peer>,
@@ -56,14 +57,14 @@ impl Acquaintances {
     }
 }
 
-/// What an envelope says of its sender.
+/// Extracts the sending peer and its epoch from an envelope.
 fn sender_of(envelope: &wire::RaftMessage) -> Result<(Peer, Epoch), message::Refused> {
     let from = envelope.from.and_then(|p| Peer::try_from(p).ok()).ok_or(message::Refused("it names no sender"))?;
     Ok((from, envelope.epoch.map(Epoch::from).unwrap_or_default()))
 }
 
 impl Replica {
-    /// Who sent a message, if Raft may take it.
+    /// Returns the message's sender, or refuses the message if the sender cannot be a member.
     pub(super) fn sender(&mut self, message: &Message, envelope: &wire::RaftMessage) -> Result<Peer, message::Refused> {
         if let Some(peer) = self.region.peer(message.from.into()) {
             return Ok(peer);
@@ -79,7 +80,7 @@ impl Replica {
         Ok(from)
     }
 
-    /// Tells a sender that is no peer any more, when it stands for election or asks. True: that was all to do.
+    /// Tells a removed peer that requests votes or `asks` of its removal. Returns whether the message is fully handled.
     pub(crate) fn answer_stranger(&mut self, envelope: &wire::RaftMessage, out: &mut Outbox) -> bool {
         let Ok((from, epoch)) = sender_of(envelope) else { return envelope.asks };
         let behind = match epoch.conf_ver {
@@ -105,13 +106,13 @@ impl Replica {
             return true;
         }
         if envelope.asks && self.region.peer(from.id).is_some() {
-            // It may be a learner, which stands for nothing: whoever sleeps finds out whether there is a leader.
+            // The asker may be a learner, which never campaigns, so wake up to find out whether there is a leader.
             self.wake();
         }
         envelope.asks
     }
 
-    /// Somebody says what the region is now, without this peer.
+    /// Handles a `gone` message: removes this replica if `now` is a newer membership without it.
     pub(crate) fn told_of_removal(&self, now: Region, out: &mut Outbox) {
         let newer = now.id == self.region.id && now.epoch.conf_ver > self.region.epoch.conf_ver;
         if newer && now.peer(self.peer.id).is_none() {
@@ -120,7 +121,8 @@ impl Replica {
         }
     }
 
-    /// Called once a tick.
+    /// Asks the known peers whether this replica is still a member, after a long time without a leader. Call it every
+    /// tick.
     pub(super) fn ask_who_leads(&mut self, out: &mut Outbox) {
         let raft = &self.node.raft;
         let recent = raft.election_elapsed < self.config.election_ticks as usize;

@@ -1,4 +1,4 @@
-//! How a replica gives snapshots to peers, and takes one.
+//! How a replica sends snapshots to lagging peers, and installs one itself.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use crate::{
     snapshot::{Content, MergedAway, Outcome, TakeTask},
 };
 
-/// Whether a replica that knows its region as `here` and has applied so much gets on by a snapshot; the reason if not.
+/// Checks that a snapshot is newer than a replica with the metadata `here` and this applied index.
 pub(crate) fn is_newer(content: &Content, here: &proto::Region, applied: LogIndex) -> Result<(), String> {
     let (told, known) = (content.region.epoch, here.epoch);
     if told.conf_ver < known.conf_ver || told.version < known.version {
@@ -35,7 +35,7 @@ pub(crate) fn is_newer(content: &Content, here: &proto::Region, applied: LogInde
 }
 
 impl Replica {
-    /// raft-rs asked for a snapshot that it could not get.
+    /// Starts building a snapshot if raft-rs asked for one that was not available.
     pub(super) fn order_snapshot(&mut self, out: &mut Outbox) {
         let peers = self.node.store().take_wants_snapshot();
         let takes = |peer| self.region.peer(peer).is_none_or(|peer| !out.snapshots.full.contains(&peer.store));
@@ -44,7 +44,7 @@ impl Replica {
         }
     }
 
-    /// A snapshot was made. The peer gets it when raft-rs asks again, with its next answer to a heartbeat.
+    /// Offers a newly built snapshot to raft-rs, which sends it after the peer's next heartbeat response.
     pub(crate) fn snapshot_made(&mut self, id: SnapshotId, made: Result<Content, String>, out: &mut Outbox) {
         let index = made.as_ref().ok().map(|content| content.position.index);
         if self.snapshots.made(id, index, &mut out.snapshots)
@@ -54,7 +54,7 @@ impl Replica {
         }
     }
 
-    /// Hands a MsgSnapshot to the transport that carries its files too.
+    /// Passes a MsgSnapshot to the snapshot transport, which also sends the files.
     pub(super) fn send_snapshot(&mut self, message: Message, now: Instant, out: &mut Outbox) {
         let peer = PeerId(message.to);
         let sent = match self.envelope(message, now) {
@@ -68,7 +68,7 @@ impl Replica {
         }
     }
 
-    /// A transfer has ended.
+    /// Reports the outcome of a snapshot transfer to raft-rs.
     pub(crate) fn snapshot_sent(&mut self, id: SnapshotId, peer: PeerId, outcome: Outcome) {
         self.snapshots.sent(id, peer);
         let (region, to) = (self.region.id.0, peer.0);
@@ -85,7 +85,7 @@ impl Replica {
         self.node.report_snapshot(peer.0, status);
     }
 
-    /// The files of a snapshot are here: its message is stepped now. Whether it is accepted.
+    /// Steps the message of a snapshot whose files have arrived. Returns whether the snapshot was accepted.
     pub(crate) fn snapshot_arrived(&mut self, now: Instant, arrived: ArrivedSnapshot, out: &mut Outbox) -> bool {
         self.wake();
         let content = self.accept_snapshot(&arrived.message);
@@ -129,8 +129,8 @@ impl Replica {
         }
     }
 
-    /// Whether Raft's readies must wait for a snapshot that is being taken. First for what this replica has under way:
-    /// neither log writes nor applying may come after the driver has begun.
+    /// Returns whether Raft's readies must wait for a snapshot installation. The installation itself starts only once
+    /// the replica's log writes and apply tasks have finished, because none may run concurrently with it.
     pub(super) fn waits_for_snapshot(&mut self, out: &mut Outbox) -> bool {
         let still = self.applied.index == self.writes.applying && self.writes.held <= self.writes.persisted;
         let (raft, own) = (self.node.raft.hard_state(), &self.region);
@@ -148,27 +148,28 @@ impl Replica {
         self.snapshots.blocks(still, task, &mut out.snapshots)
     }
 
-    /// The state is the snapshot's; which replicas have ended with it.
+    /// Records that the snapshot is installed. Returns the merged-away regions whose replicas it destroyed.
     pub(crate) fn snapshot_taken(&mut self) -> Vec<RegionId> {
         self.snapshots.taken()
     }
 
-    /// Replicas beside it end with the snapshot that it has accepted.
+    /// Registers the merged-away local replicas to destroy when the accepted snapshot is installed.
     pub(crate) fn end_with_snapshot(&mut self, ending: Vec<EndingReplica>) {
         self.snapshots.end_with(ending);
     }
 
-    /// Those that wait for their end with a snapshot that will not come: this replica goes.
+    /// Returns the replicas that were to be destroyed with a snapshot, which is dropped because this replica is
+    /// removed.
     pub(crate) fn abandon_ending(&mut self) -> Vec<EndingReplica> {
         self.snapshots.abandon_ending()
     }
 
-    /// Whether nobody changes its state: all that was handed to the applier is applied, and no snapshot is coming.
+    /// Returns whether the replica's state is quiescent: no apply task is pending and no snapshot is being installed.
     pub(crate) fn is_still(&self) -> bool {
         self.applied.index == self.writes.applying && !self.snapshots.incoming()
     }
 
-    /// raft-rs's ready is about the snapshot that is the state now: the log begins behind it.
+    /// Handles raft-rs's ready for the installed snapshot: restarts the log after it and adopts its metadata.
     pub(super) fn restart_log(&mut self, number: u64) {
         let Content { position, region, merges, .. } = self.snapshots.ready(number);
         info!(
@@ -185,7 +186,7 @@ impl Replica {
         self.restore_merges(merges);
     }
 
-    /// Log writes up to this ready are durable: raft-rs may hear now that the snapshot is applied.
+    /// Tells raft-rs that the snapshot is applied, once the log writes up to its ready are durable.
     pub(super) fn snapshot_persisted(&mut self, number: u64) {
         if let Some(position) = self.snapshots.persisted(number) {
             (self.applied, self.writes.applying) = (position, position.index);
@@ -193,7 +194,7 @@ impl Replica {
         }
     }
 
-    /// Up to where no peer will be sent the log any more, as the leader sees it.
+    /// Returns the index up to which the leader will not send entries to any peer again, so that they may be truncated.
     pub(super) fn dispensable(&self) -> LogIndex {
         let progress = self.node.raft.prs();
         let least = |active_only: bool| {
@@ -211,8 +212,8 @@ impl Replica {
         [Some(least(false)), away, anyone].into_iter().flatten().max().unwrap_or_default()
     }
 
-    /// Snapshots come with their files, not in a frame; but one that brings nothing new is merely answered by raft-rs with
-    /// what this replica has, and needs none.
+    /// Refuses a MsgSnapshot that arrives in an ordinary frame, without its files. A stale snapshot is let through,
+    /// because raft-rs merely responds with this replica's position.
     pub(super) fn refuse_in_frame(&self, message: &Message) -> Result<(), Refused> {
         if message.get_msg_type() != MessageType::MsgSnapshot {
             return Ok(());
@@ -225,18 +226,18 @@ impl Replica {
         }
     }
 
-    /// What its region will be when the snapshot that it takes is its state.
+    /// Returns the region's metadata in the snapshot that is being installed, if there is one.
     pub(crate) fn arriving(&self) -> Option<&proto::Region> {
         self.snapshots.arriving()
     }
 
-    /// Whether the driver is changing its state: until that is done it can't be destroyed.
+    /// Returns whether the driver is installing a snapshot. The replica cannot be destroyed until that is done.
     pub(crate) fn is_taking_snapshot(&self) -> bool {
         self.snapshots.busy()
     }
 
-    /// Whether it may stand for election: not before its state is there; and a sole voter, who elects itself at once, not on
-    /// entries that are still on their way to its disk (raft-rs panics).
+    /// Returns whether the replica may campaign. It may not while it installs a snapshot. A sole voter, which elects
+    /// itself at once, must also wait until its entries are persisted, or raft-rs panics.
     pub(super) fn may_stand(&self) -> bool {
         let log = &self.node.raft.raft_log;
         let durable = !self.alone() || log.last_index() == log.persisted;

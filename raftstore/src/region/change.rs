@@ -1,7 +1,7 @@
-//! Changes of the region itself, from request to answer: splits, memberships, hand-overs. One at a time.
+//! Region changes from request to answer: splits, merges, membership changes and leader transfers, one at a time.
 //!
-//! What is decided here is only whether to propose; the region changes when the entry is applied ([`crate::apply`]), and
-//! what was applied comes back through [`Replica::region_changed`].
+//! This module only decides whether to propose a change. The region changes when the entry is applied
+//! ([`crate::apply`]), and the result comes back through [`Replica::region_changed`].
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -27,10 +27,10 @@ use crate::{
     log::Position,
 };
 
-/// A learner becomes a voter when it lacks at most so many entries: about what is appended in a round trip or two under load.
+/// A learner may be promoted when it lags by at most this many entries: about one or two round trips under load.
 const CAUGHT_UP_ENTRIES: u64 = 1024;
 
-/// What is under way, and what the last split took off.
+/// The region change in progress, and the regions that the last split created.
 #[derive(Default)]
 pub(super) struct Changes {
     under_way: Option<UnderWay>,
@@ -48,13 +48,13 @@ enum UnderWay {
         ticket: Ticket,
         steps: VecDeque<Step>,
     },
-    /// As the source; until it is taken over or rolled back. Not proposed while it is not known who is there.
+    /// A merge with this region as the source, until it commits or rolls back. `position` is `None` until proposed.
     Merge {
         ticket: Ticket,
         into: Box<Region>,
         position: Option<Position>,
     },
-    /// As the target, which nobody waits for.
+    /// A CommitMerge or AbandonMerge with this region as the target. No caller waits for it.
     Absorb {
         position: Position,
     },
@@ -70,7 +70,7 @@ impl UnderWay {
         }
     }
 
-    /// The entry that is waited for.
+    /// Returns the position of the entry that the change waits for.
     fn position(&self) -> Option<Position> {
         match self {
             UnderWay::Split { position, .. } | UnderWay::Absorb { position } => Some(*position),
@@ -93,8 +93,8 @@ impl Changes {
         &self.split_off
     }
 
-    /// Whether a split may be committed that is not applied: then a lease must not be renewed, since another store may
-    /// soon lead the right part.
+    /// Returns whether a split or PrepareMerge is committed but not applied. The lease must not be renewed then,
+    /// because another store may soon lead some of the region's keys.
     pub(super) fn splits_between(&self, applied: LogIndex, committed: LogIndex) -> bool {
         let position = match &self.under_way {
             Some(UnderWay::Split { position, .. }) => Some(*position),
@@ -122,7 +122,7 @@ impl Changes {
         }
     }
 
-    /// Whoever waits for a merge of this region gets an answer.
+    /// Answers the caller that waits for this region's merge, if there is one.
     pub(super) fn merge_ends(&mut self, result: Result<Vec<Region>, AdminError>, out: &mut Outbox) {
         if let Some(UnderWay::Merge { ticket, .. }) = self.under_way {
             self.under_way = None;
@@ -134,12 +134,12 @@ impl Changes {
         self.under_way = Some(UnderWay::Absorb { position });
     }
 
-    /// Whether an entry is on its way that ends a merge into this region.
+    /// Returns whether a CommitMerge or AbandonMerge of this region is proposed and not yet applied.
     pub(super) fn absorbs(&self) -> bool {
         matches!(self.under_way, Some(UnderWay::Absorb { .. }))
     }
 
-    /// This replica leads no more: what was proposed may still be carried out.
+    /// Handles the loss of leadership. A pending change fails with an unknown outcome, since it may still commit.
     pub(super) fn leadership_lost(&mut self, doubt_ticks: u32, replies: &mut Replies) {
         if let Some(ticket) = self.under_way.take().and_then(|change| change.ticket()) {
             answer(replies, ticket, Err(AdminError::Unknown("leadership was lost on the way".into())));
@@ -150,7 +150,7 @@ impl Changes {
         }
     }
 
-    /// The replica goes.
+    /// Fails all pending changes, because the replica is being removed.
     pub(super) fn end(&mut self, error: &RegionError, doubt: &str, replies: &mut Replies) {
         if let Some(ticket) = self.under_way.take().and_then(|change| change.ticket()) {
             answer(replies, ticket, Err(AdminError::Unknown(doubt.into())));
@@ -170,7 +170,7 @@ impl Changes {
 }
 
 impl Replica {
-    /// Somebody wants the region changed. `neighbour`: of a merge, the target as its replica here is.
+    /// Starts a requested region change, or refuses it. For a merge, `neighbour` is the target's local metadata.
     pub(crate) fn admin(&mut self, now: Instant, request: AdminRequest, neighbour: Option<&Region>, out: &mut Outbox) {
         self.wake();
         let AdminRequest { ticket, target, change } = request;
@@ -187,7 +187,7 @@ impl Replica {
         self.notice_changes(now, out);
     }
 
-    /// Whether the region can be changed at all right now.
+    /// Checks that a region change may start: the leader is established and no other change is in progress.
     pub(super) fn check_quiet(&self) -> Result<(), AdminError> {
         let (id, raft) = (self.region.id, &self.node.raft);
         if self.changes.merging.any() {
@@ -208,13 +208,13 @@ impl Replica {
     fn begin_split(&mut self, ticket: Ticket, at: &[NewRegion], out: &mut Outbox) -> Result<(), AdminError> {
         self.check_quiet()?;
         split::plan(&self.region, at).map_err(AdminError::Refused)?;
-        // What waits was accepted before and knows the old borders: it goes first.
+        // Queued proposals were accepted for the old range, so propose them before the split.
         self.propose_waiting(out);
         let kind = wire::region_change::Kind::Split(split::to_wire(at));
         let position = self.propose_change(kind, Vec::new()).map_err(|_| self.not_leader())?;
         info!(region = self.region.id.0, index = position.index.0, parts = at.len() + 1, "a split is proposed");
         self.changes.under_way = Some(UnderWay::Split { ticket, position });
-        // Followers hear of its commit at once: the new regions have no quorum before.
+        // Broadcast the commit at once, because the new regions have no quorum until followers apply the split.
         self.node.skip_bcast_commit(false);
         Ok(())
     }
@@ -234,14 +234,14 @@ impl Replica {
         Ok(())
     }
 
-    /// Whether new voters have what old ones have.
+    /// Checks that the learners to be promoted have data and have caught up.
     fn check_promoted(&self, now: Instant, step: &Step) -> Result<(), AdminError> {
         let id = self.region.id;
         let progress = self.progress(now);
         let of = |peer: PeerId| progress.iter().find(|p| p.peer == peer);
         let last = self.node.raft.raft_log.last_index();
         for promoted in step.promoted() {
-            // A short log lacks few entries to who has nothing at all, too.
+            // With a short log, even a peer without any data lags by only a few entries, so check for data first.
             if of(promoted).is_none_or(|p| p.needs_snapshot) {
                 return Err(refused(format!("{promoted} of {id} has no data yet: a learner becomes a voter with it")));
             }
@@ -256,13 +256,13 @@ impl Replica {
         Ok(())
     }
 
-    /// Whether the voters can decide anything, right after the change.
+    /// Checks that a quorum of the voters after the change is alive.
     fn check_living(&self, now: Instant, step: &Step) -> Result<(), AdminError> {
         let (id, progress) = (self.region.id, self.progress(now));
         let of = |peer: PeerId| progress.iter().find(|p| p.peer == peer);
         let peers = step.peers_after(&self.region);
         let voters: Vec<_> = membership::voters_to_be(&peers).collect();
-        // One that waits for a snapshot may have no data at all: then it grants no votes either.
+        // A peer that waits for a snapshot may have no data at all, and then grants no votes.
         let counts = |p: &PeerProgress| p.active && !p.needs_snapshot;
         let alive = voters.iter().filter(|&&voter| of(voter).is_some_and(counts)).count();
         if alive <= voters.len() / 2 && !self.config.has(Planted::RemoveBelowQuorum) {
@@ -295,7 +295,7 @@ impl Replica {
         if step.is_joint() {
             let living = self.check_living(now, &step);
             if living.is_err() && self.has_just_woken() {
-                // They are asked with the next heartbeat.
+                // Wait for the peers' responses to the next heartbeat.
                 return;
             }
             if let Err(error) = self.check_promoted(now, &step).and(living) {
@@ -309,7 +309,7 @@ impl Replica {
         }
     }
 
-    /// Whether Raft took it.
+    /// Proposes one membership change entry. Returns whether Raft accepted it.
     fn propose_membership(&mut self, peers: Vec<proto::Peer>, change: ConfChangeV2) -> bool {
         let context = wire::Membership {
             epoch: Some(self.region.epoch.into()),
@@ -332,7 +332,7 @@ impl Replica {
         }
     }
 
-    /// An entry has changed the region, or was refused when it was applied.
+    /// Handles an applied entry that changed the region, or whose change was refused at apply.
     pub(super) fn region_changed(
         &mut self,
         position: Position,
@@ -373,7 +373,7 @@ impl Replica {
         }
     }
 
-    /// The entry at a place in the log was applied: whoever waits for the change there gets an answer.
+    /// Answers the caller whose change was proposed at the index of the applied entry `at`.
     fn answer_change(&mut self, at: Position, result: Result<Vec<Region>, AdminError>, out: &mut Outbox) {
         let Some(position) = self.changes.under_way.as_ref().and_then(UnderWay::position) else { return };
         if position.index != at.index {
@@ -393,7 +393,7 @@ impl Replica {
                 record.prepared = Some(Box::new(Prepared { into, at: position }));
                 self.becomes(region);
                 self.changes.merging.becomes(record);
-                // What was asked before is answered with what is not known any more: who serves the keys.
+                // Fail pending reads, because it is no longer known which region serves their keys.
                 let error = self.epoch_mismatch();
                 self.reads.fail(&error, &mut out.replies);
                 self.node.skip_bcast_commit(true);
@@ -418,7 +418,7 @@ impl Replica {
         }
     }
 
-    /// The region is another one from now on.
+    /// Adopts the region's new metadata, and withdraws the offered snapshot if the key range may have changed.
     pub(super) fn becomes(&mut self, region: Arc<Region>) {
         if let Some(peer) = region.peer(self.peer.id) {
             self.peer = peer;
@@ -430,7 +430,7 @@ impl Replica {
         self.region = region;
     }
 
-    /// "Your picture of the region is another one", with what takes its place.
+    /// Returns an EpochMismatch error with the current region and the regions last split off it.
     pub(super) fn epoch_mismatch(&self) -> RegionError {
         view::epoch_mismatch(&self.region, &self.changes.split_off)
     }
@@ -457,14 +457,14 @@ impl Replica {
         Ok(())
     }
 
-    /// Lets a hand-over go on as far as it can.
+    /// Advances a pending leader transfer as far as possible.
     pub(super) fn drive_handover(&mut self, now: Instant, out: &mut Outbox) {
         let Some(handover) = &self.changes.handover else { return };
         let (to, store) = (handover.to, handover.store);
         match handover.stage {
             Stage::CatchingUp => {
                 let last = self.node.raft.raft_log.last_index();
-                // A peer that is as far and does not answer would leave the region without proposals for nothing.
+                // The target must also be responsive, or the transfer would block proposals for nothing.
                 let near = |p: &PeerProgress| p.peer == to && p.active && last - p.matched.0 <= LAG_ENTRIES;
                 if self.progress(now).iter().any(near) {
                     self.node.transfer_leader(to.0);
@@ -484,7 +484,7 @@ impl Replica {
         }
     }
 
-    /// Time passes for a hand-over.
+    /// Counts down a pending leader transfer's timeout.
     pub(super) fn tick_handover(&mut self, out: &mut Outbox) {
         let Some(handover) = &mut self.changes.handover else { return };
         handover.ticks_left = handover.ticks_left.saturating_sub(1);
@@ -511,7 +511,7 @@ impl Replica {
         }
     }
 
-    /// How far every peer is, as this leader knows.
+    /// Returns every peer's progress as this leader knows it, sorted by peer id.
     pub(super) fn progress(&self, now: Instant) -> Vec<PeerProgress> {
         let cut = self.node.store().truncated().index.0;
         let peers = self.node.raft.prs().iter().map(|(&id, progress)| {

@@ -1,54 +1,56 @@
-//! When a replica stands for election, and when it may vote.
+//! Decides when a replica campaigns, and when it may vote.
 //!
 //! ```text
 //!  silence for one timeout ─► │ rank 0 │  gap  │ rank 1 │  gap  │ rank 2 │      in ticks; 1 to 1.6 timeouts,
 //!                                                                                  with five voters up to 1.9
 //! ```
 //!
-//! Voters that stand at once refuse each other, and raft-rs lets them wait a whole timeout more. Drawn at random, one
-//! election of seven collided so, and of a thousand regions whose store died the last needed a third attempt. So each voter
-//! has a turn of its own: its rank in an order that every replica computes alike from region and term. Another region,
-//! or term, has another order: leaders spread, and who can't win is not first again. Where replicas disagree on the
-//! members or the dead leader for a while, turns may coincide; then a candidate that was refused waits only for its turn.
+//! Voters that campaign simultaneously reject each other, and raft-rs then makes them wait another full timeout. With
+//! random timeouts, one election in seven collided, and of a thousand regions whose store died the last needed a third
+//! attempt. Each voter therefore has its own time slot (its turn), from a ranking that all replicas compute alike from
+//! the region and term. The ranking differs by region and term, so leaders spread out and a voter that cannot win is
+//! not always first. Slots can coincide while replicas disagree on the members or the dead leader; a rejected candidate
+//! then waits only for its next slot.
 
 use proto::{Epoch, Peer, PeerId, PeerRole, Region, Term};
 use raft::StateRole;
 
 use crate::keys::INITIAL;
 
-/// Of an election timeout: in so many tenths of it all voters have their turn, unless two ticks for each take longer.
+/// The voters' campaign slots are spread over about this many tenths of an election timeout.
 const SPREAD_TENTHS: u32 = 6;
 
-/// What a replica's turn depends on.
+/// The Raft state that a replica's campaign slot depends on.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) struct Standing {
     pub(super) term: Term,
     pub(super) role: StateRole,
-    /// Who leads in the term; its turn is nobody's once it is dead.
+    /// The term's leader. It gets no slot, because an election means that it is dead.
     pub(super) leader: Option<PeerId>,
 }
 
-/// One replica's election timeout, its silence after a restart, its haste in a new cluster.
+/// A replica's election state: its timeout, its no-vote period after a restart, and its early campaign in a new
+/// cluster.
 pub(super) struct Election {
     ticks: u32,
-    /// Seeded: equal runs repeat.
+    /// The state of a seeded random generator, so that runs are repeatable.
     random: u64,
     timeout: usize,
     drawn_for: Option<(Standing, Epoch)>,
-    /// Ticks during which no vote is granted and no candidacy begins.
+    /// The remaining ticks during which the replica neither votes nor campaigns.
     silent_ticks: u32,
-    /// Nobody has ever led, and this replica was chosen to do so first: it stands at every tick.
+    /// Whether this replica was chosen as the first leader of a founding region. It then campaigns at every tick.
     eager: bool,
-    /// For so many ticks in a row candidacy was left to others.
+    /// The number of consecutive ticks for which the replica has postponed its campaign.
     waited: u32,
-    /// Leadership as last noticed: (leads, term).
+    /// The last observed leadership state: (is leader, term).
     pub(super) led: (bool, Term),
     /// The replica has stepped down in its own term, and has heard of no leader since.
     pub(super) lost_quorum: bool,
 }
 
 impl Election {
-    /// `fresh`: the replica has never heard of any leader, so it can't have acknowledged a lease.
+    /// `fresh` means that the replica has never heard from a leader, so it cannot have acknowledged a lease.
     pub(super) fn new(ticks: u32, seed: u64, fresh: bool, eager: bool) -> Self {
         let silent_ticks = if fresh { 0 } else { ticks };
         let led = (false, Term::default());
@@ -65,45 +67,47 @@ impl Election {
         }
     }
 
-    /// A tick passed.
+    /// Counts down the no-vote period.
     pub(super) fn tick(&mut self) {
         self.silent_ticks = self.silent_ticks.saturating_sub(1);
     }
 
-    /// Whether this replica restarted less than an election timeout ago: before the crash it may have
-    /// acknowledged the heartbeat on which a leader's lease rests, and does not know.
+    /// Returns whether the replica restarted less than an election timeout ago. It must not vote then, because before
+    /// the crash it may have acknowledged the heartbeat that a leader's lease rests on.
     pub(super) fn silent(&self) -> bool {
         self.silent_ticks > 0
     }
 
-    /// Whether to stand for election although no timeout has passed: raft-rs is asked again while nobody answers.
+    /// Returns whether to campaign without waiting for a timeout, which a founding region's first leader does until
+    /// elected.
     pub(super) fn stands_eagerly(&mut self, term: Term, role: StateRole, leader_known: bool) -> bool {
         self.eager &= term <= INITIAL.term && !leader_known;
         self.eager && matches!(role, StateRole::Follower | StateRole::PreCandidate)
     }
 
-    /// `due`: a replica that better does not lead would stand now. Whether it waits for others: for one election timeout.
+    /// Returns whether a replica that should not lead postpones a campaign that is `due`. It does for one election
+    /// timeout.
     pub(super) fn waits_for_others(&mut self, due: bool) -> bool {
         self.waited = if due { self.waited + 1 } else { 0 };
         due && self.waited <= self.ticks
     }
 
-    /// Ticks until a replica stands: one election timeout and its turn. raft-rs would draw it from the thread's own
-    /// generator: turns would collide, and no run would repeat.
+    /// Returns the ticks until the replica campaigns: one election timeout plus its slot. This replaces raft-rs's own
+    /// random timeout, which would cause collisions and make runs unrepeatable.
     pub(super) fn timeout(&mut self, region: &Region, own: PeerId, standing: Standing) -> usize {
         if self.drawn_for != Some((standing, region.epoch)) {
             self.drawn_for = Some((standing, region.epoch));
             self.random = mix(self.random.wrapping_add(standing.term.0));
             let turn = turn(region, own, standing, self.ticks, self.random);
-            // raft-rs accepts less than two timeouts.
+            // raft-rs requires a value below two election timeouts.
             self.timeout = (self.ticks + 1 + turn).min(2 * self.ticks - 1) as usize;
         }
         self.timeout
     }
 }
 
-/// Ticks from the end of the election timeout to a voter's turn. Two voters' are at least two ticks apart, as long as
-/// there is room: stores tick at different moments.
+/// Returns the ticks from the end of the election timeout to a voter's slot. Where there is room, slots are at least
+/// two ticks apart, because stores tick at different moments.
 fn turn(region: &Region, own: PeerId, standing: Standing, ticks: u32, random: u64) -> u32 {
     let place = |peer: PeerId| mix(mix(region.id.0 ^ standing.term.0.rotate_left(32)) ^ peer.0);
     let may_stand = |peer: &&Peer| peer.role != PeerRole::Learner && Some(peer.id) != standing.leader;
@@ -111,7 +115,7 @@ fn turn(region: &Region, own: PeerId, standing: Standing, ticks: u32, random: u6
     let rank = voters().filter(|peer| (place(*peer), peer.0) < (place(own), own.0)).count() as u32;
     let voters = voters().count().max(1) as u32;
     let gap = (ticks * SPREAD_TENTHS / 10).div_ceil(voters);
-    // Not all of rank 0 in one tick: a store may hold thousands.
+    // Add jitter, so that a store's thousands of rank-0 replicas do not all campaign in one tick.
     let within = random % u64::from(gap.saturating_sub(1).max(1));
     rank * gap + within as u32
 }

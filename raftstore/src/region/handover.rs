@@ -1,15 +1,15 @@
-//! Leadership on its way to a chosen peer.
+//! Leader transfer to a chosen peer.
 //!
 //! ```text
-//!   asked ──► the peer catches up, everything goes on ──► Raft's transfer: no proposals, TimeoutNow, no lease
+//!   asked ──► the peer catches up, writes continue ──────► Raft's transfer: no proposals, TimeoutNow, no lease
 //!                │ too slow: refused                           │ another leader is seen: done
 //!                                                              │ an election timeout passed: refused, still leading
 //! ```
 //!
-//! Raft's part begins only when the peer is nearly as far as the leader, so that the time without proposals is a round
-//! trip or two. The lease ends with TimeoutNow and not before.
+//! Raft's transfer starts only when the peer has nearly caught up, so that proposals are blocked for only a round trip
+//! or two. The lease ends when TimeoutNow is sent, and not before.
 //!
-//! Unasked a leader gives its office up when it may not keep it: as a learner, or on a store that can't write.
+//! A leader also transfers leadership on its own if it has become a learner, or its store cannot write.
 
 use proto::{PeerId, PeerRole, StoreId};
 use tracing::{debug, info};
@@ -17,34 +17,34 @@ use tracing::{debug, info};
 use super::Replica;
 use crate::{api::PeerProgress, clock::Instant, config::Planted, effect::Ticket};
 
-/// Entries the peer may lack when Raft's part begins: one message's worth, a round trip.
+/// The maximum lag of the target when Raft's transfer starts: one message's worth of entries.
 pub(super) const LAG_ENTRIES: u64 = 128;
 
-/// A hand-over that somebody waits for.
+/// A leader transfer that a caller waits for.
 #[derive(Debug)]
 pub(super) struct Handover {
     pub(super) ticket: Ticket,
     pub(super) to: PeerId,
     pub(super) store: StoreId,
-    /// Until it is given up.
+    /// The ticks until the current stage times out.
     pub(super) ticks_left: u32,
     pub(super) stage: Stage,
 }
 
-/// How far it is.
+/// The stage of a leader transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// The peer is waited for.
+    /// Waiting for the target peer to catch up.
     CatchingUp,
-    /// Raft has the rest.
+    /// raft-rs is executing the transfer.
     HandedToRaft,
-    /// This replica leads no more and waits to see who does.
+    /// This replica has stepped down and waits to learn the new leader.
     Resigned,
 }
 
 impl Replica {
-    /// A voter on an `able` store that could lead at once: it answers and lacks next to nothing. Of several each for its part of the
-    /// regions, since a store may give up thousands.
+    /// Picks a responsive, caught-up voter on an `able` store as the next leader. The choice varies with the region id,
+    /// to spread the thousands of leaders that a store may give up.
     fn heir(&self, now: Instant, able: impl Fn(StoreId) -> bool) -> Option<PeerId> {
         let last = self.node.raft.raft_log.last_index();
         let near = |p: &PeerProgress| p.active && last - p.matched.0 <= LAG_ENTRIES;
@@ -57,8 +57,8 @@ impl Replica {
         self.region.peers.iter().filter(|peer| peer.role == PeerRole::Voter && peer.id != self.peer.id)
     }
 
-    /// Whoever is elected while its demotion is under way leads as a learner afterwards. Were it to lose its quorum it could
-    /// not stand again, so it gives its office to a voter.
+    /// Transfers leadership to a voter if this leader is a learner, which happens when it is elected during its own
+    /// demotion. It could not campaign again after losing its quorum.
     pub(super) fn resign_as_learner(&mut self, now: Instant) {
         let is_learner = self.leads() && self.peer.role == PeerRole::Learner;
         if !is_learner || self.node.raft.lead_transferee.is_some() || self.changes.is_under_way() {
@@ -70,13 +70,14 @@ impl Replica {
         }
     }
 
-    /// This leader's store can't write: somebody on an `able` one takes over. Whether something was begun for it.
+    /// Starts moving leadership to an `able` store, because this store cannot write. Returns whether it took any
+    /// action.
     pub(crate) fn give_up(&mut self, now: Instant, able: impl Fn(StoreId) -> bool) -> bool {
         if self.node.raft.lead_transferee.is_some() || self.config.has(Planted::LeadWithoutRoom) {
             return false;
         }
         if self.is_asleep() {
-            // Who is near shows when they have answered.
+            // Wake up first: only the peers' responses show which of them are caught up.
             let wakes = self.other_voters().any(|peer| able(peer.store));
             if wakes {
                 self.wake();
@@ -94,8 +95,8 @@ impl Replica {
         true
     }
 
-    /// This replica's store may not lead: when its turn to stand has come, it lets another election timeout pass. Then it
-    /// stands all the same: a region that nobody leads is not even read.
+    /// Postpones this replica's campaign by one election timeout, because its store should not lead. After that it
+    /// campaigns anyway, since a region without a leader cannot even be read.
     pub(super) fn let_others_stand(&mut self) {
         let (leads, alone) = (self.leads(), self.alone());
         let raft = &mut self.node.raft;

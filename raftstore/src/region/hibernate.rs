@@ -1,16 +1,16 @@
-//! Regions that nobody uses cost nothing: their replicas neither tick nor speak.
+//! Hibernation: the replicas of an idle region neither tick nor send messages.
 //!
 //! ```text
-//!  leader    idle for long, every peer has everything ─► marks its heartbeats ─► all have agreed ─► sleeps
-//!  follower  a marked heartbeat, and it has everything too ─► sleeps, and says so in its answer
-//!  both      wake with any other message and with any request
-//!  follower  wakes when its leader's store falls silent or was restarted ([`crate::store`] hears of it)
-//!  leader    wakes when no quorum of its voters' stores is heard of
+//!  leader    long idle, all peers caught up ─► sets `sleeps` on its heartbeats ─► all peers agree ─► sleeps
+//!  follower  gets such a heartbeat while caught up ─► sleeps, and says so in its response
+//!  both      wake on any other message, and on any request
+//!  follower  wakes when its leader's store falls silent or restarts (detected by [`crate::store`])
+//!  leader    wakes when a majority of its voters' stores falls silent
 //! ```
 //!
-//! A sleeping leader has no lease for long: nobody acknowledges heartbeats, so it runs out, and the next reader, who
-//! asks the quorum, wakes the region. A sleeping voter votes for nobody earlier than it would have awake: its election
-//! timer stands still, and goes on from what has really passed.
+//! A hibernating leader's lease expires, because no heartbeats are acknowledged. The next read then asks the quorum,
+//! which wakes the region. A hibernating voter never votes earlier than it would have awake: its election timer stops,
+//! and resumes from the time that has really passed.
 
 use std::collections::BTreeSet;
 
@@ -21,46 +21,46 @@ use tracing::{debug, info};
 use super::{Replica, membership};
 use crate::clock::Instant;
 
-/// Election timeouts without anything to do before a leader wants to sleep.
+/// The number of idle election timeouts after which a leader asks its followers to hibernate.
 const IDLE_ELECTIONS: u32 = 2;
 
-/// Whether a replica sleeps, and how near it is to it.
+/// A replica's hibernation state.
 #[derive(Default)]
 pub(super) struct Hibernation {
     asleep: bool,
-    /// When the leader last said that it wants to sleep, if it has said nothing since: real time, because this replica's
-    /// ticks stood still.
+    /// When the leader last asked to hibernate, if it has sent nothing since. It is a clock reading, because a
+    /// hibernating replica counts no ticks.
     quiet_since: Option<Instant>,
     idle_ticks: u32,
-    /// Followers that sleep already.
+    /// The followers that have agreed to hibernate.
     agreed: BTreeSet<PeerId>,
-    /// A leader has just woken: for so many ticks more, a peer's silence says nothing.
+    /// The remaining ticks after a leader has woken, during which a silent peer is not yet considered dead.
     grace_ticks: u32,
 }
 
 impl Hibernation {
-    /// It is not idle any more.
+    /// Leaves hibernation and resets the idle count.
     fn end(&mut self) {
         let (quiet_since, grace_ticks) = (self.quiet_since, self.grace_ticks);
         *self = Hibernation { quiet_since, grace_ticks, ..Hibernation::default() };
     }
 
-    /// A leader speaks.
+    /// Records a message from a leader.
     pub(super) fn heard(&mut self) {
         self.quiet_since = None;
     }
 }
 
 impl Replica {
-    /// Whether it sleeps: then it needs no ticks.
+    /// Returns whether the replica hibernates, and so needs no ticks.
     pub(crate) fn is_asleep(&self) -> bool {
         self.hibernation.asleep
     }
 
-    /// Something happens.
+    /// Wakes the replica, and restarts its idle count.
     pub(super) fn wake(&mut self) {
         if self.is_asleep() && self.leads() {
-            // Peers get time to answer before their silence counts; that they did before the sleep counts no more.
+            // Give peers a full timeout to respond, and forget which of them were active before hibernation.
             self.node.raft.election_elapsed = 0;
             self.hibernation.grace_ticks = self.config.election_ticks;
             for peer in self.region.peers.iter().filter(|p| p.id != self.peer.id) {
@@ -77,7 +77,7 @@ impl Replica {
         self.hibernation.grace_ticks > 0
     }
 
-    /// Nothing is under way, and nothing is missing here.
+    /// Returns whether the replica has applied its whole log and has no pending work.
     fn is_idle(&self) -> bool {
         let log = &self.node.raft.raft_log;
         let (last, applied) = (log.last_index(), self.applied.index.0);
@@ -89,7 +89,7 @@ impl Replica {
             && !changing
             && self.snapshots.is_idle()
             && self.is_initialised()
-            // PD's timestamps are served under its lease.
+            // PD's region must keep its lease, under which timestamps are served.
             && self.region.id != PD_REGION
     }
 
@@ -99,7 +99,7 @@ impl Replica {
         self.node.raft.prs().iter().all(|(_, progress)| progress.matched == last)
     }
 
-    /// A leader's tick: it falls asleep when everybody else has.
+    /// Counts a leader's idle ticks, and hibernates once all other peers do.
     pub(super) fn tick_idle(&mut self) {
         self.hibernation.grace_ticks = self.hibernation.grace_ticks.saturating_sub(1);
         if !self.config.hibernates || !self.leads() || !self.is_idle() || !self.all_are_level() {
@@ -118,7 +118,7 @@ impl Replica {
         self.hibernation.idle_ticks >= IDLE_ELECTIONS * self.config.election_ticks
     }
 
-    /// Whether a message to a peer says that this replica sleeps, or wants to.
+    /// Returns the `sleeps` flag for an outgoing message of this type.
     pub(super) fn says_sleep(&self, kind: MessageType) -> bool {
         match kind {
             MessageType::MsgHeartbeat => self.leads() && self.wants_sleep(),
@@ -127,13 +127,13 @@ impl Replica {
         }
     }
 
-    /// Before a message of the present term is stepped: whether it lets this replica sleep on, or wakes it.
+    /// Wakes the replica for a message of the current term, unless the message is part of the hibernation handshake.
     pub(super) fn disturbed_by(&mut self, envelope: &wire::RaftMessage, kind: MessageType, from: PeerId) {
         match kind {
             MessageType::MsgHeartbeatResponse if self.leads() => {
                 match envelope.sleeps {
                     true => drop(self.hibernation.agreed.insert(from)),
-                    // It did not hear, or was woken.
+                    // The follower missed the request to hibernate, or was woken.
                     false if self.is_asleep() => self.wake(),
                     false => drop(self.hibernation.agreed.remove(&from)),
                 }
@@ -143,7 +143,7 @@ impl Replica {
         }
     }
 
-    /// After a marked heartbeat of the leader was stepped: sleeps, when nothing is missing.
+    /// Hibernates after a heartbeat with `sleeps`, if this follower is caught up and idle; otherwise wakes it.
     pub(super) fn sleep_if_level(&mut self, now: Instant, commit: u64) {
         let follows = !self.leads() && self.node.raft.leader_id != raft::INVALID_ID && !self.election.silent();
         let level = self.node.raft.raft_log.last_index() == commit && self.is_idle();
@@ -155,9 +155,9 @@ impl Replica {
         }
     }
 
-    /// A store fell silent or was restarted; `lives` tells which others are heard of. Whether this replica has to do with
-    /// it: a follower whose leader was there goes on as if it had never slept, also when another voter's candidacy has
-    /// woken it already; a leader that hears of no quorum finds out whether it still leads, and whether it is still a peer.
+    /// Handles a store that fell silent or restarted; `lives` tells which stores are alive. A follower whose leader was
+    /// on that store resumes its election timer as if it had never hibernated. A hibernating leader without a live
+    /// quorum wakes, to find out whether it still leads. Returns whether this replica was affected.
     pub(crate) fn lost_store(&mut self, now: Instant, store: StoreId, lives: impl Fn(StoreId) -> bool) -> bool {
         let Some(leader) = self.leader() else { return false };
         if self.leads() {
@@ -174,7 +174,7 @@ impl Replica {
         let Some(since) = self.hibernation.quiet_since.filter(|_| leader.store == store) else { return false };
         info!(region = self.region.id.0, peer = self.peer.id.0, store = store.0, "woken: the leader's store is lost");
         let quiet = now.since(since).as_nanos() / self.config.tick.as_nanos().max(1);
-        // Not beyond one timeout: its turn comes behind that.
+        // Cap the elapsed time at one election timeout, so that the replica still waits for its campaign slot.
         let quiet = usize::try_from(quiet).unwrap_or(usize::MAX).min(self.config.election_ticks as usize);
         self.node.raft.election_elapsed = self.node.raft.election_elapsed.max(quiet);
         self.wake();

@@ -1,17 +1,19 @@
-//! The time in which a leader may serve reads without asking.
+//! The leader lease: the time in which a leader may serve reads without asking a quorum.
 //!
 //! ```text
 //! leader    ──heartbeat(sent_ns)──►  followers            lease = [sent, sent + (election ticks − 1) × tick − drift)
 //!           ◄─response(sent_ns)────                       from the quorum's oldest `sent`
 //! ```
 //!
-//! A voter that took a heartbeat votes for nobody else before (election ticks − 1) ticks (raft-rs's check-quorum),
-//! so nobody can be elected, and nothing be committed elsewhere, before the lease has ended. It counts from the
-//! *sending*: the response says which heartbeat it answers. raft-rs's own contexts (ReadIndex) follow the stamp.
+//! A voter that received a heartbeat votes for no other candidate for (election ticks − 1) ticks (raft-rs's
+//! check-quorum), so no other leader can be elected or commit before the lease ends. The lease counts from when the
+//! heartbeat was *sent*: its context starts with that time, which the response echoes. raft-rs's own context
+//! (ReadIndex) follows.
 //!
-//! No lease before an entry of the own term is applied, nor, after TimeoutNow was sent, for the rest of the term: a
-//! transfer's campaign passes the voters' check. And no renewal between a split's commit and its apply: the right part's
-//! replicas on other stores, which may be there already, know of no lease.
+//! There is no lease until an entry of the leader's own term is applied. After TimeoutNow is sent there is none for the
+//! rest of the term, because a transfer's campaign bypasses the voters' check. The lease is not renewed between a
+//! split's commit and its apply, because the new regions' replicas on other stores may already exist and know nothing
+//! of it.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -20,10 +22,10 @@ use proto::{PeerId, PeerRole, Region, Term};
 
 use crate::clock::Instant;
 
-/// Bytes in front of a heartbeat's context.
+/// The length of the send time at the start of a heartbeat's context.
 const STAMP_LEN: usize = 8;
 
-/// Puts the time of sending in front of a heartbeat's context.
+/// Prepends the send time to a heartbeat's context.
 pub(super) fn stamp(sent: Instant, context: &[u8]) -> Bytes {
     let mut stamped = BytesMut::with_capacity(STAMP_LEN + context.len());
     // 2^64 ns are 584 years of uptime.
@@ -32,7 +34,7 @@ pub(super) fn stamp(sent: Instant, context: &[u8]) -> Bytes {
     stamped.freeze()
 }
 
-/// Takes the time of sending off a response's context; `None` when it carries none.
+/// Splits the send time off a response's context; `None` if it has none.
 pub(super) fn unstamp(mut context: Bytes) -> Option<(Instant, Bytes)> {
     if context.len() < STAMP_LEN {
         return None;
@@ -41,13 +43,13 @@ pub(super) fn unstamp(mut context: Bytes) -> Option<(Instant, Bytes)> {
     Some((sent, context))
 }
 
-/// What a leader knows of its lease. Reset with the term.
+/// A leader's lease state, reset with each term.
 #[derive(Debug)]
 pub(super) struct Lease {
     duration: Duration,
     term: Term,
     since: Instant,
-    /// The latest sending that each peer has acknowledged.
+    /// The send time of the latest heartbeat that each peer has acknowledged.
     acknowledged: BTreeMap<PeerId, Instant>,
     timeout_now_sent: bool,
 }
@@ -63,12 +65,13 @@ impl Lease {
         }
     }
 
-    /// Leadership of a term began.
+    /// Resets the lease at the start of a leadership term.
     pub(super) fn start(&mut self, term: Term, now: Instant) {
         *self = Lease { term, since: now, ..Lease::new(self.duration) };
     }
 
-    /// A peer answered the heartbeat sent at `sent`. A stamp from before this leadership or from the future is not ours.
+    /// Records a peer's response to the heartbeat sent at `sent`. Times before this leadership or after `now` are
+    /// ignored.
     pub(super) fn acknowledge(&mut self, peer: PeerId, sent: Instant, now: Instant) {
         if self.since <= sent && sent <= now {
             let latest = self.acknowledged.entry(peer).or_default();
@@ -81,7 +84,7 @@ impl Lease {
         self.acknowledged.get(&peer).is_some_and(|&sent| now.since(sent) <= within)
     }
 
-    /// From here on another peer may win an election at any time, in this term.
+    /// Gives up the lease for the rest of the term, because after TimeoutNow another peer may be elected at any time.
     pub(super) fn end_for_this_term(&mut self) {
         self.timeout_now_sent = true;
     }

@@ -17,10 +17,10 @@ use crate::log::{LogEngine, LogState, Position};
 /// Bytes of entries that all replicas of a store keep in memory for followers that are a little behind. Entries not
 /// persisted or not applied are kept beyond it; they are bounded by the proposal limits.
 const STORE_CACHE_BYTES: usize = 256 << 20;
-/// One replica's share of it is between these, bytes.
+/// The bounds of one replica's share of `STORE_CACHE_BYTES`.
 const CACHE_BYTES: std::ops::RangeInclusive<usize> = 64 << 10..=4 << 20;
 
-/// How much each of so many replicas may keep.
+/// Returns the entry cache size of each replica, in bytes, on a store with this many replicas.
 pub(crate) fn cache_share(replicas: usize) -> usize {
     (STORE_CACHE_BYTES / replicas.max(1)).clamp(*CACHE_BYTES.start(), *CACHE_BYTES.end())
 }
@@ -33,18 +33,18 @@ pub(crate) struct LogStorage {
     conf_state: ConfState,
     truncated: Position,
     last: Position,
-    /// A tail of the log, without holes.
+    /// The most recent entries of the log, without gaps.
     cache: VecDeque<Entry>,
     cache_bytes: usize,
     cache_bytes_max: usize,
-    /// A snapshot to be sent to whoever needs entries that are cut off.
+    /// The snapshot that raft-rs may send to peers that need truncated entries.
     offered: Option<Snapshot>,
-    /// Peers for which raft-rs wanted one, and what is offered did not do.
+    /// The peers for which raft-rs asked for a snapshot when no suitable one was on offer.
     wants_snapshot: RefCell<Vec<PeerId>>,
 }
 
 impl LogStorage {
-    /// The log as found at boot; `commit` is the larger of what the log and the apply state know.
+    /// Creates the storage at startup. `commit` is the larger of the log's and the apply state's commit index.
     pub(crate) fn new(
         region: RegionId,
         log: Arc<dyn LogEngine>,
@@ -90,19 +90,19 @@ impl LogStorage {
         self.wants_snapshot.take()
     }
 
-    /// What raft-rs gets when it asks for a snapshot.
+    /// Sets or withdraws the snapshot that raft-rs gets when it asks for one.
     pub(crate) fn offer(&mut self, snapshot: Option<Snapshot>) {
         self.offered = snapshot;
     }
 
-    /// The log begins anew behind a snapshot; the log engine was told.
+    /// Restarts the log, empty, after a snapshot at `at`. The log engine has already been reset.
     pub(crate) fn restart(&mut self, at: Position, conf_state: ConfState) {
         (self.truncated, self.last, self.conf_state) = (at, at, conf_state);
         self.cache.clear();
         self.cache_bytes = 0;
     }
 
-    /// Whether an offered snapshot joins the log and knows the peer.
+    /// Returns whether a snapshot suits peer `to`: the log continues from it, and it lists the peer as a member.
     fn does(&self, snapshot: &Snapshot, request_index: u64, to: u64) -> bool {
         let metadata = snapshot.get_metadata();
         let conf = metadata.get_conf_state();
@@ -132,7 +132,7 @@ impl LogStorage {
         }
     }
 
-    /// Lets go of cached entries up to `settled` (persisted and applied) while the cache is too big.
+    /// Evicts cached entries up to `settled` (persisted and applied) while the cache is too big.
     pub(crate) fn shrink_cache(&mut self, settled: LogIndex) {
         while self.cache_bytes > self.cache_bytes_max && self.cache.front().is_some_and(|e| e.index <= settled.0) {
             let dropped = self.cache.pop_front().expect("it has a front");
@@ -140,7 +140,7 @@ impl LogStorage {
         }
     }
 
-    /// Forgets entries up to `at`, which the log engine is told to cut too.
+    /// Drops the entries up to `at`. The caller also truncates the log engine.
     pub(crate) fn truncate(&mut self, at: Position) {
         debug_assert!(self.truncated.index < at.index && at.index <= self.last.index);
         self.truncated = at;
@@ -164,7 +164,7 @@ impl LogStorage {
     }
 }
 
-/// Memory an entry takes.
+/// Returns the memory that a cached entry takes, in bytes.
 fn cost(entry: &Entry) -> usize {
     entry.data.len() + entry.context.len() + size_of::<Entry>()
 }
@@ -247,11 +247,11 @@ mod tests {
 
     #[derive(Clone, Debug)]
     enum Step {
-        /// So many entries from so far before the end.
+        /// Appends `count` entries, overwriting the last `back` ones.
         Append { back: u64, count: u64 },
-        /// The cache gives way up to so far before the end.
+        /// Evicts cached entries, except the last `back` ones.
         Shrink { back: u64 },
-        /// The log is cut so far before the end.
+        /// Truncates the log, except the last `back` entries.
         Cut { back: u64 },
     }
 
@@ -272,12 +272,12 @@ mod tests {
     }
 
     proptest! {
-        /// Against a plain vector: it does not matter what is cached and what is on disk.
+        /// Compares the storage with a plain vector: reads must not depend on which entries are cached.
         #[test]
         fn reads_do_not_depend_on_the_cache(steps in prop::collection::vec(step(), 1..30)) {
             let log = Arc::new(MemoryLog::new());
             let mut storage = storage(&log);
-            // (index, term), the first one cut off already.
+            // The model holds (index, term) pairs; its first element is the truncation point.
             let mut model = vec![(5, 5)];
             for (i, step) in steps.into_iter().enumerate() {
                 let (first, last) = (model[0].0, model[model.len() - 1].0);

@@ -1,4 +1,4 @@
-//! Who the peers of a region are, from request to steps.
+//! Turns a requested membership change into a sequence of Raft configuration changes.
 //!
 //! ```text
 //!   request        AddLearner(p4)       Promote(p4), Remove(p1)
@@ -6,11 +6,11 @@
 //!   conf_ver       +1                   +2                                      +2      +1
 //! ```
 //!
-//! Changes of voters go through a joint state, in which majorities of the old and of the new voters count; the leader ends
-//! it as soon as it is applied. raft-rs could do that by itself, but a leader that is elected in the middle would not.
-//! A voter is not removed in one step: it becomes a learner first, so that roles alone say what the joint state is.
+//! Voter changes go through a joint state, which needs majorities of both the old and the new voters. The leader leaves
+//! it as soon as it is applied; raft-rs's auto-leave is not used, because a leader elected in the middle would not do
+//! it. A voter is demoted to learner before it is removed, so that the peers' roles alone describe the joint state.
 //!
-//! At most one step is under way: raft-rs turns a second one silently into an empty entry, so it is not asked.
+//! At most one step is proposed at a time, because raft-rs silently turns a second one into an empty entry.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -19,10 +19,10 @@ use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, Conf
 
 use crate::api::PeerChange;
 
-/// Peers of a region at most: more than any placement asks for, few enough for one message.
+/// The maximum number of peers of a region: more than any placement needs, and few enough for one message.
 const PEERS_AT_MOST: usize = 32;
 
-/// One entry's worth: a single change of learners, or changes of voters that enter a joint state.
+/// The changes of one entry: adding or removing one learner, or voter changes that enter a joint state.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Step(Vec<PeerChange>);
 
@@ -30,17 +30,17 @@ fn is_joint_role(role: PeerRole) -> bool {
     matches!(role, PeerRole::IncomingVoter | PeerRole::DemotingVoter)
 }
 
-/// Whether two sets of voters decide together.
+/// Returns whether the region is in a joint configuration.
 pub(crate) fn is_joint(region: &Region) -> bool {
     region.peers.iter().any(|p| is_joint_role(p.role))
 }
 
-/// The voters once no joint state is left.
+/// Returns the peers that are voters once any joint state has ended.
 pub(crate) fn voters_to_be(peers: &[Peer]) -> impl Iterator<Item = PeerId> {
     peers.iter().filter(|p| matches!(p.role, PeerRole::Voter | PeerRole::IncomingVoter)).map(|p| p.id)
 }
 
-/// A request as steps, or why it makes no sense. `leader` is the peer that is asked.
+/// Splits a request into steps, or returns why it is invalid. `leader` is the current leader.
 pub(crate) fn steps(region: &Region, leader: PeerId, changes: &[PeerChange]) -> Result<VecDeque<Step>, String> {
     let (mut adds, mut joint, mut removals) = (VecDeque::new(), Vec::new(), Vec::new());
     let mut named = BTreeSet::new();
@@ -110,12 +110,12 @@ fn check_addition(region: &Region, peer: Peer) -> Result<(), String> {
 }
 
 impl Step {
-    /// Whether voters change.
+    /// Returns whether the step changes voters, and so enters a joint state.
     pub(crate) fn is_joint(&self) -> bool {
         self.0.iter().any(|c| matches!(c, PeerChange::Promote(_) | PeerChange::Demote(_)))
     }
 
-    /// Those that become voters.
+    /// Returns the peers that the step promotes.
     pub(crate) fn promoted(&self) -> impl Iterator<Item = PeerId> {
         self.0.iter().filter_map(|c| match c {
             PeerChange::Promote(id) => Some(*id),
@@ -123,7 +123,7 @@ impl Step {
         })
     }
 
-    /// Who the peers are after it.
+    /// Returns the region's peers after this step.
     pub(crate) fn peers_after(&self, region: &Region) -> Vec<Peer> {
         let mut peers = region.peers.clone();
         for change in &self.0 {
@@ -137,7 +137,7 @@ impl Step {
         peers
     }
 
-    /// As raft-rs takes it.
+    /// Converts the step to raft-rs's type.
     pub(crate) fn conf_change(&self) -> ConfChangeV2 {
         let mut all = ConfChangeV2::default();
         if self.is_joint() {
@@ -162,7 +162,7 @@ fn set_role(peers: &mut [Peer], id: PeerId, role: PeerRole) {
     peers.iter_mut().filter(|p| p.id == id).for_each(|p| p.role = role);
 }
 
-/// Who the peers are when the joint state has ended.
+/// Returns the region's peers after it leaves the joint state.
 pub(crate) fn peers_after_leaving(region: &Region) -> Vec<Peer> {
     let settled = |role| match role {
         PeerRole::IncomingVoter => PeerRole::Voter,
@@ -172,7 +172,7 @@ pub(crate) fn peers_after_leaving(region: &Region) -> Vec<Peer> {
     region.peers.iter().map(|&peer| Peer { role: settled(peer.role), ..peer }).collect()
 }
 
-/// The region with other peers. Its conf_ver grows by the number of peers that came, went or changed their role.
+/// Returns the region with new peers. Its conf_ver grows by the number of peers added, removed or changed.
 pub(crate) fn with_peers(region: &Region, peers: Vec<Peer>) -> Region {
     let came_or_changed = peers.iter().filter(|p| region.peer(p.id) != Some(**p)).count();
     let went = region.peers.iter().filter(|p| !peers.iter().any(|q| q.id == p.id)).count();
@@ -181,7 +181,7 @@ pub(crate) fn with_peers(region: &Region, peers: Vec<Peer>) -> Region {
     Region { peers, epoch, ..region.clone() }
 }
 
-/// The membership as raft-rs takes it.
+/// Converts the region's membership to raft-rs's type.
 pub(crate) fn conf_state(region: &Region) -> ConfState {
     let of = |roles: &[PeerRole]| region.peers.iter().filter(|p| roles.contains(&p.role)).map(|p| p.id.0).collect();
     ConfState {
@@ -193,7 +193,7 @@ pub(crate) fn conf_state(region: &Region) -> ConfState {
     }
 }
 
-/// Whether two memberships are the same; the order says nothing.
+/// Returns whether two memberships are equal, ignoring the order of peers.
 pub(crate) fn same(a: &ConfState, b: &ConfState) -> bool {
     let sorted = |ids: &[u64]| ids.iter().copied().collect::<BTreeSet<u64>>();
     let all = |state: &ConfState| {

@@ -1,26 +1,26 @@
-//! Two neighbours become one: the source's range and data go over to the target, in place, on every store by itself.
+//! Merges two adjacent regions. On each store, the target's replica takes over the source's range and data in place.
 //!
 //! ```text
-//!   source   ──PrepareMerge──► serves nobody ──(all its peers have that entry)──► asks the target ─┬─► taken over
-//!              new epoch       no read, no write, no change                                        └─► RollbackMerge
-//!   target   for exactly the epoch that the source was prepared for:
-//!              CommitMerge   new range, new epoch, in one batch with the end of the source's replica
-//!              or anything else that changes its epoch (AbandonMerge does nothing but that): never
+//!   source   ──PrepareMerge──► blocked ──(all its peers have that entry)──► asks the target ─┬─► taken over
+//!              new epoch       no read, write or change                                      └─► RollbackMerge
+//!   target   in exactly the epoch that the source was prepared for, applies either
+//!              CommitMerge   new range and epoch, in one batch with the destruction of the source's replica
+//!              or another change of its epoch (AbandonMerge does only that), which rules the merge out
 //! ```
 //!
-//! Who decides is the target's log: of the epoch that the source was prepared for only one entry can make the next one.
-//! So the source may serve again as soon as a replica of the target that was a peer then has another epoch and has not
-//! taken the source over, or had one when it was itself merged into a third region. And the source can't be served twice:
-//! its leader's lease ends where PrepareMerge is applied, and only then, as its leader, it asks.
+//! The target's log decides the outcome: only one entry can end the epoch that the source was prepared for. The source
+//! may therefore serve again once a replica of the target that was a member then has a newer epoch without having taken
+//! the source over, even if that replica has since been merged into a third region. The source's keys are never served
+//! twice: its leader's lease ends when PrepareMerge is applied, and only then does that leader ask the target.
 //!
-//! The target asks nobody for the source's log: all the source's peers have acknowledged all of it before CommitMerge is
-//! proposed, on the very stores of the target. A replica of the target holds back CommitMerge, and what follows, until the
-//! source's replica beside it has applied that far; that all of it is committed the entry itself proves. Who has CommitMerge
-//! in its log is told that it is committed, and applies it before any snapshot.
+//! The target never fetches the source's log: before CommitMerge is proposed, all the source's peers, which are on the
+//! target's stores, have acknowledged all of it. A target replica holds back CommitMerge and later entries until the
+//! source's local replica has applied PrepareMerge; CommitMerge itself proves that entry committed. A replica with
+//! CommitMerge in its log is told that it is committed, and applies it before any snapshot.
 //!
-//! A source's replica that missed the end is told by the tombstones of the others. It ends at once, unless the target's
-//! replica beside it has not come to CommitMerge yet: then it ends with that entry, or with the snapshot of the target that
-//! takes the entry's place.
+//! A source replica that missed the merge learns of it from the other stores' tombstones. It is destroyed at once,
+//! unless the target's local replica has not reached CommitMerge yet. Then it is destroyed with that entry, or with the
+//! target's snapshot that replaces the entry.
 
 use prost::Message as _;
 use proto::{Epoch, KeyRange, LogIndex, PD_REGION, Peer, PeerRole, Region, RegionId, Term, wire};
@@ -37,33 +37,33 @@ use crate::{
     log::Position,
 };
 
-/// After so many election timeouts the source's leader wants it to end: the source serves nobody meanwhile.
+/// A merge is abandoned after this many election timeouts, because the source serves no requests meanwhile.
 const PATIENCE_ELECTIONS: u32 = 2;
-/// Entries a peer may lack when a merge begins: a round trip's worth.
+/// The maximum lag of any peer when a merge starts: about one round trip's worth of entries.
 const LAG_ENTRIES: u64 = 128;
-/// The context of entries that take over a source; others have none.
+/// The Raft entry context that identifies a CommitMerge. Other commands have no context.
 const COMMIT_CONTEXT: &[u8] = b"merge";
 
-/// Where a region is in its merges: applied, on disk beside the region's state, and in its snapshots.
+/// A region's applied merge state, stored on disk beside its metadata and included in its snapshots.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Merges {
-    /// It is a source that waits for its target.
+    /// Set while the region is a prepared source that waits for its target.
     pub prepared: Option<Box<Prepared>>,
-    /// The entry by which it took over the last source; index 0: never.
+    /// The position of the region's last CommitMerge entry; index 0 if it was never a target.
     pub absorbed: Position,
 }
 
-/// A source that waits for its target.
+/// The state of a merge's source after PrepareMerge.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Prepared {
-    /// The target as it must be when it takes over.
+    /// The target's metadata, which must be unchanged when the merge commits.
     pub into: Region,
-    /// The PrepareMerge.
+    /// The position of the PrepareMerge entry.
     pub at: Position,
 }
 
 impl Merges {
-    /// Whether there is nothing to remember.
+    /// Returns whether the state is the default, which need not be stored.
     pub fn is_empty(&self) -> bool {
         *self == Merges::default()
     }
@@ -88,49 +88,49 @@ impl Merges {
     }
 }
 
-/// What a replica knows beyond the record, and what it holds back.
+/// A replica's in-memory merge state, with the persisted `record` and any entries held back from apply.
 #[derive(Default)]
 pub(super) struct Merging {
     pub(super) record: Merges,
-    /// Since this replica leads a source.
+    /// The ticks since the merge was prepared or the leadership last changed.
     ticks: u32,
     /// Ticks until the target may be asked again.
     pause: u32,
-    /// It is known that the target never takes it over.
+    /// Whether the target has confirmed that it will never commit the merge.
     never: bool,
-    /// In which term a rollback was proposed.
+    /// The term in which a rollback was proposed, if one was.
     rollback: Option<Term>,
     held: Option<Held>,
-    /// It is known that the region is no more: which one has taken it over, and that one's version since.
+    /// If the region is known to be merged away: the target, and its epoch version after the merge.
     merged_away: Option<(RegionId, u64)>,
 }
 
-/// Committed entries that wait until the source's replica here is as far as it must be. The first takes it over.
+/// Committed entries, starting with a CommitMerge, that wait for the source's local replica to catch up.
 struct Held {
     entries: Vec<Entry>,
     change: wire::RegionChange,
     commit: wire::CommitMerge,
 }
 
-/// What a target that has come to a CommitMerge waits for.
+/// The condition that a held-back CommitMerge waits for.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Gate {
-    /// Entries before it are not applied yet.
+    /// Earlier entries are not applied yet.
     Closed,
-    /// For nothing: the entry is refused, or makes no sense.
+    /// Nothing: the entry is invalid or will be refused at apply.
     Open,
-    /// Until the source's replica here has applied this entry and is of this epoch.
+    /// The source's local replica must have applied the entry at this position, and have this epoch.
     Source(RegionId, Position, Epoch),
 }
 
 impl Merging {
-    /// Something else begins.
+    /// Adopts a new merge record, and resets the state of the previous merge attempt.
     pub(super) fn becomes(&mut self, record: Merges) {
         let (held, merged_away) = (self.held.take(), self.merged_away);
         *self = Merging { record, held, merged_away, ..Merging::default() };
     }
 
-    /// Leadership came or went.
+    /// Resets the timers and the pending rollback after a leadership change.
     pub(super) fn led_anew(&mut self) {
         (self.ticks, self.pause, self.rollback) = (0, 0, None);
     }
@@ -144,12 +144,12 @@ impl Merging {
     }
 }
 
-/// Whether a region has left an epoch behind.
+/// Returns whether the epoch `now` is newer than `from` in either counter.
 pub(crate) fn moved_on(now: Epoch, from: Epoch) -> bool {
     now.conf_ver > from.conf_ver || now.version > from.version
 }
 
-/// Why two regions can't be merged as they are.
+/// Checks that two regions can be merged: adjacent, not PD's, and with only voters, on the same stores.
 pub(crate) fn check(source: &Region, into: &Region) -> Result<(), String> {
     if source.id == into.id {
         return Err(format!("{} can't be merged into itself", source.id));
@@ -171,7 +171,7 @@ pub(crate) fn check(source: &Region, into: &Region) -> Result<(), String> {
     Ok(())
 }
 
-/// The range of two neighbours.
+/// Returns the union of two ranges, if they are adjacent.
 fn joined(a: &KeyRange, b: &KeyRange) -> Option<KeyRange> {
     let touch = |left: &KeyRange, right: &KeyRange| !left.end.is_empty() && left.end == right.start;
     if touch(a, b) {
@@ -183,20 +183,20 @@ fn joined(a: &KeyRange, b: &KeyRange) -> Option<KeyRange> {
     }
 }
 
-/// The source once it is prepared, and once it was rolled back; the target once it was abandoned.
+/// Returns the region with its epoch version incremented, as after PrepareMerge, RollbackMerge or AbandonMerge.
 pub(crate) fn next_version(region: &Region) -> Region {
     let epoch = Epoch { version: region.epoch.version + 1, ..region.epoch };
     Region { epoch, ..region.clone() }
 }
 
-/// The target with the source in it: newer than both, so that whoever knows one of them is told. `None`: no neighbours.
+/// Returns the merged region, whose epoch version is above both inputs'. `None` if the regions are not adjacent.
 pub(crate) fn union(target: &Region, source: &Region) -> Option<Region> {
     let range = joined(&target.range, &source.range)?;
     let version = target.epoch.version.max(source.epoch.version) + 1;
     Some(Region { range, epoch: Epoch { version, ..target.epoch }, ..target.clone() })
 }
 
-/// What an entry says that takes over a source; `None` of all others.
+/// Decodes the entry if it is a CommitMerge.
 fn commit_of(entry: &Entry) -> Option<(wire::RegionChange, wire::CommitMerge)> {
     if entry.context != COMMIT_CONTEXT {
         return None;
@@ -213,22 +213,22 @@ fn has_entry(log: &RaftLog<LogStorage>, at: Position) -> bool {
 }
 
 impl Replica {
-    /// As found on disk.
+    /// Sets the merge state, as loaded from disk or from a snapshot.
     pub(crate) fn restore_merges(&mut self, record: Merges) {
         self.changes.merging.becomes(record);
     }
 
-    /// It is a source that waits for its target.
+    /// Returns the prepared merge, if this region is a source that waits for its target.
     pub(crate) fn prepared(&self) -> Option<&Prepared> {
         self.changes.merging.record.prepared.as_deref()
     }
 
-    /// Whether it serves nobody, because it is a source.
+    /// Returns whether the region serves no requests, because it is a prepared merge source.
     pub(super) fn is_silenced(&self) -> bool {
         self.changes.merging.is_prepared()
     }
 
-    /// The same for reads; a planted bug forgets it.
+    /// Like `is_silenced`, but for reads, which a planted bug still allows.
     pub(super) fn refuses_reads(&self) -> bool {
         self.is_silenced() && !self.config.has(Planted::MergeSourceStillRead)
     }
@@ -271,7 +271,7 @@ impl Replica {
         }
     }
 
-    /// Proposes PrepareMerge once all peers are there. One that has just woken waits to hear of them.
+    /// Proposes PrepareMerge if all peers are active and caught up. A leader that just woke waits for their responses.
     fn prepare(&mut self, now: Instant, into: &Region, here: Option<&Region>, out: &mut Outbox) {
         let there = self.check_all_there(now);
         if there.is_err() && self.has_just_woken() {
@@ -282,7 +282,7 @@ impl Replica {
         }
         self.propose_waiting(out);
         let kind = wire::region_change::Kind::PrepareMerge(wire::PrepareMerge { into: Some(into.into()) });
-        // A refusal is tried again with the next turn.
+        // If Raft drops the proposal, it is retried in the next turn.
         if let Ok(position) = self.propose_change(kind, Vec::new()) {
             info!(region = self.region.id.0, into = into.id.0, index = position.index.0, "a merge is proposed");
             self.changes.merge_is_proposed(position);
@@ -290,7 +290,7 @@ impl Replica {
         }
     }
 
-    /// Which region's replica here matters to it: that which it is to be merged into.
+    /// Returns the target of this region's pending or prepared merge.
     pub(crate) fn merges_into(&self) -> Option<RegionId> {
         self.prepared().map(|p| p.into.id).or_else(|| self.changes.merge_waits().map(|into| into.id))
     }
@@ -307,15 +307,15 @@ impl Replica {
         Ok(Position { index: LogIndex(self.node.raft.raft_log.last_index()), term: self.term() })
     }
 
-    /// A tick passed for a source.
+    /// Advances the merge timers by one tick.
     pub(super) fn tick_merge(&mut self) {
         let merging = &mut self.changes.merging;
         merging.ticks += 1;
         merging.pause = merging.pause.saturating_sub(1);
     }
 
-    /// Lets a source's leader go on: it prepares, asks the target, or rolls back. `target`: as its replica here has
-    /// applied it.
+    /// Advances a merge on the source's leader: prepares it, asks the target to commit, or rolls back. `target` is the
+    /// metadata of the target's local replica.
     pub(crate) fn drive_merge(&mut self, now: Instant, target: Option<&Region>, out: &mut Outbox) {
         if let Some(into) = self.changes.merge_waits().cloned() {
             return self.prepare(now, &into, target, out);
@@ -325,7 +325,7 @@ impl Replica {
         if !self.leads() || !self.node.raft.apply_to_current_term() || self.changes.merging.rollback == Some(term) {
             return;
         }
-        // Were it taken over, this replica would have gone with the same batch.
+        // A newer target has not committed this merge, or this replica would have been destroyed in the same batch.
         let gone_on = target.is_some_and(|target| moved_on(target.epoch, prepared.into.epoch));
         if gone_on || self.changes.merging.never {
             let kind = wire::region_change::Kind::RollbackMerge(wire::RollbackMerge {});
@@ -363,7 +363,7 @@ impl Replica {
         }
     }
 
-    /// A target's leader is asked by a source. `source`: the source's replica here, when it is prepared.
+    /// Handles a source's request on the target's leader. `source` is the source's local replica, if it is prepared.
     pub(crate) fn asked_to_merge(&mut self, ask: wire::MergeAsk, source: Option<(&Region, &Prepared)>) {
         self.wake();
         if self.check_quiet().is_err() {
@@ -387,8 +387,8 @@ impl Replica {
         }
     }
 
-    /// Whether the source's replica here says the same as the source's leader, and no peer of the target needs a snapshot:
-    /// each has an entry of this term, before which no earlier leader can have had the log cut.
+    /// Returns whether CommitMerge may be proposed: the source's local replica matches the request, and no peer of the
+    /// target needs a snapshot. Each peer must have an entry of this term, which no earlier leader can have truncated.
     fn may_absorb(&self, source: &Region, prepared: &Prepared, ask: &wire::MergeAsk) -> bool {
         let told = ask.source_epoch.map(Epoch::from);
         let fits = Some(source.epoch) == told
@@ -404,28 +404,29 @@ impl Replica {
         fits && raft.prs().iter().all(|(_, progress)| level(progress.matched))
     }
 
-    /// The target says that it never takes over the source that was prepared in this epoch.
+    /// Records the target's verdict that the merge prepared in `source_epoch` will never commit.
     pub(crate) fn never_merged(&mut self, source_epoch: Epoch) {
         self.changes.merging.never |= self.is_silenced() && self.region.epoch == source_epoch;
     }
 
-    /// The region was taken over by another one, whose replica here does not know it yet.
+    /// Records that the region was merged into `into`, whose local replica has not applied the merge yet.
     pub(crate) fn told_of_its_end(&mut self, into: RegionId, version: u64) {
         self.changes.merging.merged_away = Some((into, version));
     }
 
-    /// Into which region it is known to have been merged, and that one's version since.
+    /// Returns the target and its epoch version after the merge, if the region is known to be merged away.
     pub(crate) fn merged_away(&self) -> Option<(RegionId, u64)> {
         self.changes.merging.merged_away
     }
 
-    /// Whether a snapshot of a region that covers some of its keys is its end.
+    /// Returns whether a snapshot of `target` includes this region's merge, and so replaces this replica.
     pub(crate) fn ends_with(&self, target: &Region) -> bool {
         let into_it = |(into, version)| into == target.id && version <= target.epoch.version;
         self.merged_away().is_some_and(into_it)
     }
 
-    /// Keeps back a CommitMerge among committed entries, and all that follows.
+    /// Holds back the first CommitMerge among the committed entries, and all after it. Returns the entries to apply
+    /// now.
     pub(super) fn hold_back(&mut self, mut committed: Vec<Entry>, out: &mut Outbox) -> Vec<Entry> {
         if let Some(held) = &mut self.changes.merging.held {
             held.entries.extend(committed);
@@ -439,7 +440,7 @@ impl Replica {
         committed
     }
 
-    /// What the CommitMerge that is held back waits for; `None`: there is none.
+    /// Returns what the held-back CommitMerge waits for; `None` if there is none.
     pub(crate) fn gate(&self) -> Option<Gate> {
         let held = self.changes.merging.held.as_ref()?;
         let first = &held.entries[0];
@@ -455,7 +456,7 @@ impl Replica {
         })
     }
 
-    /// What was held back is applied.
+    /// Releases the held-back CommitMerge for apply, with the following entries up to the next CommitMerge.
     pub(crate) fn open_gate(&mut self, out: &mut Outbox) {
         let Some(Held { mut entries, .. }) = self.changes.merging.held.take() else { return };
         let rest = entries.split_off(1);
@@ -464,13 +465,13 @@ impl Replica {
         out.apply(&self.region, rest);
     }
 
-    /// Whether the target here can take over this source now.
+    /// Returns whether this source replica has applied PrepareMerge at `at`, has this epoch, and installs no snapshot.
     pub(crate) fn can_be_absorbed(&self, at: Position, epoch: Epoch) -> bool {
         self.applied.index >= at.index && self.region.epoch == epoch && !self.snapshots.incoming()
     }
 
-    /// An entry is known to be committed by other means than this region's leader. Whether that is news, and it is in
-    /// the log here.
+    /// Advances the commit index to `at`, which a merge has proven committed, if the local log has that entry. Returns
+    /// whether the commit index changed.
     pub(crate) fn commit_through(&mut self, at: Position) -> bool {
         let log = &mut self.node.raft.raft_log;
         let news = log.committed < at.index.0 && has_entry(log, at);
@@ -481,36 +482,36 @@ impl Replica {
         news
     }
 
-    /// The last entry by which this region took over another one.
+    /// Returns the position of the region's last CommitMerge entry.
     pub(super) fn absorbed(&self) -> Position {
         self.changes.merging.record.absorbed
     }
 
-    /// The leader says which entry was the last to take over another region: who has it in its log applies it, before
-    /// it is offered a snapshot in its place.
+    /// Commits the leader's last CommitMerge if it is in the local log, so that it is applied and not skipped by a
+    /// snapshot.
     pub(super) fn told_of_merge(&mut self, absorbed: Position) {
         if absorbed.index > self.applied.index && self.is_initialised() {
             self.commit_through(absorbed);
         }
     }
 
-    /// Before a snapshot is taken: a CommitMerge that it holds has to be applied here, if it is in the log here, since the
-    /// source's replica goes with it. True: the snapshot has to wait.
+    /// Returns whether a snapshot must wait, because it includes a CommitMerge that is in the local log and not yet
+    /// applied. That entry must be applied first, since it destroys the source's replica.
     pub(super) fn merge_first(&mut self, absorbed: Position) -> bool {
         let ahead = self.is_initialised() && absorbed.index > self.applied.index;
         self.told_of_merge(absorbed);
         ahead && has_entry(&self.node.raft.raft_log, absorbed)
     }
 
-    /// Whether a merge is, or may be, under way: nothing is cut that a peer lacks.
+    /// Returns whether a merge may be in progress. If so, no entry that any peer lacks may be truncated.
     pub(super) fn keeps_log_for_merge(&self) -> bool {
         self.is_silenced() || self.changes.absorbs() || !self.node.raft.apply_to_current_term()
     }
 
-    /// The target has taken this region over, which ends with it.
+    /// Answers this source's pending requests after the target has taken the region over.
     pub(crate) fn absorbed_by(&mut self, target: &Region, out: &mut Outbox) {
         let error = self.epoch_mismatch();
-        // What is not applied by now comes after PrepareMerge, and never will be.
+        // Proposals that are not applied by now follow PrepareMerge, and never will be.
         self.proposals.refuse(&error, &mut out.replies);
         self.changes.merge_ends(Ok(vec![target.clone()]), out);
     }

@@ -1,8 +1,8 @@
-//! From the envelope on the wire to a Raft message that raft-rs can't choke on.
+//! Decodes and validates Raft messages from the wire, so that no input can make raft-rs panic.
 //!
-//! raft-rs trusts its input: a commit index beyond the log, entries with holes or a term at the end of the
-//! number range end in a panic there. And rust-protobuf 2.28 follows nested unknown groups by recursion
-//! (RUSTSEC-2024-0437). So bytes are looked through before they are parsed, and messages before they are stepped.
+//! raft-rs trusts its input: a commit index beyond the log, entries with gaps or a term near `u64::MAX` make it panic.
+//! And rust-protobuf 2.28 recurses into nested unknown groups (RUSTSEC-2024-0437). Bytes are therefore scanned before
+//! they are parsed, and messages are checked before they are stepped.
 
 use bytes::Buf;
 use proto::wire;
@@ -12,10 +12,10 @@ use tracing::debug;
 
 use crate::{log::Position, snapshot::Content};
 
-/// Terms and indexes from here on are nonsense; arithmetic on them would overflow.
+/// Terms and indexes from this value on are rejected, because arithmetic on them could overflow.
 const COUNTER_LIMIT: u64 = 1 << 62;
 
-/// `eraftpb.Message.entries`, the only sub-message whose fields arrive in numbers.
+/// The field number of `eraftpb.Message.entries`, the only repeated sub-message.
 const ENTRIES_FIELD: u64 = 7;
 /// `eraftpb.Message.snapshot`.
 const SNAPSHOT_FIELD: u64 = 9;
@@ -24,7 +24,7 @@ const CHANGES_FIELD: u64 = 2;
 /// `eraftpb.Snapshot.metadata` and, inside, `SnapshotMetadata.conf_state`.
 const SNAPSHOT_PATH: [u64; 2] = [2, 1];
 
-/// A message that is dropped, and why.
+/// The reason why a message is dropped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct Refused(pub(crate) &'static str);
@@ -43,17 +43,17 @@ pub(crate) fn decode(envelope: &wire::RaftMessage) -> Result<Message, Refused> {
     Ok(message)
 }
 
-/// Whether a message of this store is an append. The encoder writes the type first, as field 1.
+/// Returns whether a locally encoded message is an append, without decoding it. The type is always the first field.
 pub(crate) fn is_append(envelope: &wire::RaftMessage) -> bool {
     envelope.message.starts_with(&[1 << 3, MessageType::MsgAppend as u8])
 }
 
-/// Whether there is something to append.
+/// Returns whether the message has at least one entry.
 pub(crate) fn carries_entries(envelope: &wire::RaftMessage) -> bool {
     decode(envelope).is_ok_and(|message| !message.entries.is_empty())
 }
 
-/// Reads what an entry that changes the membership says to Raft.
+/// Decodes the data of a membership change entry.
 pub(crate) fn conf_change(bytes: &bytes::Bytes) -> Result<ConfChangeV2, Refused> {
     refuse_groups(bytes, &|field| (field == CHANGES_FIELD).then_some(&[] as &[u64]))?;
     let mut change = ConfChangeV2::default();
@@ -62,7 +62,7 @@ pub(crate) fn conf_change(bytes: &bytes::Bytes) -> Result<ConfChangeV2, Refused>
     Ok(change)
 }
 
-/// Reads the message that stands in front of a snapshot's files.
+/// Decodes the MsgSnapshot that precedes a snapshot's files.
 pub(crate) fn decode_snapshot(envelope: &wire::RaftMessage) -> Result<(Message, Content), Refused> {
     let message = decode(envelope)?;
     if message.get_msg_type() != MessageType::MsgSnapshot {
@@ -78,7 +78,7 @@ pub(crate) fn decode_snapshot(envelope: &wire::RaftMessage) -> Result<(Message, 
     Ok((message, content))
 }
 
-/// Walks the fields; `nested` names sub-messages to look into, with the path of sub-messages inside those.
+/// Rejects protobuf groups. For each field to descend into, `nested` returns the path of sub-messages inside it.
 fn refuse_groups(mut bytes: &[u8], nested: &dyn Fn(u64) -> Option<&'static [u64]>) -> Result<(), Refused> {
     while bytes.has_remaining() {
         let tag = varint(&mut bytes)?;
@@ -117,7 +117,7 @@ fn varint(bytes: &mut &[u8]) -> Result<u64, Refused> {
     Err(Refused("it ends within a number"))
 }
 
-/// What must hold of a message by itself.
+/// Checks the invariants of a message that do not depend on the local log.
 fn check(message: &Message) -> Result<(), Refused> {
     let counters = [message.term, message.log_term, message.index, message.commit, message.commit_term];
     if counters.iter().chain([&message.reject_hint]).any(|&c| c >= COUNTER_LIMIT) {
@@ -160,8 +160,8 @@ fn check(message: &Message) -> Result<(), Refused> {
     Ok(())
 }
 
-/// What must hold of a message for a log that was cut at `truncated` and ends at `last`: a peer that says otherwise
-/// has lost what it acknowledged, or this store has.
+/// Checks a message against a local log that is truncated at `truncated` and ends at `last`. A violation means that the
+/// sender or this store has lost acknowledged entries.
 pub(crate) fn check_against_log(message: &Message, truncated: Position, last: u64) -> Result<(), Refused> {
     match message.get_msg_type() {
         MessageType::MsgAppend if message.index >= truncated.index.0 && message.log_term < truncated.term.0 => {

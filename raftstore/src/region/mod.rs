@@ -1,4 +1,4 @@
-//! One replica: raft-rs, and around it what raft-rs leaves to its user. PURE: events in, effects out.
+//! One replica: raft-rs, and the logic that raft-rs leaves to its user. A pure core: events in, effects out.
 //!
 //! ```text
 //!            Received  Propose  Read  Tick  Persisted  Applied
@@ -12,12 +12,12 @@
 //!
 //! The one impurity is raft-rs's own: it reads old entries through `LogStorage` when it wants them.
 //!
-//! The region itself changes too, by entries: `split`, `membership` say how, `change` lets them through one at a time;
-//! `merge` makes two of them one; `hibernate` is for those that nobody uses; `resolved` is about reading the past from
-//! followers; `handover` gives leadership to another peer. `snapshot` and `catch_up` are about peers whose log does not reach.
+//! Regions change through log entries: see `split`, `membership` and `merge`; `change` admits one change at a time.
+//! `handover` transfers leadership, `hibernate` suspends idle regions, and `resolved` enables follower reads.
+//! `snapshot` and `catch_up` serve peers that cannot catch up from the log.
 //!
-//! Not here: who else lives on the store ([`crate::store`]), how entries change the state ([`crate::apply`]), clocks
-//! and threads.
+//! Other replicas of the store ([`crate::store`]), applying entries ([`crate::apply`]), clocks and threads are handled
+//! elsewhere.
 
 pub(crate) mod acquaintance;
 pub(crate) mod catch_up;
@@ -71,15 +71,15 @@ use crate::{
 pub(crate) use catch_up::is_newer as snapshot_is_newer;
 pub use view::{ReplicaView, Role};
 
-/// Bytes of entries in one append message. A lost one costs this much again.
+/// The maximum bytes of entries in one append message, which is also what a lost message costs to resend.
 const APPEND_BYTES_AT_MOST: u64 = 256 << 10;
-/// Append messages on the way to one peer: with the above 32 MiB to a peer that catches up.
+/// The maximum append messages in flight to one peer. With `APPEND_BYTES_AT_MOST`, that is 32 MiB.
 const APPENDS_IN_FLIGHT: usize = 128;
 /// Bytes of committed entries handed to the applier at once, so that one region does not hold up the others.
 const APPLY_BYTES_AT_ONCE: u64 = 4 << 20;
 /// How long a refused proposer should wait, ms: about one round of log sync and apply.
 const BUSY_BACKOFF_MS: u64 = 20;
-/// How many election timeouts a snapshot is kept after its last use: so long a peer may be silent and still be there.
+/// For how many election timeouts a snapshot is kept after its last use, since a live peer may be silent that long.
 const SNAPSHOT_LINGERS_ELECTIONS: u32 = 3;
 
 /// The live object of one region on one store.
@@ -101,21 +101,21 @@ pub(crate) struct Replica {
     writes: Writes,
 }
 
-/// What is under way.
+/// The replica's log writes and apply tasks in flight.
 #[derive(Default)]
 struct Writes {
     /// Number of the last ready that waits for a log write.
     held: u64,
-    /// Number of the last one known written.
+    /// Number of the last ready known to be written.
     persisted: u64,
-    /// Number of the last ready with another term or vote.
+    /// Number of the last ready that changed the term or vote.
     voted: u64,
     /// Entries up to here were handed to the applier.
     applying: LogIndex,
 }
 
 impl Replica {
-    /// A replica as found at boot. `applied` is what the state engine holds.
+    /// Creates a replica from its persisted state. `applied` is the last entry that the state engine has applied.
     pub(crate) fn new(
         config: Arc<StoreConfig>,
         region: Arc<Region>,
@@ -134,7 +134,7 @@ impl Replica {
             check_quorum: true,
             pre_vote: true,
             batch_append: true,
-            // Followers hear of a commit with the next append or heartbeat; nobody reads from them.
+            // Followers learn of a commit with the next append or heartbeat; no current read depends on them.
             skip_bcast_commit: true,
             max_committed_size_per_ready: APPLY_BYTES_AT_ONCE,
             ..Config::default()
@@ -142,13 +142,13 @@ impl Replica {
         let truncation = Truncation::new(config.log, storage.truncated(), applied.index);
         let node = RawNode::new(&raft_config, storage, &crate::raft_logger::logger(region.id, peer))?;
         let seed = config.seed ^ region.id.0.rotate_left(32) ^ peer.id.0;
-        // It never heard of a leader: INITIAL's term, or none in a replica that waits for its first snapshot.
+        // The replica never heard from a leader if its term is still INITIAL's, or 0 before its first snapshot.
         let unled = node.raft.term <= INITIAL.term.0;
         let fresh = unled || config.has(Planted::VoteAfterRestart);
-        // A learner beside it may have been demoted while it led, and its lease rest on this voter's acknowledgement.
+        // Learners count too: one may have been demoted while it led, with a lease that rests on this voter.
         let alone = region.peers.len() == 1;
-        // Only of the regions that the cluster began with: whoever leads the region that this one was split off may
-        // still hold a lease that covers it.
+        // Only founding regions elect a leader early. For a region created by a split, the parent's leader may still
+        // hold a lease that covers it.
         let founded = region.epoch == Epoch { conf_ver: 1, version: 1 };
         let preferred = founded && region.peers.first().is_some_and(|first| first.id == peer.id);
         let mut replica = Replica {
@@ -170,13 +170,13 @@ impl Replica {
         };
         replica.set_election_timeout();
         if alone {
-            // Nobody to wait for. Fails only while a membership change is not applied.
+            // A sole peer need not wait for a timeout. This fails only while a membership change is unapplied.
             let _ = replica.node.campaign();
         }
         Ok(replica)
     }
 
-    /// A replica of which a leader has spoken, before its first snapshot: it knows nothing of the region.
+    /// Creates an empty replica in response to a leader's message. It learns its region from its first snapshot.
     pub(crate) fn uninitialised(
         config: Arc<StoreConfig>,
         id: RegionId,
@@ -190,7 +190,7 @@ impl Replica {
         Replica::new(config, Arc::new(region), peer, storage, Position::default())
     }
 
-    /// Whether it knows its region; otherwise it waits for a snapshot.
+    /// Returns whether the replica knows its region's metadata. If not, it is waiting for its first snapshot.
     pub(crate) fn is_initialised(&self) -> bool {
         self.region.epoch != Epoch::default()
     }
@@ -199,7 +199,7 @@ impl Replica {
         self.region.id
     }
 
-    /// This store's membership.
+    /// The region's peer on this store.
     pub(crate) fn peer(&self) -> Peer {
         self.peer
     }
@@ -226,8 +226,8 @@ impl Replica {
         RegionError::not_leader(self.region.id, leader, self.term())
     }
 
-    /// A tick passed; `may_lead`: nothing speaks against this store as a leader's. Whether there may be something to collect:
-    /// an idle follower costs next to nothing.
+    /// Advances the replica by one tick; `may_lead` tells whether the store is fit to lead. Returns whether `collect`
+    /// may have work, so that idle followers can be skipped.
     pub(crate) fn tick(&mut self, now: Instant, may_lead: bool, out: &mut Outbox) -> bool {
         self.election.tick();
         if self.snapshots.tick(&mut out.snapshots) {
@@ -262,12 +262,12 @@ impl Replica {
         active || self.is_asleep() || self.node.has_ready()
     }
 
-    /// Whether no other voter has to be asked.
+    /// Returns whether this replica is the region's only voter.
     pub(super) fn alone(&self) -> bool {
         is_only_voter(&self.region, self.peer)
     }
 
-    /// A message for this replica arrived.
+    /// Handles an incoming Raft message, dropping it if it is invalid.
     pub(crate) fn receive(&mut self, now: Instant, envelope: &wire::RaftMessage, out: &mut Outbox) {
         if let Err(reason) = self.try_receive(now, envelope, out) {
             info!(
@@ -294,7 +294,7 @@ impl Replica {
         self.refuse_in_frame(&message)?;
         let asks_for_vote = matches!(kind, MessageType::MsgRequestVote | MessageType::MsgRequestPreVote);
         if asks_for_vote && (self.election.silent() || !self.is_initialised()) {
-            // Without data there is no log either, and a vote that is not remembered could be given twice.
+            // An uninitialised replica has no log to record its vote in, so it could vote twice.
             debug!(region = self.region.id.0, from = from.id.0, "no vote without data, or right after the restart");
             return Ok(());
         }
@@ -315,7 +315,7 @@ impl Replica {
                 self.told_of_merge(Position { index, term });
             }
             MessageType::MsgTimeoutNow if !current || message.from != self.node.raft.leader_id => {
-                // Its campaign would pass the voters' check of the leader's lease.
+                // The campaign after TimeoutNow bypasses the voters' lease check, so only the leader may trigger it.
                 return Err(message::Refused("only the leader hands over"));
             }
             MessageType::MsgTimeoutNow if !self.may_stand() => {
@@ -337,14 +337,14 @@ impl Replica {
                 out.needed.push(from.store);
             }
             MessageType::MsgRequestVoteResponse if current && message.reject && role == StateRole::Candidate => {
-                // Who answers is alive and has voted for another: not a whole timeout, but its turn is waited for.
+                // The voter is alive and chose another candidate, so wait only for the next slot, not a whole timeout.
                 let raft = &mut self.node.raft;
                 raft.election_elapsed = raft.election_elapsed.max(self.config.election_ticks as usize);
             }
             _ => {}
         }
         let commit = message.commit;
-        // Errors are about peers that are no members (any more): nothing to do.
+        // Stepping fails only for messages from non-members, which can be ignored.
         self.node.step(message).unwrap_or_default();
         if kind == MessageType::MsgHeartbeat && current && envelope.sleeps {
             self.sleep_if_level(now, commit);
@@ -352,7 +352,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Somebody wants operations replicated.
+    /// Queues a proposal, or answers it with a refusal.
     pub(crate) fn propose(&mut self, request: ProposeRequest, out: &mut Outbox) {
         self.wake();
         if let Err(refusal) = self.check_proposal(&request) {
@@ -398,7 +398,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Somebody wants to read what is committed by now.
+    /// Queues a ReadIndex request, or answers it with a refusal.
     pub(crate) fn read(&mut self, ticket: Ticket, target: &Target, out: &mut Outbox) {
         self.wake();
         let refusal = match self.check_target(target) {
@@ -411,7 +411,7 @@ impl Replica {
         out.replies.push((ticket, Answer::Readable(Err(refusal))));
     }
 
-    /// Stand for election now, unless a restart forbids it.
+    /// Starts an election now, unless the replica has just restarted or is installing a snapshot.
     pub(crate) fn campaign(&mut self, now: Instant, out: &mut Outbox) {
         self.wake();
         if !self.election.silent() && self.may_stand() {
@@ -421,8 +421,8 @@ impl Replica {
         }
     }
 
-    /// Split off from a region that is led here, it is to be led here, too. Nobody has led it, so there is no need to ask
-    /// first whether there is a leader: as after a hand-over.
+    /// Campaigns at once for a region just split off one that this store leads. It has never had a leader, so pre-vote
+    /// is skipped, as after a leader transfer.
     pub(crate) fn stand_at_birth(&mut self, now: Instant, out: &mut Outbox) {
         let own = self.peer.id.0;
         let mut message = raft::eraftpb::Message { to: own, from: own, ..Default::default() };
@@ -432,7 +432,8 @@ impl Replica {
         self.notice_changes(now, out);
     }
 
-    /// Messages to a store were lost: go back to probing what its peer has.
+    /// Makes a leader probe its peer on `store` again after lost messages. Returns whether there is such a peer to
+    /// probe.
     pub(crate) fn unreachable(&mut self, store: StoreId) -> bool {
         match self.region.peer_on(store) {
             Some(peer) if self.leads() => {
@@ -443,14 +444,14 @@ impl Replica {
         }
     }
 
-    /// Log changes up to this ready are written.
+    /// Records that the log writes up to this ready are complete.
     pub(crate) fn persisted(&mut self, number: u64) {
         self.writes.persisted = self.writes.persisted.max(number);
         self.node.on_persist_ready(number);
         self.snapshot_persisted(number);
     }
 
-    /// Committed entries were applied.
+    /// Records that the entries up to `position` were applied, and answers their proposals and reads.
     pub(crate) fn applied(&mut self, position: Position, outcomes: Vec<EntryOutcome>, out: &mut Outbox) {
         assert!(
             self.applied.index < position.index,
@@ -465,7 +466,7 @@ impl Replica {
             }
             for refusal in outcome.proposals.iter_mut().filter_map(|p| p.as_mut().err()) {
                 if matches!(refusal.kind, Some(wire::region_error::Kind::EpochMismatch(_))) {
-                    // The applier knows the region as it was at the entry, not what was split off it.
+                    // The applier's error lacks the regions that were split off, so replace it.
                     *refusal = self.epoch_mismatch();
                 }
             }
@@ -476,7 +477,7 @@ impl Replica {
         self.node.mut_store().shrink_cache(position.index);
     }
 
-    /// The replica is no peer any more, or its successor takes its place: whoever waits is told.
+    /// Fails all pending requests, because the replica is being removed or replaced by a newer peer.
     pub(crate) fn end(&mut self, out: &mut Outbox) {
         let error = RegionError::region_not_found(self.region.id);
         let doubt = "the replica was removed from its store on the way";
@@ -486,22 +487,22 @@ impl Replica {
         self.snapshots.close(&mut out.snapshots);
     }
 
-    /// The state engine was synced when this much was applied.
+    /// Records that the state engine is durable up to this applied index.
     pub(crate) fn engine_synced(&mut self, applied: LogIndex) {
         self.truncation.synced(applied);
     }
 
-    /// Whether a sync of the state engine would make more of it durable.
+    /// Returns whether the replica has applied entries that the state engine has not synced.
     pub(crate) fn wants_engine_sync(&self) -> bool {
         self.truncation.lacks(self.applied.index)
     }
 
-    /// How far the state engine has applied.
+    /// The replica's applied index.
     pub(crate) fn applied_index(&self) -> LogIndex {
         self.applied.index
     }
 
-    /// After anything that may have changed role or term.
+    /// Reacts to a change of role or term. Call it after anything that may cause one.
     fn notice_changes(&mut self, now: Instant, out: &mut Outbox) {
         self.set_election_timeout();
         let led = (self.leads(), self.term());
@@ -539,7 +540,7 @@ impl Replica {
         self.node.raft.set_randomized_election_timeout(timeout);
     }
 
-    /// Turns what has come in into effects. To be called once after the events of a turn.
+    /// Turns the queued requests and Raft's readies into effects. Call it once after a turn's events.
     pub(crate) fn collect(&mut self, now: Instant, out: &mut Outbox) {
         self.notice_changes(now, out);
         self.propose_waiting(out);
@@ -588,7 +589,7 @@ impl Replica {
         }
         self.truncation.appended(&entries);
         let storage = self.node.mut_store();
-        // Readable before advance_append_async, although not written yet.
+        // raft-rs must be able to read the entries before `advance_append_async`, although they are not written yet.
         storage.append(&entries);
         if let Some(hard_state) = ready.hs() {
             let known = storage.hard_state();
@@ -598,7 +599,7 @@ impl Replica {
             storage.set_hard_state(hard_state.clone());
         }
         if ready.must_sync() {
-            // A ready that only moves the commit index waits for the next one: the apply state knows it too.
+            // A ready that only advances the commit index is not written, since the apply state records that index too.
             let mut hard_state = storage.hard_state().clone();
             if self.config.has(Planted::ForgetVote) {
                 hard_state.vote = 0;
@@ -608,8 +609,8 @@ impl Replica {
         let (snapshots, messages) =
             ready.take_messages().into_iter().partition(|m| m.get_msg_type() == MessageType::MsgSnapshot);
         let mut promises = ready.take_persisted_messages();
-        // A leader replicates while it writes, but not before its term is written: a sole voter elects itself at once, and
-        // after a crash would lead in the same term again, with other entries.
+        // A leader sends appends in parallel with its own write, but not before its term is persisted. Otherwise a sole
+        // voter, which elects itself at once, could lead the same term again after a crash, with different entries.
         match self.writes.voted > self.writes.persisted {
             true => promises.splice(..0, messages).for_each(drop),
             false => out.messages.extend(self.envelopes(messages, now)),
@@ -696,7 +697,7 @@ impl Replica {
         out.truncate(self.region.id, at);
     }
 
-    /// Of a leader that alone serves the region of this epoch right now: what it has applied.
+    /// Returns the applied index if this replica leads the region in `epoch` under a valid lease.
     pub(crate) fn resolves(&self, now: Instant, epoch: Epoch) -> Option<LogIndex> {
         let merging = self.refuses_reads() && !self.config.has(Planted::ResolveMerging);
         let until = self.lease.until(&self.region, self.peer.id, self.term(), now);
@@ -704,12 +705,12 @@ impl Replica {
         (alone && self.region.epoch == epoch).then_some(self.applied.index)
     }
 
-    /// Whether it leads and has applied an entry of its own term: nothing that was committed before is unknown to it.
+    /// Returns whether this replica leads and has applied an entry of its own term, and so everything committed before.
     fn knows_all_before(&self) -> bool {
         self.leads() && self.node.raft.apply_to_current_term()
     }
 
-    /// What readers and PD see of this replica.
+    /// Returns the replica's state for publishing to readers and PD.
     pub(crate) fn seen(&self, now: Instant) -> Seen {
         let raft = &self.node.raft;
         let serves = self.knows_all_before() && !self.refuses_reads();
@@ -734,7 +735,7 @@ impl Replica {
     }
 }
 
-/// Whether no other voter has to be asked.
+/// Returns whether `peer` is the region's only voter.
 fn is_only_voter(region: &Region, peer: Peer) -> bool {
     let mut voters = region.peers.iter().filter(|p| p.role != PeerRole::Learner);
     voters.next().is_some_and(|only| only.id == peer.id) && voters.next().is_none()

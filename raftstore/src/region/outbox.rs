@@ -1,4 +1,4 @@
-//! What the replicas of a turn want done, before the store turns it into effects.
+//! Collects the output of a turn's replicas, before the store converts it to effects.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -14,23 +14,23 @@ use crate::{
 /// A message and the store it is for.
 pub(crate) type Addressed = (StoreId, wire::RaftMessage);
 
-/// Messages that promise something: they leave when the log write is done.
+/// Messages, such as acknowledgements and votes, that may be sent only after their log write is done.
 #[derive(Debug, Default)]
 pub(crate) struct Held {
     pub(crate) region: RegionId,
-    /// Number of the ready.
+    /// The number of the raft-rs ready that the messages belong to.
     pub(crate) number: u64,
     pub(crate) messages: Vec<Addressed>,
 }
 
-/// Collects over all dirty replicas of a turn.
+/// The combined output of all dirty replicas in one turn.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     pub(crate) seen: Vec<Seen>,
     pub(crate) replies: Replies,
-    /// Of replicas here, what is readable of the past.
+    /// New resolved timestamps of local replicas, for follower reads.
     pub(crate) resolved: Vec<(RegionId, Mark)>,
-    /// May leave now.
+    /// The messages that may be sent immediately.
     pub(crate) messages: Vec<Addressed>,
     pub(crate) held: Vec<Held>,
     /// Stores whose acknowledgement of entries was needed for a quorum.
@@ -39,37 +39,38 @@ pub(crate) struct Outbox {
     /// Whether the batch must be synced.
     pub(crate) sync: bool,
     pub(crate) apply: Vec<ApplyTask>,
-    /// What the changes of some regions begin with: a log that begins, or one that goes.
+    /// Log creations and deletions, which must precede the same region's other changes in the batch.
     begun: BTreeMap<RegionId, RegionLog>,
     pub(crate) snapshots: SnapshotOrders,
-    /// Replicas that have gone this turn.
+    /// The regions whose replica was removed in this turn.
     pub(crate) gone: Vec<RegionId>,
-    /// Of those, the ones whose region was merged, and into which one.
+    /// The (source, target) pairs of the regions in `gone` that were merged away.
     pub(crate) merged: Vec<(RegionId, RegionId)>,
-    /// Replicas that are to go, and why.
+    /// The replicas that must be removed.
     pub(crate) removed: Vec<Removal>,
-    /// Replicas that have come to an entry that takes over another region.
+    /// The regions whose replica has started to hold back a CommitMerge.
     pub(crate) gated: Vec<RegionId>,
 }
 
-/// A replica that is to go.
+/// A request to remove a replica.
 #[derive(Debug)]
 pub(crate) struct Removal {
     pub(crate) region: RegionId,
-    /// The epoch in which it is no peer any more.
+    /// The epoch in which the replica is no longer a member.
     pub(crate) epoch: Epoch,
     pub(crate) reason: &'static str,
-    /// The region itself is no more: see [`crate::keys::Tombstone::merged`].
+    /// Set if the region was merged away; see [`crate::keys::Tombstone::merged`].
     pub(crate) merged: Option<(RegionId, u64)>,
 }
 
 impl Outbox {
-    /// For a turn of a store that may keep so many more snapshots.
+    /// Creates the outbox of one turn, with the store's current snapshot budget.
     pub(crate) fn new(snapshots: SnapshotOrders) -> Self {
         Outbox { snapshots, ..Outbox::default() }
     }
 
-    /// The change of this region; replicas are collected one after another, so it is the last or a new one.
+    /// Returns the region's change in the batch. Replicas are collected one at a time, so it is the last one or a new
+    /// one.
     fn change(&mut self, region: RegionId) -> &mut RegionLog {
         if self.batch.regions.last().is_none_or(|(last, _)| *last != region) {
             let begun = self.begun.remove(&region).unwrap_or_default();
@@ -78,7 +79,7 @@ impl Outbox {
         &mut self.batch.regions.last_mut().expect("one was pushed").1
     }
 
-    /// Entries and hard state that must be durable before promises about them leave.
+    /// Adds entries and a hard state to the turn's log write, and makes that write synced.
     pub(crate) fn log(&mut self, region: RegionId, entries: Vec<Entry>, hard_state: HardState) {
         self.sync = true;
         let change = self.change(region);
@@ -89,28 +90,28 @@ impl Outbox {
         change.hard_state = Some(hard_state);
     }
 
-    /// What is written of the region's log this turn begins with this. Before its replica is collected.
+    /// Makes `first` the start of the region's log change in this turn. Call it before the replica is collected.
     pub(crate) fn begin_log(&mut self, region: RegionId, first: RegionLog) {
         self.begun.insert(region, first);
     }
 
-    /// All there is to write.
+    /// Takes the turn's complete log batch.
     pub(crate) fn take_batch(&mut self) -> LogBatch {
         self.batch.regions.extend(std::mem::take(&mut self.begun));
         std::mem::take(&mut self.batch)
     }
 
-    /// The log is cut; nobody waits for that.
+    /// Adds a log truncation, which needs no sync.
     pub(crate) fn truncate(&mut self, region: RegionId, at: Position) {
         self.change(region).truncated = Some(at);
     }
 
-    /// Promises of a ready wait for this turn's write, or an earlier one still on its way.
+    /// Holds a ready's messages until this turn's log write, or an earlier one in flight, is done.
     pub(crate) fn hold(&mut self, region: RegionId, number: u64, messages: Vec<Addressed>) {
         self.held.push(Held { region, number, messages });
     }
 
-    /// Committed entries; consecutive ones of a region become one task.
+    /// Queues committed entries for apply. Consecutive calls for one region form one task.
     pub(crate) fn apply(&mut self, region: &Arc<Region>, entries: Vec<Entry>) {
         if entries.is_empty() {
             return;

@@ -1,4 +1,4 @@
-//! Proposals from arrival to answer: those that wait together become one entry, and every one is answered.
+//! Tracks proposals from arrival to answer. Queued proposals are batched into one entry, and each gets an answer.
 //!
 //! ```text
 //! wait ──propose──► in flight ──applied──► Ok, or the refusal of apply (certainly not applied)
@@ -24,7 +24,7 @@ use crate::{
     log::Position,
 };
 
-/// One that was accepted and not proposed yet.
+/// A proposal that is accepted but not yet passed to Raft.
 struct Waiting {
     ticket: Ticket,
     proposal: wire::Proposal,
@@ -42,23 +42,23 @@ struct InFlight {
 #[derive(Default)]
 pub(super) struct Proposals {
     waiting: VecDeque<Waiting>,
-    /// Of this leadership, by index.
+    /// The entries proposed during the current leadership, in index order.
     in_flight: VecDeque<InFlight>,
-    /// Of earlier leaderships, with the ticks until their outcome counts as unknown. Their entries may be gone from this
-    /// log and still be committed by somebody who kept them; only another entry applied at their index settles it.
+    /// The entries of earlier leaderships, with the ticks until their outcome is reported as unknown. Another leader
+    /// may commit one even if it is gone from this log; only the entry applied at its index settles the outcome.
     in_doubt: Vec<(u32, InFlight)>,
     bytes: usize,
     count: usize,
 }
 
-/// Entries' worth of proposals taken out of the queue.
+/// One entry's worth of proposals, taken from the queue.
 pub(super) struct NextEntry {
     pub(super) data: Vec<u8>,
     tickets: Vec<Ticket>,
     bytes: usize,
 }
 
-/// Where answers go.
+/// The answers of a turn, with the tickets of their requests.
 pub(crate) type Replies = Vec<(Ticket, Answer)>;
 
 pub(crate) fn answer(replies: &mut Replies, ticket: Ticket, result: Result<(), ProposeError>) {
@@ -66,19 +66,19 @@ pub(crate) fn answer(replies: &mut Replies, ticket: Ticket, result: Result<(), P
 }
 
 impl Proposals {
-    /// Whether one more of `bytes` is within the bounds.
+    /// Returns whether another proposal of this size fits the limits.
     pub(super) fn has_room(&self, bytes: usize, limits: &Limits) -> bool {
         self.count < limits.region_proposals && (self.count == 0 || self.bytes + bytes <= limits.region_bytes)
     }
 
-    /// Queues one.
+    /// Queues a proposal.
     pub(super) fn push(&mut self, ticket: Ticket, proposal: wire::Proposal, bytes: usize) {
         self.count += 1;
         self.bytes += bytes;
         self.waiting.push_back(Waiting { ticket, proposal, bytes });
     }
 
-    /// Whether somebody has no answer yet.
+    /// Returns whether any proposal is unanswered.
     pub(super) fn any(&self) -> bool {
         self.count > 0
     }
@@ -87,7 +87,7 @@ impl Proposals {
         !self.waiting.is_empty()
     }
 
-    /// The next entry's worth of what waits; `None` when nothing does. All of it was checked for `term`.
+    /// Takes one entry's worth of queued proposals, which were all validated in `term`; `None` if the queue is empty.
     pub(super) fn next_entry(&mut self, term: Term) -> Option<NextEntry> {
         let mut command = wire::Command { format: COMMAND_FORMAT, proposals: Vec::new(), change: None };
         let mut entry = NextEntry { data: Vec::new(), tickets: Vec::new(), bytes: 0 };
@@ -108,20 +108,20 @@ impl Proposals {
         Some(entry)
     }
 
-    /// The entry was appended to the leader's log.
+    /// Records that the entry was appended to the leader's log at `position`.
     pub(super) fn proposed(&mut self, entry: NextEntry, position: Position) {
         debug_assert!(self.in_flight.back().is_none_or(|last| last.position.index < position.index));
         self.in_flight.push_back(InFlight { position, tickets: entry.tickets, bytes: entry.bytes });
     }
 
-    /// Raft refused the entry: certainly not applied.
+    /// Fails the proposals of an entry that Raft refused, which were certainly not applied.
     pub(super) fn dropped(&mut self, entry: NextEntry, error: &RegionError, replies: &mut Replies) {
         self.bytes -= entry.bytes;
         self.count -= entry.tickets.len();
         entry.tickets.into_iter().for_each(|t| answer(replies, t, Err(error.clone().into())));
     }
 
-    /// This replica leads no more: what was never proposed is certainly not applied, the rest is in doubt.
+    /// Handles the loss of leadership: queued proposals fail with `error`, and those in flight become in doubt.
     pub(super) fn leadership_lost(&mut self, error: &RegionError, doubt_ticks: u32, replies: &mut Replies) {
         for waiting in self.waiting.drain(..) {
             self.bytes -= waiting.bytes;
@@ -131,7 +131,7 @@ impl Proposals {
         self.in_doubt.extend(self.in_flight.drain(..).map(|entry| (doubt_ticks, entry)));
     }
 
-    /// The replica goes: what was never proposed is certainly not applied, of the rest nobody here will know.
+    /// Handles the replica's removal: queued proposals fail with `error`, and all others with an unknown outcome.
     pub(super) fn end(&mut self, error: &RegionError, doubt: &str, replies: &mut Replies) {
         self.leadership_lost(error, 0, replies);
         for (_, entry) in std::mem::take(&mut self.in_doubt) {
@@ -139,7 +139,7 @@ impl Proposals {
         }
     }
 
-    /// None of what has no answer yet was applied, or ever will be.
+    /// Fails all unanswered proposals with `error`. The caller knows that none of them was or will be applied.
     pub(super) fn refuse(&mut self, error: &RegionError, replies: &mut Replies) {
         self.leadership_lost(error, 0, replies);
         for (_, entry) in std::mem::take(&mut self.in_doubt) {
@@ -147,7 +147,7 @@ impl Proposals {
         }
     }
 
-    /// Time passes for what is in doubt.
+    /// Counts down the entries in doubt, and reports an unknown outcome for those that time out.
     pub(super) fn tick(&mut self, replies: &mut Replies) {
         self.in_doubt.iter_mut().for_each(|(ticks, _)| *ticks = ticks.saturating_sub(1));
         for (_, entry) in self.in_doubt.extract_if(.., |(ticks, _)| *ticks == 0).collect::<Vec<_>>() {
@@ -157,7 +157,7 @@ impl Proposals {
         }
     }
 
-    /// An entry was applied: whoever waits at its index gets an answer.
+    /// Answers the proposals that wait at the applied entry's index.
     pub(super) fn applied(&mut self, outcome: EntryOutcome, replies: &mut Replies) {
         let at = outcome.position.index;
         let mut settled: Vec<InFlight> =

@@ -21,7 +21,8 @@ impl Replica {
             && others.filter(|(_, progress)| progress.matched >= index).count() < needed
     }
 
-    /// Whether voters of a lower `rank` than the follower on `store` make a quorum. No follower is spare while the region changes.
+    /// Returns whether the follower on `store` is spare: voters of a lower `rank` form a quorum without it. No follower
+    /// is spare during a region change.
     pub(crate) fn is_spare(&self, store: StoreId, rank: impl Fn(StoreId) -> usize) -> bool {
         let is_steady = self.leads()
             && self.node.raft.lead_transferee.is_none()

@@ -1,7 +1,7 @@
 //! Reads without a lease: ReadIndex. Readers that wait together share one round of heartbeats.
 //!
-//! raft-rs forgets a round silently when leadership is lost or before an entry of the own term is committed; so
-//! every reader has a limit in ticks, after which it is told to look for the leader again.
+//! raft-rs silently drops a ReadIndex request when leadership is lost, or before an entry of the leader's term is
+//! committed. Every read therefore has a timeout in ticks, after which it fails with NotLeader.
 
 use std::collections::VecDeque;
 
@@ -10,11 +10,11 @@ use proto::{LogIndex, wire::RegionError};
 use super::propose::Replies;
 use crate::effect::{Answer, Ticket};
 
-/// Readers that share a round.
+/// The reads that share one ReadIndex request.
 struct Round {
     id: u64,
     tickets: Vec<Ticket>,
-    /// Known once a quorum has answered: applied up to here, the readers may read.
+    /// The read index, known once a quorum has responded. The reads may proceed when it is applied.
     index: Option<LogIndex>,
     ticks_left: u32,
 }
@@ -50,8 +50,8 @@ impl Reads {
         self.waiting.len() + self.rounds.iter().map(|r| r.tickets.len()).sum::<usize>()
     }
 
-    /// Starts a round for all that wait; its id is the context for raft-rs. Ids don't repeat within a life of the
-    /// replica, and older lives' rounds are of an older term.
+    /// Starts a round for all queued reads, and returns its id as the context for raft-rs. Ids are unique while the
+    /// replica runs; rounds from before a restart belong to an older term.
     pub(super) fn start_round(&mut self, limit_ticks: u32) -> Vec<u8> {
         self.last_id += 1;
         let tickets = std::mem::take(&mut self.waiting);
@@ -59,7 +59,7 @@ impl Reads {
         self.last_id.to_be_bytes().to_vec()
     }
 
-    /// A quorum answered the round with this context.
+    /// Records the read index of the round with this context, which a quorum has confirmed.
     pub(super) fn confirmed(&mut self, context: &[u8], index: LogIndex) {
         let Ok(id) = context.try_into().map(u64::from_be_bytes) else { return };
         if let Some(round) = self.rounds.iter_mut().find(|r| r.id == id) {
@@ -67,7 +67,7 @@ impl Reads {
         }
     }
 
-    /// Lets those read whose index is applied.
+    /// Answers the reads whose read index is applied.
     pub(super) fn applied(&mut self, applied: LogIndex, replies: &mut Replies) {
         self.rounds.retain_mut(|round| {
             let ready = round.index.is_some_and(|index| index <= applied);
@@ -78,14 +78,14 @@ impl Reads {
         });
     }
 
-    /// This replica leads no more.
+    /// Fails all pending reads with `error`.
     pub(super) fn fail(&mut self, error: &RegionError, replies: &mut Replies) {
         let error = Err(error.clone());
         answer(replies, std::mem::take(&mut self.waiting), &error);
         self.rounds.drain(..).for_each(|round| answer(replies, round.tickets, &error));
     }
 
-    /// Time passes.
+    /// Counts down the reads' timeouts, and fails the expired ones with `error`.
     pub(super) fn tick(&mut self, error: &RegionError, replies: &mut Replies) {
         if !self.waiting.is_empty() {
             self.waiting_ticks = self.waiting_ticks.saturating_sub(1);

@@ -1,34 +1,35 @@
-//! Reading the past from any replica: up to which timestamp one has all that can ever be visible. PURE.
+//! Resolved timestamps for follower reads: up to which timestamp a replica has every write. A pure core.
 //!
 //! ```text
-//!   leader     its user keeps later writes above R ─► under the lease: all else that is visible at R is applied at index i
+//!   leader     `kv` keeps later writes above R ─► under the lease, every write visible at R is applied by index i
 //!              ──(region, epoch, R, i)──► followers, batched for each pair of stores
-//!   follower   a read at or below R: same epoch? applied up to i? no snapshot on its way, no merge? ─► the engine as it is
+//!   follower   a read at or below R: same epoch? applied up to i? no snapshot or merge in progress? ─► read the engine
 //! ```
 //!
-//! What a timestamp means, and how writes are kept above it, is the user's affair (`kv`). What is said here is like a read of
-//! the whole region at R by its leader, at an instant when it alone served the region: whatever made that read right makes
-//! every later one right, wherever the state has come at least as far. So a mark stays true when another leader is elected,
-//! and even for a replica that is no peer any more. It does not outlive the epoch: behind a merge there are keys of which it
-//! says nothing. The leader of a merge's source has no lease once that is prepared, and says nothing more.
+//! The meaning of timestamps, and keeping writes above R, are up to the caller (`kv`). A `Mark` is equivalent to a
+//! leaseholder's read of the whole region at R, so the same read is correct on any replica that has applied at least as
+//! much. A mark therefore stays valid across elections, and even on a removed replica. It is valid only in its epoch,
+//! because a merge adds keys that it does not cover. The leader of a prepared merge source has no lease and sends no
+//! marks.
 //!
-//! Followers apply an entry somewhat after the leader. So a replica keeps two marks: one that it has reached, and one to
-//! come; it takes no later one before it has reached that, or one that lags would never reach any.
+//! Followers apply entries slightly after the leader, so a replica keeps two marks: one that it has reached and one
+//! pending. It ignores newer marks until it has reached the pending one; otherwise a lagging replica would never reach
+//! any.
 
 use proto::{Epoch, LogIndex, Timestamp};
 
-/// Whoever has applied so much in this epoch has all that can ever be visible at the timestamp.
+/// A resolved timestamp: a replica that has applied up to `index` in `epoch` has every write visible at `ts`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mark {
-    /// The region's.
+    /// The region's epoch in which the mark is valid.
     pub epoch: Epoch,
-    /// The timestamp.
+    /// The resolved timestamp.
     pub ts: Timestamp,
-    /// How much.
+    /// The applied index that a replica needs.
     pub index: LogIndex,
 }
 
-/// What one replica knows.
+/// One replica's latest reached mark, and its pending one.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Resolved {
     reached: Option<Mark>,
@@ -36,7 +37,7 @@ pub struct Resolved {
 }
 
 impl Resolved {
-    /// A leader has said so; `applied`: how far this replica is.
+    /// Records a mark from the leader. `applied` is this replica's applied index.
     pub fn told(&mut self, mark: Mark, applied: LogIndex) {
         self.advance(applied);
         let is_news = |known: &Mark| mark.epoch > known.epoch || (mark.epoch == known.epoch && mark.ts > known.ts);
@@ -49,13 +50,13 @@ impl Resolved {
         self.advance(applied);
     }
 
-    /// Up to which timestamp a replica of this epoch that has applied so much can be read.
+    /// Returns the timestamp up to which a replica with this epoch and applied index can be read.
     pub fn readable(&mut self, epoch: Epoch, applied: LogIndex) -> Option<Timestamp> {
         self.advance(applied);
         self.reached.filter(|mark| mark.epoch == epoch).map(|mark| mark.ts)
     }
 
-    /// The latest it was told, whether reached or not.
+    /// Returns the timestamp of the newest recorded mark, reached or not.
     pub fn latest(&self) -> Option<Timestamp> {
         self.coming.or(self.reached).map(|mark| mark.ts)
     }
@@ -86,10 +87,10 @@ mod tests {
         known.told(mark(1, 100, 7), LogIndex(7));
         known.told(mark(1, 200, 9), LogIndex(7));
         assert_eq!((readable(&mut known, 8), known.latest()), (Some(100), Some(Timestamp(200))));
-        // Otherwise a replica that is always somewhat behind would never reach one.
+        // A newer mark must not replace the pending one, or a replica that always lags would never reach any.
         known.told(mark(1, 300, 11), LogIndex(8));
         assert_eq!(readable(&mut known, 9), Some(200));
-        // An old one that was on its way for long.
+        // A delayed, older mark is ignored.
         known.told(mark(1, 150, 8), LogIndex(9));
         assert_eq!(readable(&mut known, 9), Some(200));
     }

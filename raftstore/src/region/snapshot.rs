@@ -1,14 +1,14 @@
-//! What one replica has to do with snapshots: the one it keeps for peers that need it, and the one it takes itself.
+//! A replica's snapshot state: the outgoing snapshot that it keeps for lagging peers, and the one that it installs.
 //!
 //! ```text
 //! kept       (nothing) ─wanted─► making ─made─► offered to raft-rs ─► sent to peers ─lingers─► discarded
-//! incoming   (nothing) ─raft-rs accepts─► waits for what is under way ─► taking ─► ready taken ─► persisted
+//! incoming   (nothing) ─raft-rs accepts─► waits for pending writes ─► installing ─► ready handled ─► persisted
 //! ```
 //!
-//! With the one that is taken those replicas of the store end whose regions were merged into this one since.
+//! Installing a snapshot also destroys the local replicas of regions that were merged into this one.
 //!
-//! A kept snapshot lingers after its last transfer: another peer may need it, and until the peer that took it has asked
-//! for what follows, the log must not be cut behind it.
+//! An outgoing snapshot is kept for a while after its last transfer. Another peer may need it, and the log after it
+//! must not be truncated until the receiver has asked for those entries.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -22,11 +22,11 @@ use crate::{
     snapshot::{Content, KEPT_AT_MOST, TakeTask},
 };
 
-/// What replicas order of the store's drivers, and how many more snapshots the store may keep.
+/// The snapshot tasks that replicas issue in a turn, and (`room`) how many more snapshots the store may keep.
 #[derive(Debug)]
 pub(crate) struct SnapshotOrders {
     pub(crate) room: usize,
-    /// Stores whose disks have no room for one: none is made or sent for them.
+    /// The stores whose disks are too full for a snapshot. None is built for or sent to them.
     pub(crate) full: Arc<BTreeSet<StoreId>>,
     pub(crate) last_number: u64,
     pub(crate) tasks: Vec<SnapshotTask>,
@@ -39,7 +39,7 @@ impl Default for SnapshotOrders {
 }
 
 impl SnapshotOrders {
-    /// Takes a place and orders a snapshot; `None` when the store keeps enough of them.
+    /// Reserves a slot and issues a task to build a snapshot; `None` if the store keeps the maximum already.
     fn make(&mut self, region: RegionId) -> Option<SnapshotId> {
         self.room = self.room.checked_sub(1)?;
         self.last_number += 1;
@@ -53,51 +53,51 @@ impl SnapshotOrders {
         self.tasks.push(SnapshotTask::Discard(id));
     }
 
-    /// Files that nobody wants.
+    /// Issues a task to delete the files of a received snapshot that is not needed.
     pub(crate) fn refuse(&mut self, folder: String) {
         self.tasks.push(SnapshotTask::Refuse(folder));
     }
 }
 
-/// One made for others.
+/// An outgoing snapshot, being built or ready to send.
 struct Kept {
     id: SnapshotId,
-    /// The log is needed from here on.
+    /// The index from which the log must be kept for the snapshot's receivers.
     since: LogIndex,
-    /// It is made.
+    /// Whether the snapshot is built and offered to raft-rs.
     offered: bool,
-    /// The region's borders have moved since: who holds what is behind them now could not take it.
+    /// Whether the region's range has changed since the snapshot, so that a receiver might be unable to install it.
     outdated: bool,
     sending: BTreeSet<PeerId>,
     ticks_left: u32,
 }
 
-/// One that this replica takes.
+/// The stage of a snapshot that this replica is installing.
 enum Incoming {
-    /// raft-rs has accepted it; what is being written and applied comes first.
+    /// Accepted by raft-rs; waiting for pending log writes and apply tasks to finish.
     Accepted(Content, String, Vec<EndingReplica>),
-    /// The driver has it.
+    /// The driver is installing the snapshot.
     Taking(Content, Vec<RegionId>),
-    /// It is the state now; raft-rs's ready about it comes next.
+    /// Installed in the state engine; raft-rs's ready for it comes next.
     Taken(Content),
-    /// That ready waits for its log write.
+    /// The ready with this number is waiting for its log write.
     Persisting(u64, Position),
 }
 
-/// A replica beside this one, silent already, whose state ends with this one's snapshot.
+/// A merged-away local replica, already stopped, that is destroyed when the target's snapshot is installed.
 #[derive(Clone, Debug)]
 pub(crate) struct EndingReplica {
     pub(crate) region: Arc<Region>,
     pub(crate) tombstone: Tombstone,
 }
 
-/// Both directions.
+/// A replica's outgoing and incoming snapshot.
 pub(super) struct Snapshots {
     region: RegionId,
     linger_ticks: u32,
     kept: Option<Kept>,
     incoming: Option<Incoming>,
-    /// How many were taken since the start.
+    /// The number of snapshots installed since the start.
     taken: u64,
 }
 
@@ -106,8 +106,8 @@ impl Snapshots {
         Snapshots { region, linger_ticks, kept: None, incoming: None, taken: 0 }
     }
 
-    /// raft-rs needs a snapshot and what was offered, if anything was, does not do. `applied`: what one made now holds
-    /// at least. Whether the offer is to be taken back.
+    /// Starts building a snapshot, because raft-rs needs one and none on offer is suitable. The new one will include at
+    /// least `applied`. Returns whether the old offer must be withdrawn.
     pub(super) fn wanted(&mut self, applied: LogIndex, orders: &mut SnapshotOrders) -> bool {
         let stale = match &self.kept {
             Some(kept) if !kept.offered || !kept.sending.is_empty() => return false,
@@ -129,12 +129,12 @@ impl Snapshots {
         stale
     }
 
-    /// The region's borders have moved. What was made before is sent to nobody any more.
+    /// Marks the outgoing snapshot as outdated after a range change, so that it is no longer sent.
     pub(super) fn outdate(&mut self) {
         self.kept.iter_mut().for_each(|kept| kept.outdated = true);
     }
 
-    /// It is made, or can't be. Whether it may be offered.
+    /// Records the built snapshot's index, or `None` if building failed. Returns whether the snapshot may be offered.
     pub(super) fn made(&mut self, id: SnapshotId, made: Option<LogIndex>, orders: &mut SnapshotOrders) -> bool {
         match (&mut self.kept, made) {
             (Some(kept), Some(index)) if kept.id == id && !kept.outdated => {
@@ -152,7 +152,7 @@ impl Snapshots {
         }
     }
 
-    /// raft-rs sends what is offered to a peer. False: there is nothing any more.
+    /// Issues a task to send the offered snapshot to a peer. Returns `false` if none is on offer any more.
     pub(super) fn send(
         &mut self,
         peer: PeerId,
@@ -166,7 +166,7 @@ impl Snapshots {
         true
     }
 
-    /// A transfer has ended.
+    /// Records the end of a transfer, and restarts the snapshot's expiry timer.
     pub(super) fn sent(&mut self, id: SnapshotId, peer: PeerId) {
         if let Some(kept) = self.kept.as_mut().filter(|kept| kept.id == id) {
             kept.sending.remove(&peer);
@@ -174,7 +174,7 @@ impl Snapshots {
         }
     }
 
-    /// A tick passed. Whether the offer is to be taken back: nobody used it for long.
+    /// Discards an idle outgoing snapshot that has expired or is outdated. Returns whether its offer must be withdrawn.
     pub(super) fn tick(&mut self, orders: &mut SnapshotOrders) -> bool {
         let Some(kept) = self.kept.as_mut().filter(|kept| kept.offered && kept.sending.is_empty()) else {
             return false;
@@ -188,17 +188,17 @@ impl Snapshots {
         over
     }
 
-    /// From where on the log is needed for whoever takes the kept one.
+    /// Returns the index from which the log must be kept for the outgoing snapshot's receivers.
     pub(super) fn log_needed_from(&self) -> Option<LogIndex> {
         self.kept.as_ref().map(|kept| kept.since)
     }
 
-    /// Whether none is made, kept or taken.
+    /// Returns whether there is neither an outgoing nor an incoming snapshot.
     pub(super) fn is_idle(&self) -> bool {
         self.kept.is_none() && self.incoming.is_none()
     }
 
-    /// Whether a snapshot is on its way into the state: Raft's messages are taken, but nothing else happens.
+    /// Returns whether a snapshot is being installed. The replica then steps Raft messages but does nothing else.
     pub(super) fn incoming(&self) -> bool {
         self.incoming.is_some()
     }
@@ -208,7 +208,7 @@ impl Snapshots {
         2 * self.taken + u64::from(self.incoming())
     }
 
-    /// What the region will be when the snapshot that comes is its state.
+    /// Returns the region's metadata in the snapshot that is being installed, if there is one.
     pub(super) fn arriving(&self) -> Option<&Region> {
         match &self.incoming {
             Some(Incoming::Accepted(content, ..) | Incoming::Taking(content, _) | Incoming::Taken(content)) => {
@@ -218,13 +218,13 @@ impl Snapshots {
         }
     }
 
-    /// raft-rs has accepted a snapshot whose parts are in a folder.
+    /// Records that raft-rs has accepted a snapshot, whose parts are in `folder`.
     pub(super) fn accepted(&mut self, content: Content, folder: String) {
         debug_assert!(self.incoming.is_none());
         self.incoming = Some(Incoming::Accepted(content, folder, Vec::new()));
     }
 
-    /// These end with it.
+    /// Registers the merged-away replicas to destroy when the accepted snapshot is installed.
     pub(super) fn end_with(&mut self, replicas: Vec<EndingReplica>) {
         match &mut self.incoming {
             Some(Incoming::Accepted(.., ending)) => *ending = replicas,
@@ -232,7 +232,8 @@ impl Snapshots {
         }
     }
 
-    /// Those that were to end with a snapshot which is accepted and not begun: it will not come, they end by themselves.
+    /// Takes back the replicas registered by `end_with`, if the installation has not started, to destroy them
+    /// separately.
     pub(super) fn abandon_ending(&mut self) -> Vec<EndingReplica> {
         match &mut self.incoming {
             Some(Incoming::Accepted(.., ending)) => std::mem::take(ending),
@@ -240,8 +241,8 @@ impl Snapshots {
         }
     }
 
-    /// Whether readies must not be taken now. When the replica is `still` (nothing written, nothing applied is under
-    /// way) an accepted snapshot is handed to the driver.
+    /// Returns whether raft-rs's readies must wait. If the replica is `still` (no log write or apply task is pending),
+    /// it also hands an accepted snapshot to the driver.
     pub(super) fn blocks(
         &mut self,
         still: bool,
@@ -258,7 +259,7 @@ impl Snapshots {
         matches!(self.incoming, Some(Incoming::Accepted(..) | Incoming::Taking(..)))
     }
 
-    /// The driver is done; which replicas have ended with it.
+    /// Records that the driver has installed the snapshot. Returns the merged-away regions destroyed with it.
     pub(super) fn taken(&mut self) -> Vec<RegionId> {
         let (incoming, ended) = match self.incoming.take() {
             Some(Incoming::Taking(content, ended)) => (Some(Incoming::Taken(content)), ended),
@@ -268,7 +269,7 @@ impl Snapshots {
         ended
     }
 
-    /// raft-rs's ready of this number is about the snapshot; what it is.
+    /// Records the number of raft-rs's ready for the installed snapshot, and returns the snapshot's content.
     pub(super) fn ready(&mut self, number: u64) -> Content {
         let Some(Incoming::Taken(content)) = self.incoming.take() else {
             panic!("{}: a snapshot in a ready that was never taken", self.region);
@@ -277,7 +278,8 @@ impl Snapshots {
         content
     }
 
-    /// Log writes up to this ready are durable; the snapshot's position, when it is among them for the first time.
+    /// Records that readies up to `number` are durable. Returns the snapshot's position if that completes its
+    /// installation.
     pub(super) fn persisted(&mut self, number: u64) -> Option<Position> {
         match self.incoming {
             Some(Incoming::Persisting(mine, position)) if mine <= number => {
@@ -289,7 +291,8 @@ impl Snapshots {
         }
     }
 
-    /// The replica goes. What the driver is taking right now can't be called back: see [`Snapshots::busy`].
+    /// Discards both snapshots when the replica is removed. A running installation cannot be stopped; see
+    /// [`Snapshots::busy`].
     pub(super) fn close(&mut self, orders: &mut SnapshotOrders) {
         if let Some(kept) = self.kept.take() {
             orders.discard(kept.id);
@@ -299,7 +302,7 @@ impl Snapshots {
         }
     }
 
-    /// Whether the driver is changing the replica's state.
+    /// Returns whether the driver is installing a snapshot.
     pub(super) fn busy(&self) -> bool {
         matches!(self.incoming, Some(Incoming::Taking(..)))
     }

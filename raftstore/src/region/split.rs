@@ -1,4 +1,4 @@
-//! What comes out of a split: the region keeps its id and the left part, new regions get the rest.
+//! Computes the result of a split: the parent keeps its id and the leftmost part, and new regions get the rest.
 //!
 //! ```text
 //!   before   r2@1/3  ├───────────────────────────────────────┤
@@ -6,8 +6,8 @@
 //!   after    r2@1/5  ├──────────┤ r7@1/5 ├────────┤ r8@1/5 ├──┤
 //! ```
 //!
-//! Data stays where it is, on every store by itself, when the entry is applied there. The leader asks [`plan`] before it
-//! proposes and every replica when it applies: with the epoch equal, all get the same answer.
+//! No data moves; each store splits its replica when it applies the entry. The leader calls [`plan`] before proposing
+//! and every replica calls it at apply. With equal epochs, all get the same result.
 
 use std::collections::BTreeSet;
 
@@ -15,10 +15,10 @@ use proto::{Epoch, KeyRange, Peer, PeerId, Region, RegionId, wire};
 
 use crate::api::NewRegion;
 
-/// Regions made by one entry at most: their first records go into one batch of the state engine.
+/// The maximum number of new regions per split, because their first records go into one engine batch.
 const NEW_REGIONS_AT_MOST: usize = 1024;
 
-/// All regions after the split, in key order, or why it is none.
+/// Returns all regions after the split, in key order, or why the split is invalid.
 pub(crate) fn plan(region: &Region, at: &[NewRegion]) -> Result<Vec<Region>, String> {
     if at.is_empty() || at.len() > NEW_REGIONS_AT_MOST {
         return Err(format!("a split makes 1 to {NEW_REGIONS_AT_MOST} new regions, not {}", at.len()));
@@ -39,7 +39,7 @@ pub(crate) fn plan(region: &Region, at: &[NewRegion]) -> Result<Vec<Region>, Str
         }
         below = &new.start;
     }
-    // One step a new region, so that no part ever looks older than what it came from.
+    // The version grows by one per new region, so that no part ever looks older than its parent.
     let epoch = Epoch { version: region.epoch.version + at.len() as u64, ..region.epoch };
     let end_of = |i: usize| at.get(i).map_or(region.range.end.clone(), |next| next.start.clone());
     let mut all = vec![Region { range: KeyRange::new(region.range.start.clone(), end_of(0)), epoch, ..region.clone() }];

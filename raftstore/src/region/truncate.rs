@@ -1,14 +1,14 @@
-//! How much of a replica's log may go.
+//! Decides how far a replica's Raft log may be truncated.
 //!
 //! ```text
 //!  truncated          cut here               needed by a peer     synced            last
 //!      ├──────────────────┼───────────────────────┼──────────────────┼────────────────┤
 //! ```
 //!
-//! Never what this store's state does not hold durably. What a peer still needs is kept up to a bound
-//! ([`crate::config::LogBounds`]): beyond it, catching up by a snapshot costs less than the log, and half of the log
-//! goes. A peer that is there and catching up, or taking a snapshot, gets a multiple of it. The leader decides and
-//! tells the others with its heartbeats.
+//! The log is never truncated past what the local state engine holds durably. Entries that a peer still needs are kept
+//! up to a limit ([`crate::config::LogBounds`]); beyond it a snapshot is cheaper, and half of the log is dropped. A
+//! live peer that is catching up or installing a snapshot gets a multiple of that limit. The leader decides, and tells
+//! the followers in its heartbeats.
 
 use std::collections::VecDeque;
 
@@ -17,34 +17,34 @@ use raft::eraftpb::Entry;
 
 use crate::{config::LogBounds, log::Position};
 
-/// How many times the bounds the log may grow for a peer that is catching up: it must get there while others write.
+/// The factor by which the log may exceed its limits for a live peer that is catching up while writes continue.
 pub(super) const CATCHING_UP_TIMES: u64 = 4;
-/// The log's size is known at so many places of one bound's worth.
+/// The number of points, per byte limit's worth of log, at which the log's cumulative size is recorded.
 const MILESTONES: u64 = 64;
 
-/// How many bytes were appended up to some indexes.
+/// The cumulative bytes appended to the log, recorded at some indexes.
 #[derive(Debug, Default)]
 struct Size {
     total: u64,
-    /// Appended before the log begins.
+    /// The bytes appended before the truncation point.
     gone: u64,
     milestones: VecDeque<(LogIndex, u64)>,
 }
 
-/// What is known about the log's dispensable head.
+/// The state that determines how far the log may be truncated.
 #[derive(Debug)]
 pub(super) struct Truncation {
     bounds: LogBounds,
     truncated: LogIndex,
-    /// No peer will be sent this any more.
+    /// Entries up to this index will not be sent to any peer again.
     dispensable: LogIndex,
-    /// In the state engine when it was last synced.
+    /// The applied index at the state engine's last sync.
     synced: LogIndex,
     size: Size,
 }
 
 impl Truncation {
-    /// What the state engine holds at boot is on disk.
+    /// Creates the state at startup, when everything up to `applied` is durable.
     pub(super) fn new(bounds: LogBounds, truncated: Position, applied: LogIndex) -> Self {
         Truncation {
             bounds,
@@ -59,12 +59,12 @@ impl Truncation {
         self.dispensable = self.dispensable.max(index);
     }
 
-    /// Up to where somebody may have cut the log, as the leaders of this replica's knowledge have said.
+    /// Returns the highest index up to which a leader has allowed truncation, as far as this replica knows.
     pub(super) fn announced(&self) -> LogIndex {
         self.dispensable
     }
 
-    /// Whether the state engine may lack some of what was applied, were the power to go.
+    /// Returns whether a power loss could lose some of the entries up to `applied` from the state engine.
     pub(super) fn lacks(&self, applied: LogIndex) -> bool {
         applied > self.synced
     }
@@ -73,7 +73,7 @@ impl Truncation {
         self.synced = self.synced.max(applied);
     }
 
-    /// Entries joined the log's end. Those that they replaced are counted too: they are few.
+    /// Counts the size of appended entries. Entries that they overwrite stay counted, since those are few.
     pub(super) fn appended(&mut self, entries: &[Entry]) {
         let Some(last) = entries.last() else { return };
         self.size.total += entries.iter().map(|e| (e.data.len() + e.context.len()) as u64).sum::<u64>();
@@ -83,7 +83,7 @@ impl Truncation {
         }
     }
 
-    /// Where to cut a log that is so many times beyond its bounds, peers or not: in the middle.
+    /// Returns the middle of the log if it exceeds `times` its limits, and must be truncated there regardless of peers.
     pub(super) fn excess(&self, last: LogIndex, times: u64) -> Option<LogIndex> {
         let entries = last.0.saturating_sub(self.truncated.0);
         if entries > self.bounds.entries * times {
@@ -97,7 +97,7 @@ impl Truncation {
         self.size.milestones.iter().find(|(_, total)| *total >= middle).map(|(index, _)| *index)
     }
 
-    /// Where to cut now, if it is worth it. `unsafe_end` is a planted bug's.
+    /// Returns where to truncate now, if enough entries can go. `unsafe_end` overrides that for a planted bug.
     pub(super) fn due(&self, last: LogIndex, unsafe_end: Option<LogIndex>) -> Option<LogIndex> {
         let end = match unsafe_end {
             Some(end) => end,

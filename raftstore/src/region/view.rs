@@ -1,4 +1,4 @@
-//! What others see of a replica: readers that want to know whether the lease holds, PD, people.
+//! The published state of a replica, for lease reads, PD and administrators.
 
 use std::{fmt, sync::Arc};
 
@@ -7,16 +7,16 @@ use raft::StateRole;
 
 use crate::clock::Instant;
 
-/// What a replica is in its group.
+/// A replica's Raft role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     /// Takes entries from the leader, or waits for one.
     Follower,
-    /// Asks whether it would be elected.
+    /// Runs a pre-vote, to learn whether it could be elected.
     PreCandidate,
-    /// Asks to be elected.
+    /// Requests votes in an election.
     Candidate,
-    /// Leads.
+    /// Leads the region.
     Leader,
 }
 
@@ -47,34 +47,34 @@ impl fmt::Display for Role {
 pub struct ReplicaView {
     /// Range, epoch, peers.
     pub region: Arc<Region>,
-    /// What its last split took off it, as it was then: whoever still has the old borders in mind is told.
+    /// The regions that the last split created, as they were then. Callers with the old range are sent these.
     pub split_off: Arc<[Arc<Region>]>,
-    /// This store's membership.
+    /// The region's peer on this store.
     pub peer: Peer,
-    /// What it is.
+    /// The replica's Raft role.
     pub role: Role,
-    /// Since when.
+    /// The replica's current term.
     pub term: Term,
-    /// Who leads, as far as it knows.
+    /// The leader, as far as the replica knows.
     pub leader: Option<Peer>,
-    /// It leads and has applied an entry of its own term: it knows everything that was committed before.
+    /// Whether the replica leads and has applied an entry of its own term, and so everything committed before.
     pub serves: bool,
-    /// Its neighbour is about to take it over: nobody reads or writes it until it has, or will not.
+    /// Whether the region is a prepared merge source, which serves no requests until the merge commits or rolls back.
     pub merging: bool,
-    /// The region was merged into another one, whose replica here does not know it yet: this one waits for its end.
+    /// Whether the region is known to be merged away, while the target's local replica has not applied the merge yet.
     pub merged_away: bool,
-    /// Until then this store alone serves reads of the region.
+    /// The end of the leader lease, if there is one. Until then only this store serves current reads of the region.
     pub lease_until: Option<Instant>,
-    /// Nobody uses the region: the replica neither ticks nor speaks.
+    /// Whether the replica hibernates, and so neither ticks nor sends messages.
     pub asleep: bool,
-    /// Grows when a snapshot begins to replace the replica's state, and again when it has; odd in between.
+    /// A counter that grows when a snapshot installation starts and again when it ends, so it is odd during one.
     pub restorations: u64,
     /// The replica led until no quorum answered, and knows of no other leader.
     pub lost_quorum: bool,
 }
 
 impl ReplicaView {
-    /// "Your picture of the region is another one", with what takes its place.
+    /// Returns an EpochMismatch error with the current region and the regions last split off it.
     pub fn epoch_mismatch(&self) -> RegionError {
         epoch_mismatch(&self.region, &self.split_off)
     }

@@ -1,4 +1,4 @@
-//! What travels in a snapshot besides its files, and whether a replica may take it.
+//! A snapshot's metadata, with its encoding and validation.
 
 use std::collections::BTreeSet;
 
@@ -18,23 +18,23 @@ use crate::{
 
 /// Format of the contents this version writes and reads.
 const FORMAT: u32 = 1;
-/// Parts of one snapshot at most: with their size some thousand times a region.
+/// The maximum number of parts in one snapshot, which is hundreds of times what a normal region needs.
 const PARTS_AT_MOST: usize = 4096;
 
-/// The region as of a snapshot, where in its log that is, and the files that hold its records.
+/// A snapshot's metadata: its log position, the region at that position, and the files that hold its records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Content {
     /// The last applied entry.
     pub position: Position,
     /// Range, epoch, peers at that entry.
     pub region: Region,
-    /// Where the region is in its merges at that entry.
+    /// The region's merge state at that entry.
     pub merges: Merges,
-    /// In the order of their names.
+    /// The snapshot's files, in the order of their names.
     pub parts: Vec<Part>,
 }
 
-/// A content without its position.
+/// Encodes a snapshot's metadata, except for its position.
 pub(super) fn to_wire(region: &Region, merges: &Merges, parts: &[Part]) -> wire::SnapshotContent {
     let part = |p: &Part| wire::SnapshotPart { cf: p.cf.into(), bytes: p.bytes, checksum: p.checksum };
     let merges = (!merges.is_empty()).then(|| merges.to_wire());
@@ -64,7 +64,7 @@ pub(super) fn from_wire(content: wire::SnapshotContent) -> Result<(Region, Merge
 }
 
 impl Content {
-    /// As raft-rs carries it.
+    /// Converts the metadata to raft-rs's snapshot type.
     pub(crate) fn to_raft(&self) -> Snapshot {
         let mut snapshot = Snapshot::default();
         snapshot.set_data(to_wire(&self.region, &self.merges, &self.parts).encode_to_vec().into());
@@ -75,7 +75,7 @@ impl Content {
         snapshot
     }
 
-    /// Reads what another store sent. What it says of itself must fit together: raft-rs panics on memberships that can't be.
+    /// Decodes and validates a snapshot from another store, because raft-rs panics on an inconsistent membership.
     pub(crate) fn from_raft(snapshot: &Snapshot) -> Result<Content, String> {
         let content = wire::SnapshotContent::decode(snapshot.data.clone()).map_err(|e| e.to_string())?;
         let (region, merges, parts) = from_wire(content)?;
@@ -93,7 +93,7 @@ impl Content {
         Ok(Content { position, region, merges, parts })
     }
 
-    /// What goes in front of its files, as a leader of `term` says it: for whoever carries files without a leader.
+    /// Builds the MsgSnapshot that a leader of `term` would send, for callers that deliver a snapshot without a leader.
     pub fn message(&self, from: PeerId, to: PeerId, term: Term) -> wire::RaftMessage {
         let mut message = Message { from: from.0, to: to.0, term: term.0, ..Message::default() };
         message.set_msg_type(MessageType::MsgSnapshot);
@@ -102,7 +102,7 @@ impl Content {
         wire::RaftMessage { region_id: self.region.id.0, message: bytes.into(), ..wire::RaftMessage::default() }
     }
 
-    /// All bytes of its parts.
+    /// The total size of the snapshot's parts.
     pub fn bytes(&self) -> u64 {
         self.parts.iter().map(|part| part.bytes).sum()
     }

@@ -1,4 +1,4 @@
-//! What a store core wants done about snapshots, done: off the store loop, completions as events.
+//! Executes a store core's snapshot tasks off the store loop, and reports their completion as events.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -16,7 +16,7 @@ use crate::{
     log::LogEngine,
 };
 
-/// A snapshot that was made here; its files go with the last who uses them.
+/// A locally built snapshot. Its files are deleted when the last reference is dropped.
 pub(super) struct Made {
     engine: Arc<dyn Engine>,
     folder: String,
@@ -41,7 +41,7 @@ fn remove(engine: &dyn Engine, folder: &str) {
     }
 }
 
-/// Makes, sends, takes and removes snapshots for one store.
+/// Builds, sends, installs and deletes snapshots for one store.
 pub struct SnapshotDriver {
     engine: Arc<dyn Engine>,
     log: Arc<dyn LogEngine>,
@@ -51,7 +51,7 @@ pub struct SnapshotDriver {
 }
 
 impl SnapshotDriver {
-    /// For the store behind `handle`.
+    /// Creates the driver for the store behind `handle`.
     pub fn new(
         engine: Arc<dyn Engine>,
         log: Arc<dyn LogEngine>,
@@ -61,7 +61,7 @@ impl SnapshotDriver {
         SnapshotDriver { engine, log, transport, handle, made: Mutex::default() }
     }
 
-    /// Does a task from beginning to end. An error means that the store must stop.
+    /// Runs a task to completion. An error means that the store must stop.
     pub fn run(&self, task: SnapshotTask) -> Result<(), TakeError> {
         let Some(mut taking) = self.start(task) else { return Ok(()) };
         while !taking.step()? {}
@@ -69,7 +69,8 @@ impl SnapshotDriver {
         Ok(())
     }
 
-    /// Does a task; one that takes a snapshot is only begun: its steps and [`SnapshotDriver::taken`] are up to the caller.
+    /// Runs a task, but only starts an installation: the caller runs its steps and then calls
+    /// [`SnapshotDriver::taken`].
     pub fn start(&self, task: SnapshotTask) -> Option<Taking> {
         match task {
             SnapshotTask::Make(id) => {
@@ -100,7 +101,7 @@ impl SnapshotDriver {
         None
     }
 
-    /// The last step of a snapshot is done.
+    /// Reports to the core that an installation has finished its last step.
     pub fn taken(&self, taking: &Taking) {
         self.handle.complete(Event::SnapshotTaken(taking.region()));
     }
@@ -119,7 +120,7 @@ impl SnapshotDriver {
         let snapshot = self.engine.snapshot();
         let (region, position, merges) = taking::state_of(&*snapshot, region)?;
         let parts = Vec::new();
-        // From here on the folder goes again, whatever happens.
+        // Create `Made` before exporting, so that its `Drop` deletes the folder if the export fails.
         let content = Content { position, region, merges, parts };
         let mut made = Made { engine: self.engine.clone(), folder: folder.into(), content };
         let parts = self.engine.export(&*snapshot, &made.content.region.range, folder);

@@ -1,4 +1,4 @@
-//! A snapshot on its way in: nothing of it is left unless all of it arrived.
+//! Receives a snapshot's files. They are deleted unless the whole snapshot arrives.
 
 use std::sync::Arc;
 
@@ -11,11 +11,11 @@ use crate::{
     handle::Shared,
 };
 
-/// Transfers that a store takes at once; more are refused, and tried again by those who send. They share its disk with
-/// everybody's writes.
+/// The maximum number of snapshots that a store receives at once, since they compete with all writes for the disk.
+/// Further ones are refused, and their senders retry.
 pub(crate) const RECEIVING_AT_MOST: usize = 4;
 
-/// Takes one snapshot's blocks. Dropped before [`Receiving::finish`] it removes what there is.
+/// Receives one snapshot's blocks. If dropped before [`Receiving::finish`], it deletes the partial files.
 pub struct Receiving {
     shared: Arc<Shared>,
     engine: Arc<dyn Engine>,
@@ -29,7 +29,7 @@ pub struct Receiving {
 }
 
 impl Receiving {
-    /// Makes the folder. The place among [`RECEIVING_AT_MOST`] is the caller's to check.
+    /// Creates the snapshot's folder. The caller enforces [`RECEIVING_AT_MOST`].
     pub(crate) fn begin(
         shared: Arc<Shared>,
         message: wire::RaftMessage,
@@ -43,7 +43,7 @@ impl Receiving {
         Ok(Receiving { shared, engine, message, content, folder, part: 0, offset: 0, hasher, kept: false })
     }
 
-    /// Takes the next block; an error ends the transfer. Writes to the disk.
+    /// Checks the next block and writes it to disk. An error ends the transfer.
     pub fn block(&mut self, block: &wire::SnapshotBlock) -> Result<(), String> {
         let part = self.content.parts.get(self.part).ok_or("there are more blocks than parts")?;
         let end = self.offset + block.data.len() as u64;
@@ -66,7 +66,7 @@ impl Receiving {
         Ok(())
     }
 
-    /// All blocks were given: makes them durable and tells the replica. Writes to the disk.
+    /// Syncs the files after the last block, and notifies the replica.
     pub fn finish(mut self) -> Result<(), String> {
         if self.part < self.content.parts.len() {
             return Err(format!("it ends in part {} of {}", self.part, self.content.parts.len()));

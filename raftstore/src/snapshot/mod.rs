@@ -1,21 +1,21 @@
-//! Snapshots: how a replica gets a region's state that the log no longer tells, or that it never had.
+//! Raft snapshots: how a new replica, or one that lags behind the truncated log, gets a region's state.
 //!
 //! ```text
 //! leader   raft-rs wants one ─► Make: engine snapshot ─► parts (SST files), off the loop ─► SnapshotMade
 //!          raft-rs asks again ─► MsgSnapshot ─► Send: message and parts, on a stream of their own ─► SnapshotSent
 //! follower Receiving: blocks ─► checksums ─► synced folder ─► SnapshotArrived ─► raft-rs accepts it
-//!          ─► Take: marker, log cut, old records out, parts in, apply state ─► SnapshotTaken ─► the replica goes on
+//!          ─► Take: marker, log reset, old data deleted, parts ingested, apply state ─► SnapshotTaken
 //! ```
 //!
-//! - The message is handed to raft-rs only when every file is there and has its checksum; a broken transfer leaves
-//!   nothing, at boot neither, and the leader is told (`report_snapshot`) and tries again with the next heartbeat.
-//! - While a snapshot is being taken its replica says nothing and its log and state are written by nobody else: what
-//!   was applied and written before must be done first ([`crate::region`], [`crate::store`]).
-//! - A crash at any step ends in the old state or, once the marker is durable, in the new one (`taking`).
-//! - Bounded: snapshots kept by a store (`KEPT_AT_MOST`), transfers it takes, bytes a second of each.
+//! - raft-rs gets the message only when every file has arrived with the right checksum. A broken transfer leaves no
+//!   files, even across a restart; the leader is told (`report_snapshot`) and retries with the next heartbeat.
+//! - While a snapshot is being installed, its replica sends nothing and nothing else writes its log or state. Earlier
+//!   log writes and apply tasks must finish first ([`crate::region`], [`crate::store`]).
+//! - After a crash at any step the replica has the old state or, once the marker is durable, the new one (`taking`).
+//! - A store limits its outgoing snapshots (`KEPT_AT_MOST`), its incoming transfers, and each transfer's bandwidth.
 //!
-//! [`SnapshotDriver`] does this for both kinds of drivers, threads and the simulator's events. What is not here: when a
-//! replica wants one (`region::snapshot`), and sockets ([`crate::Transport`]).
+//! [`SnapshotDriver`] does this work both in production and in the simulator. `region::snapshot` decides when a
+//! snapshot is needed, and [`crate::Transport`] does the networking.
 
 mod content;
 mod driver;
@@ -32,6 +32,6 @@ pub use incoming::Receiving;
 pub use outgoing::{Outcome, Outgoing};
 pub use taking::{MergedAway, TakeError, TakeTask, Taking};
 
-/// Snapshots that a store makes, sends or keeps at once, one a region: each takes disk, and sending it bandwidth. A
-/// region that wants one more waits for its leader's next heartbeat.
+/// The maximum number of outgoing snapshots that a store builds or keeps at once, since each costs disk space and
+/// bandwidth. A region that needs another one retries at its leader's next heartbeat.
 pub(crate) const KEPT_AT_MOST: usize = 4;

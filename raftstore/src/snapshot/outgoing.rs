@@ -1,4 +1,4 @@
-//! A made snapshot on its way to one store.
+//! Sends a built snapshot to one store.
 
 use std::{sync::Arc, time::Duration};
 
@@ -7,17 +7,17 @@ use proto::{StoreId, wire};
 use super::{Receiving, driver::Made};
 use crate::engine::{EngineError, part_name};
 
-/// Bytes in one block: a disk read, a message and a pause of the pace at a time.
+/// The size of a block, the unit of disk reads, messages and rate limiting.
 const BLOCK_BYTES: usize = 256 << 10;
-/// What one transfer may take of the network and of the receiver's disk: a region of 64 MiB in a second, and half of a
-/// gigabit link for the traffic that people wait for.
+/// The rate limit of one transfer. It sends a 64 MiB region in a second, and leaves half of a gigabit link to
+/// foreground traffic.
 const BYTES_PER_SECOND: u64 = 64 << 20;
 
-/// How a transfer ended; the reason when the files are not there.
+/// The result of a transfer, with the reason if it failed.
 pub type Outcome = Result<(), String>;
 
-/// A snapshot to carry to a store: its message, then its blocks. Dropping it without [`Outgoing::finish`] means that
-/// the transfer failed.
+/// A snapshot transfer to one store: its message, then its blocks. Dropping it without [`Outgoing::finish`] reports the
+/// transfer as failed.
 pub struct Outgoing {
     to: StoreId,
     message: wire::RaftMessage,
@@ -38,17 +38,17 @@ impl Outgoing {
         Outgoing { to, message, made, part: 0, offset: 0, sent: 0, told: Some(Box::new(told)) }
     }
 
-    /// Where it goes.
+    /// The receiving store.
     pub fn to(&self) -> StoreId {
         self.to
     }
 
-    /// What the receiving replica gets when everything has arrived.
+    /// The Raft message that the receiving replica gets once all blocks have arrived.
     pub fn message(&self) -> &wire::RaftMessage {
         &self.message
     }
 
-    /// The next block; `None` when all were given. Reads from the disk.
+    /// Reads the next block from disk; `None` after the last one.
     pub fn next_block(&mut self) -> Result<Option<wire::SnapshotBlock>, EngineError> {
         let Some(part) = self.made.content.parts.get(self.part) else { return Ok(None) };
         let data = self.made.read(&part_name(self.part), self.offset, BLOCK_BYTES)?;
@@ -64,17 +64,17 @@ impl Outgoing {
         Ok(Some(block))
     }
 
-    /// Since the beginning of the transfer at least this much time must have passed before the next block leaves.
+    /// Returns the earliest time for sending the next block under the rate limit, counted from the transfer's start.
     pub fn pace(&self) -> Duration {
         time_for(self.sent)
     }
 
-    /// How long the whole transfer takes at its pace.
+    /// Returns how long the whole transfer takes at the rate limit.
     pub fn pace_of_all(&self) -> Duration {
         time_for(self.made.content.bytes())
     }
 
-    /// Carries all of it at once to a store of this process.
+    /// Transfers the whole snapshot to a store in the same process, without the rate limit.
     pub fn carry(mut self, begin: impl FnOnce(wire::RaftMessage) -> Result<Receiving, String>) {
         let carry = |snapshot: &mut Outgoing| {
             let mut receiving = begin(snapshot.message.clone())?;
@@ -87,7 +87,7 @@ impl Outgoing {
         self.finish(outcome);
     }
 
-    /// It ended. Whoever waits for it is told.
+    /// Reports the transfer's outcome to the sending store.
     pub fn finish(mut self, outcome: Outcome) {
         self.tell(outcome);
     }

@@ -1,18 +1,19 @@
-//! A received snapshot becomes a region's state, in steps between which the store may die.
+//! Installs a received snapshot as a region's state, in steps that tolerate a crash between any two.
 //!
 //! ```text
-//!  mark      marker in `meta`, synced          from here on boot starts again with the next step
-//!  cut       the region's log begins behind the snapshot, with its hard state; synced
-//!  replace   one family after another: old records go, parts are ingested
-//!  settle    region state, apply state, marker gone: one batch, synced
-//!  purge     the folder goes
+//!  mark      write a marker to `meta`, synced; after a crash, startup resumes at `cut`
+//!  cut       restart the region's log after the snapshot, with its hard state; synced
+//!  replace   for each column family: delete the old records, ingest the parts
+//!  settle    write region state and apply state, delete the marker: one batch, synced
+//!  purge     delete the folder
 //! ```
 //!
-//! Replicas whose regions were merged into this one, by entries that the snapshot holds, end in `settle`: sooner, the old
-//! state would lack what its log tells it to take over; later, two replicas would hold the same keys.
+//! Replicas of regions whose merge into this one the snapshot includes are destroyed in `settle`. Any sooner, and the
+//! old state would lack the source that its log tells it to take over; any later, and two replicas would hold the same
+//! keys.
 //!
-//! The marker comes before the log is cut, because state older than the log's beginning can't be brought up by it; the
-//! log is cut before the apply state says so, because what is applied must not be ahead of the log.
+//! The marker precedes the log reset, because a state older than the log's start cannot catch up from it. The log reset
+//! precedes the new apply state, because the applied index must not be ahead of the log.
 
 use std::sync::Arc;
 
@@ -33,37 +34,37 @@ use crate::{
     store::BootError,
 };
 
-/// A snapshot whose files are here, to become a region's state.
+/// A task to install a snapshot whose files have arrived.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TakeTask {
-    /// What it is.
+    /// The snapshot's metadata.
     pub content: Content,
-    /// Term and vote of the replica; its commit index is the snapshot's.
+    /// The replica's term and vote, with the snapshot's index as the commit index.
     pub hard_state: HardState,
-    /// Where the parts are.
+    /// The folder with the snapshot's parts.
     pub folder: String,
-    /// Whose records go first.
+    /// The key ranges whose records are deleted before the parts are ingested.
     pub cleared: Vec<KeyRange>,
-    /// The replicas that end with it.
+    /// The merged-away replicas that the installation destroys.
     pub merged_away: Vec<MergedAway>,
 }
 
 /// A replica whose region was merged into another one by an entry that a snapshot holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MergedAway {
-    /// The source.
+    /// The merge's source region.
     pub region: RegionId,
-    /// What stays of it; says into what it was merged.
+    /// The source's tombstone, which names the merge's target.
     pub tombstone: Tombstone,
 }
 
-/// It could not be taken; the store stops.
+/// A failure to install a snapshot, which stops the store.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TakeError {
-    /// The state.
+    /// The state engine failed.
     #[error(transparent)]
     Engine(#[from] EngineError),
-    /// The log.
+    /// The log engine failed.
     #[error(transparent)]
     Log(#[from] LogError),
 }
@@ -138,7 +139,7 @@ enum Step {
     Purge,
 }
 
-/// A snapshot on its way into the state.
+/// A snapshot installation in progress.
 pub struct Taking {
     engine: Arc<dyn Engine>,
     log: Arc<dyn LogEngine>,
@@ -147,17 +148,17 @@ pub struct Taking {
 }
 
 impl Taking {
-    /// Begins with the marker. `unmarked` is a planted bug's.
+    /// Starts an installation at its first step. `unmarked` skips the marker, for a planted bug.
     pub(super) fn new(engine: Arc<dyn Engine>, log: Arc<dyn LogEngine>, task: TakeTask, unmarked: bool) -> Self {
         Taking { engine, log, task, next: if unmarked { Step::Cut } else { Step::Mark } }
     }
 
-    /// Whose state.
+    /// The region whose state is being replaced.
     pub fn region(&self) -> RegionId {
         self.task.content.region.id
     }
 
-    /// Does one step; whether it was the last. An error means that the store must stop.
+    /// Runs one step, and returns whether it was the last. An error means that the store must stop.
     pub fn step(&mut self) -> Result<bool, TakeError> {
         let region = self.region();
         self.next = match self.next {
@@ -228,7 +229,7 @@ impl Taking {
     }
 }
 
-/// At boot, before any replica is made: snapshots whose marker stands are taken, and folders that nothing refers to go.
+/// Finishes interrupted installations and deletes all other snapshot folders. Runs at startup, before replicas load.
 pub(crate) fn recover(engine: &Arc<dyn Engine>, log: &Arc<dyn LogEngine>) -> Result<(), BootError> {
     let snapshot = engine.snapshot();
     let (first, end) = keys::snapshot_keys();
@@ -250,7 +251,7 @@ pub(crate) fn recover(engine: &Arc<dyn Engine>, log: &Arc<dyn LogEngine>) -> Res
     Ok(())
 }
 
-/// The region and its position as of an engine's view; the reason, when it is not there.
+/// Reads a region's metadata, applied position and merge state from an engine snapshot.
 pub(super) fn state_of(
     snapshot: &dyn crate::engine::Snapshot,
     region: RegionId,

@@ -1,4 +1,4 @@
-//! A snapshot taken with a crash behind every step, over memory and over files.
+//! Tests receiving and installing snapshots, with a crash after every step, on the in-memory and on-disk engines.
 
 use std::{path::Path, sync::Arc};
 
@@ -22,7 +22,7 @@ use crate::{
 
 const REGION: RegionId = RegionId(1);
 
-/// What stays of a neighbour, `z..`, that was merged into the region by an entry that the snapshot holds.
+/// The tombstone of a neighbour with the range `z..`, whose merge into the region the snapshot includes.
 const MERGED_AWAY: MergedAway = MergedAway {
     region: RegionId(2),
     tombstone: Tombstone { peer: PeerId(1), epoch: Epoch { conf_ver: 1, version: 1 }, merged: Some((REGION, 2)) },
@@ -45,10 +45,10 @@ fn write(engine: &dyn Engine, ops: Vec<WriteOp>) {
     engine.write(WriteBatch { ops }).unwrap();
 }
 
-/// What a crash leaves.
+/// A store's two engines, which outlive a crash.
 type Disk = (Arc<dyn Engine>, Arc<dyn LogEngine>);
 
-/// Every record of the users, as `cf:key=value`.
+/// Returns all user data and locks, each as `cf:key=value`.
 fn records(engine: &dyn Engine) -> Vec<String> {
     let (snapshot, mut found) = (engine.snapshot(), Vec::new());
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
@@ -63,7 +63,7 @@ fn records(engine: &dyn Engine) -> Vec<String> {
     found
 }
 
-/// An old replica of `b..z` on `disk`, and a snapshot made by `maker` of its left part, arrived and synced.
+/// Sets up an old replica of `b..z`, and a received and synced snapshot of its left part, built by `maker`.
 fn prepare((engine, log): &Disk, maker: &dyn Engine) -> TakeTask {
     let source = Region { id: MERGED_AWAY.region, ..region("z", "", 1) };
     bootstrap(&**engine, &**log, StoreId(1), &[region("b", "z", 1), source.clone()]).unwrap();
@@ -101,7 +101,7 @@ fn prepare((engine, log): &Disk, maker: &dyn Engine) -> TakeTask {
 const OLD: [&str; 5] = ["data:a=other", "data:b=old", "data:c=old", "data:zz=old", "lock:q=old"];
 const NEW: [&str; 4] = ["data:a=other", "data:b=new", "data:d=new", "lock:d=new"];
 
-/// The disk holds one state or the other, whole, and nothing else.
+/// Checks that the engines hold exactly the new state or exactly the old one.
 fn check((engine, log): &Disk, new: bool) {
     assert_eq!(records(&**engine), if new { &NEW[..] } else { &OLD[..] });
     let snapshot = engine.snapshot();
@@ -127,10 +127,10 @@ fn check((engine, log): &Disk, new: bool) {
     assert!(engine.files().folders().unwrap().is_empty());
 }
 
-/// Steps of a snapshot with parts of both families.
+/// The number of steps that an installation takes.
 const STEPS: usize = 6;
 
-/// Takes a snapshot, dies after so many steps, and starts again.
+/// Installs a snapshot, crashes after `steps` steps, and checks the state after recovery.
 fn dies_after(steps: usize, disk: Disk, maker: &dyn Engine, crash: impl FnOnce(Disk) -> Disk) {
     let task = prepare(&disk, maker);
     let mut taking = Taking::new(disk.0.clone(), disk.1.clone(), task, false);
@@ -147,7 +147,7 @@ fn dies_after(steps: usize, disk: Disk, maker: &dyn Engine, crash: impl FnOnce(D
 #[test]
 fn a_crash_behind_any_step_ends_in_one_state_in_memory() {
     for steps in 0..=STEPS {
-        // With none, one and many of the writes that were not synced.
+        // The crash keeps none, one or all of the unsynced writes.
         for kept in [0, 1, 100] {
             let (engine, log) = (MemoryEngine::crashable(), Arc::new(MemoryLog::crashable()));
             let crash = {

@@ -1,8 +1,8 @@
-//! Stores that tell each other that they live, in place of their sleeping regions.
+//! Store-level heartbeats ("beats"), which replace the Raft heartbeats of hibernating regions.
 //!
-//! Every store that shares a region with this one gets a beat at the pace of heartbeats, with a number that grows at
-//! every start. Who is silent for an election timeout, or has another number, is lost: regions that it led wake.
-//! A store beats only while its disk answers: what does not sync can't lead, however well it speaks.
+//! Every store that shares a region with this one gets a beat at the heartbeat interval, with the sender's boot id. If
+//! a store is silent for an election timeout or its boot id changes, the regions that it led wake up. A store sends
+//! beats only while its log syncs succeed, because a store that cannot sync cannot lead.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,7 +18,7 @@ use proto::{
 use super::StoreCore;
 use crate::{clock::Instant, config::Planted, region::outbox::Outbox};
 
-/// Another store.
+/// What the beats of another store have reported.
 struct Neighbour {
     boot_id: u64,
     heard: Instant,
@@ -26,15 +26,15 @@ struct Neighbour {
     room: DiskRoom,
 }
 
-/// What is known of the others, and of the own disk.
+/// The liveness and disk space of other stores, and the time of the last local log sync.
 pub(super) struct Beats {
     neighbours: BTreeMap<StoreId, Neighbour>,
-    /// Those of them whose disks are below their reserve.
+    /// The other stores whose free disk space is below their reserve.
     full: Arc<BTreeSet<StoreId>>,
     ticks: u32,
-    /// When the log was last synced, as far as it is known.
+    /// When the last log sync completed.
     synced: Instant,
-    /// Stores that regions are shared with; looked up now and then.
+    /// The stores that share a region with this one; recomputed once per election timeout.
     targets: BTreeSet<StoreId>,
 }
 
@@ -43,27 +43,27 @@ impl Beats {
         Beats { neighbours: BTreeMap::new(), full: Arc::default(), ticks: 0, synced: now, targets: BTreeSet::new() }
     }
 
-    /// The log was synced.
+    /// Records a completed log sync.
     pub(super) fn synced(&mut self, now: Instant) {
         self.synced = now;
     }
 
-    /// Whether the log has to be synced for no other reason than to see that it can be.
+    /// Returns whether an idle log should be synced just to check that the disk still responds.
     pub(super) fn probe_is_due(&self, now: Instant, election: Duration) -> bool {
         now.since(self.synced) >= election / 2
     }
 
-    /// Whether a store beats.
+    /// Returns whether beats from the store are arriving.
     pub(super) fn lives(&self, store: StoreId) -> bool {
         self.neighbours.get(&store).is_some_and(|neighbour| !neighbour.silent)
     }
 
-    /// How much room a store has said to have. Who has said nothing lacks none.
+    /// Returns the disk space that a store last reported; `Enough` if it has reported none.
     pub(super) fn room(&self, store: StoreId) -> DiskRoom {
         self.neighbours.get(&store).map_or(DiskRoom::Enough, |neighbour| neighbour.room)
     }
 
-    /// Whether every store has enough room: asked at every proposal.
+    /// Returns whether all other stores have enough disk space. It is cheap, since every proposal calls it.
     pub(super) fn all_have_room(&self) -> bool {
         self.full.is_empty()
     }
@@ -73,7 +73,7 @@ impl Beats {
         Arc::clone(&self.full)
     }
 
-    /// A beat of another store; whether it is not the process that was known.
+    /// Records another store's beat. Returns whether that store is new or has restarted.
     fn heard(&mut self, now: Instant, beat: wire::StoreBeat) -> bool {
         let (store, room) = (StoreId(beat.store_id), beat.room());
         let neighbour = Neighbour { boot_id: beat.boot_id, heard: now, silent: false, room };
@@ -103,7 +103,7 @@ impl Beats {
 }
 
 impl StoreCore {
-    /// A tick passed.
+    /// Detects silent stores and sends this store's beats. Call it every tick.
     pub(super) fn beat(&mut self, now: Instant, out: &mut Outbox) {
         let election = self.config.election_timeout();
         for store in self.beats.fallen_silent(now, election) {
@@ -124,7 +124,7 @@ impl StoreCore {
         out.messages.extend(self.beats.targets.iter().map(|store| (*store, message.clone())));
     }
 
-    /// Another store says that it lives.
+    /// Handles another store's beat, and wakes the affected regions if that store has restarted.
     pub(super) fn heard_beat(&mut self, now: Instant, beat: wire::StoreBeat) {
         if self.beats.heard(now, beat) {
             self.lost_store(now, StoreId(beat.store_id));

@@ -1,4 +1,4 @@
-//! From what is on disk to replicas, and the first records of a new cluster.
+//! Loads a store's replicas from disk at startup, and writes the first records of a new cluster.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -20,7 +20,7 @@ use crate::{
     },
 };
 
-/// The store can't start with what it found.
+/// An error that keeps a store from starting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BootError {
     /// The state engine failed.
@@ -32,16 +32,16 @@ pub enum BootError {
     /// The records contradict each other.
     #[error("region {}: {why}; the data directory is damaged or mixed up", region.0)]
     Damaged {
-        /// Whose.
+        /// The affected region.
         region: RegionId,
-        /// What does not fit.
+        /// A description of the inconsistency.
         why: String,
     },
 }
 
-/// Writes the first records of those `regions` that have a peer on `store`; what is there already stays, and what was
-/// destroyed stays away: its peer is no member any more, and would elect itself out of the past. Durable when it
-/// returns. A crash in the middle only means that it has to be called again.
+/// Durably writes the first records of those `regions` that have a peer on `store`. Existing replicas are left alone.
+/// Destroyed ones are not recreated, because a removed peer would campaign with its old membership. After a crash, call
+/// it again.
 pub fn bootstrap(
     engine: &dyn Engine,
     log: &dyn LogEngine,
@@ -52,7 +52,7 @@ pub fn bootstrap(
     let mut state = WriteBatch::default();
     let mut first = LogBatch::default();
     for region in regions.iter().filter(|r| r.peer_on(store).is_some()) {
-        // It is here, it was destroyed, or a snapshot of it is being taken.
+        // Skip a region that exists, was destroyed, or is installing a snapshot.
         let known = |key: Bytes| Ok::<_, EngineError>(snapshot.get(Cf::Meta, &key)?.is_some());
         let (here, destroyed) = (known(keys::region_key(region.id))?, known(keys::tombstone_key(region.id))?);
         if here || destroyed || known(keys::snapshot_key(region.id))? {
@@ -80,7 +80,7 @@ pub fn bootstrap(
     Ok(())
 }
 
-/// All replicas of the store, from its state engine, and what is known of those that were here.
+/// Loads all replicas of the store, and the tombstones of destroyed ones.
 pub(super) fn replicas(
     config: &Arc<StoreConfig>,
     engine: &dyn Engine,
@@ -106,7 +106,7 @@ pub(super) fn replicas(
     Ok((replicas.collect::<Result<_, _>>()?, tombstones))
 }
 
-/// One key, one region: with two, the end of one replica would take the other's data along.
+/// Checks that no two regions overlap. Otherwise destroying one replica would delete the other's data.
 fn check_borders(regions: &[Region]) -> Result<(), BootError> {
     let mut sorted: Vec<_> = regions.iter().collect();
     sorted.sort_by(|a, b| a.range.start.cmp(&b.range.start));
@@ -130,7 +130,7 @@ pub(super) fn each(
     Ok(())
 }
 
-/// Regions whose last applied entry removed this store, and the crash came before the rest: their state goes now.
+/// Destroys the replicas that had applied their own removal but were not yet destroyed when the store crashed.
 fn bury(
     engine: &dyn Engine,
     left: &[Region],
@@ -138,7 +138,7 @@ fn bury(
 ) -> Result<(), EngineError> {
     let mut batch = WriteBatch::default();
     for region in left {
-        // The peer's own id went with the membership: whoever comes here later has one above all that were known.
+        // The removed peer's id is no longer known. Use the highest known id, since any later peer has a higher one.
         let highest = region.peers.iter().map(|p| p.id).max().unwrap_or_default();
         let tombstone = Tombstone { peer: highest, epoch: region.epoch, merged: None };
         info!(region = region.id.0, "a replica that was removed is destroyed");
@@ -152,8 +152,8 @@ fn bury(
     engine.sync()
 }
 
-/// Where a crash came between the state and the log: a region that was split off gets its first records, the log of a
-/// destroyed replica goes.
+/// Repairs logs after a crash between a state write and its log write: creates the log of a newly split region, and
+/// deletes the log of a destroyed replica.
 fn mend_logs(
     log: &dyn LogEngine,
     snapshot: &dyn Snapshot,
@@ -211,7 +211,7 @@ fn replica(
     Ok(replica)
 }
 
-/// Whether log and state fit together; the commit index to start with. raft-rs panics on what is refused here.
+/// Checks that log and apply state are consistent, or raft-rs would panic. Returns the commit index to start with.
 pub(super) fn check_log(log: &LogState, apply: &ApplyState) -> Result<LogIndex, String> {
     let commit = apply.commit.0.max(log.hard_state.commit);
     if apply.applied.index < log.truncated.index {

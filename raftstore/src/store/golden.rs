@@ -1,4 +1,4 @@
-//! Golden scripts: stores in memory, a network and a clock that do what the script says.
+//! The golden-script runner: in-memory stores, with a network and a clock that the script controls.
 //!
 //! `UPDATE_GOLDENFILES=1 cargo test -p raftstore` rewrites the scripts; read the diff before you commit it.
 
@@ -38,7 +38,7 @@ test_each_path! { in "raftstore/testscripts/store" as store => |path: &std::path
     goldenscript::run(&mut Script::default(), path).expect("the script runs");
 } }
 
-// One script for each planted bug of the core: what it does to a cluster.
+// One script per planted bug, which shows that bug's effect on a cluster.
 #[cfg(feature = "planted-bugs")]
 test_each_path! { in "raftstore/testscripts/planted" as planted => |path: &std::path::Path| {
     goldenscript::run(&mut Script::default(), path).expect("the script runs");
@@ -55,7 +55,7 @@ impl MonotonicClock for Clock {
     }
 }
 
-/// What lives between a start and a crash.
+/// The volatile state of a running store, which a crash discards.
 struct Life {
     core: StoreCore,
     handle: StoreHandle,
@@ -71,13 +71,13 @@ struct Node {
     engine: MemoryEngine,
     log: Arc<MemoryLog>,
     life: Option<Life>,
-    /// Log writes don't complete.
+    /// Whether the store's log writes are kept from completing.
     disk_held: bool,
-    /// Nothing reaches it or comes from it.
+    /// Whether the store is partitioned from all others.
     cut_off: bool,
-    /// How often it was started.
+    /// How often the store was started.
     boots: u64,
-    /// So many steps of a snapshot, then no more.
+    /// The number of steps after which a snapshot installation stalls.
     steps_at_most: usize,
 }
 
@@ -89,7 +89,7 @@ struct Script {
     network: VecDeque<(StoreId, StoreId, RaftMessage)>,
     /// Kinds of messages that get lost.
     lost: BTreeSet<String>,
-    /// Kinds of messages that are kept until `deliver`, and those that are.
+    /// The kinds of messages to delay until `deliver`, and the messages being delayed.
     delayed: (BTreeSet<String>, VecDeque<(StoreId, StoreId, RaftMessage)>),
     tickets: u64,
     planted: Planted,
@@ -380,7 +380,7 @@ impl Script {
         Ok(())
     }
 
-    /// Delivers messages and completes log writes and applying until nothing moves.
+    /// Delivers messages and completes log writes and apply tasks until nothing is pending.
     fn settle(&mut self) -> Outcome {
         loop {
             let mut moved = false;
@@ -450,7 +450,7 @@ impl Script {
         Ok(())
     }
 
-    /// The regions as the store that knows most has them.
+    /// Returns each region's newest metadata across all stores.
     fn regions(&self) -> Vec<Region> {
         let mut newest = BTreeMap::<RegionId, Region>::new();
         let seen = self.nodes.values().filter_map(|n| n.life.as_ref()).flat_map(|life| life.handle.statuses());
@@ -475,7 +475,7 @@ impl Script {
         self.turn(id, vec![Event::Admin(AdminRequest { ticket, target, change })])
     }
 
-    /// `split s1 r1 r7=0500 r8=0700`: new regions and their first keys. Peer ids are ten times the region's and on.
+    /// `split s1 r1 r7=0500 r8=0700` names the new regions and their first keys. Peer ids are 10 × region id + 1, 2, ….
     fn split(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome {
         let (id, region) = replica(args)?;
         let version = args.take_key("version").map(str::parse).transpose()?;
@@ -489,7 +489,7 @@ impl Script {
         self.admin(id, region, version, AdminChange::Split(at))
     }
 
-    /// `merge s1 r2 into=r1`; `version`: of the target.
+    /// `merge s1 r2 into=r1` merges r2 into r1. An optional `version` overrides the target's epoch version.
     fn merge(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome {
         let (id, region) = replica(args)?;
         let version = args.take_key("version").map(str::parse).transpose()?;
@@ -499,7 +499,7 @@ impl Script {
         self.admin(id, region, None, AdminChange::Merge(Box::new(into)))
     }
 
-    /// `peers s1 r1 add=p4@s4 promote=p4 demote=p3 remove=p2`.
+    /// `peers s1 r1 add=p4@s4 promote=p4 demote=p3 remove=p2` requests a membership change.
     fn peers(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome {
         let (id, region) = replica(args)?;
         let peer =
@@ -538,7 +538,7 @@ impl Script {
         Ticket(self.tickets)
     }
 
-    /// `fill s1 r1 entries=1000`: so many entries, one after another, quietly.
+    /// `fill s1 r1 entries=1000` commits that many entries, one after another, without output.
     fn fill(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome {
         let (id, region) = replica(args)?;
         let target = self.target(region)?;
@@ -553,7 +553,7 @@ impl Script {
         Ok(())
     }
 
-    /// `propose s1 r1 a=1 b=2`: proposals that arrive together; with `r0` each goes to the region of its key.
+    /// `propose s1 r1 a=1 b=2` makes proposals in one turn. With `r0`, each goes to the region of its key.
     fn propose(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome {
         let (id, region) = replica(args)?;
         let version = args.take_key("version").map(str::parse).transpose()?;
@@ -612,7 +612,7 @@ impl Script {
         Ok(())
     }
 
-    /// `pace`: how slow each store finds its disk.
+    /// `pace` prints each store's slow score.
     fn pace(&mut self) -> Outcome {
         for (id, node) in &self.nodes {
             let Some(life) = &node.life else { continue };

@@ -1,17 +1,17 @@
-//! Replicas that come and go while the store runs.
+//! Creates and destroys replicas while the store runs.
 //!
 //! ```text
-//!   come   split off here              region state and apply state are in the parent's apply batch, which is synced;
-//!                                      only then does it speak, and its log begin
-//!          a leader speaks to a peer   nothing on disk until its first snapshot; only when no other replica here
-//!          that is not here            covers the range, or the split that makes room for it is still to be applied
-//!   go     removed by an entry, told   the replica ends at once; after what is being applied the state goes, the
-//!          so, or replaced             tombstone is synced, and then the log goes
-//!          merged into another         its data stays where it is (`merges`), or is the target's snapshot's (`snapshots`)
+//!   created    by a split                Its region state and apply state are in the parent's synced apply batch.
+//!                                        Only then does it send messages and start its log.
+//!              by a leader's message     Nothing is on disk until its first snapshot. It is created only if no local
+//!              to a missing peer         replica overlaps its range, as a parent that has not applied the split does.
+//!   destroyed  removed or replaced       The replica stops at once. After pending apply tasks its state is deleted,
+//!                                        the tombstone is synced, and then the log is deleted.
+//!              merged into another       Its data stays in place (`merges`), or a snapshot replaces it (`snapshots`).
 //! ```
 //!
-//! Of the regions that a split makes only that of the parent's leader stands for election at once: on other stores the
-//! parent's lease may still be served. Votes that are asked for before the split is applied here wait for it.
+//! A region created by a split campaigns at once only on the store of the parent's leader, because elsewhere that would
+//! conflict with the parent's lease. Vote requests that arrive before the split is applied here are buffered.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -37,21 +37,21 @@ use crate::{
     },
 };
 
-/// Requests for votes that wait for a split. Beyond it they are dropped, and asked again.
+/// The maximum number of vote requests buffered for unapplied splits. Further ones are dropped, and sent again later.
 const WAITING_AT_MOST: usize = 1024;
 
-/// Replicas that are not here: any more, or yet.
+/// State about replicas that no longer exist on this store, or do not exist yet.
 #[derive(Default)]
 pub(super) struct Absent {
-    /// Of replicas that were destroyed; a few dozen bytes each, kept as long as the store lives.
+    /// The tombstones of destroyed replicas. Each takes a few dozen bytes and is kept forever.
     pub(super) tombstones: BTreeMap<RegionId, Tombstone>,
-    /// Of replicas that have ended and whose state is being removed: their ranges are not free yet.
+    /// Stopped replicas whose state is still being deleted, so that their ranges are not free yet.
     pub(super) dying: BTreeMap<RegionId, Arc<Region>>,
-    /// Regions that others have taken over since the state was last synced, and before: their logs are still here.
+    /// Merged-away regions whose logs are kept, because the merge is not yet synced in the state engine.
     pub(super) absorbed: Vec<RegionId>,
-    /// Those of them that a sync under way makes so durably.
+    /// Merged-away regions whose merge the running engine sync makes durable.
     pub(super) syncing: Vec<RegionId>,
-    /// Requests for votes in regions that are not split off here yet, with the ticks they wait, by region and sender.
+    /// Vote requests for regions whose split is not applied here yet, by region and sender, with their remaining ticks.
     waiting: BTreeMap<(RegionId, u64), (u32, wire::RaftMessage)>,
 }
 
@@ -60,7 +60,7 @@ impl Absent {
         Absent { tombstones, ..Absent::default() }
     }
 
-    /// Time passes for what waits.
+    /// Counts down the buffered vote requests, and drops the expired ones.
     pub(super) fn tick(&mut self) {
         self.waiting.retain(|_, (ticks, _)| {
             *ticks = ticks.saturating_sub(1);
@@ -68,7 +68,7 @@ impl Absent {
         });
     }
 
-    /// The last request of each candidate waits an election timeout: by then it would ask again.
+    /// Buffers a candidate's latest vote request for one election timeout, after which it would ask again.
     fn wait(&mut self, region: RegionId, from: u64, ticks: u32, envelope: wire::RaftMessage) {
         if self.waiting.len() < WAITING_AT_MOST || self.waiting.contains_key(&(region, from)) {
             self.waiting.insert((region, from), (ticks, envelope));
@@ -82,7 +82,7 @@ impl Absent {
 }
 
 impl StoreCore {
-    /// A message for a region; the replica may not be here.
+    /// Dispatches an incoming message. Its region may have no replica on this store.
     pub(super) fn received(&mut self, now: Instant, mut envelope: wire::RaftMessage, out: &mut Outbox) {
         if let Some(beat) = envelope.beat {
             return self.heard_beat(now, beat);
@@ -97,7 +97,7 @@ impl StoreCore {
             return;
         }
         let region = RegionId(envelope.region_id);
-        // Who does not beat could fall silent unnoticed.
+        // Hibernate only if the sender's store sends beats; otherwise its failure would go unnoticed.
         envelope.sleeps &= envelope.from.is_some_and(|from| self.beats.lives(StoreId(from.store_id)));
         let to = envelope.to.and_then(|p| Peer::try_from(p).ok());
         let Some(replica) = self.replicas.get_mut(&region) else {
@@ -105,8 +105,8 @@ impl StoreCore {
         };
         self.dirty.insert(region);
         let (epoch, own) = (envelope.epoch.map(Epoch::from).unwrap_or_default(), replica.peer().id);
-        // Peer ids are never used again: this store was removed and added anew. A replica without data does not know
-        // since when it is a peer; ids grow.
+        // A newer message for another peer id means that this store was removed and added again, since ids are never
+        // reused. An uninitialised replica has no epoch, so compare peer ids, which only grow.
         let newer = match replica.is_initialised() {
             true => epoch.conf_ver > replica.region().epoch.conf_ver,
             false => to.is_some_and(|to| to.id > own),
@@ -116,7 +116,7 @@ impl StoreCore {
             return out.removed.push(Removal { region, epoch, reason, merged: None });
         }
         if let Some(gone) = &envelope.gone {
-            // The store may have been added anew since the one who is told so asked.
+            // Check the peer id, because the store may have been added again since its old peer asked.
             if let (Ok(gone), true) = (Region::try_from(gone.clone()), to.is_some_and(|to| to.id == own)) {
                 replica.told_of_removal(gone, out);
             }
@@ -136,7 +136,8 @@ impl StoreCore {
         let for_us = to.filter(|to| to.store == self.config.store);
         let (Some(to), Some(from)) = (for_us, envelope.from.and_then(|p| Peer::try_from(p).ok())) else { return };
         let epoch = envelope.epoch.map(Epoch::from).unwrap_or_default();
-        // Whoever is a peer in an epoch in which the buried one was none came after it.
+        // A message is stale if the region was merged away, or if it is for the destroyed peer or from before its
+        // removal.
         let late = |buried: &Tombstone| {
             buried.merged.is_some() || to.id == buried.peer || epoch.conf_ver < buried.epoch.conf_ver
         };
@@ -164,8 +165,9 @@ impl StoreCore {
         }
     }
 
-    /// A replica here, one that takes a snapshot, or one that is being removed, whose range is not free; none of the
-    /// regions `but`. Two snapshots may come at once: of a region before a split, and of what was split off.
+    /// Returns a region, other than those in `but`, that overlaps `range` on this store: a replica, a snapshot being
+    /// installed, or a replica being deleted. Snapshots count because a pre-split parent's and a child's can arrive
+    /// together.
     pub(super) fn covered_by(&self, range: &proto::KeyRange, but: &[RegionId]) -> Option<RegionId> {
         let held = self.replicas.values().map(|replica| &**replica.region());
         let arriving = self.replicas.values().filter_map(Replica::arriving);
@@ -184,7 +186,7 @@ impl StoreCore {
         self.dirty.insert(region);
     }
 
-    /// A task has changed regions: replicas that it made begin to live.
+    /// Creates and removes replicas according to the splits and merges that an apply task has made.
     pub(super) fn follow_changes(
         &mut self,
         now: Instant,
@@ -227,7 +229,7 @@ impl StoreCore {
         self.dirty.insert(id);
     }
 
-    /// Ends replicas that are no peers any more.
+    /// Stops the replicas in `out.removed`, and schedules the deletion of their state.
     pub(super) fn bury(&mut self, out: &mut Outbox) {
         for Removal { region, epoch, reason, merged } in std::mem::take(&mut out.removed) {
             if self.replicas.get(&region).is_some_and(Replica::is_taking_snapshot) {
@@ -242,7 +244,7 @@ impl StoreCore {
             }
             replica.end(out);
             let tombstone = Tombstone { peer: peer.id, epoch: epoch.max(replica.region().epoch), merged };
-            // What it still has to say or write concerns nobody; what is being applied ends first.
+            // Drop the replica's held messages. Its state is deleted after the apply tasks that are already queued.
             self.writes.forget(region);
             self.absent.dying.insert(region, replica.region().clone());
             self.absent.tombstones.insert(region, tombstone);
@@ -252,7 +254,7 @@ impl StoreCore {
         }
     }
 
-    /// The state of a replica is gone for good: its log may go.
+    /// Deletes a destroyed replica's log, now that its tombstone is durable.
     pub(super) fn destroyed(&mut self, region: RegionId, out: &mut Outbox) {
         self.absent.dying.remove(&region);
         out.begin_log(region, RegionLog { removed: true, ..RegionLog::default() });

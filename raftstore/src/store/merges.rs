@@ -1,14 +1,13 @@
-//! What the replicas of a merge's source and target have to do with each other, beside each other on one store.
+//! Coordinates the replicas of a merge's source and target on one store.
 //!
 //! ```text
-//!   source's leader ──MergeAsk──► every peer of the target       who leads it proposes; who has left the epoch behind says
-//!                   ◄─MergeVerdict─                              what became of the source; so does the tombstone of a
-//!                                                                target that was merged away itself
-//!   target's replica at a CommitMerge ──► waits for the source's replica here, tells it what is committed
-//!                                     ──► applied: the source's replica ends; synced: its log goes
-//!   source's replica that missed it   ──asks for votes──► a tombstone ──MergeVerdict──► it ends; if the target's replica
-//!                                                         here has still to take it over, with that entry, or with the
-//!                                                         target's snapshot (`snapshots`)
+//!   source's leader ──MergeAsk──► every peer of the target   The target's leader proposes. A peer with a newer epoch
+//!                   ◄─MergeVerdict─                          reports the outcome, as does the tombstone of a target
+//!                                                            that was itself merged away.
+//!   target's replica at CommitMerge ──► waits for the local source replica, and advances its commit index
+//!                                   ──► applied: the source replica is destroyed; synced: its log is deleted
+//!   source replica that missed the merge ──vote request──► a tombstone ──MergeVerdict──► it is destroyed: at once, or
+//!                                                            when the local target applies CommitMerge or a snapshot
 //! ```
 
 use std::sync::Arc;
@@ -33,13 +32,13 @@ use crate::{
 };
 
 impl StoreCore {
-    /// What a region is to be merged into, as its replica here has applied it.
+    /// Returns the metadata of the local replica of `source`'s merge target.
     pub(super) fn merge_target(&self, source: RegionId) -> Option<Arc<Region>> {
         let into = self.replicas.get(&source)?.merges_into()?;
         self.replicas.get(&into).filter(|target| target.is_initialised()).map(|target| target.region().clone())
     }
 
-    /// Lets those go on that wait for a source which is as far by now.
+    /// Releases each held-back CommitMerge whose source replica has caught up.
     pub(super) fn open_gates(&mut self, out: &mut Outbox) {
         for id in std::mem::take(&mut self.gated) {
             let Some(gate) = self.replicas.get(&id).and_then(|target| target.gate()) else { continue };
@@ -54,7 +53,7 @@ impl StoreCore {
                         }
                         false
                     }
-                    // The applier will say that something is wrong.
+                    // Without a source replica, let the applier report the corruption.
                     None => true,
                 },
             };
@@ -67,8 +66,8 @@ impl StoreCore {
         }
     }
 
-    /// A target has taken over a source, whose replica is no more. Its log stays until that is durable: a crash may take the
-    /// state back to before.
+    /// Removes the source's replica after the target has applied CommitMerge. Its log is kept until the merge is
+    /// durable, because a crash may undo it.
     pub(super) fn absorb(&mut self, target: &Arc<Region>, source: RegionId, out: &mut Outbox) {
         if self.silence(source, target, out).is_none() {
             return;
@@ -80,7 +79,7 @@ impl StoreCore {
         }
     }
 
-    /// A source's replica is one no more; its state is, until the target's takes its place.
+    /// Stops a merge source's replica and records its tombstone in memory. Its state on disk is left to the caller.
     pub(super) fn silence(&mut self, source: RegionId, target: &Region, out: &mut Outbox) -> Option<EndingReplica> {
         let mut replica = self.replicas.remove(&source)?;
         let peer = replica.peer();
@@ -97,14 +96,14 @@ impl StoreCore {
         Some(EndingReplica { region: replica.region().clone(), tombstone })
     }
 
-    /// What had been taken over when the state engine was synced is so durably: the logs of the sources may go.
+    /// Deletes the logs of the merge sources whose merge the last engine sync made durable.
     pub(super) fn purge_absorbed(&mut self, out: &mut Outbox) {
         for source in std::mem::take(&mut self.absent.syncing) {
             out.begin_log(source, RegionLog { removed: true, ..RegionLog::default() });
         }
     }
 
-    /// Messages about merges that are for this very store.
+    /// Delivers the turn's messages that are addressed to this store itself, which happens in merges.
     pub(super) fn talk_to_itself(&mut self, now: Instant, out: &mut Outbox) {
         let own = self.config.store;
         let (here, away): (Vec<_>, Vec<_>) = std::mem::take(&mut out.messages).into_iter().partition(|m| m.0 == own);
@@ -114,7 +113,7 @@ impl StoreCore {
         }
     }
 
-    /// A question or an answer.
+    /// Handles a MergeAsk or a MergeVerdict.
     pub(super) fn about_a_merge(&mut self, envelope: &wire::RaftMessage, out: &mut Outbox) {
         let peer = |p: Option<wire::Peer>| p.and_then(|p| Peer::try_from(p).ok());
         let (Some(from), Some(to)) = (peer(envelope.from), peer(envelope.to)) else { return };
@@ -152,8 +151,8 @@ impl StoreCore {
         }
     }
 
-    /// A target's replica that was here has left the epoch behind and then been merged into another region. Had its region taken
-    /// over a source, that one's replica here would have ended before it, and have a tombstone.
+    /// Returns whether the target's local replica advanced past epoch `then` and was then merged away itself. If it had
+    /// taken over a source before, that source would have a tombstone here.
     fn ended_behind(&self, target: RegionId, own: Peer, then: Epoch) -> bool {
         let ended =
             |buried: &Tombstone| buried.peer == own.id && buried.merged.is_some() && moved_on(buried.epoch, then);
@@ -169,7 +168,8 @@ impl StoreCore {
         if moved_on(replica.region().epoch, epoch) {
             return;
         }
-        // One that knows its region was a peer already when the source was taken over, or came after.
+        // An initialised target with an older version has yet to apply the merge, and needs the source's data until
+        // then.
         let target = RegionId(verdict.target_id);
         let merged = (target, verdict.target_version);
         let lacks_it = |target: &Replica| target.is_initialised() && target.region().epoch.version < merged.1;
@@ -181,7 +181,7 @@ impl StoreCore {
         out.removed.push(Removal { region: source, epoch, reason, merged: Some(merged) });
     }
 
-    /// A replica whose region is no more asks for votes, or whether it is still a peer.
+    /// Sends a MergeVerdict to a replica of a merged-away region that requests votes or `asks` about its membership.
     pub(super) fn answer_orphan(&self, region: RegionId, from: Peer, envelope: &wire::RaftMessage, out: &mut Outbox) {
         let Some(buried) = self.absent.tombstones.get(&region) else { return };
         let (Some((into, version)), Some(own)) = (buried.merged, envelope.to.and_then(|p| Peer::try_from(p).ok()))

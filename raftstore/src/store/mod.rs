@@ -1,20 +1,19 @@
-//! All replicas of a process: one turn takes what has come in for any of them and gives back one log write, one
-//! batch of messages a store, the committed entries of all. PURE: no thread, clock or disk of its own.
+//! All replicas of a process. One turn takes the pending events of all regions, and returns one log write, one batch of
+//! messages per store, and the committed entries. A pure core, with no thread, clock or disk of its own.
 //!
 //! ```text
 //!  handles, transport, completions ──► Inbox ──► turn(now, events) ──► Effects
 //!                                                  │ step the replicas           replies
 //!                                                  │ tick them when it is time   sends (one batch a store)
 //!                                                  │ collect the dirty ones      log write (one sync for all)
-//!                                                  │ show how they look          apply tasks · upkeep
+//!                                                  │ publish their state         apply tasks · upkeep
 //! ```
 //!
-//! Replicas that nobody uses sleep and get no ticks; `beats` stands in for them.
-//! `merges` is for what two replicas beside each other have to do with one another.
-//! What a store can't write, others lead: `room`. `spare` batches the appends that no quorum waits for.
-//! Replicas come and go: `lifecycle` says when, and in which order what they leave on disk.
+//! Idle replicas hibernate and get no ticks; `beats` replaces their heartbeats. `merges` coordinates the two local
+//! replicas of a merge. `room` moves leaders away when the store cannot write. `spare` batches the appends that no
+//! quorum waits for. `lifecycle` creates and destroys replicas.
 //!
-//! What a log write promises is kept here until [`Event::LogWritten`] says that it is durable.
+//! Acknowledgements and votes are held here until [`Event::LogWritten`] reports their log write as durable.
 
 mod beats;
 pub(crate) mod boot;
@@ -68,9 +67,9 @@ pub struct StoreCore {
     _closer: Closer,
     log: Arc<dyn LogEngine>,
     replicas: BTreeMap<RegionId, Replica>,
-    /// Have something to collect.
+    /// The replicas that may have output to collect in this turn.
     dirty: BTreeSet<RegionId>,
-    /// Do not sleep, or did not when they were looked at last: a tick passes by all others, which may be thousands.
+    /// The replicas that were awake when last checked. A tick skips all others, which may be thousands.
     awake: BTreeSet<RegionId>,
     absent: Absent,
     writes: Writes,
@@ -79,14 +78,14 @@ pub struct StoreCore {
     snapshots: Snapshots,
     beats: Beats,
     spares: Spares,
-    /// On the own disk.
+    /// The free space on this store's disk.
     room: DiskRoom,
-    /// Replicas that wait at an entry that takes over another region.
+    /// The replicas that hold back a CommitMerge.
     gated: BTreeSet<RegionId>,
 }
 
 impl StoreCore {
-    /// Opens what [`bootstrap`] and earlier lives have left in the engines.
+    /// Opens the store from what [`bootstrap`] and earlier runs have left in the engines.
     pub fn open(
         config: StoreConfig,
         engine: Arc<dyn Engine>,
@@ -120,7 +119,7 @@ impl StoreCore {
         Ok((core, handle))
     }
 
-    /// What it was opened with.
+    /// The configuration that the store was opened with.
     pub fn config(&self) -> &StoreConfig {
         &self.config
     }
@@ -136,7 +135,7 @@ impl StoreCore {
         self.spares.next_due()
     }
 
-    /// One round: takes events, gives effects. `now` must have been read before, and never go back.
+    /// Runs one turn: processes the events and returns the effects. `now` must be read beforehand, and never go back.
     pub fn turn(&mut self, now: Instant, events: Vec<Event>) -> Effects {
         let (mut out, mut slow_score) = (Outbox::new(self.snapshots.orders(self.beats.full())), None);
         for event in events {
@@ -144,7 +143,7 @@ impl StoreCore {
             self.bury(&mut out);
         }
         if now.since(self.last_tick) >= self.config.tick {
-            // One, however many were missed: a store that stood still must not make up for it.
+            // Run one tick however many were missed, because a stalled store must not catch up on them.
             self.last_tick = now;
             if self.config.hibernates {
                 self.beat(now, &mut out);
@@ -168,7 +167,7 @@ impl StoreCore {
 
     fn tick(&mut self, now: Instant, out: &mut Outbox) {
         let may_lead = self.may_lead(now);
-        // What has just been woken has something to collect.
+        // Replicas that were just woken are in `dirty`.
         self.awake.extend(&self.dirty);
         for region in std::mem::take(&mut self.awake) {
             let Some(replica) = self.replicas.get_mut(&region).filter(|r| !r.is_asleep()) else { continue };
@@ -218,7 +217,7 @@ impl StoreCore {
                 Some(replica) => replica.read(ticket, &target, out),
                 None => out.replies.push(no_region_to_read(ticket, target.region)),
             },
-            // What earlier events changed is shown before answers are given.
+            // Changes by earlier events are published before replies are delivered, so no more is needed.
             Event::Look(ticket) => out.replies.push((ticket, Answer::Seen)),
             Event::Admin(request) => self.admin(now, request, out),
             Event::Campaign(region) => {
@@ -301,7 +300,7 @@ impl StoreCore {
         }
     }
 
-    /// The replica, which will have something to collect.
+    /// Returns the region's replica, and marks it dirty.
     fn replica(&mut self, region: RegionId) -> Option<&mut Replica> {
         let replica = self.replicas.get_mut(&region)?;
         self.dirty.insert(region);
@@ -361,13 +360,13 @@ impl StoreCore {
             let sequence = self.writes.begin(now, out.held, sync);
             effects.log = Some(LogWrite { sequence, batch, sync });
         } else if !out.held.is_empty() {
-            // They wait for a write that is on its way already.
+            // These messages wait for a log write that is already in flight.
             self.writes.hold(out.held);
         }
         let (last, first_open) = (self.writes.last(), self.writes.first_open());
         effects.snapshots = self.snapshots.tasks(out.snapshots, last, first_open);
         let replicas = &self.replicas;
-        // Not those that have applied nothing: each would be collected when it is done.
+        // Leave out replicas with nothing unsynced, because every listed one is marked dirty when the sync completes.
         let unsynced = || replicas.iter().filter(|(_, r)| r.wants_engine_sync());
         effects.upkeep = self.upkeep.start(now, || unsynced().map(|(id, r)| (*id, r.applied_index())).collect());
         if effects.upkeep {

@@ -1,40 +1,41 @@
-//! How slow the log's disk is, as PD is told, so that others lead what can be led elsewhere. PURE.
+//! The log disk's slow score, which is reported to PD so that it moves leaders off a slow store. A pure core.
 //!
 //! ```text
 //!   log writes   ▁▁▁▁▁▁▁▁▁▁▁▁████▁███████████▁▁▁▁▁▁▁▁▁▁▁▁▁▁      █ takes a tenth of an election timeout or more
 //!   score        0 ────────────╱╱──╱╱╱╱╱╱╱╱──────────╲           up by 15 a second of them, down by 1 a second without
 //! ```
 //!
-//! Time counts, not writes: a disk that is asked little is judged as one that is asked much. Up is quick, because every
-//! commit of every region waits; down is slow, because a disk that was ill may be so again, and each change moves
-//! leaderships.
+//! The score depends on time and not on the number of writes, so idle and busy disks are judged alike. It rises fast,
+//! because every commit of every region waits. It falls slowly, because the fault may recur and each change moves
+//! leaders.
 
 use std::time::Duration;
 
 use crate::clock::Instant;
 
-/// Of a second of slow writes: a disk that does nothing else is out of office (50) within four.
+/// The score's increase per second of slow writes. A disk with only slow writes reaches PD's limit of 50 in four
+/// seconds.
 const UP_PER_SECOND: f64 = 15.0;
-/// Of a second without.
+/// The score's decrease per second without slow writes.
 const DOWN_PER_SECOND: f64 = 1.0;
-/// The worst.
+/// The maximum score.
 const WORST: f64 = 100.0;
-/// A write is slow that takes so large a part of an election timeout: with the default one 100 ms, ten times what a busy
-/// spinning disk needs.
+/// A write is slow if it takes an election timeout divided by this: 100 ms by default, ten times what a busy spinning
+/// disk needs.
 const SLOW_PART: u32 = 10;
-/// Between two looks slow writes count at most this long: a machine that stood still (a debugger, a suspend) has no slow
-/// disk for that.
+/// The most slow-write time counted between two ticks, so that a paused process (a debugger, a suspend) is not mistaken
+/// for a slow disk.
 const STALL_MAX: Duration = Duration::from_secs(3);
 
-/// The pace of one disk.
+/// The slow score of one disk.
 #[derive(Debug)]
 pub(super) struct Pace {
     slow_from: Duration,
     score: f64,
-    /// When a write ended last: those that wait for it have not begun.
+    /// When the last write ended. A write queued behind it counts as starting then.
     ended: Instant,
     looked: Instant,
-    /// Spent in slow writes since then.
+    /// The time spent in slow writes since `looked`.
     slow: Duration,
 }
 
@@ -43,7 +44,7 @@ impl Pace {
         Pace { slow_from: election / SLOW_PART, score: 0.0, ended: now, looked: now, slow: Duration::ZERO }
     }
 
-    /// A write that was handed out at `begun` is durable. Writes end in order.
+    /// Records that a write issued at `begun` is durable. Writes complete in order.
     pub(super) fn wrote(&mut self, now: Instant, begun: Instant) {
         let took = now.since(begun.max(self.ended));
         self.ended = now;
@@ -52,7 +53,7 @@ impl Pace {
         }
     }
 
-    /// A tick passed; the score, 0 (as it should be) to 100.
+    /// Updates the score at a tick, and returns it: 0 (healthy) to 100.
     pub(super) fn look(&mut self, now: Instant) -> u32 {
         let elapsed = now.since(std::mem::replace(&mut self.looked, now));
         let slow = std::mem::take(&mut self.slow).min(STALL_MAX);
@@ -71,7 +72,7 @@ mod tests {
         Instant(Duration::from_millis(ms))
     }
 
-    /// Writes of `took` ms, one after the other, for `seconds`; the score then.
+    /// Simulates back-to-back writes of `took` ms for `seconds`, and returns the score afterwards.
     fn write(pace: &mut Pace, from: u64, seconds: u64, took: u64) -> u32 {
         let (end, mut now, mut score) = (from + seconds * 1000, from, 0);
         while now < end {

@@ -1,17 +1,17 @@
-//! A region that lost its quorum goes on with one replica alone: the surgery on a stopped store.
+//! Unsafe recovery on a stopped store: a region that lost its quorum continues with one replica as its only member.
 //!
 //! ```text
-//!   1  every entry of the log is applied, committed or not: with the old epoch, under which it was proposed
-//!   2  term and commit index go up in the log                                              synced
-//!   3  the region record names this peer alone, with an epoch above all that the lost knew  synced
+//!   1  apply every entry of the log, committed or not, under the old epoch in which it was proposed
+//!   2  raise the term and commit index in the log                                                    synced
+//!   3  write a region record with only this peer, and an epoch above any that the lost stores knew   synced
 //! ```
 //!
-//! The order is what makes it right. Entries check the epoch when they are applied: under the new one all of them would be
-//! refused, acknowledged writes among them; and a membership change that still waited in the log would bring the lost peers
-//! back. A crash between the steps leaves a member of the old region, and the steps are done again.
+//! The order matters. Entries check the epoch at apply, so under the new one all would be refused, including
+//! acknowledged writes; and a membership change still in the log would bring the lost peers back. After a crash between
+//! the steps the replica is still a member of the old region, and the steps are repeated.
 //!
-//! Nobody calls this while a quorum lives, or might come back: entries that were never committed are now, and what only
-//! the lost stores held is gone. Who decides that is a person, through `node`'s plan.
+//! Never use this while a quorum is alive or may return: it commits entries that were uncommitted, and loses what only
+//! the lost stores held. An administrator makes that decision, through `node`'s recovery plan.
 
 use std::sync::Arc;
 
@@ -34,10 +34,10 @@ use crate::{
 /// Bytes of entries that are applied at once.
 const APPLY_BYTES: u64 = 8 << 20;
 
-/// What a stopped store holds of a region.
+/// The state of one replica on a stopped store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Remains {
-    /// As of what is applied.
+    /// The region's metadata at the applied index.
     pub region: Region,
     /// The last applied entry.
     pub applied: Position,
@@ -45,22 +45,22 @@ pub struct Remains {
     pub last: Position,
     /// The replica's term.
     pub term: Term,
-    /// A snapshot is half taken: neither the old state nor the new one is whole.
+    /// Whether a snapshot is half installed, so that neither the old state nor the new one is complete.
     pub taking_snapshot: bool,
 }
 
-/// Above what a region that goes on alone begins, and what it keeps.
+/// The lower bounds for a recovered region's epoch and term, and the range that it keeps.
 #[derive(Clone, Debug)]
 pub struct Floor {
-    /// Its epoch's count of membership changes.
+    /// The recovered region's conf_ver will be above this.
     pub conf_ver: u64,
-    /// Its term.
+    /// The recovered region's term will be above this.
     pub term: Term,
-    /// What it keeps of its range, and at least which version it has then; `None`: all.
+    /// The part of its range that the region keeps, and a lower bound for its version then. `None` keeps everything.
     pub keeps: Option<(KeyRange, u64)>,
 }
 
-/// All that a stopped store holds, by region id. Changes nothing.
+/// Lists the replicas of a stopped store, by region id, without changing anything.
 pub fn remains(engine: &dyn Engine, log: &dyn LogEngine) -> Result<Vec<Remains>, BootError> {
     let snapshot = engine.snapshot();
     let mut regions = Vec::new();
@@ -91,8 +91,8 @@ fn stored(engine: &dyn Engine, region: RegionId) -> Result<Region, BootError> {
     Ok(keys::decode_region(&value).map_err(|e| EngineError::Corrupt(e.to_string()))?)
 }
 
-/// Applies everything that a stopped store's replica has in its log. Of regions that merge the source's comes before the
-/// target's: an error of the target says so, and the call may be repeated then.
+/// Applies all entries in the log of a stopped store's replica. A merge's source must be done before its target;
+/// otherwise the call fails for the target, and can be repeated afterwards.
 pub fn catch_up(
     engine: &Arc<dyn Engine>,
     log: &dyn LogEngine,
@@ -103,8 +103,8 @@ pub fn catch_up(
     apply_all(engine, log, store, &region).map(drop)
 }
 
-/// Makes the peer of a stopped store the only one of its region; `also` goes into the same batch. Durable when it returns;
-/// may be called again after a crash, and does nothing to a region that is alone above the floor already.
+/// Durably makes a stopped store's peer the only member of its region; the writes from `also` join the same batch. Safe
+/// to repeat after a crash: it does nothing if the region already has one peer and is above the floor.
 pub fn go_on_alone(
     engine: &Arc<dyn Engine>,
     log: &dyn LogEngine,
@@ -134,7 +134,7 @@ pub fn go_on_alone(
     Ok(now)
 }
 
-/// The rest of its keys goes: they belong to newer regions, of which this replica has not heard.
+/// Shrinks the region to `keeps`, and returns the deletions of the other keys, which belong to newer regions.
 fn narrowed(region: &mut Region, keeps: &KeyRange, version: u64) -> Result<Vec<WriteOp>, BootError> {
     let old = region.range.clone();
     let Some(range) = old.intersect(keeps) else {
@@ -158,7 +158,7 @@ fn narrowed(region: &mut Region, keeps: &KeyRange, version: u64) -> Result<Vec<W
     Ok(ops)
 }
 
-/// Applies what the log holds; the index of the last entry.
+/// Applies all entries of the log, and returns the last index.
 fn apply_all(
     engine: &Arc<dyn Engine>,
     log: &dyn LogEngine,
@@ -189,7 +189,7 @@ fn apply_all(
     Ok(found.last.index)
 }
 
-/// What is in the log is committed, and whoever led in the lost majority did so in an older term.
+/// Marks the whole log as committed, and raises the term above that of any leader among the lost stores.
 fn raise_term(log: &dyn LogEngine, region: RegionId, floor: Term, last: LogIndex) -> Result<(), BootError> {
     let raised = |found: &LogState| {
         let mut state = found.hard_state.clone();
@@ -254,7 +254,7 @@ mod tests {
         command(index, vec![], Some(wire::RegionChange { epoch: Some(epoch.into()), term: 6, kind }))
     }
 
-    /// Brings a lost store in place of the survivor.
+    /// Builds a membership change entry that removes the survivor and leaves only the lost stores.
     fn removal_of_the_survivor(index: u64, epoch: Epoch) -> Entry {
         let peers = vec![peer(2).into(), peer(3).into()];
         let context = wire::Membership { epoch: Some(epoch.into()), term: 6, peers };
@@ -306,12 +306,12 @@ mod tests {
         assert!(bed.has("c") && bed.has("d"), "the last one was never committed");
         let log = bed.log.load(ID).unwrap().unwrap();
         assert_eq!((log.hard_state.term, log.hard_state.vote, log.hard_state.commit), (51, 0, 8));
-        // What was split off by it has lost its quorum too, and has no log.
+        // The region created by the split has lost its quorum too, and has no log yet.
         let found = remains(&*bed.engine, &*bed.log).unwrap();
         assert_eq!(found.iter().map(|r| r.region.id.0).collect::<Vec<_>>(), [2, 7]);
         let born = bed.alone(RegionId(7)).unwrap();
         assert_eq!((born.range, born.peers.len()), (KeyRange::new("g", "m"), 1));
-        // The store starts with both.
+        // The store can start with both regions.
         let config = StoreConfig::new(STORE, 1);
         StoreCore::open(config, bed.engine.clone(), bed.log.clone(), Arc::new(Standing)).unwrap();
     }

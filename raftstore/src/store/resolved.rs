@@ -1,4 +1,4 @@
-//! What leaders here say of the past, and what others say here: see [`crate::region::resolved`].
+//! Sends and receives resolved timestamps for follower reads; see [`crate::region::resolved`].
 
 use std::collections::BTreeMap;
 
@@ -13,12 +13,12 @@ use crate::{
     },
 };
 
-/// Regions of one message: some tens of kilobytes.
+/// The maximum number of regions in one message, which then has some tens of kilobytes.
 const REGIONS_AT_MOST: usize = 2048;
 
 impl StoreCore {
-    /// Nothing that is proposed to these regions from now on is visible at `ts`: of those that are led here, under a lease,
-    /// followers are told how much they must have applied to be read at it.
+    /// Announces `ts` as resolved for those `regions` that this store leads under a lease, with the index that a
+    /// follower must have applied. The caller guarantees that no later proposal is visible at `ts`.
     pub(super) fn resolve(&mut self, now: Instant, ts: Timestamp, regions: &[(RegionId, Epoch)], out: &mut Outbox) {
         let mut told = BTreeMap::<StoreId, Vec<wire::ResolvedRegion>>::new();
         for (id, epoch) in regions {
@@ -37,7 +37,7 @@ impl StoreCore {
         out.messages.extend(parts.map(message));
     }
 
-    /// A store that leads regions with replicas here has said so.
+    /// Handles the resolved timestamps that another store has sent for regions that it leads.
     pub(super) fn heard_resolved(&self, resolved: &wire::Resolved, out: &mut Outbox) {
         for region in &resolved.regions {
             let (Some(epoch), ts) = (region.epoch.map(Epoch::from), Timestamp(resolved.ts)) else { continue };

@@ -1,17 +1,17 @@
-//! What a store does whose disk is full, or does not answer: others lead, and it says so. PURE.
+//! Handles a disk that is full or hangs: the store moves its leaders away and reports its state. A pure core.
 //!
 //! ```text
 //!   free          ▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁ reserve ▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁ a quarter of it ▁▁▁▁▁▁▁▁▁▁▁▁▁▁ 0
-//!                 all as usual         │ hands over what it leads, PD's │ appends nothing more:
-//!                                      │ region first; takes no          │ a peer that is silent
+//!                 normal operation     │ transfers its leaders, PD's     │ stops appending, like
+//!                                      │ region first; accepts no        │ a silent peer
 //!                                      │ leadership and no snapshot      │
 //! ```
 //!
-//! Replicated entries go on being appended below the reserve, which is there for them: a region takes writes while the disks of
-//! most of its voters have room, whoever leads. PD's region is tiny and nobody works without it: it may use the reserves up.
+//! The reserve exists so that followers can keep appending: a region accepts writes while most of its voters' disks
+//! have enough space, whoever leads. PD's region is tiny and essential, so it may use the reserves too.
 //!
-//! Where nobody else can lead (all disks are full, or the others are dead) a store keeps its leaderships, and stands for
-//! election, last of all: reads go on.
+//! If no other store can lead (all disks are full, or the others are dead), the store keeps its leaders and campaigns
+//! after all others, so that reads continue.
 
 use std::time::Duration;
 
@@ -24,16 +24,16 @@ use tracing::{info, warn};
 use super::StoreCore;
 use crate::{clock::Instant, region::membership};
 
-/// Of the reserve: with less nothing is appended. What is in memory (memtables of some 80 MiB) has to be written still.
+/// Appends stop below the reserve divided by this. The rest is for flushing memtables, about 80 MiB.
 const LAST_PART: u64 = 4;
-/// Of the reserve: so much more than it has to be free before a store takes part again, since each change moves leaderships.
+/// Hysteresis: a level is left only with an extra reserve divided by this, because each change moves leaders.
 const RETURN_PART: u64 = 8;
-/// Until a client asks again, while another store is about to lead.
+/// The backoff suggested to a client while the leadership moves to another store.
 const BACKOFF_MS: u64 = 20;
-/// Leaderships given up in one tick: a store may have thousands, and each is an election elsewhere.
+/// The maximum leader transfers started per tick. A store may have thousands, and each is an election elsewhere.
 const HANDED_OVER_A_TICK: usize = 100;
 
-/// How much room there is with so many free bytes.
+/// Returns the disk space level for `free` bytes, with hysteresis relative to the level `before`.
 fn judge(before: DiskRoom, free: u64, reserve: u64) -> DiskRoom {
     let more = |limit: u64, was_below: bool| limit + if was_below { reserve / RETURN_PART } else { 0 };
     if free < more(reserve / LAST_PART, before == DiskRoom::None) {
@@ -46,7 +46,7 @@ fn judge(before: DiskRoom, free: u64, reserve: u64) -> DiskRoom {
 }
 
 impl StoreCore {
-    /// The driver has looked at the disk.
+    /// Updates the disk space level from the driver's measurement.
     pub(super) fn disk_free(&mut self, free: u64) {
         let (store, reserve) = (self.config.store.0, self.config.disk_reserve);
         let room = judge(self.room, free, reserve);
@@ -66,8 +66,8 @@ impl StoreCore {
         }
     }
 
-    /// Why nothing can be written to a region now: most of its voters' disks are full, or this leader's has nothing left, and another
-    /// store is about to lead.
+    /// Returns the error for a proposal that must be refused for lack of disk space: on too many of the region's
+    /// voters, or on this leader, which is about to be replaced.
     pub(super) fn lacks_room(&self, region: RegionId) -> Option<RegionError> {
         if self.room == DiskRoom::Enough && self.beats.all_have_room() {
             return None;
@@ -89,21 +89,21 @@ impl StoreCore {
         if store == self.config.store { self.room } else { self.beats.room(store) }
     }
 
-    /// Whether this store can write, and in time. (A driver that syncs in the core's thread shows no write that waits: its store
-    /// is silent instead, and others elect a leader.)
+    /// Returns whether this store has disk space and no sync has been pending for an election timeout. With a driver
+    /// that syncs on the core's thread, a hanging disk instead silences the store, and the others elect a leader.
     pub(super) fn may_lead(&self, now: Instant) -> bool {
         let waits = self.writes.waiting_since().map_or(Duration::ZERO, |since| now.since(since));
         self.room == DiskRoom::Enough && waits < self.config.election_timeout()
     }
 
-    /// A tick passed: a store that may not lead gives away what others can.
+    /// Transfers leaders to healthy stores if this one may not lead. Call it every tick.
     pub(super) fn hand_over(&mut self, now: Instant) {
         if self.may_lead(now) {
             return;
         }
         let able = |store| self.beats.lives(store) && self.beats.room(store) == DiskRoom::Enough;
         let led = self.replicas.iter_mut().filter(|(_, replica)| replica.leads());
-        // PD's region has the lowest id.
+        // PD's region goes first, because it has the lowest id.
         let given = led.filter_map(|(region, replica)| replica.give_up(now, able).then_some(*region));
         self.dirty.extend(given.take(HANDED_OVER_A_TICK));
     }

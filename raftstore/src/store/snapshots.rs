@@ -1,4 +1,4 @@
-//! The store's share in snapshots: how many it keeps, and when the log is free for one that is taken.
+//! Store-wide snapshot handling: the limit on outgoing snapshots, and when an installation may start.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -16,30 +16,31 @@ use crate::{
     },
 };
 
-/// Between turns.
+/// The store's snapshot state that persists between turns.
 #[derive(Debug, Default)]
 pub(super) struct Snapshots {
     room: Option<usize>,
     last_number: u64,
-    /// Each waits for the log write of this sequence: its driver writes to the log itself.
+    /// Installation tasks, each waiting for the log write with this sequence, because the driver writes the log itself.
     waiting: Vec<(u64, SnapshotTask)>,
-    /// Replicas that are to go when their snapshot is taken: nobody may write where the driver does.
+    /// Removals deferred until the replica's snapshot is installed, since nothing else may write its state meanwhile.
     deferred: Vec<Removal>,
 }
 
 impl Snapshots {
-    /// Puts off the end of a replica that is taking a snapshot.
+    /// Defers the removal of a replica that is installing a snapshot.
     pub(super) fn defer(&mut self, removal: Removal) {
         self.deferred.push(removal);
     }
 
-    /// For the replicas of a turn; `full` are stores whose disks have no room for a snapshot.
+    /// Returns a turn's snapshot budget. `full` are the stores whose disks are too full for a snapshot.
     pub(super) fn orders(&self, full: Arc<BTreeSet<StoreId>>) -> SnapshotOrders {
         let fresh = SnapshotOrders::default();
         SnapshotOrders { room: self.room.unwrap_or(fresh.room), full, last_number: self.last_number, ..fresh }
     }
 
-    /// What is to be done after a turn, whose last log write is `last`; `first_open`: the first one that is not done.
+    /// Returns the tasks that may start after a turn. `last` is the latest log write, `first_open` the first unfinished
+    /// one.
     pub(super) fn tasks(&mut self, orders: SnapshotOrders, last: u64, first_open: Option<u64>) -> Vec<SnapshotTask> {
         (self.room, self.last_number) = (Some(orders.room), orders.last_number);
         let (taking, mut due): (Vec<_>, Vec<_>) =
@@ -52,8 +53,8 @@ impl Snapshots {
 }
 
 impl StoreCore {
-    /// The files of a snapshot are here. It may not cover keys of another region's replica: that one has not heard yet
-    /// of a split or a merge, and what it does then would go wrong. One that is known to have been merged away ends with it.
+    /// Handles a snapshot whose files have arrived. It is refused if it overlaps another local replica, which has yet
+    /// to apply a split or merge. An overlapping replica that is known to be merged away is destroyed with it instead.
     pub(super) fn snapshot_arrived(&mut self, now: Instant, arrived: ArrivedSnapshot, out: &mut Outbox) {
         let id = RegionId(arrived.message.region_id);
         let content = message::decode_snapshot(&arrived.message).map_err(|refused| refused.to_string());
@@ -73,7 +74,7 @@ impl StoreCore {
         }
     }
 
-    /// A snapshot is a region's state now.
+    /// Completes a snapshot installation, and resumes any deferred removal of the replica.
     pub(super) fn snapshot_taken(&mut self, region: RegionId, out: &mut Outbox) {
         out.removed.extend(self.snapshots.deferred.extract_if(.., |removal| removal.region == region));
         let ended = self.replica(region).map(Replica::snapshot_taken).unwrap_or_default();
@@ -82,8 +83,8 @@ impl StoreCore {
         }
     }
 
-    /// The replicas that end with a snapshot of this region; the reason, if another one is in its way. What was merged into
-    /// one of them ends before: with the entry by which that one is prepared, it knows that the earlier merge is committed.
+    /// Returns the merged-away replicas that a snapshot of `region` replaces, or an error if another replica overlaps
+    /// it. A source's own earlier sources go first: its PrepareMerge proves that those merges are committed.
     fn make_room(&self, region: &Region) -> Result<Vec<RegionId>, String> {
         let ends = |other: &&Replica| {
             let overlaps = other.id() != region.id && other.region().range.intersect(&region.range).is_some();

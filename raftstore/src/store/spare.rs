@@ -19,16 +19,16 @@ use crate::clock::Instant;
 /// Held bytes for one store at most. A larger frame would save nothing more.
 const HELD_BYTES_AT_MOST: usize = 64 << 10;
 
-/// The messages for one store that have not left.
+/// The unsent messages for one store.
 #[derive(Default)]
 struct Lane {
     held: Vec<RaftMessage>,
     bytes: usize,
-    /// Appends for a spare follower wait until then.
+    /// The time until which appends for a spare follower are held.
     pause_ends: Option<Instant>,
 }
 
-/// The order of other stores, and the appends that wait for them.
+/// The ranking of the other stores, and the messages held for each.
 #[derive(Default)]
 pub(super) struct Spares {
     /// Stores whose acknowledgement was needed for a quorum, the latest first.
@@ -37,7 +37,7 @@ pub(super) struct Spares {
 }
 
 impl Spares {
-    /// An acknowledgement of `store` was needed for a quorum.
+    /// Ranks `store` first, because a quorum needed its acknowledgement.
     pub(super) fn was_needed(&mut self, store: StoreId) {
         if self.order.first() != Some(&store) {
             self.order.retain(|known| *known != store);
@@ -45,12 +45,12 @@ impl Spares {
         }
     }
 
-    /// Lower for a store that is to be asked earlier.
+    /// Returns the store's rank: lower if a quorum needed it more recently.
     pub(super) fn rank(&self, store: StoreId) -> usize {
         self.order.iter().position(|known| *known == store).unwrap_or(usize::MAX)
     }
 
-    /// Takes a message. `may_wait`: the message is an append for a spare follower.
+    /// Queues a message. `may_wait` marks an append for a spare follower.
     pub(super) fn push(&mut self, store: StoreId, message: RaftMessage, may_wait: bool) {
         let lane = self.lanes.entry(store).or_default();
         lane.bytes += message.message.len();
@@ -58,7 +58,7 @@ impl Spares {
         lane.pause_ends = lane.pause_ends.filter(|_| may_wait && lane.bytes <= HELD_BYTES_AT_MOST);
     }
 
-    /// The messages that leave now. A new `pause` begins for their stores.
+    /// Takes the messages that are due, and starts a new `pause` for their stores.
     pub(super) fn take_due(&mut self, now: Instant, pause: Duration) -> BTreeMap<StoreId, Vec<RaftMessage>> {
         let is_due = |lane: &Lane| !lane.held.is_empty() && lane.pause_ends.is_none_or(|end| end <= now);
         let take = |lane: &mut Lane| std::mem::replace(lane, Lane { pause_ends: Some(now + pause), ..Lane::default() });

@@ -1,4 +1,4 @@
-//! When the state engine is synced and the log purged: in the background, behind the applying.
+//! Decides when to sync the state engine and purge the log, which a background thread does.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -6,17 +6,17 @@ use proto::{LogIndex, RegionId};
 
 use crate::clock::Instant;
 
-/// After this many applied entries it is done earlier.
+/// A sync starts before its interval is over once this many entries have been applied.
 const ENTRIES: u64 = 32 << 10;
 
-/// What was applied since the last sync of the state engine.
+/// The schedule of state engine syncs.
 #[derive(Debug)]
 pub(super) struct Upkeep {
-    /// After this long what was applied is made durable, so that a restart replays little and the log can be cut.
+    /// The interval between syncs, which keep the replay after a restart short and let the log be truncated.
     interval: Duration,
     last_at: Instant,
     entries_since: u64,
-    /// What was applied when the running one was started.
+    /// The regions' applied indexes at the start of the running sync, if one is running.
     running: Option<BTreeMap<RegionId, LogIndex>>,
 }
 
@@ -29,7 +29,7 @@ impl Upkeep {
         self.entries_since += entries as u64;
     }
 
-    /// Whether one is to be started now; if so `applied` tells how far each region is.
+    /// Returns whether a sync should start now. If so, it calls `applied` to record each region's applied index.
     pub(super) fn start(&mut self, now: Instant, applied: impl FnOnce() -> BTreeMap<RegionId, LogIndex>) -> bool {
         let due = self.entries_since >= ENTRIES || (self.entries_since > 0 && now.since(self.last_at) >= self.interval);
         if self.running.is_some() || !due {
@@ -41,7 +41,7 @@ impl Upkeep {
         true
     }
 
-    /// It is done; what is durable now.
+    /// Ends the running sync, and returns the applied indexes that are now durable.
     pub(super) fn done(&mut self) -> BTreeMap<RegionId, LogIndex> {
         self.running.take().unwrap_or_default()
     }

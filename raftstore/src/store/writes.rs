@@ -1,4 +1,4 @@
-//! Log writes on their way, and what they promise. PURE.
+//! The log writes in flight, and the messages that wait for them. A pure core.
 
 use std::collections::VecDeque;
 
@@ -7,24 +7,24 @@ use proto::RegionId;
 use super::pace::Pace;
 use crate::{clock::Instant, region::outbox::Held};
 
-/// One of them.
+/// One log write in flight.
 struct Writing {
     sequence: u64,
-    /// What waits for it.
+    /// The messages that wait for this write.
     held: Vec<Held>,
     synced: bool,
     begun: Instant,
 }
 
-/// All of them; they end in the order they were begun.
+/// All log writes in flight. They complete in the order in which they started.
 pub(super) struct Writes {
     open: VecDeque<Writing>,
     last_sequence: u64,
-    /// Of the disk.
+    /// The disk's slow score.
     pub(super) pace: Pace,
 }
 
-/// What a write has made true.
+/// A completed log write, with the messages that it releases.
 pub(super) struct Written {
     pub(super) held: Vec<Held>,
     pub(super) synced: bool,
@@ -35,39 +35,39 @@ impl Writes {
         Writes { open: VecDeque::new(), last_sequence: 0, pace }
     }
 
-    /// Whether none is on its way.
+    /// Returns whether no write is in flight.
     pub(super) fn is_idle(&self) -> bool {
         self.open.is_empty()
     }
 
-    /// The number of the latest.
+    /// Returns the sequence number of the latest write.
     pub(super) fn last(&self) -> u64 {
         self.last_sequence
     }
 
-    /// The number of the first that is on its way.
+    /// Returns the sequence number of the oldest write in flight.
     pub(super) fn first_open(&self) -> Option<u64> {
         self.open.front().map(|w| w.sequence)
     }
 
-    /// Since when the disk owes an answer; `None`: nothing is to be synced.
+    /// Returns when the oldest pending synced write started; `None` if there is none.
     pub(super) fn waiting_since(&self) -> Option<Instant> {
         self.open.iter().find(|writing| writing.synced).map(|writing| writing.begun)
     }
 
-    /// One more; its number.
+    /// Registers a new write, and returns its sequence number.
     pub(super) fn begin(&mut self, now: Instant, held: Vec<Held>, synced: bool) -> u64 {
         self.last_sequence += 1;
         self.open.push_back(Writing { sequence: self.last_sequence, held, synced, begun: now });
         self.last_sequence
     }
 
-    /// More waits for what is on its way already.
+    /// Adds messages that wait for the latest write in flight.
     pub(super) fn hold(&mut self, held: Vec<Held>) {
         self.open.back_mut().expect("something is held back by a write").held.extend(held);
     }
 
-    /// The oldest is done, if it is not behind `sequence`.
+    /// Completes the oldest write, if its number is at most `sequence`.
     pub(super) fn end(&mut self, now: Instant, sequence: u64) -> Option<Written> {
         let Writing { held, synced, begun, .. } = self.open.pop_front_if(|w| w.sequence <= sequence)?;
         if synced {
@@ -76,7 +76,7 @@ impl Writes {
         Some(Written { held, synced })
     }
 
-    /// Nothing waits for a replica any more that is gone.
+    /// Drops the held messages of a removed replica.
     pub(super) fn forget(&mut self, region: RegionId) {
         self.open.iter_mut().for_each(|writing| writing.held.retain(|held| held.region != region));
     }

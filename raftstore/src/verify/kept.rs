@@ -1,4 +1,4 @@
-//! The latest trees of a store, for those who ask.
+//! A store's cache of the most recent hash trees.
 
 use std::collections::VecDeque;
 
@@ -7,11 +7,11 @@ use proto::RegionId;
 
 use super::Verified;
 
-/// Trees that are kept: of the marks that may be asked for at one time, not of all regions. One takes at most some
-/// hundred KiB ([`super::tree::NODES_KEPT`]).
+/// The number of trees kept: enough for concurrent comparisons, not one per region. Each takes at most a few hundred
+/// KiB ([`super::tree::NODES_KEPT`]).
 const KEPT_AT_MOST: usize = 32;
 
-/// By mark; the oldest go first.
+/// The results of recent marks. The oldest are evicted first.
 #[derive(Default)]
 pub(crate) struct Kept(Mutex<VecDeque<Verified>>);
 

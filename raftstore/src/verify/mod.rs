@@ -1,4 +1,4 @@
-//! Whether the replicas of a region hold the same.
+//! Checks that the replicas of a region hold the same data.
 //!
 //! ```text
 //!  asker ── mark(id) ──► leader ── log ──► every replica: applies the entry with the mark, takes an engine snapshot there
@@ -9,16 +9,15 @@
 //!  roots differ: [`differences`] names the key ranges
 //! ```
 //!
-//! What is hashed is what the region's log decides: every record of the column families `data` and `lock` inside its
-//! range, and the region's own record (range, epoch, peers), which is compared as it is. Not hashed is what belongs to a
-//! store alone: apply state, log, tombstones. A mark is an operation like any other, checked for epoch and term when it is
-//! applied, and the state is that behind the whole entry, so that all replicas hash the same moment. Were versions ever
-//! removed without the log's doing (in compaction), a mark would have to carry the safe point below which they do not
-//! count; old versions are collected through the log.
+//! The hash covers what the region's log determines: every record of the column families `data` and `lock` in its
+//! range. The region's metadata (range, epoch, peers) is compared directly. Store-local records (apply state, log,
+//! tombstones) are left out. A mark is an ordinary operation, checked for epoch and term at apply, and the hashed state
+//! is that after its whole entry, so all replicas hash the same moment. This relies on old versions being collected
+//! through the log; if compaction removed them, a mark would have to carry a safe point.
 //!
-//! A store hashes one region after another and lets few wait; it keeps the latest trees in memory. A replica that was down,
-//! or took a snapshot over the mark, has no tree: the asker names it, and asks again later. Nobody repairs: which replica
-//! is right is not decided here.
+//! A store hashes one region at a time, with a short queue, and keeps the latest trees in memory. A replica that was
+//! down, or skipped the mark by a snapshot, has no tree; the requester reports that and retries later. Nothing here
+//! repairs a difference or decides which replica is correct.
 
 mod kept;
 pub mod tree;
@@ -35,42 +34,42 @@ use crate::{
 pub(crate) use kept::Kept;
 pub use tree::{Tree, differences};
 
-/// Marks of a store that wait for their hashing: each holds an engine snapshot, which keeps old files alive.
+/// The maximum number of marks queued for hashing. Each holds an engine snapshot, which keeps old files alive.
 pub const WAITING_AT_MOST: usize = 4;
 
 /// A region at a mark, to be hashed.
 pub struct Marked {
-    /// Names the mark.
+    /// The mark's id.
     pub id: u64,
-    /// As of the entry.
+    /// The region's metadata at the mark's entry.
     pub region: Arc<Region>,
-    /// The entry.
+    /// The position of the mark's entry.
     pub position: Position,
-    /// The state behind it.
+    /// An engine snapshot taken right after the entry was applied.
     pub snapshot: Arc<dyn Snapshot>,
 }
 
-/// What a replica has to say to a mark.
+/// A replica's hashing result for a mark.
 #[derive(Clone, Debug)]
 pub struct Verified {
-    /// Names the mark.
+    /// The mark's id.
     pub id: u64,
     /// The region as of the entry.
     pub region: Arc<Region>,
-    /// The entry.
+    /// The index of the mark's entry.
     pub index: LogIndex,
-    /// The state; the reason when it was not hashed.
+    /// The hash tree, or the reason why the region was not hashed.
     pub tree: Result<Arc<Tree>, String>,
 }
 
 impl Marked {
-    /// Reads the whole region: never on the store loop.
+    /// Hashes the region. It reads all of its data, so never call it on the store loop.
     pub fn hash(self) -> Verified {
         let tree = tree_of(&*self.snapshot, &self.region).map(Arc::new).map_err(|e| e.to_string());
         self.with(tree)
     }
 
-    /// It is not hashed; why.
+    /// Returns a result that says why the region was not hashed.
     pub fn refuse(self, why: &str) -> Verified {
         self.with(Err(why.into()))
     }
@@ -80,7 +79,7 @@ impl Marked {
     }
 }
 
-/// The hashes of a region's records, of both families, in the order of their keys.
+/// Builds the hash tree of a region's data and locks, merged in key order.
 pub fn tree_of(snapshot: &dyn Snapshot, region: &Region) -> Result<Tree, EngineError> {
     let range = &region.range;
     let mut tree = tree::Builder::new(range.clone());

@@ -7,10 +7,10 @@
 //!  records │ (border)   a b c d e f g h …  m …  q …           w …  │
 //! ```
 //!
-//! Replicas that hold nearly the same have nearly the same nodes: a record that differs changes the nodes above it, one
-//! that is missing may melt two nodes into one, and everything else is equal, borders and hashes. So two trees are compared
-//! from the top, and only what differs is looked at more closely. The lowest levels of a large region are left out
-//! ([`NODES_KEPT`]): ranges get wider, a tree stays small.
+//! Replicas with nearly the same data have nearly the same nodes: a changed record changes only the nodes above it, and
+//! a missing one may also join two nodes. Two trees are therefore compared from the top, descending only where they
+//! differ. The lowest levels of a large region are dropped ([`NODES_KEPT`]), which keeps the tree small but makes the
+//! reported ranges wider.
 
 use std::collections::BTreeSet;
 
@@ -18,11 +18,11 @@ use bytes::Bytes;
 use proto::{Cf, KeyRange};
 use sha2::{Digest, Sha256};
 
-/// Levels are so many bits apart: a node has 4 children on average.
+/// The number of zero bits between adjacent levels, which gives a node 4 children on average.
 const STEP_BITS: u32 = 2;
-/// Of the lowest level: 16 records a node on average.
+/// The zero bits of the lowest level, which gives a leaf 16 records on average.
 const LOWEST_BITS: u32 = 4;
-/// A checksum has no more.
+/// The zero bits of the highest possible level: the width of a CRC-32.
 const HIGHEST_BITS: u32 = 32;
 /// A level with more nodes is dropped, unless it is the only one.
 pub const NODES_KEPT: usize = 4096;
@@ -30,38 +30,38 @@ pub const NODES_KEPT: usize = 4096;
 /// SHA-256.
 pub type Hash = [u8; 32];
 
-/// A part of the range.
+/// A tree node, which covers a part of the range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// Its first key; it ends where the next node of its level begins.
+    /// The node's first key. It ends where the next node of its level begins.
     pub start: Bytes,
-    /// Of all records in it.
+    /// The hash of all records in the node.
     pub hash: Hash,
 }
 
-/// The nodes of one size.
+/// One level of the tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Level {
-    /// How many bits of a key's checksum are zero where a node begins.
+    /// A node begins at each key whose checksum ends in this many zero bits.
     pub bits: u32,
-    /// In key order; the first one begins with the range.
+    /// The level's nodes in key order. The first starts at the start of the range.
     pub nodes: Vec<Node>,
 }
 
-/// The hashes of a range.
+/// The Merkle tree of a key range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tree {
-    /// What it covers.
+    /// The range that the tree covers.
     pub range: KeyRange,
-    /// How many records.
+    /// The number of records in the range.
     pub records: u64,
-    /// Of everything.
+    /// The hash of all records.
     pub root: Hash,
-    /// From the largest nodes to the smallest.
+    /// The levels, from the coarsest to the finest.
     pub levels: Vec<Level>,
 }
 
-/// Takes records in key order.
+/// Builds a `Tree` from records in key order.
 pub struct Builder {
     range: KeyRange,
     records: u64,
@@ -81,13 +81,13 @@ fn field(hash: &mut Sha256, bytes: &[u8]) {
 }
 
 impl Builder {
-    /// Of a range without records.
+    /// Creates a builder for `range`, with no records yet.
     pub fn new(range: KeyRange) -> Builder {
         let start = range.start.clone();
         Builder { range, records: 0, open: Sha256::new(), start, last: Vec::new(), nodes: Vec::new() }
     }
 
-    /// The next record; keys never go back, and one key may come once a family.
+    /// Adds the next record. Keys must not decrease, and a key may occur once per column family.
     pub fn add(&mut self, cf: Cf, key: &[u8], value: &[u8]) {
         assert!(self.records == 0 || *self.last <= *key, "records come in key order");
         if *self.last != *key && *key != *self.start && zero_bits(key) >= LOWEST_BITS {
@@ -106,7 +106,7 @@ impl Builder {
         self.nodes.push(Node { start: std::mem::replace(&mut self.start, next), hash });
     }
 
-    /// All records were added.
+    /// Builds the upper levels and returns the tree.
     pub fn finish(mut self) -> Tree {
         self.close(Bytes::new());
         let mut levels = vec![Level { bits: LOWEST_BITS, nodes: self.nodes }];
@@ -131,7 +131,7 @@ fn over(children: &[Node]) -> Hash {
     hash.finalize().into()
 }
 
-/// The next level; `None` above the last one.
+/// Builds the level above `level`; `None` if that is the highest possible.
 fn above(level: &Level) -> Option<Level> {
     let bits = level.bits + STEP_BITS;
     if bits > HIGHEST_BITS {
@@ -148,7 +148,7 @@ fn above(level: &Level) -> Option<Level> {
     Some(Level { bits, nodes })
 }
 
-/// Where two trees of one range differ: as narrow as both can tell, in key order, not touching each other.
+/// Returns the ranges in which two trees differ: as narrow as both trees allow, sorted, and not adjacent.
 pub fn differences(a: &Tree, b: &Tree) -> Vec<KeyRange> {
     if a.range != b.range {
         return vec![KeyRange::new(a.range.start.clone().min(b.range.start.clone()), later_end(&a.range, &b.range))];
@@ -168,7 +168,7 @@ fn later_end(a: &KeyRange, b: &KeyRange) -> Bytes {
     if a.end.is_empty() || b.end.is_empty() { Bytes::new() } else { a.end.clone().max(b.end.clone()) }
 }
 
-/// The parts of `range` in which the nodes are not the same: between borders that both have.
+/// Returns the parts of `range`, between boundaries that both levels have, in which the nodes differ.
 fn within(range: &KeyRange, a: &[Node], b: &[Node]) -> Vec<KeyRange> {
     let (a, b) = (inside(range, a), inside(range, b));
     let starts: BTreeSet<_> = b.iter().map(|n| &n.start).collect();
@@ -177,7 +177,7 @@ fn within(range: &KeyRange, a: &[Node], b: &[Node]) -> Vec<KeyRange> {
     for (at, &start) in common.iter().enumerate() {
         let end = common.get(at + 1).map_or(&range.end, |end| end);
         let part = KeyRange::new(start.clone(), end.clone());
-        // Borders are equal or not like everything else.
+        // This compares the nodes' start keys as well as their hashes.
         if inside(&part, a) != inside(&part, b) {
             different.push(part);
         }
@@ -241,7 +241,7 @@ mod tests {
         assert!(found.len() == 1 && touches(&found, b"k012345"), "{found:?}");
         let inside = records.keys().filter(|(key, _)| touches(&found, key)).count();
         assert!(inside < 200, "{inside} records are named for one that differs");
-        // Somewhere else as well, and a lock where there is none.
+        // Add two more differences: a missing record, and an extra lock.
         other.remove(&(b"k000777".to_vec(), 0));
         other.insert((b"k019000".to_vec(), 1), b"lock".to_vec());
         let found = differences(&whole, &tree(&other));

@@ -1,4 +1,4 @@
-//! Messages that no honest peer sends: a store drops them or lives with them, and never panics.
+//! Sends a store messages that no correct peer would send. It must drop or tolerate them, and never panic.
 
 use std::{
     sync::{
@@ -44,7 +44,7 @@ fn region() -> Region {
     }
 }
 
-/// Store 1 of three; the others are whoever the test says they are.
+/// The store under test, store 1 of three. The test impersonates the others.
 struct Victim {
     clock: Arc<Clock>,
     core: StoreCore,
@@ -54,7 +54,7 @@ struct Victim {
     snapshots: SnapshotDriver,
 }
 
-/// Nothing leaves the victim.
+/// A transport that drops everything.
 struct Nowhere;
 
 impl Transport for Nowhere {
@@ -76,7 +76,7 @@ impl Victim {
         Victim { clock, core, handle, log, applier, snapshots }
     }
 
-    /// By store 2.
+    /// Makes the store the leader, with the vote of store 2.
     fn is_elected(&mut self) {
         self.clock.0.fetch_add(100, Ordering::Relaxed);
         self.run(Vec::new());
@@ -103,7 +103,7 @@ impl Victim {
                 self.log.write(write.batch, write.sync).unwrap();
                 events.push(Event::LogWritten(write.sequence));
             }
-            // A committed entry that can't be applied stops a store loudly; that is not what is tried here.
+            // Ignore apply errors: a committed entry that cannot be applied stops a store by design.
             if !effects.apply.is_empty()
                 && let Ok(applied) = self.applier.run(effects.apply)
             {
@@ -133,7 +133,7 @@ enum Step {
         context: Vec<u8>,
     },
     Bytes(Vec<u8>),
-    /// Its files have arrived; there are none.
+    /// The arrival of a snapshot that has no parts.
     Snapshot {
         from: u64,
         numbers: [u64; 6],
@@ -143,7 +143,7 @@ enum Step {
     },
 }
 
-/// Numbers near those in use, and far from all.
+/// Generates terms and indexes: mostly near the ones in use, sometimes extreme.
 fn number() -> impl Strategy<Value = u64> {
     prop_oneof![4 => 5..8u64, 4 => 0..12u64, 1 => any::<u64>(), 1 => Just(u64::MAX)]
 }
@@ -212,7 +212,7 @@ fn snapshot() -> impl Strategy<Value = Step> {
     })
 }
 
-/// A MsgSnapshot that is honest as far as the numbers let it.
+/// Builds the arrival of a MsgSnapshot that is well-formed except for the random values passed in.
 fn arrived(from: u64, numbers: [u64; 6], end: Vec<u8>, peers: &[u64], data: Option<Vec<u8>>) -> Event {
     let [term, index, log_term, conf_ver, version, region_id] = numbers;
     let region = wire::Region {
@@ -259,7 +259,7 @@ fn event(step: Step) -> Event {
         Step::Bytes(bytes) => Event::Received(vec![envelope(bytes, 2, 0)]),
         Step::Message { kind, from, numbers, reject, entries, context } => {
             let [term, index, log_term, commit, reject_hint, other] = numbers;
-            // Half of them follow each other, as an honest peer's do.
+            // In half of the messages the entries are consecutive, like a correct peer's.
             let entries = entries.iter().enumerate().map(|(i, &(at, of))| {
                 let honest = other % 2 == 0;
                 let (index, term) = if honest { (index.wrapping_add(1 + i as u64), term) } else { (at, of) };

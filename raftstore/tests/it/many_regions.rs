@@ -35,7 +35,7 @@ struct Store {
     applier: Applier,
 }
 
-/// Three stores that share a clock; what they did is counted.
+/// Three stores that share a clock, with counts of their messages, log writes and answers.
 struct Cluster {
     clock: Arc<Clock>,
     stores: Vec<Store>,
@@ -51,7 +51,7 @@ fn region(id: u64) -> Region {
         id: RegionId(id),
         range: KeyRange::new(border(id - 1), border(id)),
         epoch: Epoch { conf_ver: 1, version: 1 },
-        // Every store is the first peer of a third of them.
+        // Each store is the first peer, and so the first leader, of a third of the regions.
         peers: (0..3).map(|i| peer((id + i) % 3 + 1)).collect(),
     }
 }
@@ -133,8 +133,7 @@ fn a_thousand_regions_share_a_store() {
     assert_eq!(cluster.answers - before, count, "all are answered");
     assert_eq!(cluster.log_writes, 3, "one write a store for all regions");
 
-    // At rest: heartbeats and their answers, in few frames, and nothing is written but a sync now and then, which shows
-    // that the disk still answers.
+    // When idle, the stores exchange only heartbeats, and write only an occasional sync that probes the disk.
     let beats = 10 / 2 * 3 * 2;
     (cluster.messages, cluster.log_writes) = (0, 0);
     (0..10).for_each(|_| cluster.tick());
@@ -142,7 +141,7 @@ fn a_thousand_regions_share_a_store() {
     assert!(cluster.messages <= heartbeats * REGIONS as usize + beats, "{} messages in ten ticks", cluster.messages);
     assert!(cluster.log_writes <= 3 * 2, "{} log writes", cluster.log_writes);
 
-    // After a while all but PD's region sleep, and only stores speak.
+    // After a while all regions but PD's hibernate, and only its heartbeats and the stores' beats remain.
     (0..20).for_each(|_| cluster.tick());
     cluster.messages = 0;
     (0..10).for_each(|_| cluster.tick());

@@ -28,13 +28,13 @@ use raftstore::{
 struct Clock(OnceLock<std::time::Instant>);
 
 impl MonotonicClock for Clock {
-    #[allow(clippy::disallowed_methods)] // This is the clock.
+    #[allow(clippy::disallowed_methods)] // The test's clock has to read the real time.
     fn now(&self) -> Instant {
         Instant(self.0.get_or_init(std::time::Instant::now).elapsed())
     }
 }
 
-/// The stores that run.
+/// The handles of the running stores, and a count of the snapshots sent.
 #[derive(Default)]
 struct Peers {
     handles: [Mutex<Option<StoreHandle>>; 3],
@@ -82,7 +82,7 @@ struct Cluster {
     handles: Vec<StoreHandle>,
     peers: Arc<Peers>,
     clock: Arc<Clock>,
-    /// As long as their stores run.
+    /// The stores' state engines, which are alive as long as their stores run.
     engines: Mutex<Vec<Weak<RocksEngine>>>,
 }
 
@@ -112,7 +112,7 @@ impl Cluster {
         bootstrap(&*engine, &*log, store, regions).unwrap();
         let config = StoreConfig {
             tick: Duration::from_millis(20),
-            // So little that a store that is away for a moment needs a snapshot.
+            // The log is so short that a store that is briefly down needs a snapshot.
             log: LogBounds { entries: 20, bytes: 1 << 20, cut_entries: 5 },
             sync_every: Duration::from_millis(50),
             ..StoreConfig::new(store, 7)
@@ -141,12 +141,12 @@ impl Cluster {
         self.handles.retain(|handle| handle.store() != store);
     }
 
-    /// Lets a store lead the region.
+    /// Transfers the region's leadership to the store `to`, retrying until it serves.
     async fn hand_over(&self, region: &Region, to: &StoreHandle) {
         let hand_over = async {
             while !to.watch(region.id).borrow().serves {
                 for handle in &self.handles {
-                    // Only who leads can; and a busy machine may miss the time it has for it.
+                    // Ignore errors: only the leader can transfer, and on a busy machine a transfer may time out.
                     let _ = handle.transfer_leader(&target(region), to.store()).await;
                 }
             }
@@ -238,7 +238,7 @@ async fn who_waits_for_a_leader_hears_of_the_election_and_of_the_end() {
     tokio::time::timeout(Duration::from_secs(30), handle.settled(RegionId(1))).await.expect("an election");
     assert!(handle.status(RegionId(1)).unwrap().view.leader.is_some());
     handle.settled(RegionId(2)).await;
-    // One that hears of nobody waits.
+    // On a replica that knows no leader, `settled` keeps waiting.
     let lonely = cluster.handles[2].store();
     (1..=3).map(StoreId).filter(|store| *store != lonely).for_each(|store| cluster.stop(store));
     let handle = cluster.handles[0].clone();
@@ -246,7 +246,7 @@ async fn who_waits_for_a_leader_hears_of_the_election_and_of_the_end() {
     assert!(futures::poll!(std::pin::pin!(handle.settled(RegionId(1)))).is_pending());
 }
 
-/// Writes one key after the other, through whoever leads, until told to stop; gives back how many there are.
+/// Writes one key after another through the current leader until `stop` is set. Returns the number written.
 async fn write_on(handles: Vec<StoreHandle>, region: Region, stop: Arc<AtomicBool>) -> usize {
     let (target, value) = (target(&region), "v".repeat(1000));
     let mut written = 0;
@@ -302,11 +302,11 @@ async fn a_store_that_was_away_for_long_catches_up_by_a_snapshot_while_others_wr
     assert!(std::fs::read_dir(directories[at].path().join("state/snapshots")).unwrap().next().is_none());
 }
 
-/// Marks that are tried, and how long each is waited for: a replica that took a snapshot over a mark has nothing to say to it.
+/// The number of marks to try, because a replica that skips a mark by a snapshot has no result for it.
 const MARKS: u64 = 10;
 const MARK_PATIENCE: Duration = Duration::from_secs(10);
 
-/// What all stores have to say to a new mark.
+/// Proposes a new mark, and returns every store's hash tree for it.
 async fn verified(cluster: &Cluster, region: &Region, id: u64) -> Vec<Arc<Tree>> {
     for id in (id * MARKS..).take(MARKS as usize) {
         cluster.leader(region.id).await.mark(&target(region), id).await.unwrap();

@@ -1,29 +1,30 @@
-//! The threads for work that takes long. Raft, leases, timestamps, cancels, probes and short statements have the main runtime to themselves.
+//! The threads for long-running work, which leave the main runtime to Raft, leases, timestamps and short statements.
 //!
 //! - [`bulk_runtime`]: the pages, spills and columnar operators of large statements, other nodes' large requests, and background jobs.
 //! - [`runtime`]: the same at low priority, for large scans while other sessions are busy (`columnar::engine::Limits::background`).
 //!
-//! Low priority alone leaves the scans every gap between two short statements. The sessions then find cold caches and a core that is taken.
-//! So scans also pause between pages, for a multiple of the time that their thread has waited for a core ([`pause`]).
-//! With a free core the thread waits for nothing, and nothing pauses. `SCHED_IDLE` would starve a thread that holds a lock.
+//! At low priority alone, scans would still run in every gap between short statements, which would then find cold
+//! caches and a busy core. So scans also pause between pages, for a multiple of the time that their thread has waited
+//! for a core ([`pause`]). With a free core there is no wait and no pause. `SCHED_IDLE` would starve a thread that
+//! holds a lock.
 
 use std::{cell::RefCell, fs::File, os::unix::fs::FileExt, sync::OnceLock, time::Duration};
 
 use raftstore::Instant;
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// Linux gives such a thread a sixth of the time of an ordinary one, while both want a core. With less, a thread that is preempted
-/// while it holds a lock of the store would keep that lock for longer than an election timeout on a busy machine.
+/// The background threads' nice value, which gives them a sixth of an ordinary thread's CPU share. With less, one that
+/// is preempted while holding a store lock could keep it for longer than an election timeout.
 const NICENESS: i32 = 8;
-/// A pause lasts so many times as long as the thread has waited for a core.
+/// A pause lasts this many times as long as the thread has waited for a core.
 const PAUSE_PER_WAIT: u32 = 3;
-/// A pause lasts at most so many times as long as the thread has run. So a scan always advances.
+/// A pause lasts at most this many times as long as the thread has run, so that a scan always advances.
 const PAUSE_PER_RUN: u32 = 15;
-/// One slow page holds up the thread's other scans for so long at most.
+/// The longest pause for one page, which limits how long a slow page holds up the thread's other scans.
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 
 thread_local! {
-    /// Of a background thread: its `schedstat` file and its pace.
+    /// The thread's `schedstat` file and pause state; `None` except on background threads.
     static PACE: RefCell<Option<(File, Pace)>> = const { RefCell::new(None) };
 }
 
@@ -51,7 +52,7 @@ pub fn thread_run_delay() -> Duration {
     File::open(SCHEDSTAT).ok().and_then(|file| Scheduled::read(&file)).unwrap_or_default().waited
 }
 
-/// The pauses of one thread. They follow each other, so that many scans together take no more than one.
+/// The pause state of one thread. Its pauses are sequential, so many scans together use no more CPU than one.
 #[derive(Default)]
 struct Pace {
     counted: Scheduled,
@@ -69,7 +70,7 @@ impl Pace {
     }
 }
 
-/// How long the next page of a scan on this thread has to wait. `None` on other threads, and for less than the timer can wait.
+/// Returns the pause before a scan's next page. `None` on a non-background thread, and for less than a millisecond.
 pub fn pause(now: Instant) -> Option<Duration> {
     let pause = PACE.with_borrow_mut(|known| {
         let (file, pace) = known.as_mut()?;
@@ -99,7 +100,8 @@ pub fn bulk_runtime(stack_bytes: usize) -> std::io::Result<Handle> {
     started(&BULK, "bulk", stack_bytes, raftstore::driver::cease_to_be_worker)
 }
 
-/// Where bulk work of the calling thread runs: work of low priority stays so. `None` before [`bulk_runtime`] was called.
+/// Returns the runtime for the calling thread's bulk work: the low-priority one if the caller is on it, or else the
+/// bulk runtime. `None` before [`bulk_runtime`] was called.
 pub fn runtime_for_bulk() -> Option<Handle> {
     let own = PACE.with_borrow(Option::is_some).then(Handle::try_current).and_then(Result::ok);
     own.or_else(|| BULK.get().map(|runtime| runtime.handle().clone()))

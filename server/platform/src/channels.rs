@@ -18,29 +18,29 @@ use crate::{inline::Executor, tls::Tls};
 /// On loopback and in a data centre a connection is there in milliseconds; a host that takes longer is down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A silent connection is asked whether it lives; together these are how long a vanished host (no reset) goes unnoticed.
+/// The ping interval of an idle connection. With the timeout, it bounds how long a vanished host goes unnoticed.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
-/// See [`KEEP_ALIVE_INTERVAL`].
+/// How long a ping may go unanswered before the connection is closed. See [`KEEP_ALIVE_INTERVAL`].
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Raft frames and scan pages are large; HTTP/2's 64 KiB windows would make each of them wait for its reader.
+/// The HTTP/2 stream window. With the default 64 KiB, every large Raft frame or scan page would wait for its reader.
 pub const STREAM_WINDOW_BYTES: u32 = 4 << 20;
-/// Several streams' worth.
+/// The HTTP/2 connection window, enough for several full stream windows.
 pub const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 
-/// How many addresses are kept. A cluster has far fewer; a list that grows past it is thrown away and refilled.
+/// The maximum number of cached connections, far above any cluster's size. At the limit the cache is cleared.
 const ADDRESSES_MAX: usize = 4096;
 
 /// TCP, or TLS over TCP.
 pub trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Socket for S {}
 
-/// Lazily opened connections that come back by themselves.
+/// A cache of gRPC connections, which are opened lazily and reconnect automatically.
 #[derive(Debug, Default)]
 pub struct Channels {
     known: Mutex<HashMap<Arc<str>, Channel>>,
     tls: Option<Arc<Tls>>,
-    /// Runs the connections, whichever thread opens one. `None`: the runtime of that thread.
+    /// The runtime that drives the connections. If `None`, each uses the runtime of the thread that opens it.
     runtime: Option<tokio::runtime::Handle>,
 }
 
@@ -50,7 +50,7 @@ impl Channels {
         Channels { known: Mutex::default(), tls, runtime: tokio::runtime::Handle::try_current().ok() }
     }
 
-    /// The same with connections of its own, whose traffic does not queue before that of `self`.
+    /// Returns a cache with the same settings but its own connections, whose traffic does not delay that of `self`.
     pub fn separate(&self) -> Channels {
         Channels { known: Mutex::default(), tls: self.tls.clone(), runtime: self.runtime.clone() }
     }
@@ -71,7 +71,7 @@ impl Channels {
         endpoint.connect_with_connector_lazy(tower::service_fn(move |_| connect(address.clone(), tls.clone())))
     }
 
-    /// The connection to `address` (`host:port`). Fails only on an address that can't be one.
+    /// Returns the shared connection to `address` (`host:port`). Fails only if the address is malformed.
     pub fn to(&self, address: &Arc<str>) -> Result<Channel, tonic::transport::Error> {
         let mut known = self.known.lock();
         if let Some(channel) = known.get(address) {
@@ -98,7 +98,7 @@ async fn connect(address: String, tls: Option<Arc<Tls>>) -> io::Result<TokioIo<B
     tokio::time::timeout(CONNECT_TIMEOUT, connecting).await?
 }
 
-/// The scheme says `http` also with TLS, which is the connector's business.
+/// Builds the endpoint for an address. The scheme is `http` even with TLS, which the connector adds.
 fn endpoint(address: &str) -> Result<Endpoint, tonic::transport::Error> {
     Ok(Endpoint::from_shared(format!("http://{address}"))?
         .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
@@ -107,7 +107,7 @@ fn endpoint(address: &str) -> Result<Endpoint, tonic::transport::Error> {
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES))
 }
 
-/// Whether the request behind `status` certainly never left: no connection could be made.
+/// Returns whether the failed request was certainly never sent, because no connection could be made.
 pub fn was_never_sent(status: &Status) -> bool {
     causes(status).any(|error| error.is::<tonic::ConnectError>())
 }
@@ -121,7 +121,7 @@ pub fn reason(status: &Status) -> String {
     causes(status).last().map_or_else(|| status.message().to_owned(), ToString::to_string)
 }
 
-/// The call has failed for a certificate, or because only one side speaks TLS.
+/// Returns whether the call failed because of a certificate, or because only one side uses TLS.
 pub fn is_tls_fault(status: &Status) -> bool {
     causes(status)
         .filter_map(|error| error.downcast_ref::<io::Error>())

@@ -25,20 +25,20 @@ impl MonotonicClock for SystemClock {
 
 impl kv::Clock for SystemClock {
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
-        #[allow(clippy::disallowed_methods)] // This is what the rule points to.
+        #[allow(clippy::disallowed_methods)] // The lint directs all other code to this implementation.
         tokio::time::sleep(duration).boxed()
     }
     fn wall_ms(&self) -> u64 {
         self.wall_us() / 1000
     }
     fn wall_us(&self) -> u64 {
-        #[allow(clippy::disallowed_methods)] // This is what the rule points to.
+        #[allow(clippy::disallowed_methods)] // The lint directs all other code to this implementation.
         let now = SystemTime::now();
         now.duration_since(SystemTime::UNIX_EPOCH).map_or(0, |d| d.as_micros() as u64)
     }
 }
 
-/// The CPU time of this process for each core. A container's quota counts as the number of cores.
+/// Returns a probe of this process's CPU time divided by its cores. A container's quota counts as the number of cores.
 pub fn cpu_probe() -> node::CpuProbe {
     let cores = std::thread::available_parallelism().map_or(1, usize::from) as u32;
     std::sync::Arc::new(move || {
@@ -58,13 +58,14 @@ pub fn thread_cpu_time() -> Duration {
 pub struct Tasks {
     tracker: TaskTracker,
     runtime: Handle,
-    /// Those on the process's threads for bulk work, which outlive the runtime.
+    /// The tasks on the process's bulk threads, which outlive `runtime`.
     bulk: TaskTracker,
     bulk_ends: CancellationToken,
 }
 
 impl Default for Tasks {
-    /// On the current runtime, whichever thread starts a task later. Sessions must not wait for a task of low priority.
+    /// Binds to the current runtime, so that tasks started later from a low-priority thread still run at normal
+    /// priority.
     fn default() -> Self {
         let (tracker, bulk, bulk_ends) = Default::default();
         Tasks { tracker, runtime: Handle::current(), bulk, bulk_ends }
@@ -85,11 +86,11 @@ impl Tasks {
     pub fn close(&self) {
         self.tracker.close();
     }
-    /// How many run.
+    /// The number of running tasks.
     pub fn len(&self) -> usize {
         self.tracker.len() + self.bulk.len()
     }
-    /// Whether none runs.
+    /// Whether no task is running.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -97,7 +98,7 @@ impl Tasks {
     pub fn run(&self, what: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         self.tracker.spawn_on(caught(what, task), &self.runtime);
     }
-    /// Drops the tasks of [`kv::Spawn::spawn_bulk`], also later ones, and completes when they are gone.
+    /// Cancels all present and future tasks of [`kv::Spawn::spawn_bulk`], and waits until they are gone.
     pub async fn end_bulk(&self) {
         self.bulk_ends.cancel();
         self.bulk.close();
@@ -117,7 +118,7 @@ impl kv::Spawn for Tasks {
     }
 
     fn spawn_bulk(&self, task: BoxFuture<'static, ()>) {
-        // A scan comes here once for each page.
+        // A scan spawns one task per page, so this is where it is throttled.
         let task = match crate::background::pause(SystemClock.now()) {
             Some(pause) => kv::Clock::sleep(&SystemClock, pause).then(|()| task).boxed(),
             None => task,
@@ -137,12 +138,12 @@ pub async fn on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'sta
     match tokio::task::spawn_blocking(work).await.map_err(|error| error.try_into_panic()) {
         Ok(done) => done,
         Err(Ok(panic)) => std::panic::resume_unwind(panic),
-        // The runtime is ending, and drops the caller next.
+        // The runtime is shutting down, and will drop the caller next.
         Err(Err(_)) => std::future::pending().await,
     }
 }
 
-/// What a panic said, as far as it was text.
+/// Extracts the message from a panic's payload.
 pub fn panic_message(panic: &(dyn std::any::Any + Send)) -> &str {
     match (panic.downcast_ref::<String>(), panic.downcast_ref::<&str>()) {
         (Some(text), _) => text,

@@ -1,7 +1,7 @@
-//! The data directory: made when missing, locked while the process lives.
+//! The data directory, which is created if missing and locked while the process runs.
 //!
 //! ```text
-//! DIR/LOCK     flock'ed by the process that uses the directory; holds its pid for people
+//! DIR/LOCK     flock'ed by the process that uses the directory; holds its pid for error messages
 //! DIR/log/     raft-engine
 //! DIR/state/   RocksDB
 //! DIR/spill/   sorts and aggregates larger than their memory
@@ -25,7 +25,8 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Makes the directory when it is missing, closes it to other users, and locks it. A second process is told who has it.
+    /// Creates the directory if needed, restricts it to its owner, and locks it. If it is in use, the error names the
+    /// pid.
     pub fn open(path: &Path) -> anyhow::Result<DataDir> {
         fs::create_dir_all(path).with_context(|| format!("data directory {} cannot be made", path.display()))?;
         restrict_to_owner(path)?;
@@ -52,11 +53,11 @@ impl DataDir {
     pub fn path(&self) -> &Path {
         &self.path
     }
-    /// For raft-engine.
+    /// The directory of the Raft log (raft-engine).
     pub fn log(&self) -> PathBuf {
         self.path.join("log")
     }
-    /// For files of queries that need more memory than they may have: made anew, since nothing in it outlives the process.
+    /// Recreates and returns the directory for queries' spill files, none of which need to outlive the process.
     pub fn spill(&self) -> anyhow::Result<PathBuf> {
         let path = self.path.join("spill");
         if path.exists() {
@@ -65,7 +66,7 @@ impl DataDir {
         fs::create_dir(&path).with_context(|| format!("{} cannot be made", path.display()))?;
         Ok(path)
     }
-    /// For RocksDB.
+    /// The directory of the state engine (RocksDB).
     pub fn state(&self) -> PathBuf {
         self.path.join("state")
     }

@@ -26,7 +26,7 @@ const ROUNDS: usize = 4;
 struct Signal {
     /// Cleared only under the lock of the tasks, right before they are polled.
     is_woken: AtomicBool,
-    /// A thread polls the tasks, or is about to. That thread looks at `is_woken` once more when it is done.
+    /// Set while a thread polls the tasks inline or is about to. That thread checks `is_woken` again when it is done.
     is_inline: AtomicBool,
     runtime_task: AtomicWaker,
 }
@@ -44,7 +44,7 @@ impl Wake for Signal {
     }
 }
 
-/// A set of tasks.
+/// A set of tasks that are polled by the thread that wakes them, or else by a task on the runtime.
 pub struct InlineTasks {
     running: Mutex<FuturesUnordered<Task>>,
     added: Arc<Mutex<Vec<Task>>>,
@@ -52,7 +52,7 @@ pub struct InlineTasks {
     runtime: Handle,
 }
 
-/// Adds tasks to an [`InlineTasks`]. The tasks hold it, so it does not keep them alive.
+/// Adds tasks to an [`InlineTasks`]. It holds only a weak reference, because the tasks themselves own it.
 #[derive(Clone)]
 pub struct Executor(Weak<Mutex<Vec<Task>>>, Arc<Signal>);
 
@@ -71,7 +71,7 @@ impl InlineTasks {
         InlineTasks { running: Mutex::default(), added: Arc::default(), signal: Arc::default(), runtime }
     }
 
-    /// For the connection.
+    /// Returns the executor to give to the HTTP/2 connection.
     pub fn executor(&self) -> Executor {
         Executor(Arc::downgrade(&self.added), self.signal.clone())
     }
@@ -108,7 +108,7 @@ impl InlineTasks {
         self.hand_over();
     }
 
-    /// Leaves a wake-up that nobody has served to the runtime's task.
+    /// Passes any unhandled wake-up on to the task on the runtime.
     fn hand_over(&self) {
         if self.signal.is_woken.load(SeqCst) {
             self.signal.wake_by_ref();

@@ -1,4 +1,4 @@
-//! The files of a backup. PURE.
+//! The file formats of a backup. This module does no I/O.
 //!
 //! ```text
 //!   manifests/ID.json     { "sha256": of the compact JSON of "manifest", "manifest": Manifest }     ID has 20 digits
@@ -17,21 +17,21 @@ use sha2::{Digest, Sha256};
 pub const FORMAT: u32 = 1;
 /// Zstandard's fastest standard level: a backup shares the processors with clients.
 const LEVEL: i32 = 1;
-/// No run is larger. Runs of rows have about 16 MiB, but the catalog is one run.
+/// The size limit of a decompressed run. Runs of rows have about 16 MiB, but the whole catalog is a single run.
 const RUN_BYTES_MAX: u64 = 256 << 20;
 
-/// One backup. Needs no other manifest.
+/// The description of one complete backup, independent of any other manifest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
-    /// [`FORMAT`].
+    /// The format version, [`FORMAT`].
     pub format: u32,
     /// The snapshot's timestamp.
     pub id: u64,
     /// The id of the cluster that was backed up.
     pub cluster: u64,
-    /// Above all ids of PD in the snapshot.
+    /// An id above all ids that PD had allocated at the snapshot.
     pub next_id: u64,
-    /// The system tables.
+    /// The file with the system tables.
     pub catalog: FileEntry,
     /// Rows and index entries, in key order.
     pub files: Vec<FileEntry>,
@@ -43,13 +43,13 @@ pub struct FileEntry {
     /// Where the file's range starts, at or before its first key.
     #[serde(with = "hex_text")]
     pub start: Vec<u8>,
-    /// Keys in the file.
+    /// The number of keys in the file.
     pub rows: u64,
-    /// Bytes of the run.
+    /// The uncompressed size, in bytes.
     pub run_bytes: u64,
-    /// Bytes of the file.
+    /// The compressed size, in bytes.
     pub bytes: u64,
-    /// Of the file.
+    /// The SHA-256 of the compressed file.
     #[serde(with = "hex_text")]
     pub sha256: Vec<u8>,
 }
@@ -81,12 +81,12 @@ impl Manifest {
         Ok(hex::encode(Sha256::digest(serde_json::to_vec(self)?)))
     }
 
-    /// The content of the manifest's file.
+    /// Encodes the manifest as JSON, with its checksum.
     pub fn encode(&self) -> anyhow::Result<Vec<u8>> {
         Ok(serde_json::to_vec_pretty(&Sealed { sha256: self.checksum()?, manifest: self })?)
     }
 
-    /// The reverse. Fails for another format and for a wrong checksum.
+    /// Decodes a manifest file. Fails on an unknown format or a wrong checksum.
     pub fn decode(bytes: &[u8]) -> anyhow::Result<Manifest> {
         let sealed: Sealed<serde_json::Value> = serde_json::from_slice(bytes).context("the manifest is damaged")?;
         let format = &sealed.manifest["format"];
@@ -98,27 +98,27 @@ impl Manifest {
 }
 
 impl FileEntry {
-    /// For a file whose range starts at `start`.
+    /// Creates the entry for a file whose range starts at `start`.
     pub fn of(start: &[u8], file: &BackupFile) -> FileEntry {
         let (bytes, sha256) = (file.content.len() as u64, Sha256::digest(&file.content).to_vec());
         FileEntry { start: start.to_vec(), rows: file.rows, run_bytes: file.run_bytes, bytes, sha256 }
     }
 
-    /// The file's path below the backup's place.
+    /// The file's path, relative to the backup location.
     pub fn path(&self) -> String {
         format!("files/{}.zst", hex::encode(&self.sha256))
     }
 
-    /// Whether this is the file's content.
+    /// Returns whether `content` has this entry's checksum.
     pub fn matches(&self, content: &[u8]) -> bool {
         Sha256::digest(content)[..] == self.sha256
     }
 }
 
-/// The file of a run.
+/// Compresses a sorted run into a backup file.
 pub fn pack(run: &Run) -> std::io::Result<BackupFile> {
     let mut compressor = zstd::bulk::Compressor::new(LEVEL)?;
-    // The frame's own checksum also covers the way between a node and the command.
+    // The frame's checksum also protects the transfer between a node and the command.
     compressor.include_checksum(true)?;
     Ok(BackupFile {
         content: compressor.compress(run.bytes())?.into(),
@@ -127,7 +127,7 @@ pub fn pack(run: &Run) -> std::io::Result<BackupFile> {
     })
 }
 
-/// The run of a file.
+/// Decompresses and parses a backup file.
 pub fn unpack(content: &[u8]) -> anyhow::Result<Run> {
     let mut run = Vec::new();
     zstd::Decoder::with_buffer(content)?.take(RUN_BYTES_MAX).read_to_end(&mut run)?;

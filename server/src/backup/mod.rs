@@ -7,7 +7,8 @@
 //! Only the command's machine needs the storage and its credentials. When a node dies, the command repeats the call on another node.
 //! The manifest is written last, so a backup that was interrupted does not exist.
 //!
-//! Backups in one place share their files. A backup cuts its ranges where the last backup did, and stores only the files that differ.
+//! Backups in one location share files. A backup splits its ranges where the last one did, and stores only changed
+//! files.
 
 pub mod format;
 mod nodes;

@@ -1,4 +1,4 @@
-//! The nodes of a cluster as a long command calls them: the region's leader first, and another node when a call fails.
+//! Calls to a cluster's nodes for a long-running command: to the region's leader first, to another node on failure.
 
 use std::{
     sync::atomic::{AtomicU32, Ordering},
@@ -20,13 +20,13 @@ use proto::{
 };
 use tonic::{Code, Response, Status, transport::Channel};
 
-/// A call is repeated for so long. Elections and restarts fit in, and the backup's hold lasts longer.
+/// How long a call is retried. That covers elections and restarts, and is shorter than the backup's snapshot hold.
 const PATIENCE: Duration = Duration::from_secs(90);
-/// Between two attempts.
+/// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(200);
 
 struct Node {
-    /// 0 for the endpoint that the user named.
+    /// The node's store id, or 0 for the endpoint that the user named.
     store: u64,
     channel: Channel,
     /// Failed calls since the last success.
@@ -45,7 +45,7 @@ pub(super) fn service(channel: Channel) -> BackupClient<Channel> {
 }
 
 impl Nodes {
-    /// `endpoint` has answered with `status`. The command also works if only that endpoint can be reached.
+    /// Lists `endpoint` and the nodes in its `status` response. It suffices if only `endpoint` is reachable.
     pub fn new(channels: &Channels, endpoint: &str, status: &ClusterStatusResponse) -> anyhow::Result<Nodes> {
         let stores = status
             .stores
@@ -64,7 +64,7 @@ impl Nodes {
         self.all.iter().map(|node| service(node.channel.clone()))
     }
 
-    /// Calls until a node answers or refuses for good. Among nodes that work, the store `near` is preferred.
+    /// Retries `call` until a node responds or refuses permanently. Among healthy nodes it prefers the store `near`.
     pub(super) async fn call<T>(
         &self,
         near: Option<u64>,
@@ -102,7 +102,7 @@ impl Nodes {
         }
     }
 
-    /// The first regions from `start` on, as far as PD knows them; `limit` 0: a whole page.
+    /// Returns up to `limit` regions from `start` on, as PD knows them. A `limit` of 0 returns a full page.
     pub(super) async fn regions(&self, start: &[u8], limit: u32) -> anyhow::Result<Vec<RegionStatus>> {
         let request = ScanRegionsRequest { range: Some((&KeyRange::new(start.to_vec(), Bytes::new())).into()), limit };
         Ok(self.call(None, async |node| AdminClient::new(node).list_regions(request.clone()).await).await?.regions)

@@ -13,14 +13,14 @@ use super::{
     nodes::service,
 };
 
-/// Files under way at once.
+/// The number of files processed concurrently.
 const WORKERS: usize = 2;
-/// Bytes of runs in a new region: two thirds of the default split size.
+/// The uncompressed bytes restored into each new region: two thirds of the default split size.
 const REGION_BYTES: u64 = 64 << 20;
-/// Borders of one request.
+/// The maximum number of split keys in one request.
 const BORDERS_AT_ONCE: usize = 64;
 
-/// Restores a backup into a new cluster, or continues to. False: the cluster has received this backup before.
+/// Restores a backup into a new cluster, or resumes doing so. Returns `false` if it was already restored there.
 pub async fn restore(nodes: &Nodes, storage: &Storage, manifest: &Manifest) -> anyhow::Result<bool> {
     let catalog = RestoreRequest { ts: manifest.id, content: storage.file(&manifest.catalog).await? };
     for borders in [&[][..]].into_iter().chain(borders(&manifest.files).chunks(BORDERS_AT_ONCE)) {

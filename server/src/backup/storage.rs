@@ -1,4 +1,4 @@
-//! Where backups are kept: the door to the crate `object_store`.
+//! The storage location of backups, on top of the crate `object_store`.
 
 use std::{fs, os::unix::fs::DirBuilderExt, path::PathBuf};
 
@@ -24,7 +24,7 @@ fn manifest_path(id: u64) -> String {
     format!("manifests/{id:020}.json")
 }
 
-/// The library's messages repeat their causes already.
+/// Converts an error without its source chain, because the library's messages already include their causes.
 fn flat(error: object_store::Error) -> anyhow::Error {
     anyhow!("{error}")
 }
@@ -34,7 +34,7 @@ impl Storage {
     pub fn open(place: &str, create: bool) -> anyhow::Result<Storage> {
         if !place.contains("://") {
             if create {
-                // A backup holds all rows, and the verifiers of all passwords.
+                // Restrict access, because a backup holds all rows and all password verifiers.
                 fs::DirBuilder::new()
                     .recursive(true)
                     .mode(0o700)
@@ -66,7 +66,7 @@ impl Storage {
         Ok(ids)
     }
 
-    /// The manifest of a backup; without an id that of the newest.
+    /// Reads the manifest of the backup `id`, or of the newest backup.
     pub async fn manifest(&self, id: Option<u64>) -> anyhow::Result<Manifest> {
         let id = match id {
             Some(id) if self.ids().await?.contains(&id) => id,
@@ -87,7 +87,7 @@ impl Storage {
     pub(super) async fn put_file(&self, entry: &FileEntry, content: Bytes) -> anyhow::Result<u64> {
         let path = entry.path();
         let is_there = match self.directory {
-            // Nothing else guards the files of a directory, and reading them costs no traffic.
+            // Verify a local file's checksum: nothing else protects it, and reading it costs no network traffic.
             Some(_) => self.file(entry).await.is_ok(),
             None => self.store.head(&path.as_str().into()).await.is_ok_and(|known| known.size == entry.bytes),
         };

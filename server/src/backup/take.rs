@@ -21,15 +21,15 @@ use super::{
 
 /// Ranges that are exported at once.
 const WORKERS: usize = 2;
-/// While clients are busy, a worker rests so many times as long as its last export took.
+/// While SQL clients are busy, a worker sleeps this many times as long as its last export took.
 const REST_FACTOR: u32 = 9;
-/// A longer export has waited for a lock or for an election, and earns no longer rest.
+/// The cap on the export time used for that sleep. A longer export was waiting for a lock or an election.
 const WORK_MAX: Duration = Duration::from_millis(400);
-/// Between two looks at the clients' activity.
+/// The interval between checks of the SQL clients' activity.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// The clients of a node are busy from so many statements between two looks on.
+/// A node's clients count as busy from this many statements between two checks.
 const BUSY_STATEMENTS: u64 = 25;
-/// Between two renewals of the hold: a sixth of its term.
+/// The interval between renewals of the hold that keeps the snapshot readable: a sixth of its lifetime.
 const RENEW_EVERY: Duration = Duration::from_secs(session::backup_hold::TERM.as_secs() / 6);
 /// A node that does not renew in this time is skipped.
 const RENEW_PATIENCE: Duration = Duration::from_secs(3);
@@ -42,7 +42,7 @@ struct Taking<'a> {
     written: Cell<u64>,
 }
 
-/// Backs the cluster up. Returns the manifest, and the bytes of the files that the storage did not have yet. `full_speed` takes no rests.
+/// Backs the cluster up. Returns the manifest and the bytes newly written. `full_speed` disables throttling.
 pub async fn take(nodes: &Nodes, storage: &Storage, full_speed: bool) -> anyhow::Result<(Manifest, u64)> {
     let borders = borders(nodes, storage).await?;
     let begun = nodes.call(None, async |node| service(node).begin_backup(BeginBackupRequest {}).await).await?;
@@ -58,7 +58,7 @@ pub async fn take(nodes: &Nodes, storage: &Storage, full_speed: bool) -> anyhow:
     Ok((taken?, taking.written.get()))
 }
 
-/// Where the last backup of this cluster has cut its files. Without one, the borders of regions.
+/// Returns the keys at which to split files: those of this cluster's last backup, or else the region boundaries.
 async fn borders(nodes: &Nodes, storage: &Storage) -> anyhow::Result<BTreeSet<Bytes>> {
     if let Some(id) = storage.ids().await?.pop()
         && let Ok(last) = storage.manifest(Some(id)).await
@@ -85,7 +85,7 @@ impl Taking<'_> {
         let mut files: Vec<FileEntry> =
             pieces.map(|piece| self.export(piece)).buffer_unordered(WORKERS).try_concat().await?;
         files.sort_by(|a, b| a.start.cmp(&b.start));
-        // The proof that no dropped table has lost its rows meanwhile.
+        // A successful renewal proves that the hold never lapsed, so no dropped table has lost its rows meanwhile.
         self.nodes.call(None, async |node| service(node).renew_backup(self.hold).await).await?;
         let manifest = Manifest {
             format: FORMAT,
@@ -124,7 +124,7 @@ impl Taking<'_> {
         Ok(entry)
     }
 
-    /// Has every node keep the snapshot, so that the snapshot survives the death of any node.
+    /// Keeps renewing the hold on every node, so that the snapshot survives the failure of any one.
     async fn keep_hold(&self) -> Infallible {
         loop {
             for mut node in self.nodes.each() {

@@ -22,7 +22,8 @@ const COLUMNS: [&str; 5] = ["id", "snapshot_at", "files", "keys", "bytes"];
 #[derive(Args, Debug)]
 #[command(subcommand_negates_reqs = true)]
 pub struct BackupOptions {
-    /// DIR on this machine, s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH. Unchanged files of earlier backups there are used again.
+    /// Where to store the backup: a local DIR, s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH. Unchanged
+    /// files of earlier backups there are reused.
     #[arg(long, value_name = "PLACE", required = true)]
     to: Option<String>,
     /// Does not slow down while SQL clients are busy.
@@ -30,7 +31,7 @@ pub struct BackupOptions {
     full_speed: bool,
     #[command(flatten)]
     remote: Remote,
-    /// For people or for programs.
+    /// The output format.
     #[arg(long, value_enum, default_value_t, global = true)]
     output: Output,
     #[command(subcommand)]
@@ -41,9 +42,9 @@ pub struct BackupOptions {
 enum Verb {
     /// Reads all files of a backup and checks them. Needs no cluster.
     Verify(Source),
-    /// The backups in a place, oldest first. Needs no cluster.
+    /// Lists the backups in a location, oldest first. Needs no cluster.
     List {
-        /// What `backup --to` named.
+        /// The backup location, as given to `backup --to`.
         #[arg(long, value_name = "PLACE")]
         from: String,
     },
@@ -51,10 +52,10 @@ enum Verb {
 
 #[derive(Args, Debug)]
 struct Source {
-    /// What `backup --to` named.
+    /// The backup location, as given to `backup --to`.
     #[arg(long, value_name = "PLACE")]
     from: String,
-    /// One of the backups there [default: the newest]
+    /// The id of the backup [default: the newest]
     #[arg(long)]
     id: Option<u64>,
 }
@@ -66,7 +67,7 @@ pub struct RestoreOptions {
     source: Source,
     #[command(flatten)]
     remote: Remote,
-    /// For people or for programs.
+    /// The output format.
     #[arg(long, value_enum, default_value_t)]
     output: Output,
 }
@@ -90,7 +91,7 @@ async fn nodes(remote: &Remote) -> anyhow::Result<Nodes> {
 fn row(manifest: &Manifest) -> Vec<Value> {
     let at = time::OffsetDateTime::from_unix_timestamp((Timestamp(manifest.id).physical_ms() / 1000) as i64).ok();
     vec![
-        // As text: many readers of JSON round numbers of this size.
+        // The id is a string, because many JSON parsers round numbers of this size.
         json!(manifest.id.to_string()),
         json!(at.map(|at| format!("{}T{:02}:{:02}:{:02}Z", at.date(), at.hour(), at.minute(), at.second()))),
         json!(manifest.all_files().count()),

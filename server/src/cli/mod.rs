@@ -1,4 +1,4 @@
-//! The command line: one binary is a laptop database, a node of a cluster, and the tool to look at it.
+//! The command line. One binary runs a local demo cluster, a node of a real cluster, and the administration tools.
 
 mod backup;
 mod demo;
@@ -31,13 +31,13 @@ pub struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// A whole cluster in one process, to try things out.
+    /// Runs a whole cluster in one process, to try things out.
     Demo(DemoOptions),
-    /// One node of a cluster.
+    /// Runs one node of a cluster.
     Start(Box<StartCommand>),
-    /// Looks at a running cluster.
+    /// Inspects and administers a cluster.
     Ctl(CtlOptions),
-    /// Makes certificates for nodes, administrators and clients.
+    /// Creates certificates for nodes, administrators and clients.
     Cert(cert::CertOptions),
     /// Backs up the whole cluster at one timestamp, while clients go on writing.
     Backup(backup::BackupOptions),

@@ -1,4 +1,4 @@
-//! `flaredb start`: one node until it is told to end.
+//! `flaredb start`: runs one node until it gets SIGTERM or SIGINT.
 
 use std::path::PathBuf;
 
@@ -19,23 +19,23 @@ use crate::{
 pub struct StartCommand {
     #[command(flatten)]
     options: StartOptions,
-    /// Settings from a file: TOML, the flags' names as keys. Unknown keys are refused.
+    /// A TOML file with settings, whose keys are the flags' names. Unknown keys are refused.
     #[arg(long, value_name = "FILE.toml")]
     config: Option<PathBuf>,
     #[command(flatten)]
     log: LogOptions,
 }
 
-/// Runs the node to its end.
+/// Runs the node until it shuts down.
 pub fn run(command: StartCommand) -> anyhow::Result<()> {
     logging::start(&command.log)?;
     let settings = command.options.over_file(command.config.as_deref())?.settle()?;
     runtime()?.block_on(one_node(settings))
 }
 
-/// The runtime of sockets and sessions. As many threads as cores: what computes is in their tasks.
+/// Builds the main runtime for sockets and sessions, with one thread per core.
 pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
-    // The usual soft limit of 1,024 files is less than sessions, lobbies and RocksDB need together.
+    // The usual soft limit of 1,024 open files is less than sessions, pending logins and RocksDB need together.
     let files = getrlimit(Resource::Nofile);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }) {
         tracing::warn!(%error, limit = files.current, "the limit of open files could not be raised");
@@ -62,23 +62,23 @@ async fn one_node(settings: NodeSettings) -> anyhow::Result<()> {
         () = ending.asked() => None,
         reason = server.node.must_end() => Some(reason),
     };
-    // Sessions are told either way.
+    // Drain in both cases, so that sessions are told why they end.
     server.drain().await;
     reason.map_or(Ok(()), |reason| Err(anyhow::anyhow!(reason)))
 }
 
-/// SIGTERM and SIGINT.
+/// Listens for the shutdown signals, SIGTERM and SIGINT.
 pub struct Ending {
     term: tokio::signal::unix::Signal,
     interrupt: tokio::signal::unix::Signal,
 }
 
 impl Ending {
-    /// From now on the signals don't kill the process.
+    /// Installs the handlers, so that the signals no longer kill the process.
     pub fn listen() -> std::io::Result<Ending> {
         Ok(Ending { term: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? })
     }
-    /// Completes when one came.
+    /// Completes when one of the signals arrives.
     pub async fn asked(&mut self) {
         tokio::select! {
             _ = self.term.recv() => {}

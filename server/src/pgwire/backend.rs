@@ -1,8 +1,7 @@
-//! What the server says: the session's terms to messages of the crate `pgwire`, and those to bytes. PURE: appends to a
-//! buffer, never fails.
+//! Encodes the server's (backend) messages, through the crate `pgwire`. It only appends to a buffer, and never fails.
 //!
-//! Rows are an exception. DataRow and CopyData hold their data in a buffer of their own, which costs an allocation and a copy
-//! for each row. Here a row is encoded where it is sent from, and its length is filled in afterwards.
+//! DataRow and CopyData are encoded directly into the output buffer, with the length filled in afterwards, because
+//! `pgwire`'s types for them would cost an allocation and a copy per row.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use pgwire::messages::{
@@ -20,28 +19,28 @@ use session::{CopyFormat, Field, Report, Severity, TransactionStatus};
 pub struct Backend<'a>(pub &'a mut BytesMut);
 
 impl Backend<'_> {
-    /// Appends a message. One that is longer than clients take from its type (30,000 bytes for most) is left out: libpq would
-    /// hang up.
+    /// Appends a message. A message longer than clients accept for its type (30,000 bytes for most) is omitted, because
+    /// libpq would close the connection.
     pub fn message(&mut self, message: impl Message) {
         let at = self.0.len();
-        // The crate has written the type byte when it finds that the rest is too long.
+        // `pgwire` has already written the type byte when it finds that the message is too long.
         if message.encode(self.0).is_err() {
             self.0.truncate(at);
         }
     }
-    /// A run-time setting that drivers watch.
+    /// Appends ParameterStatus, the value of a setting that drivers track.
     pub fn parameter_status(&mut self, name: &str, value: &str) {
         self.message(ParameterStatus::new(text(name), text(value)));
     }
-    /// What a CancelRequest for this session has to carry: its process id, and 4 to 256 bytes.
+    /// Appends BackendKeyData: the process id and the secret (4 to 256 bytes) that a CancelRequest must carry.
     pub fn key_data(&mut self, pid: u32, secret: Bytes) {
         self.message(BackendKeyData::new(pid as i32, SecretKey::Bytes(secret)));
     }
-    /// The newest version spoken, 3.`minor`, and the extensions not known.
+    /// Appends NegotiateProtocolVersion: the newest supported version, 3.`minor`, and the unknown extensions.
     pub fn negotiate_version(&mut self, minor: u16, unknown: Vec<String>) {
         self.message(NegotiateProtocolVersion::new(3 << 16 | i32::from(minor), unknown));
     }
-    /// Your turn.
+    /// Appends ReadyForQuery.
     pub fn ready(&mut self, status: TransactionStatus) {
         self.message(ReadyForQuery::new(match status {
             TransactionStatus::Idle => response::TransactionStatus::Idle,
@@ -49,7 +48,7 @@ impl Backend<'_> {
             TransactionStatus::Failed => response::TransactionStatus::Error,
         }));
     }
-    /// An error, notice or warning. Empty fields are not sent.
+    /// Appends ErrorResponse or NoticeResponse, without empty fields.
     pub fn report(&mut self, report: &Report) {
         let position = report.position.map(|p| p.to_string());
         let (inner, inner_position) = report.inner.clone().unzip();
@@ -80,7 +79,7 @@ impl Backend<'_> {
             _ => self.message(NoticeResponse::new(fields)),
         }
     }
-    /// The columns of the rows that follow.
+    /// Appends RowDescription, the columns of the rows that follow.
     pub fn row_description(&mut self, fields: &[Field]) {
         let describe = |field: &Field| {
             let (type_oid, type_mod) = field.wire_type();
@@ -96,11 +95,11 @@ impl Backend<'_> {
         };
         self.message(RowDescription::new(fields.iter().map(describe).collect()));
     }
-    /// The types of a statement's parameters.
+    /// Appends ParameterDescription, the types of a statement's parameters.
     pub fn parameter_description(&mut self, oids: &[u32]) {
         self.message(ParameterDescription::new(oids.to_vec()));
     }
-    /// One row; `body` writes the column count and the columns. When it fails, nothing was written.
+    /// Appends DataRow; `body` writes the column count and the columns. If it fails, nothing is appended.
     pub fn data_row<E>(&mut self, body: impl FnOnce(&mut BytesMut) -> Result<(), E>) -> Result<(), E> {
         let at = self.0.len();
         let mut result = Ok(());
@@ -110,15 +109,15 @@ impl Backend<'_> {
         }
         result
     }
-    /// A notification from the session of process `pid`.
+    /// Appends NotificationResponse for a NOTIFY from the session `pid`.
     pub fn notification(&mut self, pid: u32, channel: &str, payload: &str) {
         self.message(NotificationResponse::new(pid as i32, text(channel), text(payload)));
     }
-    /// What was done.
+    /// Appends CommandComplete with the command tag.
     pub fn command_complete(&mut self, tag: String) {
         self.message(CommandComplete::new(tag));
     }
-    /// A COPY begins, into the server or out of it.
+    /// Appends CopyInResponse or CopyOutResponse.
     pub fn copy_response(&mut self, into_server: bool, format: CopyFormat) {
         let each = (0..format.columns).map(|_| i16::from(format.binary)).collect();
         match into_server {
@@ -126,7 +125,7 @@ impl Backend<'_> {
             false => self.message(CopyOutResponse::new(i8::from(format.binary), format.columns, each)),
         }
     }
-    /// A piece of a COPY TO STDOUT.
+    /// Appends CopyData for COPY TO STDOUT.
     pub fn copy_data(&mut self, data: &[u8]) {
         self.in_place(MESSAGE_TYPE_BYTE_COPY_DATA, |b| b.put_slice(data));
     }
@@ -141,7 +140,7 @@ impl Backend<'_> {
     }
 }
 
-/// Strings end with a zero: one inside would cut the message short, so it is shown as a space.
+/// Replaces zero bytes by spaces, because the protocol's strings are zero-terminated.
 fn text(text: &str) -> String {
     match text.as_bytes().contains(&0) {
         true => text.replace('\0', " "),
@@ -149,7 +148,8 @@ fn text(text: &str) -> String {
     }
 }
 
-/// The place in PostgreSQL's source that drivers look for: by it pgjdbc and asyncpg know that they may prepare the statement again.
+/// Returns the error's routine field where drivers depend on it: pgjdbc and asyncpg use it to prepare a statement
+/// again.
 fn routine(report: &Report) -> Option<&'static str> {
     (report.message == "cached plan must not change result type").then_some("RevalidateCachedQuery")
 }

@@ -1,4 +1,4 @@
-//! A session's life after its greeting: messages in, the session's steps out as messages.
+//! A connection's message loop after startup: passes client messages to the session, and sends its results.
 //!
 //! ```text
 //!            ┌────────────── Query ── steps ── error? ───────────────▶ ReadyForQuery ┐
@@ -40,20 +40,20 @@ pub struct Connection<'a, S> {
     wire: &'a mut Wire<S>,
     session: Session,
     phase: watch::Receiver<Phase>,
-    /// An extended message failed: nothing is done until Sync.
+    /// Whether an extended-protocol message has failed, so that messages are skipped until Sync.
     skipping: bool,
-    /// ReadyForQuery was the last that was said.
+    /// Whether the last message sent was ReadyForQuery.
     at_rest: bool,
     counters: &'a Counters,
 }
 
-/// What a message can end with instead of success.
+/// The ways in which handling a message can fail.
 enum Fault {
-    /// This message failed; the session goes on (unless it says FATAL).
+    /// The message failed. The session continues unless the error is FATAL.
     Statement(SqlError),
-    /// The connection is over.
+    /// The connection is broken.
     Wire(WireError),
-    /// The client left, or said goodbye.
+    /// The client disconnected or sent Terminate.
     Left,
 }
 
@@ -83,12 +83,12 @@ impl From<Malformed> for Fault {
 }
 
 impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
-    /// Takes over where the greeting ended.
+    /// Creates the message loop for a session that has completed startup.
     pub fn new(wire: &'a mut Wire<S>, session: Session, phase: watch::Receiver<Phase>, counters: &'a Counters) -> Self {
         Connection { wire, session, phase, skipping: false, at_rest: false, counters }
     }
 
-    /// Until the client leaves, the connection breaks, or the process ends. What is to be said at the end is written, not sent.
+    /// Runs until the client leaves, the connection breaks or the process ends. A final error is buffered, not flushed.
     pub async fn run(mut self) {
         self.ready();
         let end = loop {
@@ -108,12 +108,12 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         self.session.close().await;
     }
 
-    /// One message. An error is the end of the connection.
+    /// Handles one message. An error ends the connection.
     async fn turn(&mut self) -> Result<(), Fault> {
-        // A client that sends ahead never makes this task wait.
+        // Yield now and then, because a pipelining client never makes this task wait.
         tokio::task::consume_budget().await;
         let frame = self.next_message().await?;
-        // A blocking read does not notice a termination.
+        // Check for pg_terminate_backend here, because a blocking read does not notice it.
         self.session.cancel_token().check_terminated()?;
         let (kind, is_extended) = (frame.kind(), frame.is_extended());
         if self.skipping && !matches!(kind, b'S' | b'X') {
@@ -149,7 +149,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         let outside_transaction = self.session.status() == TransactionStatus::Idle;
         let cancel = self.session.cancel_token();
         let over = |phase: &Phase| *phase == Phase::Closing || (*phase == Phase::Draining && outside_transaction);
-        // A session on its thread may never have to wait for its client, so the branches below may never be polled.
+        // On its own thread a session may never wait for its client, so the `select!` below may never see the shutdown.
         if session::thread::is_dedicated() && over(&self.phase.borrow()) {
             return Err(Fault::Statement(SqlError::terminated()));
         }
@@ -170,7 +170,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         }
     }
 
-    /// What other sessions have to say to those who listen. Never inside of a transaction.
+    /// Writes the pending LISTEN notifications. Call it only outside a transaction.
     fn notifications(&mut self) {
         for notification in self.session.backend().take_notifications() {
             self.wire.say().notification(notification.pid, &notification.channel, &notification.payload);
@@ -230,12 +230,12 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
                 self.skipping = false;
                 self.session.sync().await?;
             }
-            // The rest of a COPY that has already failed: the client learns it when it reads.
+            // Ignore the remaining data of a COPY that has already failed; the client sees the error when it reads.
             PgWireFrontendMessage::CopyData(_)
             | PgWireFrontendMessage::CopyDone(_)
             | PgWireFrontendMessage::CopyFail(_) => {}
             PgWireFrontendMessage::Terminate(_) => return Err(Fault::Left),
-            // Of all that a frame can hold only a password is left, for which nobody asked.
+            // The only other message that a frame can hold is a password, which is not expected here.
             _ => return Err(WireError::from(BadFrame::UnknownType(b'p')).into()),
         }
         Ok(())
@@ -246,7 +246,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         let result_formats = formats(&bind.result_column_format_codes)?;
         let (portal, statement) = (named(&bind.portal_name), named(&bind.statement_name));
         self.session.bind(portal, statement, &param_formats, bind.parameters, &result_formats).await?;
-        // Nobody can tell a snapshot of Bind from one of the Execute right behind it, which may need none at all.
+        // Skip taking a snapshot at Bind if Execute follows directly: the client cannot tell, and Execute may need
+        // none.
         if !self.wire.executes_next(portal).await? {
             self.session.open_portal(portal).boxed().await?;
             self.notices();
@@ -269,7 +270,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
     }
 
     async fn execute(&mut self, portal: &str, max_rows: u32) -> Result<(), Fault> {
-        // Nothing more to come but Sync: the statement may commit by itself.
+        // If Sync is next, the statement is the last of its implicit transaction and may commit by itself.
         let last = self.wire.peek().await?.ok_or(Fault::Left)? == b'S';
         self.counters.statements.fetch_add(1, Ordering::Relaxed);
         self.session.execute(portal, max_rows, last).await?;
@@ -277,7 +278,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         self.steps(&formats).await
     }
 
-    /// Sends what the session makes of a query or portal.
+    /// Sends the results of the session's current query or portal.
     async fn steps(&mut self, mut formats: &[Format]) -> Result<(), Fault> {
         while let Some(step) = self.session.next().await? {
             self.notices();
@@ -317,7 +318,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         Ok(())
     }
 
-    /// Feeds the session until the client ends its data.
+    /// Passes COPY FROM STDIN data to the session until the client ends it.
     async fn copy_in(&mut self) -> Result<(), Fault> {
         self.wire.flush().await?;
         loop {
@@ -344,7 +345,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         }
     }
 
-    /// Your turn, client.
+    /// Writes pending notices, notifications and parameter changes, followed by ReadyForQuery.
     fn ready(&mut self) {
         self.notices();
         let status = self.session.rest();
@@ -365,7 +366,7 @@ fn recover(session: &mut Session, panic: &(dyn Any + Send)) -> SqlError {
     session.recover_from_panic()
 }
 
-/// The unnamed statement and portal have an empty name.
+/// Returns a statement's or portal's name, which is empty for the unnamed one.
 fn named(name: &Option<String>) -> &str {
     name.as_deref().unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! The SQL port: accepts, bounds, and at the end drains.
+//! The SQL port: accepts connections, limits their number, and drains them at shutdown.
 
 use std::{
     io,
@@ -38,21 +38,21 @@ use super::{
 };
 use crate::lobby::{Guest, Lobby};
 
-/// Places in the lobby beyond the limit of sessions: for CancelRequests, and for clients that deserve a reason.
+/// Unauthenticated connections allowed beyond the session limit, for CancelRequests and for clients that get an error.
 const EXTRA_GUESTS: usize = 256;
 
 /// The ALPN name of PostgreSQL's protocol.
 const PROTOCOL: &[u8] = b"postgresql";
 
-/// A client that does not read its last message holds up the end of the process for so long at most.
+/// The longest that a client which does not read its last message can delay the shutdown.
 const CLOSING_GRACE: Duration = Duration::from_secs(5);
 
-/// Between two probes of the way that a statement takes.
+/// The interval between probes of whether a statement could start.
 const PROBE_PAUSE: Duration = Duration::from_secs(1);
-/// The node is not ready when no probe has succeeded for so long.
+/// The node is not ready if no probe has succeeded for this long.
 const PROBE_AGE_MAX: Duration = Duration::from_secs(6);
 
-/// All nodes of a process share its cores.
+/// The CPU admission control, which is process-wide because all nodes of a process share its cores.
 static ADMISSION: LazyLock<Admission> = LazyLock::new(|| {
     let threads = ThreadControl {
         cpu_time: thread_cpu_time,
@@ -63,17 +63,17 @@ static ADMISSION: LazyLock<Admission> = LazyLock::new(|| {
     Admission::new(Arc::new(SystemClock), threads)
 });
 
-/// What the door is told.
+/// The SQL port's configuration.
 #[derive(Clone, Debug)]
 pub struct DoorConfig {
-    /// Sessions at most; the next gets 53300.
+    /// The maximum number of sessions. Further ones get SQLSTATE 53300.
     pub max_connections: usize,
-    /// So many of them are for superusers only.
+    /// How many of `max_connections` are reserved for superusers.
     pub reserved_connections: usize,
-    /// A client that has not said who it is by then is sent away. PostgreSQL's authentication_timeout is a minute, made
-    /// for people who type passwords.
+    /// The time within which a client must authenticate. It is shorter than PostgreSQL's authentication_timeout of a
+    /// minute, which allows for typing a password.
     pub startup_deadline: Duration,
-    /// For clients that ask for it.
+    /// The certificate for clients that request TLS.
     pub tls: Option<Arc<Tls>>,
     /// Sessions without TLS are refused.
     pub tls_required: bool,
@@ -81,20 +81,20 @@ pub struct DoorConfig {
     pub message_bytes: usize,
 }
 
-/// How the process is doing, for its sessions.
+/// The shutdown phase of the process, as sessions see it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// Everything is served.
+    /// Normal operation.
     Serving,
     /// Sessions end as soon as they are outside a transaction.
     Draining,
-    /// Sessions end.
+    /// All sessions end now.
     Closing,
 }
 
-/// What all connections share.
+/// The SQL port, with the state that all its connections share.
 pub struct SqlDoor {
-    /// Set once the node has found its cluster.
+    /// The node's gateway, set once the node has joined its cluster.
     pub gateway: OnceLock<Arc<Gateway>>,
     config: DoorConfig,
     budget: MessageBudget,
@@ -107,7 +107,7 @@ pub struct SqlDoor {
     probed_at: Mutex<Instant>,
 }
 
-/// Since the start.
+/// The SQL port's counters since the process started.
 #[derive(Debug, Default)]
 pub struct Counters {
     /// Connections accepted.
@@ -119,7 +119,7 @@ pub struct Counters {
 }
 
 impl SqlDoor {
-    /// Nobody is let in before [`SqlDoor::serve`], and no session made before `gateway` is set.
+    /// Creates the port. It accepts nothing before [`SqlDoor::serve`], and starts no session before `gateway` is set.
     pub fn new(config: DoorConfig) -> Arc<Self> {
         Arc::new(SqlDoor {
             gateway: OnceLock::new(),
@@ -168,7 +168,7 @@ impl SqlDoor {
         }
     }
 
-    /// Whether sessions are served or ended.
+    /// The current shutdown phase.
     pub fn phase(&self) -> Phase {
         *self.phase.borrow()
     }
@@ -186,15 +186,15 @@ impl SqlDoor {
         }
     }
 
-    /// What the door was told.
+    /// The port's configuration.
     pub fn config(&self) -> &DoorConfig {
         &self.config
     }
-    /// What has happened since the start.
+    /// The port's counters since the process started.
     pub fn counters(&self) -> &Counters {
         &self.counters
     }
-    /// Sessions that are open.
+    /// The number of open sessions.
     pub fn open_sessions(&self) -> usize {
         self.gateway.get().map_or(0, |gateway| gateway.sessions())
     }
@@ -210,15 +210,15 @@ impl SqlDoor {
         });
     }
 
-    /// The parts are boxed, so that a connection holds only the memory of the part that it is in.
+    /// Serves one connection, with TLS if requested. Its stages are boxed, so that only the current one takes memory.
     async fn talk(&self, stream: TcpStream, guest: Guest) -> io::Result<()> {
         rustix::net::sockopt::set_socket_keepalive(&stream, true)?;
         let deadline = Instant::now() + self.config.startup_deadline;
-        // After the deadline the greeting says why the connection ends.
+        // On a timeout, continue anyway: the startup code then sends the client the reason.
         let first = timeout_at(deadline, guest.unless_evicted(guest.first_byte(&stream))).await.ok().transpose()?;
         let mut stream = Socket::new(stream);
         let mut caller = Caller { guest, certificate: None, tls: None, deadline };
-        // libpq's `sslnegotiation=direct`.
+        // A client that starts with a TLS handshake uses libpq's `sslnegotiation=direct`.
         let direct = first == Some(tls::HANDSHAKE) && self.config.tls.is_some();
         if !direct {
             let mut wire = Wire::new(stream, self.budget.clone());
@@ -230,7 +230,7 @@ impl SqlDoor {
         let Some(tls) = &self.config.tls else { return Ok(()) };
         let accepted =
             timeout_at(deadline, caller.guest.unless_evicted(Box::pin(tls.accept(stream, PROTOCOL)))).await??;
-        // Otherwise a client could be led here with what was meant for another server.
+        // Require ALPN, or an attacker could redirect a client's traffic for another protocol to this port.
         if direct && accepted.stream.get_ref().1.alpn_protocol() != Some(PROTOCOL) {
             return Err(io::Error::other("the client began with TLS and did not name the protocol (ALPN)"));
         }
@@ -239,7 +239,7 @@ impl SqlDoor {
         Ok(())
     }
 
-    /// Serves a client to its end and hangs up. True: it goes on over TLS instead, on the same socket.
+    /// Serves a client and closes the connection, or returns `true` if the client switches to TLS on the same socket.
     async fn converse<S: AsyncRead + AsyncWrite + Unpin>(&self, wire: &mut Wire<S>, caller: &Caller) -> bool {
         match AssertUnwindSafe(self.session(wire, caller)).catch_unwind().await {
             Ok(Ok(()) | Err(NoSession::Silent)) => {}

@@ -1,4 +1,4 @@
-//! From an accepted socket to a session's first ReadyForQuery.
+//! Connection startup, from the accepted socket to the session's first ReadyForQuery.
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -18,16 +18,16 @@ use super::{
     wire::{Wire, WireError},
 };
 
-/// SSLRequest and GSSENCRequest may each come once before the startup message; who asks more often plays games.
+/// The maximum number of startup packets. A correct client sends SSLRequest and GSSENCRequest at most once each.
 const OPENINGS_MAX: usize = 4;
 
 /// Why a connection does not become a session.
 pub enum NoSession {
-    /// It was a CancelRequest, or the client left: nothing is answered.
+    /// The packet was a CancelRequest, or the client left. Nothing is sent in response.
     Silent,
-    /// The client was told to go on over TLS, where everything begins anew.
+    /// The client's SSLRequest was accepted, and startup begins again over TLS.
     Tls,
-    /// FATAL.
+    /// The connection is refused with this FATAL error.
     Refused(SqlError),
 }
 
@@ -47,7 +47,7 @@ impl From<std::io::Error> for NoSession {
     }
 }
 
-/// What to tell a client that can't be talked to any more; `None` when nobody listens.
+/// Returns the FATAL error to send for a wire error; `None` if the connection is already gone.
 pub fn fatal(error: &WireError) -> Option<SqlError> {
     let state = match error {
         WireError::Io(_) => return None,
@@ -58,7 +58,8 @@ pub fn fatal(error: &WireError) -> Option<SqlError> {
     Some(SqlError::new(state, error.to_string()).fatal())
 }
 
-/// Waits for the startup message, answering what comes before it. `encrypted`: TLS is spoken already.
+/// Waits for the startup message, handling encryption and cancel requests. `encrypted` means that TLS is already
+/// active.
 pub async fn hello<S: AsyncRead + AsyncWrite + Unpin>(
     door: &SqlDoor,
     wire: &mut Wire<S>,
@@ -88,7 +89,7 @@ pub async fn hello<S: AsyncRead + AsyncWrite + Unpin>(
                 wire.send_byte(SslResponse::BYTE_ACCEPT).await?;
                 return Err(NoSession::Tls);
             }
-            // Requests for encryption that is not there: GSSAPI, or TLS.
+            // Decline a request for encryption that is not available: GSSAPI, or TLS.
             Some(_) => wire.send_byte(SslResponse::BYTE_REFUSE).await?,
         }
     }
@@ -96,7 +97,7 @@ pub async fn hello<S: AsyncRead + AsyncWrite + Unpin>(
     Err(NoSession::Refused(error.fatal()))
 }
 
-/// Tells what of the client's protocol is not spoken here.
+/// Sends NegotiateProtocolVersion if the client asked for a newer version or for protocol extensions.
 fn negotiate<S: AsyncRead + AsyncWrite + Unpin>(hello: &Startup, wire: &mut Wire<S>) {
     // Protocol extensions, none of which FlareDB has.
     let unknown: Vec<String> = hello.parameters.keys().filter(|name| name.starts_with("_pq_.")).cloned().collect();
@@ -106,7 +107,7 @@ fn negotiate<S: AsyncRead + AsyncWrite + Unpin>(hello: &Startup, wire: &mut Wire
     }
 }
 
-/// Who the client says it is.
+/// Returns the user name from the startup message.
 pub fn user(hello: &Startup) -> Result<&str, SqlError> {
     hello.parameters.get("user").map(String::as_str).filter(|user| !user.is_empty()).ok_or_else(|| {
         SqlError::new(
@@ -121,7 +122,7 @@ pub fn database(hello: &Startup) -> Result<&str, SqlError> {
     hello.parameters.get("database").map(String::as_str).filter(|name| !name.is_empty()).map_or_else(|| user(hello), Ok)
 }
 
-/// 57P03.
+/// The error (SQLSTATE 57P03) for a client that connects before the node has joined its cluster.
 pub fn starting_up() -> SqlError {
     SqlError::new(SqlState::CANNOT_CONNECT_NOW, "the database system is starting up")
         .with_hint("This node has not found its cluster yet; ask /readyz or flaredb ctl cluster status.")
@@ -130,13 +131,13 @@ fn not_encrypted() -> SqlError {
     SqlError::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, "connections without TLS are not accepted")
         .with_hint("Connect with sslmode=require, or better verify-full.")
 }
-/// Somebody in between could have put it there.
+/// The error for plaintext that follows an SSLRequest, which a man in the middle could have injected.
 fn sent_ahead() -> SqlError {
     SqlError::new(SqlState::PROTOCOL_VIOLATION, "received unencrypted data after SSL request")
         .with_detail("This could be either a client-software bug or evidence of an attempted man-in-the-middle attack.")
 }
 
-/// Makes the session and writes everything up to, and without, the first ReadyForQuery.
+/// Creates the session, and writes all startup responses except the first ReadyForQuery.
 pub fn welcome<S: AsyncRead + AsyncWrite + Unpin>(
     gateway: &Arc<Gateway>,
     hello: Startup,
@@ -166,7 +167,7 @@ pub fn welcome<S: AsyncRead + AsyncWrite + Unpin>(
     Ok(session)
 }
 
-/// What who wants to cancel a session of protocol 3.`minor` has to know. Version 3.0 has a message of fixed length.
+/// Generates a session's cancel key for protocol 3.`minor`. Before 3.2 the key has exactly four bytes.
 fn secret(minor: u16) -> Bytes {
     const BYTES_3_0: usize = 4;
     // A version 4 UUID holds 122 bits of the system's randomness; its first four bytes are all random.

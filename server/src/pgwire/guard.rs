@@ -1,27 +1,27 @@
-//! The guard before the decoders of the crate `pgwire`: what a client sent is checked here and decoded there. PURE: no socket.
+//! Validates client input before the decoders of the crate `pgwire` see it. This module does no I/O.
 //!
 //! ```text
 //!  first packets    length (4) ‖ code (4) ‖ rest               ── opening ──▶ SSLRequest, CancelRequest, Startup …
 //!  messages         type (1) ‖ length (4) ‖ body   ── cut ──▶ Frame ── decode ──▶ Query, Parse, Bind …
 //! ```
 //!
-//! Cutting and decoding a message are two steps on purpose. A body that makes no sense inside a good frame is an ordinary
-//! error ([`Malformed`], the session goes on). A frame that can't be cut is the end of the connection ([`BadFrame`]).
+//! Framing (`cut`) and decoding are separate steps on purpose. An invalid body in a valid frame is an ordinary error
+//! ([`Malformed`]), and the session continues. An invalid frame ends the connection ([`BadFrame`]).
 //!
-//! Each decoder of `pgwire` 0.42 that is called here was read for what a client can do with it. None reads beyond its frame,
-//! and none panics on a frame that went through the guard. What they do with others:
+//! Each decoder of `pgwire` 0.42 that is called here was reviewed against hostile input. None reads beyond its frame,
+//! and none panics on a frame that passed these checks. Without the checks they would behave as follows:
 //!
-//! | a client says | the decoder | the guard |
+//! | the client sends | the decoder alone | this module |
 //! |---|---|---|
-//! | a length below 4 or above the type's limit | fails and leaves the bytes, so that it fails for ever | [`BadFrame`], FATAL |
+//! | a length below 4 or above the type's limit | fails without consuming it, forever | [`BadFrame`], FATAL |
 //! | a text that is not UTF-8 | repairs it | 22021 |
-//! | a string without its end | takes it for empty and reads on behind it | 08P01 |
+//! | an unterminated string | treats it as empty and reads on | 08P01 |
 //! | bytes after the last field | drops them | 08P01 |
 //! | Bind with 65,535 parameters and no byte of them | reserves 2.6 MB | 08P01, before anything is reserved |
-//! | a parameter of length -2 | takes it for NULL | 08P01 |
+//! | a parameter of length -2 | treats it as NULL | 08P01 |
 //! | Describe or Close of neither a statement nor a portal | passes it on | 08P01 |
 //! | an SSLRequest that is longer than it may be | reads the rest as the next packet | [`BadStartup`], FATAL |
-//! | a startup packet without its last zero | takes it | [`BadStartup`], FATAL |
+//! | a startup packet without its final zero | accepts it | [`BadStartup`], FATAL |
 //! | a function call (`F`) | does not know it | 0A000 |
 
 use std::{ffi::CStr, ops::RangeInclusive};
@@ -34,42 +34,42 @@ use pgwire::messages::{
     startup::{GssEncRequest, SslRequest},
 };
 
-/// The longest message taken. PostgreSQL allows 1 GiB; here one session must not be able to take the memory of all,
-/// and a value has to fit a Raft entry anyway.
+/// The maximum message size. PostgreSQL allows 1 GiB, but here one session must not be able to use up the memory of
+/// all, and a value has to fit in a Raft entry anyway.
 pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
 /// PostgreSQL's limit, length field included, for messages that carry a name at most.
 const SHORT_MESSAGE_BYTES_MAX: usize = 10_000;
 
-/// Length and code, up to PostgreSQL's own limit for packets of somebody nobody knows yet.
+/// The valid lengths of a startup packet: from just length and code up to PostgreSQL's limit before authentication.
 const PACKET_BYTES: RangeInclusive<usize> = 8..=10_000;
 
-/// Length, code, process id, and a key of 4 to 256 bytes.
+/// The valid lengths of a CancelRequest: length, code, process id, and a key of 4 to 256 bytes.
 const CANCEL_BYTES: RangeInclusive<usize> = 16..=268;
 
-/// Type byte and length.
+/// The size of a message's type byte and length.
 const HEADER_BYTES: usize = 5;
 
-/// Messages with statements or data.
+/// The types of messages that carry statements or data, and may be long.
 const LONG_KINDS: &[u8] = b"QPBdF";
 
-/// All others of a session.
+/// The types of all other messages after startup, which must be short.
 const SHORT_KINDS: &[u8] = b"DECHScfpX";
 
 /// The newest version of the protocol that FlareDB speaks.
 pub const NEWEST: ProtocolVersion = ProtocolVersion::PROTOCOL3_2;
 
-/// A whole message that nobody has looked into yet.
+/// A complete message whose body is not yet validated.
 #[derive(Debug, PartialEq)]
 pub struct Frame(BytesMut);
 
-/// The stream can't be cut into messages any more: FATAL.
+/// A framing error, after which no further message can be read. It is FATAL.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub enum BadFrame {
     /// A type byte the protocol does not have.
     #[error("invalid frontend message type {0}")]
     UnknownType(u8),
-    /// A length that can't be.
+    /// A length that is invalid for the message type.
     #[error("invalid message length {0}")]
     Length(i32),
     /// Above [`MESSAGE_BYTES_MAX`].
@@ -80,7 +80,7 @@ pub enum BadFrame {
 /// A body that does not fit its type, or text that is not UTF-8: an ERROR of this message alone.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub enum Malformed {
-    /// Shorter or longer than its parts say.
+    /// The body's length or structure does not match its fields.
     #[error("invalid message format: {0}")]
     Body(&'static str),
     /// Text must be UTF-8; these are the bytes that are not.
@@ -91,16 +91,16 @@ pub enum Malformed {
     FunctionCall,
 }
 
-/// A packet nobody can answer but by closing: FATAL.
+/// An invalid startup packet. It is FATAL.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub enum BadStartup {
-    /// Not what the packet's kind allows.
+    /// The length is invalid for the packet's kind.
     #[error("invalid length of startup packet")]
     Length,
-    /// Not version 3.
+    /// The major protocol version is not 3.
     #[error("unsupported frontend protocol {0}.{1}: server supports 3.0 to 3.{newest}", newest = NEWEST.version_number().1)]
     Version(u16, u16),
-    /// Parameters that don't end where they should.
+    /// The parameter list is not terminated correctly.
     #[error("invalid startup packet layout: expected terminator as last byte")]
     Layout,
     /// Text must be UTF-8.
@@ -109,7 +109,8 @@ pub enum BadStartup {
 }
 
 impl Frame {
-    /// Cuts the next frame off `buffer`; `None` until it is whole. The type byte is checked as soon as it is there.
+    /// Splits the next frame off `buffer`; `None` while it is incomplete. The type byte is checked as soon as it
+    /// arrives.
     pub fn cut(buffer: &mut BytesMut) -> Result<Option<Frame>, BadFrame> {
         let Some(kind) = buffer.first() else { return Ok(None) };
         let is_short = SHORT_KINDS.contains(kind);
@@ -133,7 +134,7 @@ impl Frame {
         self.0[0]
     }
 
-    /// Whether errors of this message are followed by silence until the next Sync.
+    /// Returns whether this is an extended-protocol message, whose error skips all messages until Sync.
     pub fn is_extended(&self) -> bool {
         b"PBDECH".contains(&self.kind())
     }
@@ -142,7 +143,8 @@ impl Frame {
     pub fn decode(mut self) -> Result<PgWireFrontendMessage, Malformed> {
         let body = Body(&self.0[HEADER_BYTES..]);
         if self.kind() == MESSAGE_TYPE_BYTE_QUERY {
-            // The text is checked and at hand. The decoder would look for its end byte by byte, which is most of the work.
+            // The text is already validated, so skip the decoder, whose byte-by-byte search for the end would be most
+            // of the work.
             return Ok(PgWireFrontendMessage::Query(Query::new(body.only_string()?.to_owned())));
         }
         check(self.kind(), body)?;
@@ -151,7 +153,7 @@ impl Frame {
     }
 }
 
-/// Tells the decoder where the connection stands: before a request for encryption, before the startup message, or behind both.
+/// Builds the decoder's context: whether an encryption request or the startup message is still expected.
 fn expecting(encryption: bool, startup: bool) -> DecodeContext {
     let mut context = DecodeContext::new(NEWEST);
     let DecodeContext { awaiting_frontend_ssl, awaiting_frontend_startup, .. } = &mut context;
@@ -159,7 +161,7 @@ fn expecting(encryption: bool, startup: bool) -> DecodeContext {
     context
 }
 
-/// How long the frame at the start of `buffer` says it is; 0 while that is not known.
+/// Returns the declared size of the frame at the start of `buffer`; 0 while its header is incomplete.
 pub fn announced(buffer: &[u8]) -> usize {
     buffer.get(1..HEADER_BYTES).map_or(0, |l| u32::from_be_bytes(l.try_into().expect("four bytes")) as usize + 1)
 }
@@ -182,8 +184,8 @@ pub fn begins_with_execute(buffer: &[u8], portal: &str) -> Option<bool> {
     (!is_same || name.len() > portal.len()).then_some(is_same)
 }
 
-/// Cuts the next of the first packets off `buffer` and reads it; `None` until it is whole. The answer is an SSLRequest, a
-/// GSSENCRequest, a CancelRequest or a StartupMessage.
+/// Splits the next startup packet off `buffer` and decodes it; `None` while it is incomplete. The result is an
+/// SSLRequest, a GSSENCRequest, a CancelRequest or a StartupMessage.
 pub fn opening(buffer: &mut BytesMut) -> Result<Option<PgWireFrontendMessage>, BadStartup> {
     let Some(length) = buffer.get(..4) else { return Ok(None) };
     let length = u32::from_be_bytes(length.try_into().expect("four bytes")) as usize;
@@ -209,7 +211,7 @@ pub fn opening(buffer: &mut BytesMut) -> Result<Option<PgWireFrontendMessage>, B
     PgWireFrontendMessage::decode(&mut packet, &expecting(encryption, true)).map_err(|_| BadStartup::Layout)
 }
 
-/// `version (4) ‖ key\0value\0 … \0`.
+/// Validates a StartupMessage: `version (4) ‖ key\0value\0 … \0`.
 fn check_startup(packet: &[u8]) -> Result<(), BadStartup> {
     let version = |at: usize| u16::from_be_bytes([packet[at], packet[at + 1]]);
     if version(0) != 3 {
@@ -251,15 +253,15 @@ fn check(kind: u8, mut body: Body<'_>) -> Result<(), Malformed> {
             body.take(4)?;
         }
         b'F' => return Err(Malformed::FunctionCall),
-        // Any bytes: COPY's data, and what a login's method makes of them.
+        // CopyData and password messages may hold any bytes.
         b'd' | b'p' => return Ok(()),
-        // Flush, Sync, CopyDone and Terminate are their type.
+        // Flush, Sync, CopyDone and Terminate have no body.
         _ => {}
     }
     body.end()
 }
 
-/// The part of a body that was not looked at yet.
+/// The unread rest of a message body.
 struct Body<'a>(&'a [u8]);
 
 impl<'a> Body<'a> {
@@ -278,7 +280,7 @@ impl<'a> Body<'a> {
         let text = self.string()?;
         self.end().map(|()| text)
     }
-    /// `count (2) ‖ count × size bytes`.
+    /// Skips a list: `count (2) ‖ count × size bytes`.
     fn list(&mut self, size: usize) -> Result<(), Malformed> {
         let count = self.int16()?;
         self.take(count * size).map(drop)

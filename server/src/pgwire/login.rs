@@ -1,14 +1,14 @@
-//! Who a client is: what stands between its startup message and its session.
+//! Authenticates a client, between its startup message and its session.
 //!
 //! ```text
 //!  user ── Gateway::proof ─┬─ Proof::None ─────────────────────────────────────▶ welcome
 //!                          └─ Proof::Password ── SCRAM-SHA-256, -PLUS over TLS ─▶ welcome, or 28P01
 //! ```
 //!
-//! The server keeps a [`Verifier`] of a password, never the password, and the exchange tells neither to anybody. Over TLS it can
-//! be bound to the certificate, so that nobody in between can pass it on. The exchange itself is `pgwire`'s.
+//! The server stores a [`Verifier`], never the password, and the exchange reveals neither. Over TLS, channel binding to
+//! the certificate keeps a man in the middle from relaying it. The crate `pgwire` implements the exchange.
 //!
-//! Not done here: who is asked for what (`session::login`).
+//! `session::login` decides which client has to authenticate, and how.
 
 use kv::{Clock, MonotonicClock};
 use parking_lot::Mutex;
@@ -38,16 +38,16 @@ use super::{
 };
 use crate::lobby::Guest;
 
-/// Who is at the other end of a socket.
+/// What is known about a connecting client.
 #[derive(Debug)]
 pub struct Caller {
-    /// The client's address, and its place in the lobby.
+    /// The client's address, and its registration as an unauthenticated connection.
     pub guest: Guest,
     /// The common name of the client's verified certificate.
     pub certificate: Option<String>,
-    /// TLS is spoken, and this is what binds a proof to its certificate.
+    /// The SCRAM channel binding to the server's certificate; `None` without TLS.
     pub tls: Option<ScramServerAuth>,
-    /// By then a session has begun.
+    /// The time by which startup and authentication must be complete.
     pub deadline: Instant,
 }
 
@@ -56,7 +56,7 @@ fn secret(verifier: Verifier) -> ScramSecret {
     ScramSecret::Verifier { salt, iterations, stored_key, server_key }
 }
 
-/// Returns when the client has shown what it has to. FATAL 28000 or 28P01 when it can't, 08P01 when it does not keep to the exchange.
+/// Authenticates the client. Fails with FATAL 28000 or 28P01 if it is rejected, and 08P01 on a protocol violation.
 pub async fn identify<S: AsyncRead + AsyncWrite + Unpin>(
     gateway: &Gateway,
     throttle: &Mutex<Throttle>,
@@ -101,7 +101,7 @@ pub async fn identify<S: AsyncRead + AsyncWrite + Unpin>(
     Ok(())
 }
 
-/// The client's next step. Whatever else it sends is refused before it is read: nobody knows yet who it is.
+/// Reads the client's next SASL message. Any other message is refused unread, since the client is unauthenticated.
 async fn response<S: AsyncRead + AsyncWrite + Unpin>(wire: &mut Wire<S>) -> Result<PasswordMessageFamily, NoSession> {
     wire.flush().await?;
     let kind = wire.peek().await?.ok_or(NoSession::Silent)?;

@@ -1,4 +1,5 @@
-//! The PostgreSQL wire protocol: bytes to calls of a [`session::Session`], its steps to bytes.
+//! The PostgreSQL wire protocol: turns client messages into calls of a [`session::Session`], and its results into
+//! bytes.
 //!
 //! ```text
 //!  door ── accepts, bounds ──▶ greeting ── startup, keys ──▶ connection ── one message after another
@@ -8,9 +9,9 @@
 //!                                            decoders and encoders of pgwire
 //! ```
 //!
-//! Messages are decoded and encoded by the crate `pgwire`. It takes much that PostgreSQL refuses, so [`guard`] looks first.
+//! The crate `pgwire` encodes and decodes messages. It accepts much that PostgreSQL refuses, so [`guard`] checks first.
 //!
-//! Not done here: what a statement means, the forms of values (`session::types`), which users there are.
+//! The meaning of statements, the encoding of values (`session::types`) and the users are handled elsewhere.
 
 pub mod backend;
 mod connection;

@@ -1,7 +1,7 @@
 //! A client's socket, which the session's own thread reads without the runtime.
 //!
-//! A message for a session on its thread would first wake a worker of the runtime, and that worker the thread. So the thread takes
-//! the socket out of the runtime and blocks on it, for as long as the client answers promptly.
+//! A message for a session on its own thread would first wake a runtime worker, which would then wake the thread. So
+//! the thread deregisters the socket from the runtime and blocks on it, as long as the client responds promptly.
 
 use std::{
     io::{self, ErrorKind, Read},
@@ -19,24 +19,24 @@ use tokio::{
     net::TcpStream,
 };
 
-/// The longest blocking read. A notification or a termination reaches an idle session so much later at most.
+/// The timeout of a blocking read, which is also the most that it delays a notification or termination.
 const BLOCKING_TIMEOUT: Duration = Duration::from_millis(10);
-/// Bytes of one blocking read, for short messages and after a read that was full. They are zeroed before each read.
+/// The sizes of a blocking read: short normally, long after a full read, because the buffer is zeroed each time.
 const SHORT_READ_BYTES: usize = 1 << 10;
 const LONG_READ_BYTES: usize = 64 << 10;
 
-/// The socket is in one of the two fields, or in none after a failed change between them.
+/// A client's socket. It is either `registered` with the runtime or `blocking`, or neither after a failed switch.
 pub struct Socket {
     registered: Option<TcpStream>,
     blocking: Option<std::net::TcpStream>,
-    /// Nothing has come since a blocking read timed out.
+    /// Whether a blocking read has timed out and nothing has arrived since.
     is_silent: bool,
     /// The size of the next blocking read.
     read_bytes: usize,
 }
 
 impl Socket {
-    /// Around an accepted connection.
+    /// Wraps an accepted connection.
     pub fn new(stream: TcpStream) -> Self {
         Socket { registered: Some(stream), blocking: None, is_silent: false, read_bytes: SHORT_READ_BYTES }
     }

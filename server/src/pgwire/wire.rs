@@ -1,8 +1,8 @@
-//! A connection as messages: a read buffer, a write buffer, and the socket between them.
+//! A connection's socket with its read and write buffers, seen as a stream of messages.
 //!
-//! Answers are collected and sent when the client waits for them: at ReadyForQuery and Flush, but not
-//! while another whole message is already here (a pipelining client gets its answers in few packets), and
-//! whenever [`OUTPUT_BYTES_HIGH`] have piled up, which is what bounds the memory of a long result.
+//! Responses are buffered, and sent when the client waits for them: at ReadyForQuery and Flush, unless another complete
+//! message has already arrived, so that a pipelining client gets few packets. They are also sent whenever
+//! [`OUTPUT_BYTES_HIGH`] have accumulated, which bounds the memory of a long result.
 
 use std::{io, sync::Arc};
 
@@ -20,7 +20,7 @@ use super::{
     },
 };
 
-/// Rows are sent on when this much waits: several packets' worth, small against a session's other memory.
+/// The output is flushed at this size: several packets' worth, and small compared with a session's other memory.
 pub const OUTPUT_BYTES_HIGH: usize = 64 << 10;
 
 /// First size of the read buffer; most messages of most clients are shorter.
@@ -29,7 +29,7 @@ const INPUT_BYTES: usize = 8 << 10;
 /// Above this a message counts against the budget of all sessions together.
 const LONG_MESSAGE_BYTES: usize = 256 << 10;
 
-/// A buffer that had to grow beyond this is given back when it is empty again.
+/// A buffer that has grown beyond this is freed once it is empty.
 const KEEP_BYTES: usize = 1 << 20;
 
 /// How much the long messages of all sessions may take while they are read.
@@ -46,16 +46,16 @@ impl MessageBudget {
     }
 }
 
-/// The connection is over.
+/// An error that ends the connection.
 #[derive(Debug, thiserror::Error)]
 pub enum WireError {
-    /// The other side went away, or the network did.
+    /// The client or the network failed.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// It sent something no message can be cut from.
+    /// The client sent an invalid frame.
     #[error(transparent)]
     Frame(#[from] BadFrame),
-    /// Its first packets make no sense.
+    /// The client sent an invalid startup packet.
     #[error(transparent)]
     Startup(#[from] BadStartup),
     /// [`MessageBudget`] is used up.
@@ -74,13 +74,13 @@ pub struct Wire<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
-    /// Around an accepted socket.
+    /// Wraps an accepted socket.
     pub fn new(stream: S, budget: MessageBudget) -> Self {
         let (input, output) = (BytesMut::with_capacity(INPUT_BYTES), BytesMut::with_capacity(INPUT_BYTES));
         Self { stream, input, output, flush_due: false, budget, long_message: None }
     }
 
-    /// The socket, for somebody else. What was read and not used, or written and not sent, is lost.
+    /// Returns the socket, discarding any buffered input and output.
     pub fn into_stream(self) -> S {
         self.stream
     }
@@ -97,8 +97,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         }
     }
 
-    /// Whether the client sent more than the packets read so far. Before TLS that is an attack: somebody in between
-    /// could have put it there.
+    /// Returns whether unread input is buffered. Before a TLS handshake, a man in the middle could have injected it.
     pub fn has_unread_input(&self) -> bool {
         !self.input.is_empty()
     }
@@ -108,7 +107,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         Ok(Frame::cut(&mut self.input)?)
     }
 
-    /// The next message; `None` when the client left without a goodbye. Safe to cancel.
+    /// Reads the next message; `None` if the client closed the connection. Cancel-safe.
     pub async fn message(&mut self) -> Result<Option<Frame>, WireError> {
         loop {
             if let Some(frame) = self.buffered()? {
@@ -139,8 +138,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         }
     }
 
-    /// Whether the client goes on with an Execute of this portal. It cannot wait for an answer before it has sent more, as it
-    /// has to ask for one by Flush or Sync.
+    /// Returns whether the client's next message (apart from one Describe) is an Execute of this portal. Waiting for it
+    /// cannot deadlock, because a client must send Flush or Sync before it waits for a response.
     pub async fn executes_next(&mut self, portal: &str) -> Result<bool, WireError> {
         loop {
             if let Some(executes) = guard::begins_with_execute(&self.input, portal) {
@@ -155,17 +154,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         }
     }
 
-    /// Where answers are written.
+    /// Returns the encoder that appends messages to the output buffer.
     pub fn say(&mut self) -> Backend<'_> {
         Backend(&mut self.output)
     }
 
-    /// The client waits: send what there is before reading on.
+    /// Requests a flush before the next read from the socket, because the client is waiting.
     pub fn flush_before_read(&mut self) {
         self.flush_due = true;
     }
 
-    /// Sends when much has piled up.
+    /// Flushes the output if it has reached `OUTPUT_BYTES_HIGH`.
     pub async fn relieve(&mut self) -> io::Result<()> {
         match self.output.len() >= OUTPUT_BYTES_HIGH {
             true => self.flush().await,
@@ -198,19 +197,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         self.stream.flush().await
     }
 
-    /// Forgets what was written and not sent: after a panic it may end in half a message.
+    /// Discards the unsent output, which may end in half a message after a panic.
     pub fn drop_output(&mut self) {
         self.output.clear();
     }
 
-    /// Sends the rest and says goodbye to the socket.
+    /// Flushes the output and shuts the socket down.
     pub async fn close(&mut self) {
-        // The client may be gone, which is what we are about to make true anyway.
+        // Ignore errors, because the client may already be gone.
         let _ = self.flush().await;
         let _ = self.stream.shutdown().await;
     }
 
-    /// False: the other side sends no more.
+    /// Reads more input. Returns `false` at the end of the stream.
     async fn fill(&mut self) -> io::Result<bool> {
         if self.input.is_empty() && self.input.capacity() > KEEP_BYTES {
             self.input = BytesMut::with_capacity(INPUT_BYTES);

@@ -1,4 +1,4 @@
-//! The Backup service: files on the wire, sorted runs towards `session::backup`.
+//! The Backup gRPC service, which converts between compressed files and the sorted runs of `session::backup`.
 
 use std::sync::atomic::Ordering;
 

@@ -4,8 +4,8 @@
 //!   calls ── queue ──► batch of requests ──► one task answers them side by side ── queue ──► batch of responses ──► calls
 //! ```
 //!
-//! Nothing waits for a batch to fill: a batch has what was queued when the stream was ready. So the requests of one commit leave together,
-//! and the store finds them together and syncs its log once. A call that is dropped is cancelled on the other side.
+//! There is no batching delay: a batch holds whatever was queued when the stream became ready. The requests of one
+//! commit thus travel together, and the store syncs its log once for them. Dropping a call cancels it on the callee.
 
 use std::{
     collections::HashMap,
@@ -34,14 +34,14 @@ use super::{call_streams::Answers, client::call_error};
 
 /// A larger request is bulk work, and has a stream of its own.
 const SHORT_REQUEST_BYTES: usize = 16 << 10;
-/// Requests of one batch at most.
+/// The maximum number of requests in a batch.
 const BATCH_REQUESTS: usize = 64;
-/// A batch takes responses until it has so many bytes.
+/// A response batch is closed once it reaches this size.
 const BATCH_BYTES: usize = 256 << 10;
-/// Streams to one node at most. One thread of that node answers a stream, so there is a stream for every second core.
+/// The maximum number of streams to one node. One thread serves each stream, so there is one per two cores.
 const MAX_STREAMS: usize = 8;
 
-/// Whether a request belongs into a batch: it holds up those behind it for a short time only.
+/// Returns whether a request may be batched, because it delays the others in its stream only briefly.
 pub fn is_short(request: &KvRequest) -> bool {
     let is_bulk = match &request.body {
         Some(Body::Scan(scan)) => scan.is_bulk || !scan.pushdown.is_empty() || scan.changed_after != 0,
@@ -58,14 +58,14 @@ pub struct BatchCalls {
     channels: Arc<Channels>,
     tasks: Tasks,
     lanes: usize,
-    /// By address, one place for each lane.
+    /// The streams by address, with one slot for each of the `lanes`.
     streams: RwLock<HashMap<String, Vec<Option<Arc<BatchStream>>>>>,
 }
 
 /// One stream on a connection of its own.
 struct BatchStream {
     calls: Arc<StreamCalls>,
-    /// Sends what is queued.
+    /// Makes the stream send its queued requests.
     flush: Arc<dyn Fn() + Send + Sync>,
 }
 
@@ -107,13 +107,13 @@ impl Drop for PendingCall<'_> {
 }
 
 impl BatchCalls {
-    /// Streams run among `tasks`.
+    /// Creates the client, whose streams will run in `tasks`.
     pub fn new(channels: Arc<Channels>, tasks: Tasks) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         BatchCalls { channels, tasks, lanes: cores.div_ceil(2).min(MAX_STREAMS), streams: RwLock::default() }
     }
 
-    /// One call, without a time limit.
+    /// Sends a request and waits for its response, without a timeout.
     pub async fn call(&self, address: &str, request: KvRequest) -> Result<KvResponse, CallError> {
         let (stream, (sender, answer)) = (self.stream(address)?, oneshot::channel());
         let _pending = {
@@ -132,7 +132,8 @@ impl BatchCalls {
         answer.await.unwrap_or_else(|_| Err(CallError::Lost(format!("{address}: this node is stopping"))))
     }
 
-    /// The calls of one thread go to one stream, so that those of a commit stay together.
+    /// Returns the calling thread's stream to `address`. A thread always uses one, so that a commit's calls stay
+    /// together.
     fn stream(&self, address: &str) -> Result<Arc<BatchStream>, CallError> {
         thread_local! {
             static HASH: usize = BuildHasherDefault::<DefaultHasher>::default().hash_one(std::thread::current().id()) as usize;
@@ -164,9 +165,9 @@ impl BatchCalls {
             futures::future::select(closed, pin!(polled.run())).await;
         });
         let flush = move || match tokio::task::try_id() {
-            // The stream's task runs next on the same worker.
+            // On the runtime a plain wake-up is cheap, since the stream's task runs next on the same worker.
             Some(_) => woken.sender.wake(),
-            // A session's thread would have to wake a worker first.
+            // On a session's own thread, poll the connection inline to avoid waking a worker.
             None => connection.inline(|| woken.sender.wake()),
         };
         Ok(Arc::new(BatchStream { calls, flush: Arc::new(flush) }))
@@ -215,7 +216,8 @@ impl StreamCalls {
     }
 }
 
-/// The answering side. The calls run in a task of their own, so a caller that stops reading does not stop writes that hold latches.
+/// The server side of a stream. The calls run in their own task, so a caller that stops reading cannot stall latch
+/// holders.
 pub fn answer_batches<F>(
     tasks: &Tasks,
     mut batches: impl Stream<Item = Result<KvRequestBatch, Status>> + Send + Unpin + 'static,
@@ -280,12 +282,12 @@ mod tests {
 
     use super::*;
 
-    /// Never answered.
+    /// The region id of a request that is never answered.
     const WAITS: u64 = 0;
-    /// Ends the stream.
+    /// The region id of a request that breaks the stream.
     const BREAKS: u64 = 99;
 
-    /// Answers a request with its region's id, and reports the sizes of batches and the ends of calls that wait.
+    /// A server that echoes each request's region id, and reports batch sizes and cancelled calls.
     struct Echo(mpsc::UnboundedSender<String>);
 
     struct CancelReport(mpsc::UnboundedSender<String>);

@@ -15,9 +15,9 @@ use parking_lot::Mutex;
 use prost::Message;
 use tonic::{Response, Status, Streaming};
 
-/// Idle streams of one method to one address at most. Each holds some 40 KiB on either side.
+/// The maximum number of idle streams per method and address. Each holds about 40 KiB on each side.
 const IDLE_STREAMS: usize = 128;
-/// A stream ends after a larger message: its buffers would keep that size.
+/// A stream is closed after a message larger than this, because its buffers would keep that size.
 const KEPT_MESSAGE_BYTES: usize = 64 << 10;
 
 /// The requests of a new stream.
@@ -40,7 +40,7 @@ impl<Q, A> Default for CallStreams<Q, A> {
 }
 
 impl<Q: Message, A: Message> CallStreams<Q, A> {
-    /// One call. `open` starts the method when no stream is idle.
+    /// Makes one call on an idle stream, or on a new one from `open`.
     pub async fn call<F>(&self, address: &str, request: Q, open: impl FnOnce(Requests<Q>) -> F) -> Result<A, Status>
     where
         F: Future<Output = Result<Response<Streaming<A>>, Status>>,
@@ -65,7 +65,7 @@ impl<Q: Message, A: Message> CallStreams<Q, A> {
         Ok(answer)
     }
 
-    /// An idle stream whose connection stands. A request on another one could not be known as never sent.
+    /// Takes an idle stream that is still connected. A request sent on a broken one would fail with an unknown outcome.
     fn take(&self, address: &str) -> Option<CallStream<Q, A>> {
         loop {
             let mut stream = self.0.lock().get_mut(address)?.pop()?;
@@ -85,7 +85,7 @@ impl<Q: Message, A: Message> CallStreams<Q, A> {
     }
 }
 
-/// The answering side: each request is answered before the next one is read.
+/// The server side of a stream, which answers each request before it reads the next.
 pub fn answers<T, Q, A, F>(by: &Arc<T>, requests: Streaming<Q>, answer: fn(Arc<T>, Q) -> F) -> Response<Answers<A>>
 where
     T: Send + Sync + 'static,
@@ -118,7 +118,7 @@ mod tests {
         },
     };
 
-    /// Tells what happens to its streams. A request with a header is never answered.
+    /// A server that reports the events of its streams. It never answers a request with a header.
     struct Teller(Arc<UnboundedSender<&'static str>>);
 
     struct Waiting(Arc<UnboundedSender<&'static str>>);

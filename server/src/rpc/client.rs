@@ -1,4 +1,4 @@
-//! The calling side of `node`'s driver trait.
+//! The gRPC implementation of `node`'s `NodeRpc` trait.
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,17 +21,18 @@ use super::{
     call_streams::CallStreams,
 };
 
-/// A call whose header names no deadline ends after this: longer than an election, so that what waits for one gets its answer.
+/// The timeout of a call whose header has no deadline. It is longer than an election, which a call may have to wait
+/// for.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The answer to a call that ran out of time on the other side is worth waiting a little for: it says why.
+/// The extra wait after a call's deadline, so that the callee's more informative timeout error can arrive.
 const ANSWER_GRACE: Duration = Duration::from_millis(200);
 
 /// Calls over [`Channels`].
 pub struct GrpcRpc {
     channels: Arc<Channels>,
     short_kv: BatchCalls,
-    /// Timestamps and leases do not share their connections with large messages.
+    /// Separate connections for bulk kv calls, so that large messages do not delay timestamps and leases.
     bulk_channels: Channels,
     bulk_kv: CallStreams<KvRequest, KvResponse>,
     pd: CallStreams<PdRequest, PdResponse>,
@@ -39,7 +40,7 @@ pub struct GrpcRpc {
 }
 
 impl GrpcRpc {
-    /// Without a stream yet.
+    /// Creates the client. Streams are opened on first use.
     pub fn new(channels: Arc<Channels>, tasks: Tasks) -> Self {
         let (short_kv, bulk_channels) = (BatchCalls::new(channels.clone(), tasks), channels.separate());
         let (bulk_kv, pd, heartbeats) = Default::default();
@@ -61,12 +62,12 @@ impl GrpcRpc {
     }
 }
 
-/// [`was_never_sent`] holds for the error.
+/// Returns the connection to `address`. Its error satisfies [`was_never_sent`].
 fn stream_channel(channels: &Channels, address: &str) -> Result<Channel, Status> {
     channels.to(&address.into()).map_err(|error| Status::from_error(Box::new(tonic::ConnectError(error.into()))))
 }
 
-/// What the failure of a call says about its request.
+/// Classifies a failed call: its request was certainly never sent, or it may have been.
 pub(super) fn call_error(address: &str, status: &Status) -> CallError {
     let reason = format!("{address}: {}", reason(status));
     if was_never_sent(status) { CallError::Unreachable(reason) } else { CallError::Lost(reason) }

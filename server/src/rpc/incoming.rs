@@ -1,4 +1,4 @@
-//! Connections on their way to the gRPC services: lobby, TLS handshake, certificate role.
+//! Admits gRPC connections: limits unauthenticated ones, performs the TLS handshake, and reads the certificate's role.
 
 use std::{
     io,
@@ -28,12 +28,12 @@ use crate::lobby::{
     Guest, Lobby, {self},
 };
 
-/// Connections of each certificate role, so that clients cannot take the places of nodes. A node needs two to each other node.
+/// The connection limit per certificate role, so that clients cannot crowd out nodes. Nodes need several to each other.
 const CONNECTIONS: usize = 2048;
-/// Handshakes under way.
+/// The maximum number of handshakes in progress.
 const LOBBY: usize = 512;
 
-/// A connection whose caller is known.
+/// An authenticated connection, with its certificate role.
 pub struct Admitted {
     socket: Box<dyn Socket>,
     role: CertificateRole,
@@ -72,7 +72,7 @@ pub fn admitted(listener: TcpListener, tls: Option<Arc<Tls>>) -> impl Stream<Ite
             Some(Ok(Admitted { socket, role, _slot: slots[role as usize].clone().try_acquire_owned().ok()? }))
         }
     });
-    // More than the lobby holds, or a full lobby would never see a newcomer.
+    // Run more handshakes than `LOBBY`, or a new connection could never be accepted to evict a stalled one.
     handshakes.buffer_unordered(2 * LOBBY).filter_map(std::future::ready)
 }
 

@@ -1,4 +1,4 @@
-//! gRPC between nodes and for tools: what `node` calls through its driver traits, carried over HTTP/2.
+//! gRPC between nodes and for tools, which implements `node`'s driver traits over HTTP/2.
 //!
 //! ```text
 //!   kv::Client ── Rpc ─────┐                                   ┌─ Kv service ──── kv::Service
@@ -10,8 +10,8 @@
 //! Calls to the services Kv and Pd travel on streams that stay open (`call_streams`); short kv calls share one (`batch_calls`).
 //! Raft's frames have a connection of their own, which the store loop writes to itself (`platform::inline`).
 //!
-//! A call to this very node never comes here: it is handed over without serialising. What is *not* done
-//! here: retries and routing. A call either brings an answer or an error that says whether it was sent.
+//! A node's calls to itself bypass this module and are not serialised. Retries and routing are up to the caller: a call
+//! returns either a response or an error that says whether the request may have been sent.
 
 mod backup;
 mod batch_calls;

@@ -19,10 +19,10 @@ use tonic::{Request, Response, Status, async_trait, metadata::MetadataMap};
 
 use super::services::Services;
 
-/// At the deadline itself the transport cuts the call off, and says CANCELLED: this much before it we say what it is.
+/// Calls fail with DEADLINE_EXCEEDED this long before their deadline, at which the transport would report CANCELLED.
 const BEFORE_THE_TRANSPORT: Duration = Duration::from_millis(20);
 
-/// A call without a deadline of its own. Longer than what the client underneath tries.
+/// The default and maximum timeout of a call. It is longer than the kv client's own retries.
 const LONGEST_CALL: Duration = Duration::from_secs(20);
 
 type Answer<T> = Result<Response<T>, Status>;
@@ -35,7 +35,7 @@ impl Services {
     }
 }
 
-/// The caller's deadline (`grpc-timeout`: digits and a unit), or the longest.
+/// Returns the call's timeout from `grpc-timeout` (digits and a unit), at most `LONGEST_CALL`.
 fn patience(metadata: &MetadataMap) -> Result<Duration, Status> {
     let Some(text) = metadata.get("grpc-timeout") else { return Ok(LONGEST_CALL) };
     let parsed = text.to_str().ok().and_then(|text| {
@@ -56,7 +56,7 @@ fn patience(metadata: &MetadataMap) -> Result<Duration, Status> {
     Ok(asked.min(LONGEST_CALL))
 }
 
-/// Gives a call up at its deadline.
+/// Runs a call, and fails it with DEADLINE_EXCEEDED shortly before its deadline.
 async fn within<T>(patience: Duration, call: impl Future<Output = Result<T, SpaceError>>) -> Result<T, Status> {
     let ours = patience - BEFORE_THE_TRANSPORT.min(patience / 10);
     match select(std::pin::pin!(call), SystemClock.sleep(ours)).await {
@@ -86,9 +86,9 @@ fn status(error: SpaceError) -> Status {
             Error::CommitUnknown(_) => Status::unknown(text),
             Error::Unavailable(_) => Status::unavailable(text),
             Error::DiskFull(_) | Error::TooLarge(_) => Status::resource_exhausted(text),
-            // Timestamps come from tokens.
+            // A bad timestamp can only come from the caller's page token.
             Error::BadTimestamp(_) => Status::invalid_argument(text),
-            // A scan that was begun long ago: it has to begin again.
+            // The scan started too long ago, and the caller has to restart it.
             Error::SnapshotTooOld { .. } => Status::out_of_range(text),
             Error::Corrupt(_) => Status::data_loss(text),
         },

@@ -21,20 +21,20 @@ use super::{
     services::Services,
 };
 
-/// Calls under way on one connection: a node's sessions share one. Past it callers wait.
+/// The limit on concurrent calls per connection, which a node's sessions share. Beyond it, callers wait.
 const STREAMS_PER_CONNECTION: u32 = 10_000;
 
-/// A connection is closed when so many of its calls are cancelled before they are accepted. With h2's default of 20, the timeouts
-/// of a busy node's sessions would fail all its other calls.
+/// A connection is closed when this many of its calls are cancelled before they are accepted. With h2's default of 20,
+/// the timeouts of a busy node's sessions would fail all its other calls.
 const CANCELLED_STREAMS: usize = 1_000;
 
 /// Founding and admin messages are small: a few addresses and region pages.
 const SMALL_MESSAGE_BYTES: usize = 4 << 20;
 
-/// A write of the public KV service at its limit, and what is around its keys and values.
+/// The message limit of the public KV service: the largest write, plus encoding overhead.
 const PUBLIC_MESSAGE_BYTES: usize = kv::space::BATCH_BYTES_MAX + (1 << 20);
 
-/// A vanished peer is noticed and its streams are dropped.
+/// The HTTP/2 ping interval, by which a vanished peer is noticed and its streams are dropped.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Serves until `stopping` turns true, then lets calls under way end.

@@ -1,4 +1,4 @@
-//! The answering side: each service hands its calls to the node.
+//! The server side of the gRPC services, which pass their calls to the node.
 
 use std::sync::Arc;
 
@@ -36,17 +36,17 @@ use super::{
 };
 use crate::pgwire::SqlDoor;
 
-/// Regions of one answer at most; who wants more asks again from where it ended.
+/// The maximum number of regions in one response. A caller gets more by continuing from the last one.
 const REGIONS_PAGE: u32 = 1000;
 
 /// All services of a node.
 #[derive(Clone)]
 pub struct Services {
-    /// Answers.
+    /// The node that handles the calls.
     pub node: Arc<Node>,
-    /// Has the gateway, once SQL is served.
+    /// The SQL port, which holds the gateway once SQL is served.
     pub door: Arc<SqlDoor>,
-    /// Runs the kv calls.
+    /// The tasks in which kv calls run.
     pub tasks: platform::clock::Tasks,
 }
 
@@ -142,7 +142,7 @@ impl Services {
     }
 }
 
-/// UNAVAILABLE where another attempt may succeed: lost connections, conflicts, nodes that start or stop.
+/// Converts a SQL error to a status. It is UNAVAILABLE if a retry may succeed: lost connections, conflicts, restarts.
 pub(super) fn sql_status(error: SqlError) -> Status {
     let passes = ["08", "40", "57", "58"].iter().any(|class| error.sqlstate.0.starts_with(class))
         || error.sqlstate == SqlState::LOCK_NOT_AVAILABLE;
@@ -204,7 +204,7 @@ impl Admin for Services {
     }
     async fn set_password(&self, request: Request<SetPasswordRequest>) -> Answer<Done> {
         let SetPasswordRequest { role, verifier } = request.into_inner();
-        // A verifier has no quote in it.
+        // A valid verifier contains no quote, so it is safe to embed in the statement.
         verifier.parse::<Verifier>().map_err(Status::invalid_argument)?;
         let statement = format!("ALTER ROLE {} LOGIN VALID UNTIL 'infinity' PASSWORD '{verifier}'", quoted(&role));
         done(self.gateway()?.administer(&statement).await.inspect(|()| tracing::info!(role, "ctl has set a password")))

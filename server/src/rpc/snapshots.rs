@@ -1,4 +1,4 @@
-//! Snapshots between nodes: each on a stream of its own, a block after the other, at the sender's pace.
+//! Transfers Raft snapshots between nodes, each on its own stream, block by block and rate-limited by the sender.
 //!
 //! ```text
 //!   Outgoing ── next_block (disk) ─▶ few blocks ahead ─▶ Raft.Snapshot ─▶ Receiving: block … finish (disk)
@@ -6,7 +6,7 @@
 //!      └── finish(outcome) ◀────────────── SnapshotReceived or a broken stream ┘
 //! ```
 //!
-//! Whatever breaks, the receiver drops its `Receiving` (and with it the files), and the sender tells its store.
+//! On any failure the receiver drops its `Receiving`, which deletes the files, and the sender notifies its store.
 
 use std::{sync::Arc, time::Duration};
 
@@ -22,25 +22,26 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::Streaming;
 
-/// Blocks read before the connection takes them: one is sent while the next is read.
+/// The number of blocks read ahead, so that one is sent while the next is read.
 const BLOCKS_AHEAD: usize = 2;
 
-/// A transfer may take this long, and this many times what its pace allows for: who is slower keeps a place among few.
+/// A transfer's timeout is this plus `TRANSFER_TIMES` its rate-limited duration. A slower one would block a scarce
+/// slot.
 const TRANSFER_AT_LEAST: Duration = Duration::from_secs(30);
 /// See [`TRANSFER_AT_LEAST`].
 const TRANSFER_TIMES: u32 = 4;
 
-/// A sender that says nothing for this long is gone.
+/// The receiver gives up if the sender is silent for this long.
 const SILENCE: Duration = Duration::from_secs(20);
 
-/// Work on files, off the threads that serve connections.
+/// Runs file I/O on a blocking thread, off the threads that serve connections.
 async fn on_disk<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, String> {
     #[allow(clippy::disallowed_methods)] // `server` is no part of simulations.
     let done = tokio::task::spawn_blocking(work).await;
     done.map_err(|e| format!("a panic: {e}"))
 }
 
-/// Carries a snapshot to `address` and tells how that ended.
+/// Sends a snapshot to `address`, and reports the outcome to the local store.
 pub(super) async fn send(channels: Arc<Channels>, address: String, head: SnapshotHead, snapshot: Outgoing) {
     let limit = TRANSFER_AT_LEAST + snapshot.pace_of_all() * TRANSFER_TIMES;
     let (sender, blocks) = mpsc::channel(BLOCKS_AHEAD);
@@ -50,7 +51,7 @@ pub(super) async fn send(channels: Arc<Channels>, address: String, head: Snapsho
         let refusal = answer.map_err(|status| platform::channels::reason(&status))?.into_inner().refusal;
         if refusal.is_empty() { Ok(()) } else { Err(refusal) }
     };
-    // When the call has ended, nobody takes blocks any more.
+    // Stop feeding blocks once the call has ended.
     let ended = CancellationToken::new();
     let limited = async {
         let _end = ended.clone().drop_guard();
@@ -58,13 +59,13 @@ pub(super) async fn send(channels: Arc<Channels>, address: String, head: Snapsho
     };
     let (fed, answer) = futures::join!(feed(head, snapshot, sender, &ended), limited);
     let outcome = answer.unwrap_or_else(|_| Err(format!("not done after {limit:?}")));
-    // Without the snapshot its store has been told already.
+    // If `feed` failed, it dropped the snapshot, which has already reported the failure.
     if let Ok(snapshot) = fed {
         snapshot.finish(outcome);
     }
 }
 
-/// Reads blocks until there are no more of them, or nobody takes them.
+/// Sends the head and then the blocks, rate-limited, until all are sent or the call has ended.
 async fn feed(
     head: SnapshotHead,
     mut snapshot: Outgoing,
@@ -86,7 +87,7 @@ async fn feed(
     Ok(snapshot)
 }
 
-/// Takes a snapshot from its stream; the reason, when it was not taken. `begin` is asked with the head.
+/// Receives a snapshot from its stream, or returns why it failed. `begin` accepts or refuses it by its head.
 pub(super) async fn receive(
     mut chunks: Streaming<SnapshotChunk>,
     begin: impl FnOnce(SnapshotHead) -> Result<Receiving, String>,
@@ -138,7 +139,7 @@ mod tests {
         stubs::raft_server::{Raft, RaftServer},
     };
 
-    /// A store's door for snapshots.
+    /// A Raft service that only receives snapshots for a store.
     struct Door(StoreHandle);
 
     #[tonic::async_trait]
@@ -159,7 +160,7 @@ mod tests {
         }
     }
 
-    /// Keeps what is to be sent.
+    /// A transport that keeps the outgoing snapshot for the test.
     #[derive(Default)]
     struct Desk(Mutex<Option<Outgoing>>);
 
@@ -191,7 +192,7 @@ mod tests {
         Store { _core, handle, engine, desk, driver }
     }
 
-    /// A made snapshot of a few blocks on its way from store 1 to store 2, as of an index.
+    /// Builds a snapshot of a few blocks at `index`, ready to send from store 1 to store 2.
     fn outgoing(from: &Store, number: u64, index: u64) -> Outgoing {
         let value = vec![7; 1 << 20];
         from.engine.write(WriteBatch { ops: vec![WriteOp::Put(Cf::Data, "k".into(), value.into())] }).unwrap();

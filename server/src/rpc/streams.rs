@@ -1,4 +1,4 @@
-//! Raft traffic: one stream per (this node, other node), frames of many regions' messages, reconnecting for ever.
+//! Outgoing Raft traffic: one stream to each other node, which carries all regions' messages and always reconnects.
 //!
 //! ```text
 //!   store loop ── send(address, frame) ─▶ bounded queue ─▶ stream task ─▶ Raft.Stream
@@ -6,7 +6,7 @@
 //!                                                            runs on the store loop for a small frame
 //! ```
 //!
-//! Dropping is safe: Raft sends again. Waiting is not: the store loop serves all regions.
+//! Dropping a frame is safe, because Raft resends. Blocking is not, because the store loop serves all regions.
 
 use std::{
     collections::HashMap,
@@ -37,19 +37,20 @@ use tonic::{Status, transport::Channel};
 
 use super::snapshots;
 
-/// Frames that may wait for a stream: a second's worth of traffic under load. What waits longer than that helps nobody.
+/// The maximum frames queued per stream: a second of traffic under load. Anything older would be useless.
 const QUEUE_FRAMES: usize = 4096;
 
-/// A frame takes waiting messages until it has this many bytes: enough to amortise a frame, far below the limit of a message.
+/// Queued messages are merged into one frame up to this size, which amortises framing and is far below the message
+/// limit.
 const FRAME_BYTES: usize = 1 << 20;
 
 /// A larger frame is left to the runtime: the store loop would spend too long on its copies and its encryption.
 const INLINE_BYTES: usize = 64 << 10;
 
-/// Between attempts to open a stream. Short, because an election may wait for it.
+/// The pause between attempts to open a stream. It is short, because an election may be waiting.
 const RECONNECT_AFTER: Duration = Duration::from_millis(100);
 
-/// A stream that has lasted so long has reached its peer: neither a failed connection nor a silent host takes longer.
+/// A stream that has lasted this long counts as connected, since a failed connect or a silent host fails sooner.
 const ESTABLISHED_AFTER: Duration = Duration::from_secs(6);
 
 /// The sender's end of one stream.
@@ -67,11 +68,11 @@ pub struct RaftStreams {
 }
 
 impl RaftStreams {
-    /// Streams run among `tasks`.
+    /// Creates the sender, whose streams will run in `tasks`.
     pub fn new(channels: Arc<Channels>, tasks: Tasks) -> Self {
         Self { channels, tasks, queues: Mutex::default(), dropped: AtomicU64::new(0) }
     }
-    /// Messages that found their queue full since the start.
+    /// The number of messages dropped since the start because their queue was full.
     pub fn dropped(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
     }
@@ -121,9 +122,9 @@ struct PeerStream {
 }
 
 impl PeerStream {
-    /// Until the sender is dropped. `channel` is `None` for an address that can't be one.
+    /// Keeps a stream open until the sender is dropped. `channel` is `None` if the address is malformed.
     async fn run(&self, channel: Option<Channel>) {
-        // Since the peer was last reached: whether the log has blamed TLS.
+        // `logged` is `None` while the peer is reachable, and otherwise whether a TLS failure has been logged.
         let (address, mut logged) = (&*self.address, None);
         while !self.waiting.lock().is_closed() {
             let mut stream = std::pin::pin!(self.connect_and_send(channel.clone()));
@@ -157,7 +158,7 @@ impl PeerStream {
     }
 }
 
-/// What goes into one stream. When the stream breaks, what still waits goes into the next.
+/// The frames of one stream. When the stream breaks, the queued frames go to the next one.
 struct Frames {
     introduced: bool,
     waiting: Arc<Mutex<mpsc::Receiver<RaftFrame>>>,
@@ -178,7 +179,7 @@ impl Stream for Frames {
             frame
         };
         if self.introduced {
-            frame.from_uuid.clear(); // Said once a stream.
+            frame.from_uuid.clear(); // Only a stream's first frame carries the UUID.
         }
         self.introduced = true;
         Poll::Ready(Some(frame))
@@ -189,7 +190,7 @@ fn size(messages: &[RaftMessage]) -> usize {
     messages.iter().map(|m| m.message.len()).sum()
 }
 
-/// Frames of one queue go from one store to one store, so their messages may share a frame.
+/// Merges queued frames into `frame`, which is possible because all have the same sender and receiver.
 fn take_more(frame: &mut RaftFrame, waiting: &mut mpsc::Receiver<RaftFrame>) {
     let mut bytes = size(&frame.messages);
     while bytes < FRAME_BYTES {
@@ -261,7 +262,7 @@ mod tests {
         }
         assert_eq!(regions, [1, 2, 99]);
         let resent = loop {
-            streams.send(&address, frame(5)); // May still go into the broken stream: Raft repeats, so do we.
+            streams.send(&address, frame(5)); // This may still go into the broken stream, so resend as Raft would.
             if let Ok(frame) = tokio::time::timeout(Duration::from_millis(20), frames.recv()).await {
                 break frame.unwrap();
             }

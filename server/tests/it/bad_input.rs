@@ -1,11 +1,11 @@
-//! What clients should not send. Each gets a clear answer; a session beside them does not notice.
+//! Invalid client input. Each case gets a clear error, and other sessions are not affected.
 
 use server::pgwire::DoorConfig;
 use std::time::Duration;
 
 use crate::client::{Port, frame, kinds, parse, patient, query, sync};
 
-/// Sends bytes to a fresh socket; what the server says before it hangs up.
+/// Sends bytes on a new connection, and returns the server's messages until it closes the connection.
 async fn answer_to(port: &Port, bytes: &[u8]) -> Vec<crate::client::Message> {
     let mut client = port.socket().await;
     client.send(bytes).await;

@@ -1,4 +1,4 @@
-//! A client that speaks the protocol by hand, and a port to speak to.
+//! A hand-written protocol client for tests, and a SQL port for it to connect to.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,10 +13,10 @@ use tokio::{
     time::timeout,
 };
 
-/// Nothing here takes long; what does, hangs.
+/// The timeout of every wait. Nothing in these tests takes that long unless it hangs.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Settings with bounds that no test meets by accident.
+/// Returns a configuration with limits that no test reaches by accident.
 pub fn patient() -> DoorConfig {
     DoorConfig {
         max_connections: 50,
@@ -36,7 +36,7 @@ pub struct Port {
 }
 
 impl Port {
-    /// With bounds that no test meets by accident.
+    /// Opens a port on a new local cluster, with limits that no test reaches by accident.
     pub async fn open() -> Port {
         Self::open_with(patient()).await
     }
@@ -55,7 +55,7 @@ impl Port {
         Self::open_on(node, config).await
     }
 
-    /// Another one of the same cluster.
+    /// Opens a second port, with its own gateway, on the same cluster.
     pub async fn beside(&self) -> Port {
         Self::open_on(self.node.clone(), patient()).await
     }
@@ -73,7 +73,7 @@ impl Port {
         Port { door, address, node }
     }
 
-    /// A socket that has said nothing yet.
+    /// Returns a connected client that has sent nothing yet.
     pub async fn socket(&self) -> Client {
         Client::over(self.connect().await)
     }
@@ -83,7 +83,7 @@ impl Port {
         TcpStream::connect(self.address).await.expect("the port is open")
     }
 
-    /// A session that is ready.
+    /// Returns a client that has logged in as `postgres`.
     pub async fn session(&self) -> Client {
         let mut client = self.socket().await;
         client.startup(&[("user", "postgres")]).await;
@@ -138,16 +138,16 @@ impl std::fmt::Debug for Message {
     }
 }
 
-/// What kinds of messages came, as a word.
+/// Returns the messages' type bytes as a string.
 pub fn kinds(messages: &[Message]) -> String {
     messages.iter().map(|m| m.kind).collect()
 }
 
-/// What bytes travel on: TCP, or TLS over it.
+/// The client's transport: TCP, or TLS over TCP.
 trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 
-/// A connection, spoken to in bytes.
+/// A client connection that sends and receives raw protocol messages.
 pub struct Client {
     stream: Box<dyn Stream>,
     key: Option<Vec<u8>>,
@@ -195,7 +195,7 @@ impl Client {
         timeout(PATIENCE, self.stream.read_u8()).await.expect("in time").expect("a byte")
     }
 
-    /// All messages up to and with the next of this kind.
+    /// Reads all messages up to and including the next one of this kind.
     pub async fn until(&mut self, kind: char) -> Vec<Message> {
         let mut messages = Vec::new();
         while messages.last().is_none_or(|m: &Message| m.kind != kind) {
@@ -207,7 +207,7 @@ impl Client {
         messages
     }
 
-    /// All messages up to and with ReadyForQuery.
+    /// Reads all messages up to and including ReadyForQuery.
     pub async fn until_ready(&mut self) -> Vec<Message> {
         self.until('Z').await
     }
@@ -227,14 +227,14 @@ impl Client {
         self.until_ready().await
     }
 
-    /// Rows of a Query that must work.
+    /// Runs a query that must succeed, and returns its rows.
     pub async fn rows(&mut self, sql: &str) -> Vec<Vec<Option<String>>> {
         let answer = self.query(sql).await;
         assert!(answer.iter().all(|m| m.kind != 'E'), "{sql}: {answer:?}");
         answer.iter().filter(|m| m.kind == 'D').map(Message::columns).collect()
     }
 
-    /// A Query that must work.
+    /// Runs a query that must succeed.
     pub async fn run(&mut self, sql: &str) {
         self.rows(sql).await;
     }
@@ -245,7 +245,7 @@ impl Client {
     }
 }
 
-/// A frame.
+/// Builds a message from its type byte and body.
 pub fn frame(kind: u8, body: &[u8]) -> Vec<u8> {
     [&[kind][..], &(body.len() as u32 + 4).to_be_bytes(), body].concat()
 }
@@ -255,7 +255,7 @@ pub fn query(sql: &str) -> Vec<u8> {
 pub fn parse(name: &str, sql: &str) -> Vec<u8> {
     frame(b'P', &[name.as_bytes(), b"\0", sql.as_bytes(), b"\0\0\0"].concat())
 }
-/// Text parameters, results in text or binary.
+/// Builds a Bind message with text parameters, and results in text or binary format.
 pub fn bind(portal: &str, statement: &str, params: &[Option<&str>], binary_results: bool) -> Vec<u8> {
     let mut body = [portal.as_bytes(), b"\0", statement.as_bytes(), b"\0\0\0"].concat();
     body.put_u16(params.len() as u16);
@@ -271,11 +271,11 @@ pub fn bind(portal: &str, statement: &str, params: &[Option<&str>], binary_resul
     body.put_slice(if binary_results { b"\0\x01\0\x01" } else { b"\0\0" });
     frame(b'B', &body)
 }
-/// `target` is `S` or `P`.
+/// Builds a Describe message; `target` is `S` (statement) or `P` (portal).
 pub fn describe(target: char, name: &str) -> Vec<u8> {
     frame(b'D', &[&[target as u8][..], name.as_bytes(), b"\0"].concat())
 }
-/// `target` is `S` or `P`.
+/// Builds a Close message; `target` is `S` (statement) or `P` (portal).
 pub fn close(target: char, name: &str) -> Vec<u8> {
     frame(b'C', &[&[target as u8][..], name.as_bytes(), b"\0"].concat())
 }

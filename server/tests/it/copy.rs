@@ -10,7 +10,7 @@ async fn rows_go_in_and_come_out() {
     session.send(&query("COPY t FROM STDIN")).await;
     let response = session.message().await.expect("an answer");
     assert_eq!((response.kind, &response.body[..]), ('G', &[0, 0, 2, 0, 0, 0, 0][..]));
-    // Lines do not end where messages do.
+    // A row may span two CopyData messages.
     let data = [frame(b'd', b"1\tone\n2\t"), frame(b'd', b"\\N\n3\ttab\\tulator\n"), frame(b'c', b"")].concat();
     session.send(&data).await;
     let answer = session.until_ready().await;

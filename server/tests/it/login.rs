@@ -1,4 +1,4 @@
-//! Passwords, set by SQL, and asked for and shown by PostgreSQL's own client library.
+//! Password authentication, with passwords set by SQL and logins through psql.
 
 use std::process::Command;
 
@@ -10,11 +10,11 @@ use crate::{
     tls::Secured,
 };
 
-/// As PostgreSQL 15 keeps `pencil`.
+/// The verifier that PostgreSQL 15 stores for the password `pencil`.
 const PENCIL: &str = "SCRAM-SHA-256$4096:j1uwClq3o7JskftfXS0AzQ==$wDceMF7ZhrRHVpQ8j6tes4Ev56tSrCdx8RmAxseFWmU=:\
                       v+bZGalKcASN9X/wU6D6XqenxD3hwQVt5efgQJkqtVI=";
 
-/// Says statements that succeed.
+/// Runs statements that must succeed.
 async fn say(session: &mut Client, statements: &[&str]) {
     for sql in statements {
         let answer = session.query(sql).await;
@@ -22,7 +22,7 @@ async fn say(session: &mut Client, statements: &[&str]) {
     }
 }
 
-/// A session of a port where `postgres` and `ann` have passwords.
+/// Gives the roles `postgres` and `ann` passwords, and returns the session that did it.
 async fn with_passwords(port: &Port) -> Client {
     let mut session = port.session().await;
     let ann = format!("CREATE ROLE ann SUPERUSER LOGIN PASSWORD '{PENCIL}'");
@@ -30,7 +30,7 @@ async fn with_passwords(port: &Port) -> Client {
     session
 }
 
-/// What psql says: the answer, or why there is none.
+/// Logs in with psql, and returns the output of `SELECT current_user` or the error text.
 fn psql(port: &Port, user: &str, password: &str, more: &str) -> Result<String, String> {
     let target = format!("host=localhost port={} dbname=postgres user={user} {more}", port.address.port());
     let mut psql = Command::new("psql");

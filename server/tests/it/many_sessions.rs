@@ -1,4 +1,4 @@
-//! Sessions that wait deep inside of functions take nothing that other sessions need.
+//! Sessions that block inside nested functions must not use up resources that other sessions need.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use server::pgwire::DoorConfig;
 use crate::client::{Client, Port, kinds, patient, query};
 
 const SESSIONS: usize = 1000;
-/// For all sessions together, in a debug build on a busy machine.
+/// The timeout for all sessions together, enough for a debug build on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(120);
 
 /// An insert fires a trigger, whose function calls itself twice through a query, and then updates the one row of `total`.

@@ -1,4 +1,4 @@
-//! Greeting, cancelling, ending.
+//! Connection startup, query cancellation, and session termination.
 
 use std::time::Duration;
 
@@ -51,7 +51,7 @@ async fn a_statement_can_be_cancelled_from_outside() {
     let mut session = port.session().await;
     session.run("CREATE TABLE n (a int PRIMARY KEY)").await;
     session.run("INSERT INTO n SELECT * FROM generate_series(1, 1000)").await;
-    // A thousand to the fourth: nobody waits for that.
+    // This join has 10^12 rows, so it ends only by being cancelled.
     session.send(&query("SELECT count(*) FROM n a, n b, n c, n d WHERE a.a + b.a + c.a + d.a = 0")).await;
     let request = [&80_877_102u32.to_be_bytes()[..], session.key()].concat();
     let answer = loop {

@@ -19,7 +19,7 @@ use crate::client::{Client, Port, kinds, patient, query};
 
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
 
-/// A port with TLS, and its certificate.
+/// A SQL port with TLS enabled, and its certificate.
 pub struct Secured {
     pub port: Port,
     pub dir: tempfile::TempDir,
@@ -44,7 +44,7 @@ impl Secured {
         Secured { port, dir, certificate }
     }
 
-    /// A handshake on a connection where the server expects one; the server must have the certificate.
+    /// Performs the TLS handshake on a connection where the server expects one, trusting only `self.certificate`.
     async fn shake_hands(&self, stream: TcpStream, protocol: Option<&str>) -> std::io::Result<TlsStream<TcpStream>> {
         let mut roots = RootCertStore::empty();
         roots.add(self.certificate.clone()).expect("a certificate");
@@ -57,7 +57,7 @@ impl Secured {
         TlsConnector::from(Arc::new(config)).connect(ServerName::try_from("localhost").expect("a name"), stream).await
     }
 
-    /// A client that asked for TLS and got it, and has said nothing more yet.
+    /// Returns a client that has sent SSLRequest and completed the handshake, but has sent no startup message yet.
     async fn client(&self) -> std::io::Result<Client> {
         use tokio::io::{AsyncReadExt, AsyncWriteExt};
         let mut stream = self.port.connect().await;
@@ -67,7 +67,7 @@ impl Secured {
     }
 }
 
-/// The client's session answers.
+/// Asserts that the client can start a session and run a query.
 async fn serves(mut client: Client) {
     client.startup(&[("user", "postgres")]).await;
     let greeting = client.until_ready().await;
@@ -137,7 +137,7 @@ async fn statements_are_cancelled_over_tls() {
         let mut canceller = secured.client().await.expect("a handshake");
         canceller.send(&[&(request.len() as u32 + 4).to_be_bytes()[..], &request].concat()).await;
         assert!(canceller.until_closed().await.is_empty(), "a canceller is told nothing");
-        // A request that came before the statement began has no effect.
+        // A cancel request that arrives before the statement begins has no effect, so it is repeated.
         if let Ok(answer) = tokio::time::timeout(std::time::Duration::from_millis(50), session.until_ready()).await {
             break answer;
         }

@@ -15,19 +15,19 @@ use tokio_rustls::rustls::pki_types::ServerName;
 const CA_DAYS: u16 = 3650;
 const LEAF_DAYS: u16 = 730;
 
-/// Flags and verbs of `flaredb cert`.
+/// Flags and subcommands of `flaredb cert`.
 #[derive(Args, Debug)]
 pub struct CertOptions {
-    /// Where the new files go, with a copy of ca.crt. Made when missing.
+    /// The directory for the new files and a copy of ca.crt. It is created if missing.
     #[arg(long, value_name = "DIR", default_value = "certs", global = true)]
     certs_dir: PathBuf,
-    /// Where ca.crt and ca.key are. No node needs ca.key [default: --certs-dir]
+    /// The directory with ca.crt and ca.key. Nodes do not need ca.key [default: --certs-dir]
     #[arg(long, value_name = "DIR", global = true)]
     ca_dir: Option<PathBuf>,
     /// Days of validity [default: 3650 for the CA, otherwise 730]
     #[arg(long, global = true, value_parser = clap::value_parser!(u16).range(1..))]
     days: Option<u16>,
-    /// Replaces a node or client certificate, to renew it. A running node takes the new files by itself.
+    /// Replaces an existing node or client certificate, to renew it. A running node reloads the files automatically.
     #[arg(long, global = true)]
     overwrite: bool,
     #[command(subcommand)]
@@ -49,7 +49,7 @@ enum Verb {
     /// Writes client.NAME.crt and client.NAME.key.
     #[command(name = "create-client")]
     Client {
-        /// The SQL role that the certificate stands for.
+        /// The SQL role that the certificate authenticates.
         name: String,
         /// The certificate also allows ctl, backup and restore.
         #[arg(long)]
@@ -57,7 +57,7 @@ enum Verb {
     },
 }
 
-/// Writes the files and names them.
+/// Runs a `cert` subcommand: writes the files and prints their paths.
 pub fn run(options: CertOptions) -> anyhow::Result<()> {
     let ca = TlsFiles::in_dir(options.ca_dir.as_ref().unwrap_or(&options.certs_dir), "ca");
     let (role, name, hosts, stem) = match &options.verb {
@@ -115,7 +115,7 @@ fn write_pair(files: &TlsFiles, pair: &Pair) -> anyhow::Result<()> {
     write(&files.certificate, &pair.certificate, 0o644)
 }
 
-/// By a rename, so that a running node never reads half a file.
+/// Writes a file through a rename, so that a running node never reads a partial file, and prints its path.
 fn write(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
     let written = || {
         path.parent().map_or(Ok(()), fs::create_dir_all)?;

@@ -1,12 +1,12 @@
-//! How `ctl` prints: columns for people, JSON for programs.
+//! The output formats of `ctl`: aligned columns for people, JSON for programs.
 
 use clap::ValueEnum;
 use serde_json::{Map, Value};
 
-/// `--output`.
+/// The values of the `--output` flag.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Output {
-    /// Aligned columns with a head line.
+    /// Aligned columns with a header line.
     #[default]
     Table,
     /// An array of objects, or one object.
@@ -20,16 +20,16 @@ pub struct Table {
 }
 
 impl Table {
-    /// With no rows yet.
+    /// Creates an empty table with these column names.
     pub fn new(columns: &[&'static str]) -> Self {
         Table { columns: columns.to_vec(), rows: Vec::new() }
     }
-    /// Adds a row; as many values as there are columns.
+    /// Adds a row. Panics unless there is one value per column.
     pub fn row(&mut self, values: Vec<Value>) {
         assert_eq!(values.len(), self.columns.len(), "a value for each column");
         self.rows.push(values);
     }
-    /// As `--output` says; ends with a newline.
+    /// Renders the table in the given format. The text ends with a newline.
     pub fn render(&self, output: Output) -> String {
         match output {
             Output::Table => self.as_columns(),
@@ -39,7 +39,7 @@ impl Table {
             }
         }
     }
-    /// For a table that is about one thing: the object alone in JSON, a line a column for people.
+    /// Renders a table of one row: as a single JSON object, or as one line per column.
     pub fn render_one(&self, output: Output) -> String {
         let row = self.rows.first().expect("a table about one thing has one row");
         match output {

@@ -1,4 +1,4 @@
-//! How a command reaches a running cluster, and what the command says when the endpoint is something else.
+//! Connects a command to a running cluster, and diagnoses a wrong `--endpoint` or a TLS mismatch.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -15,23 +15,23 @@ use tokio::{
 };
 use tonic::Status;
 
-/// PostgreSQL's SSLRequest. Each port of a node answers these bytes in another way.
+/// PostgreSQL's SSLRequest. A node's SQL, HTTP and gRPC ports each answer it differently, which identifies the port.
 const PROBE: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
 /// The record type of a TLS alert.
 const TLS_ALERT: u8 = 0x15;
-/// How long the answer to the probe may take.
+/// The timeout for the answer to `PROBE`.
 const PROBE_PATIENCE: Duration = Duration::from_secs(2);
 
 /// Flags of every command that calls a node.
 #[derive(Args, Debug)]
 pub struct Remote {
-    /// Any node's gRPC address, the one of its --listen.
+    /// The gRPC address of any node (the value of its --listen flag).
     #[arg(long, value_name = "HOST:PORT", default_value = DEFAULT_LISTEN, global = true)]
     pub endpoint: String,
     /// For a cluster with TLS: the directory with ca.crt and the command's own certificate.
     #[arg(long, value_name = "DIR", global = true)]
     certs_dir: Option<PathBuf>,
-    /// Shows client.NAME.crt [default: client.admin.crt, or node.crt where that is missing]
+    /// Authenticates with client.NAME.crt [default: client.admin.crt, or node.crt if that is missing]
     #[arg(long, value_name = "NAME", global = true)]
     cert_name: Option<String>,
 }
@@ -41,7 +41,7 @@ pub struct Remote {
 #[error("{0}")]
 struct NoAnswer(String);
 
-/// A status as one line for people.
+/// Converts a gRPC status into a one-line error for the user.
 pub fn said(status: Status) -> anyhow::Error {
     match std::error::Error::source(&status) {
         _ if was_never_sent(&status) => NoAnswer(format!("no node answers there ({})", reason(&status))).into(),
@@ -51,7 +51,7 @@ pub fn said(status: Status) -> anyhow::Error {
 }
 
 impl Remote {
-    /// Connections with the command's certificate.
+    /// Returns the channel factory, with the command's certificate if `--certs-dir` is given.
     pub fn channels(&self) -> anyhow::Result<Channels> {
         let Some(dir) = &self.certs_dir else { return Ok(Channels::default()) };
         let (client, node) = (
@@ -62,7 +62,7 @@ impl Remote {
         Ok(Channels::new(Some(Tls::open(if is_node { node } else { client }).context("--certs-dir")?)))
     }
 
-    /// The user's mistake, if `error` comes from the wrong port or from TLS on one side only.
+    /// Probes the endpoint and returns a hint if `error` was caused by a wrong port or by TLS on one side only.
     pub async fn mistake(&self, error: &anyhow::Error) -> Option<&'static str> {
         error.downcast_ref::<NoAnswer>()?;
         let probe = async {
@@ -79,7 +79,8 @@ impl Remote {
         }
     }
 
-    /// The error as the user gets it.
+    /// Prepares `error` for display: adds the endpoint, and replaces the error with the hint of `mistake` if there is
+    /// one.
     pub async fn explain(&self, error: anyhow::Error) -> anyhow::Error {
         self.mistake(&error).await.map_or(error, anyhow::Error::msg).context(format!("asking {}", self.endpoint))
     }

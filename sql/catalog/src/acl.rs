@@ -1,6 +1,7 @@
 //! Access control lists (PostgreSQL manual, 5.7). PURE.
 //!
-//! Invariants: a list has one item at most for each grantee and grantor, no item is empty, and each grant option comes with its privilege.
+//! Invariants: a list has at most one item for each grantee and grantor, no item is empty, and each grant option comes
+//! with its privilege.
 
 use prost::Message;
 
@@ -9,31 +10,31 @@ use crate::error::{SqlError, SqlResult, SqlState};
 /// A set of privileges, one bit each.
 pub type Privileges = u32;
 
-/// `a`
+/// INSERT, shown as `a` in an ACL.
 pub const INSERT: Privileges = 1;
-/// `r`
+/// SELECT, shown as `r` in an ACL.
 pub const SELECT: Privileges = 1 << 1;
-/// `w`
+/// UPDATE, shown as `w` in an ACL.
 pub const UPDATE: Privileges = 1 << 2;
-/// `d`
+/// DELETE, shown as `d` in an ACL.
 pub const DELETE: Privileges = 1 << 3;
-/// `D`
+/// TRUNCATE, shown as `D` in an ACL.
 pub const TRUNCATE: Privileges = 1 << 4;
-/// `x`
+/// REFERENCES, shown as `x` in an ACL.
 pub const REFERENCES: Privileges = 1 << 5;
-/// `t`
+/// TRIGGER, shown as `t` in an ACL.
 pub const TRIGGER: Privileges = 1 << 6;
-/// `X`
+/// EXECUTE, shown as `X` in an ACL.
 pub const EXECUTE: Privileges = 1 << 7;
-/// `U`
+/// USAGE, shown as `U` in an ACL.
 pub const USAGE: Privileges = 1 << 8;
-/// `C`
+/// CREATE, shown as `C` in an ACL.
 pub const CREATE: Privileges = 1 << 9;
-/// `T`
+/// TEMPORARY, shown as `T` in an ACL.
 pub const TEMPORARY: Privileges = 1 << 10;
-/// `c`
+/// CONNECT, shown as `c` in an ACL.
 pub const CONNECT: Privileges = 1 << 11;
-/// The privileges that a column has.
+/// The privileges that can be granted on a column.
 pub const OF_COLUMNS: Privileges = INSERT | SELECT | UPDATE | REFERENCES;
 
 /// Names and letters of the privileges, in the order of their bits.
@@ -56,7 +57,7 @@ const LETTERS: &str = "arwdDxtXUCTc";
 /// The grantee that stands for every role.
 pub const PUBLIC: u32 = 0;
 
-/// The privilege of this name, in any case. The obsolete RULE is the empty set.
+/// Parses a privilege name, ignoring case. The obsolete RULE yields the empty set.
 pub fn named(name: &str) -> Option<Privileges> {
     match name.to_ascii_uppercase().as_str() {
         "TEMPORARY" => Some(TEMPORARY),
@@ -70,7 +71,7 @@ pub fn name(privileges: Privileges) -> &'static str {
     NAMES.get(privileges.trailing_zeros() as usize).copied().unwrap_or_default()
 }
 
-/// What one role has granted to another role.
+/// One ACL entry: the privileges that a grantor has granted to a grantee.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct AclItem {
     /// A role's oid, or [`PUBLIC`].
@@ -104,7 +105,7 @@ impl AclItem {
     }
 }
 
-/// Privileges that some roles hold together.
+/// The combined privileges and grant options of a set of roles.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Held {
     /// The privileges.
@@ -113,15 +114,15 @@ pub struct Held {
     pub options: Privileges,
 }
 
-/// What a change of a list has to know about the object's roles.
+/// The role information that GRANT and REVOKE need to check grant options.
 pub struct Grantors<'a> {
     /// The object's owner, who always has all grant options.
     pub owner: u32,
-    /// A role and the roles whose privileges it inherits.
+    /// Returns a role together with the roles whose privileges it inherits.
     pub inherited: &'a dyn Fn(u32) -> Vec<u32>,
 }
 
-/// An access control list. The items stand in the order in which they were granted.
+/// An access control list. The items are in the order in which they were granted.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Acl {
     /// The items.
@@ -137,7 +138,7 @@ impl Acl {
         acl
     }
 
-    /// What `roles` and PUBLIC hold on an object of `owner`.
+    /// Returns the privileges that `roles` and PUBLIC have on an object owned by `owner`.
     pub fn held(&self, roles: &[u32], owner: u32) -> Held {
         let items = self.items.iter().filter(|item| item.grantee == PUBLIC || roles.contains(&item.grantee));
         let first = Held { privileges: 0, options: if roles.contains(&owner) { Privileges::MAX } else { 0 } };
@@ -147,7 +148,7 @@ impl Acl {
         })
     }
 
-    /// The role is a grantee or a grantor.
+    /// Returns true if `role` is a grantee or a grantor in this list.
     pub fn mentions(&self, role: u32) -> bool {
         self.items.iter().any(|item| item.grantee == role || item.grantor == role)
     }
@@ -168,7 +169,7 @@ impl Acl {
         }
     }
 
-    /// GRANT. 0LP01 for a grant option to PUBLIC, and for one that the grantor has only from the grantee.
+    /// Applies a GRANT. 0LP01 for a grant option to PUBLIC, or for one that the grantor has only from the grantee.
     pub fn grant(&mut self, new: AclItem, grantors: &Grantors<'_>) -> SqlResult<()> {
         let invalid = |message| Err(SqlError::new(SqlState::INVALID_GRANT_OPERATION, message));
         if new.options != 0 && new.grantee == PUBLIC {
@@ -187,7 +188,8 @@ impl Acl {
         Ok(())
     }
 
-    /// REVOKE. With a grant option go the privileges that were granted by it: 2BP01 without `cascade`.
+    /// Applies a REVOKE. Revoking a grant option also revokes the privileges granted through it, which fails with 2BP01
+    /// without `cascade`.
     pub fn revoke(&mut self, gone: AclItem, cascade: bool, grantors: &Grantors<'_>) -> SqlResult<()> {
         let mut next = vec![gone];
         while let Some(gone) = next.pop() {
@@ -209,7 +211,7 @@ impl Acl {
         Ok(())
     }
 
-    /// The new owner takes the old owner's place, as grantee and as grantor.
+    /// Replaces the old owner with the new owner, both as grantee and as grantor.
     pub fn transfer(&mut self, old: u32, new: u32) {
         let moved = |role| if role == old { new } else { role };
         for item in std::mem::take(&mut self.items) {
@@ -217,7 +219,7 @@ impl Acl {
         }
     }
 
-    /// The list in the order of grantees and grantors, as default privileges are kept.
+    /// Sorts the items by grantee and grantor, the order in which default privileges are stored.
     pub fn sorted(mut self) -> Self {
         self.items.sort_by_key(|item| (item.grantee, item.grantor));
         self

@@ -1,4 +1,5 @@
-//! Applies [`pg::binding`] to descriptors: at creation, after a rename, and to the records of builds that did not bind. PURE.
+//! Applies [`pg::binding`] to the SQL stored in descriptors: at creation, after a rename, and when upgrading records
+//! that older FlareDB versions stored unbound. PURE.
 
 use std::sync::Arc;
 
@@ -16,14 +17,14 @@ use crate::{
 };
 
 impl ColumnDescriptor {
-    /// The kind of a text that gives the column its value.
+    /// Returns the `TextKind` of the column's default or generation expression: an assignment to the column's type.
     pub fn assignment(&self) -> TextKind {
         TextKind::Assignment(self.column_type.pg_type.oid(), self.column_type.type_mod)
     }
 }
 
 impl TableDescriptor {
-    /// All bound texts. A default that is just a sequence's next value is kept by the sequence's id.
+    /// Returns the table's bound SQL texts. Omits defaults that are a plain `nextval`, which are stored by sequence id.
     pub fn texts_mut(&mut self) -> Vec<(TextKind, &mut String)> {
         let mut texts = Vec::new();
         for column in self.columns.iter_mut().filter(|column| column.sequence.is_none()) {
@@ -42,7 +43,7 @@ impl TableDescriptor {
         texts
     }
 
-    /// The table with nothing but its columns and its key.
+    /// Returns a copy of the table with only its columns and its primary key.
     pub fn without_expressions(&self) -> TableDescriptor {
         let bare = |column: &ColumnDescriptor| ColumnDescriptor { default: None, generated: None, ..column.clone() };
         let table =
@@ -53,24 +54,26 @@ impl TableDescriptor {
 }
 
 impl ObjectDescriptor {
-    /// The statements of such an object are bound. The script of an extension is read with the extension's schema as its path.
+    /// Returns true if this object's statements are subject to binding. Those of an extension are not: its script is
+    /// analysed with the extension's schema as the search path.
     pub fn is_bindable(&self) -> bool {
         use ObjectKind::{Condition, Function, Operator, Query, Rule, Trigger, Type, View};
         self.extension.is_none()
             && matches!(self.kind, View | Query | Condition | Type | Function | Operator | Trigger | Rule)
     }
 
-    /// The search path by which the statements are read.
+    /// Returns the search path for analysing the statements. It is empty once they are bound.
     pub fn statement_path(&self) -> &[String] {
         if self.is_bound { &[] } else { &self.path }
     }
 
-    /// Binds the object's statements and a further one. `old` resolves them, and `new` has the names to write.
+    /// Binds the object's statements, plus `further`. `names[0]` resolves the names, and `names[1]` supplies the new
+    /// ones.
     pub fn bind(&self, further: Option<(&str, &Facts)>, names: [&Names; 2]) -> SqlResult<BoundObject> {
         self.bind_with(RenameMode::References, further, names)
     }
 
-    /// [`Self::bind`] with a choice of how queries take new names.
+    /// Like [`Self::bind`], with a `mode` that selects how renames are applied to queries.
     pub fn bind_with(
         &self,
         mode: RenameMode,
@@ -82,7 +85,7 @@ impl ObjectDescriptor {
         Ok(old.bind_object(self.id, &Vec::from_iter(statements), new, mode)?)
     }
 
-    /// The same version with bound statements.
+    /// Returns a copy with the statements of `bound` and an unchanged version number.
     pub fn with_bound(&self, bound: &BoundObject) -> ObjectDescriptor {
         let remade = self.remade(bound.object.clone(), bound.statements.clone());
         ObjectDescriptor { is_bound: true, version: self.version, ..Arc::unwrap_or_clone(remade) }
@@ -90,7 +93,7 @@ impl ObjectDescriptor {
 }
 
 impl CatalogSnapshot {
-    /// Binds a new text of a table, which the catalog need not have yet. Errors are those of the analysis.
+    /// Binds a new SQL text of a table, which need not be in the catalog yet. Returns any analysis error.
     pub fn bind(&self, table: &TableDescriptor, text: (TextKind, &str), facts: &Facts) -> SqlResult<String> {
         let (mut catalog, mut bare) = (self.clone(), table.without_expressions());
         bare.family = self.by_id(table.id).map(|known| known.family.clone()).unwrap_or_default();
@@ -99,7 +102,7 @@ impl CatalogSnapshot {
         Ok(names.bind_text(Some(table.id), text, facts, &names)?)
     }
 
-    /// 0A000 unless the stored statements of an object mean what `bound` meant.
+    /// Binds the object's stored statements again, and fails with 0A000 if their meaning differs from that of `bound`.
     pub fn check_bound(&self, id: u32, bound: &BoundObject) -> SqlResult<()> {
         let Some(object) = self.object(id) else { return Ok(()) };
         let again = names::about(id, self).and_then(|names| object.bind(None, [&names, &names]));
@@ -111,7 +114,8 @@ impl CatalogSnapshot {
         }
     }
 
-    /// A bound text for clients: functions have their real schemas, where the search path lacks them.
+    /// Converts a bound text for display: replaces each alias schema with the object's real schema, or omits it if that
+    /// schema is on the search path.
     pub fn without_aliases(&self, text: &str) -> String {
         pg::aliases::remove(text, |id| {
             let hidden = self.object(id).filter(|own| self.searched().schemas().all(|schema| schema != own.schema));
@@ -119,15 +123,16 @@ impl CatalogSnapshot {
         })
     }
 
-    /// [`Self::upgrade`] has something to do.
+    /// Returns true if there are unbound definitions for [`Self::upgrade`] to bind.
     pub fn has_unbound(&self) -> bool {
         self.tables().any(|table| table.family.is_unbound)
             || self.objects().any(|own| !own.is_bound && own.is_bindable())
     }
 
-    /// The changes that bind what earlier builds have stored in this database, as those builds would read it now.
+    /// Returns the changes that bind this database's unbound definitions, resolving names as the older FlareDB versions
+    /// that stored them would.
     ///
-    /// `now` has the time for `'now'`. A definition that cannot be read is logged, and stays as it is.
+    /// `now` supplies the time for `'now'`. A definition that cannot be analysed is logged and left unchanged.
     pub fn upgrade(&self, now: &Facts) -> Changes {
         let (mut changes, mut catalog) = (Changes::default(), self.clone());
         let tables = Vec::from_iter(self.tables().filter(|table| table.family.is_unbound));
@@ -162,7 +167,8 @@ impl CatalogSnapshot {
         changes
     }
 
-    /// Earlier builds searched `public` and the table's schema, and then one more schema at a time.
+    /// Binds a table's expressions with the search order of older versions: `public` and the table's schema, then one
+    /// more schema at a time.
     fn upgraded_table(&self, old: &TableDescriptor, now: &Facts) -> TableDescriptor {
         let others = self.of_kind(ObjectKind::Schema).map(|schema| schema.name.clone());
         let schemas = Vec::from_iter([PUBLIC_SCHEMA.to_owned(), old.schema.clone()].into_iter().chain(others));
@@ -179,7 +185,7 @@ impl CatalogSnapshot {
         table
     }
 
-    /// The change that binds one object. It is checked alone, so that it cannot fail the commit of the others.
+    /// Returns the change that binds one object. It is checked separately, so that it cannot fail the whole commit.
     fn upgraded_object(&self, old: &ObjectDescriptor, now: &Facts) -> SqlResult<Changes> {
         let (names, facts) = (names::about(old.id, self)?, Facts { schemas: old.path.clone(), ..now.clone() });
         let statements = Vec::from_iter(old.statements.iter().map(|text| (text.as_str(), &facts)));

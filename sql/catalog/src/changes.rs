@@ -1,4 +1,4 @@
-//! What a DDL transaction does to the catalog, and whether that still fits the newest catalog. PURE.
+//! The catalog changes of a DDL transaction, and their conflict check against the newest catalog. PURE.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,21 +14,21 @@ use crate::{
     snapshot::Record,
 };
 
-/// 42P07.
+/// Builds the error for a relation name that is already taken (42P07).
 pub fn duplicate_relation(name: &str) -> SqlError {
     SqlError::new(SqlState::DUPLICATE_TABLE, format!("relation \"{name}\" already exists"))
 }
 
-/// What a DDL transaction does to the catalog, beside the rows of its tables.
+/// The changes that a DDL transaction makes to the catalog. Table rows are not included.
 #[derive(Clone, Debug, Default)]
 pub struct Changes {
     /// New tables, and tables with a new descriptor.
     pub put: Vec<Table>,
     /// Dropped tables.
     pub dropped: Vec<Table>,
-    /// Storage ids whose rows nobody reads once the change is published.
+    /// Storage ids whose rows become garbage once the change is published.
     pub garbage: Vec<u32>,
-    /// Storage and index ids of dropped indexes of tables that stay.
+    /// The storage id and index id of each dropped index whose table is not dropped.
     pub dropped_indexes: Vec<(u32, u32)>,
     /// New sequences, and sequences with a new descriptor.
     pub put_sequences: Vec<Sequence>,
@@ -40,13 +40,13 @@ pub struct Changes {
     pub dropped_objects: Vec<u32>,
     /// All roles, when one of them has changed.
     pub roles: Option<Arc<Roles>>,
-    /// The committed roles that `roles` were made from.
+    /// The committed roles that `roles` was derived from.
     pub base_roles: Option<Arc<Roles>>,
-    /// Changed protections.
+    /// Changes of owners, ACLs and policies.
     pub protections: BTreeMap<ProtectionKey, ProtectionChange>,
-    /// Value ids nobody goes on with.
+    /// The ids of sequence counters that are no longer used.
     pub ended_values: Vec<u32>,
-    /// The ids of the [namesakes](CatalogSnapshot::namesakes) that the statements have seen.
+    /// The ids of the [objects with clashing names](CatalogSnapshot::namesakes) that the statements already knew of.
     pub namesakes: BTreeSet<u32>,
     /// Versions of the table descriptors and object descriptors that the changes started from, by id.
     pub expected: BTreeMap<u32, u64>,
@@ -57,7 +57,7 @@ fn conflict(what: &str) -> SqlError {
 }
 
 impl Changes {
-    /// Nothing.
+    /// Returns true if there are no changes.
     pub fn is_empty(&self) -> bool {
         self.garbage.is_empty() && self.records().next().is_none()
     }
@@ -75,7 +75,8 @@ impl Changes {
             .chain(self.protections.iter().map(|(key, change)| Record::Protection(*key, change.after.clone())))
     }
 
-    /// Merges the changes of roles with those that were committed since. After a conflict nothing changes, and the commit fails.
+    /// Merges these role changes with those committed in the meantime. On a conflict it does nothing, and the commit
+    /// fails later.
     pub fn rebase_roles(&mut self, newest: &CatalogSnapshot) {
         if let (Some(base), Some(ours)) = (&self.base_roles, &self.roles)
             && base.version < newest.roles().version
@@ -85,14 +86,15 @@ impl Changes {
         }
     }
 
-    /// A catalog with the changes.
+    /// Returns a copy of `base` with the changes applied.
     pub fn applied_to(&self, base: &CatalogSnapshot) -> CatalogSnapshot {
         let mut catalog = base.clone();
         self.records().for_each(|record| catalog.apply(record));
         catalog
     }
 
-    /// 40001 when another transaction has changed what the changes rest on. 42P07 when a relation's name is taken by now.
+    /// Checks the changes against the newest catalog: 40001 if another transaction changed something that they depend
+    /// on, 42P07 if a relation name has been taken.
     pub(super) fn check(&self, newest: &CatalogSnapshot) -> SqlResult<()> {
         self.check_versions(newest)?;
         let merged = self.applied_to(newest);

@@ -1,25 +1,26 @@
-//! The views about the cluster and its sessions: names and columns. The crate `session` fetches their rows when a statement runs.
+//! The names and columns of the views about the cluster and its sessions. The crate `session` fetches their rows when a
+//! statement runs.
 
 use crate::types::PgType::{self, Bool, Int4, Int8, Text, TimestampTz};
 
 /// A column's name and type.
 pub type ColumnSpec = (&'static str, PgType);
 
-/// The schema.
+/// The schema of FlareDB's own system views.
 pub const FLAREDB: &str = "flaredb";
 
-/// One of its tables.
+/// A system view about the cluster or its sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum View {
-    /// A row a region.
+    /// One row per region.
     Regions,
-    /// A row a replica.
+    /// One row per replica.
     RegionPeers,
-    /// A row a placement policy in force.
+    /// One row per placement policy in force.
     Placement,
-    /// A row a store.
+    /// One row per store.
     Stores,
-    /// What PD is doing.
+    /// The scheduling operators of the placement driver (PD).
     Operators,
     /// Row locks.
     Locks,
@@ -37,12 +38,13 @@ pub enum View {
     CopyProgress,
     /// `pg_stat_progress_create_index`
     IndexProgress,
-    /// `pg_stat_progress_cluster`: tables that are written anew.
+    /// `pg_stat_progress_cluster`: tables that are being rewritten.
     RewriteProgress,
 }
 
 impl View {
-    /// The one of this name: one of `flaredb`, or of PostgreSQL's about sessions of all nodes.
+    /// Looks up a view by name, among those of `flaredb` and the `pg_catalog` views that cover the sessions of all
+    /// nodes.
     pub fn named(schema: &str, name: &str) -> Option<View> {
         Some(match (schema, name) {
             (FLAREDB, "regions") => View::Regions,
@@ -63,7 +65,7 @@ impl View {
         })
     }
 
-    /// Columns of one of `flaredb`.
+    /// Returns the columns of a view in the schema `flaredb`. Empty for a `pg_catalog` view.
     pub fn columns(self) -> &'static [ColumnSpec] {
         match self {
             View::Regions => REGIONS,
@@ -114,7 +116,7 @@ impl View {
     }
 }
 
-/// Of `flaredb.regions`.
+/// The columns of `flaredb.regions`.
 const REGIONS: &[ColumnSpec] = &[
     ("region_id", Int8),
     ("start_key", Text),
@@ -142,7 +144,7 @@ const REGIONS: &[ColumnSpec] = &[
     ("violations", Text),
 ];
 
-/// Of `flaredb.placement`.
+/// The columns of `flaredb.placement`.
 const PLACEMENT: &[ColumnSpec] = &[
     ("scope", Text),
     ("table_schema", Text),
@@ -152,7 +154,7 @@ const PLACEMENT: &[ColumnSpec] = &[
     ("leader_preference", Text),
 ];
 
-/// Of `flaredb.locks`.
+/// The columns of `flaredb.locks`.
 const LOCKS: &[ColumnSpec] = &[
     ("transaction", Text),
     ("pid", Int4),
@@ -166,7 +168,7 @@ const LOCKS: &[ColumnSpec] = &[
     ("statement", Text),
 ];
 
-/// Of `flaredb.transactions`.
+/// The columns of `flaredb.transactions`.
 const TRANSACTIONS: &[ColumnSpec] = &[
     ("transaction", Text),
     ("store_id", Int8),

@@ -1,8 +1,9 @@
-//! Databases: each has schemas of its own, in one catalog. PURE.
+//! Databases. All share one catalog, in which stored schema names are prefixed with the database id. PURE.
 //!
 //! ```text
-//!   records, all databases     schema "public"  "app"     "4711␀public"      of postgres; of the database with the id 4711
-//!   one database's catalog            "public"  "app"            "public"      ␀: a character that no name has
+//!                     database `postgres`     database with id 4711
+//!   stored name       "public"  "app"         "4711␀public"            ␀ is NUL, which no name contains
+//!   name in SQL       "public"  "app"         "public"
 //! ```
 
 use std::{borrow::Cow, sync::Arc};
@@ -17,13 +18,13 @@ use crate::{
     snapshot::{Record, Searched},
 };
 
-/// Behind the id of a database, before the name of a schema.
+/// Separates the database id from the schema name in a stored schema name.
 const SEPARATOR: char = '\0';
 
 /// A database.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Database {
-    /// Its identity.
+    /// The database id.
     pub id: u32,
     /// Its name.
     pub name: String,
@@ -33,20 +34,20 @@ pub struct Database {
     pub connects: bool,
 }
 
-/// Those that every cluster has.
+/// Returns the built-in databases, which every cluster has.
 fn fixed() -> [Database; 3] {
     let new = |id, name: &str, is_template, connects| Database { id, name: name.to_owned(), is_template, connects };
     [new(FIRST, "postgres", false, true), new(1, "template1", true, true), new(2, "template0", true, false)]
 }
 
 impl Database {
-    /// It can be neither dropped nor renamed.
+    /// Returns true for a built-in database, which can be neither dropped nor renamed.
     pub fn is_fixed(&self) -> bool {
         fixed().iter().any(|known| known.id == self.id)
     }
 }
 
-/// The name of a schema, or of a channel, as records have it.
+/// Returns the stored form of a schema or channel name: prefixed with the database id, except in `postgres`.
 pub fn stored(database: u32, schema: &str) -> String {
     match database == FIRST || schema.contains(SEPARATOR) {
         true => schema.to_owned(),
@@ -54,7 +55,7 @@ pub fn stored(database: u32, schema: &str) -> String {
     }
 }
 
-/// The reverse; `None` for one of another database.
+/// Strips the database prefix from a stored name. Returns `None` if the name belongs to another database.
 pub fn own(database: u32, schema: &str) -> Option<&str> {
     match schema.split_once(SEPARATOR) {
         None => (database == FIRST).then_some(schema),
@@ -84,7 +85,7 @@ fn object(object: &Object, schema: &str) -> Object {
 }
 
 impl CatalogSnapshot {
-    /// The database of that name; 3D000.
+    /// Looks up a database by name. 3D000 if it does not exist.
     pub fn database(&self, name: &str) -> SqlResult<Database> {
         let missing = || SqlError::new(SqlState::INVALID_CATALOG_NAME, format!("database \"{name}\" does not exist"));
         self.databases().find(|known| known.name == *name).ok_or_else(missing)
@@ -101,7 +102,7 @@ impl CatalogSnapshot {
         fixed().into_iter().chain(made)
     }
 
-    /// What one database has, of a catalog of all.
+    /// Extracts the catalog of one database from this cluster-wide catalog.
     pub fn of_database(&self, database: u32) -> CatalogSnapshot {
         let records = (self.objects().cloned().map(Record::Object))
             .chain(self.tables().cloned().map(Record::Table))
@@ -111,7 +112,8 @@ impl CatalogSnapshot {
         self.update_of_database(empty, &Vec::from_iter(records))
     }
 
-    /// Brings one database's catalog to this catalog of all. `records` were written in between.
+    /// Brings one database's `catalog` up to the version of this cluster-wide catalog, by applying the `records`
+    /// written in between.
     pub(super) fn update_of_database(&self, mut catalog: CatalogSnapshot, records: &[Record]) -> CatalogSnapshot {
         let database = catalog.searched().database;
         let seen = |record: &Record| match record {
@@ -129,7 +131,7 @@ impl CatalogSnapshot {
 }
 
 impl Changes {
-    /// Changes of a database's catalog as records have them.
+    /// Converts the changes of one database to their stored form, with the database id in the schema names.
     pub fn stored(&self, database: u32) -> Cow<'_, Self> {
         if database == FIRST {
             return Cow::Borrowed(self);

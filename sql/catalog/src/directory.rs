@@ -1,7 +1,7 @@
-//! Finds descriptors by name, by kind and by what they are made of, without a look at all descriptors. PURE.
+//! An in-memory index that finds descriptors by name, by kind and by dependency, without scanning all of them. PURE.
 //!
-//! A name is filed under the hash of its first word. So the words of a text lead to every name that the text can hold, quoted or not.
-//! The directory gives candidates, and the caller compares the names.
+//! A name is indexed by the hash of its first word, so the words of an SQL text find every name that the text can
+//! contain, quoted or not. Lookups return candidates, whose names the caller must compare.
 
 use std::hash::{DefaultHasher, Hasher};
 
@@ -10,19 +10,19 @@ pub use pg::lexemes::{is_word_letter, words};
 
 use crate::{ObjectDescriptor, TableDescriptor, shared_map::SharedMap};
 
-/// What ids are filed under.
+/// A lookup key of the directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Heading {
     Word(u64),
     Kind(u8),
-    /// The id of a table, a sequence or an object.
+    /// Finds the descriptors that depend on the table, sequence or object with this id.
     MadeOf(u32),
-    /// The id of an index or a constraint.
+    /// Finds the table that has the index or constraint with this id.
     Member(u32),
 }
 
 impl Heading {
-    /// The first word of an operator's name is empty.
+    /// Returns the key for a name: the hash of its first word, which is empty for an operator.
     pub(super) fn name(name: &str) -> Self {
         let mut hasher = DefaultHasher::new();
         hasher.write(name.split(|letter| !is_word_letter(letter)).next().unwrap_or_default().as_bytes());
@@ -33,7 +33,7 @@ impl Heading {
         Heading::Kind(kind as u8)
     }
 
-    /// A table is also found by the names of its indexes and foreign keys.
+    /// Returns the keys of a table, which include the names of its indexes and foreign keys.
     pub(super) fn of_table(table: &TableDescriptor) -> impl Iterator<Item = Self> {
         let names = table.relation_names().chain(table.foreign_keys.iter().map(|key| &key.name));
         let named = table.family.callable.named().iter().map(|id| Heading::MadeOf(*id));
@@ -68,7 +68,7 @@ impl Directory {
         }
     }
 
-    /// The ids under a heading, ascending.
+    /// Returns the ids stored under a key, in ascending order.
     pub(super) fn under(&self, heading: Heading) -> impl Iterator<Item = u32> {
         self.0.get(&heading).into_iter().flat_map(SharedMap::keys).copied()
     }

@@ -1,6 +1,6 @@
-//! One view of every kind of object and of its parts. An [`Address`] names an entity, as in PostgreSQL. PURE.
+//! `Entity`: one type for every catalog object or part of one. An [`Address`] identifies it, as in PostgreSQL. PURE.
 //!
-//! Comments, [dependencies](crate::dependency), DROP and the messages about them know addresses alone.
+//! COMMENT, [dependencies](crate::dependency), DROP and their messages work only with addresses.
 
 use pg::{
     ObjectKind,
@@ -17,7 +17,7 @@ use crate::{
     protection::Policy,
 };
 
-/// What an address means in a catalog.
+/// The catalog object, or the part of one, that an address refers to.
 #[derive(Clone, Copy, Debug)]
 pub enum Entity<'a> {
     /// A schema, by name.
@@ -43,7 +43,7 @@ pub enum Entity<'a> {
 }
 
 impl<'a> Entity<'a> {
-    /// The table whose descriptor or protection has the entity.
+    /// Returns the table that the entity is, or is a part of.
     pub fn table(self) -> Option<&'a Table> {
         match self {
             Entity::Table(table)
@@ -76,7 +76,7 @@ impl TableDescriptor {
 }
 
 impl CatalogSnapshot {
-    /// `None` for a built-in object other than the schema `public`, and for an address that means nothing.
+    /// Resolves an address. Returns `None` for an unknown address, and for built-in objects except the schema `public`.
     pub fn entity(&self, address: Address) -> Option<Entity<'_>> {
         let Address { class, oid, column } = address;
         if let Some(object) = object_of(oid).or(table_of(oid)).and_then(|id| self.object(id)) {
@@ -132,7 +132,7 @@ impl CatalogSnapshot {
         })
     }
 
-    /// The addresses of an object of users that has an owner.
+    /// Returns the addresses of a user-defined securable object.
     pub fn addresses_of(&self, object: &Securable) -> SqlResult<Vec<Address>> {
         match (object.class, self.table_with(object.oid), object_of(object.oid)) {
             (Class::Schema, ..) => Ok(vec![Address::new(PG_NAMESPACE, object.oid)]),
@@ -145,7 +145,7 @@ impl CatalogSnapshot {
         }
     }
 
-    /// The object whose owner may change an entity: the entity itself, or its relation.
+    /// Returns the object whose owner may alter an entity: the entity itself, or its relation.
     pub fn holder(&self, entity: Entity<'_>) -> SqlResult<Option<Securable>> {
         Ok(match entity {
             Entity::Schema(name) => Some(self.securable_schema(name)?),
@@ -167,7 +167,7 @@ impl CatalogSnapshot {
         }
     }
 
-    /// An entity as PostgreSQL's messages name it.
+    /// Describes an entity in the wording of PostgreSQL's messages, such as "column a of table t".
     pub fn described(&self, address: Address) -> String {
         let relation = |table: &Table| self.shown_relation(&table.schema, &table.name);
         let whole = |table: &Table| format!("{} {}", Securable::table(table).class.noun(), relation(table));

@@ -1,4 +1,4 @@
-//! The frame of every record of the catalog: a version byte, then a Protobuf message. PURE.
+//! The framing of every catalog record: a version byte, then a Protobuf message. PURE.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
@@ -7,7 +7,7 @@ use crate::error::{SqlError, SqlResult, SqlState};
 
 pub(crate) const VERSION: u8 = 1;
 
-/// A record's bytes, behind the format's version.
+/// Encodes a record, prefixed with the format version.
 pub fn versioned(record: &impl Message) -> Bytes {
     let mut out = BytesMut::with_capacity(1 + record.encoded_len());
     out.put_u8(VERSION);
@@ -19,7 +19,7 @@ pub(super) fn corrupt(why: impl Into<String>) -> SqlError {
     SqlError::new(SqlState::DATA_CORRUPTED, format!("a descriptor does not decode: {}", why.into()))
 }
 
-/// The reverse; XX001 for bytes of another version, and for damaged ones.
+/// Decodes a record. XX001 for another format version or for corrupt bytes.
 pub fn record_of<R: Message + Default>(bytes: &[u8]) -> SqlResult<R> {
     let (version, body) = bytes.split_first().ok_or_else(|| corrupt("it is empty"))?;
     if *version != VERSION {

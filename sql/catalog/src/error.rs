@@ -1,7 +1,7 @@
-//! What a statement can end with instead of a result: PostgreSQL's error report.
+//! SQL errors and notices, with the fields of PostgreSQL's error report.
 //!
-//! The five characters of the SQLSTATE are what programs branch on; the message, detail and hint are for people.
-//! Texts follow PostgreSQL's own wherever it has one, since drivers and ORMs match on them.
+//! Programs branch on the five-character SQLSTATE; the message, detail and hint are for people. The texts match
+//! PostgreSQL's wherever it has one, because drivers and ORMs match on them.
 
 use std::{collections::BTreeSet, fmt};
 
@@ -92,9 +92,9 @@ sqlstates! {
     INVALID_SCHEMA_NAME = "3F000";
     /// serialization_failure: repeat the transaction.
     SERIALIZATION_FAILURE = "40001";
-    /// deadlock_detected: this transaction gave way.
+    /// deadlock_detected: this transaction was chosen as the victim.
     DEADLOCK_DETECTED = "40P01";
-    /// statement_completion_unknown: the commit's answer was lost, it may have happened.
+    /// statement_completion_unknown: the response to the commit was lost, so the commit may have happened.
     STATEMENT_COMPLETION_UNKNOWN = "40003";
     /// syntax_error.
     SYNTAX_ERROR = "42601";
@@ -104,7 +104,7 @@ sqlstates! {
     INSUFFICIENT_PRIVILEGE = "42501";
     /// invalid_name.
     INVALID_NAME = "42602";
-    /// generated_always: a value for a column that makes its own.
+    /// generated_always: an explicit value for a GENERATED ALWAYS column.
     GENERATED_ALWAYS = "428C9";
     /// undefined_column.
     UNDEFINED_COLUMN = "42703";
@@ -112,7 +112,7 @@ sqlstates! {
     UNDEFINED_TABLE = "42P01";
     /// undefined_parameter.
     UNDEFINED_PARAMETER = "42P02";
-    /// undefined_function, and operators.
+    /// undefined_function, also used for operators.
     UNDEFINED_FUNCTION = "42883";
     /// undefined_object: types, settings.
     UNDEFINED_OBJECT = "42704";
@@ -132,7 +132,7 @@ sqlstates! {
     DUPLICATE_TABLE = "42P07";
     /// invalid_table_definition.
     INVALID_TABLE_DEFINITION = "42P16";
-    /// invalid_foreign_key: what it references is not unique.
+    /// invalid_foreign_key: the referenced columns are not unique.
     INVALID_FOREIGN_KEY = "42830";
     /// invalid_column_reference.
     INVALID_COLUMN_REFERENCE = "42P10";
@@ -156,7 +156,7 @@ sqlstates! {
     OUT_OF_MEMORY = "53200";
     /// too_many_connections.
     TOO_MANY_CONNECTIONS = "53300";
-    /// configuration_limit_exceeded: a bound of ours.
+    /// configuration_limit_exceeded: a limit specific to FlareDB.
     CONFIGURATION_LIMIT_EXCEEDED = "53400";
     /// program_limit_exceeded.
     PROGRAM_LIMIT_EXCEEDED = "54000";
@@ -180,7 +180,7 @@ sqlstates! {
     CANNOT_CONNECT_NOW = "57P03";
     /// io_error.
     IO_ERROR = "58030";
-    /// snapshot_too_old: what it would see may be gone.
+    /// snapshot_too_old: the row versions that the snapshot needs may have been garbage-collected.
     SNAPSHOT_TOO_OLD = "72000";
     /// internal_error.
     INTERNAL_ERROR = "XX000";
@@ -200,7 +200,7 @@ impl fmt::Debug for SqlState {
     }
 }
 
-/// The code of a report that comes from outside: one of the known ones, or a new one that is kept for good. There are some 260.
+/// Interns an SQLSTATE that is only known at run time. Each distinct code is leaked once; PostgreSQL has about 260.
 pub fn sqlstate(code: &str) -> SqlState {
     static CODES: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
     let mut codes = CODES.lock();
@@ -219,20 +219,20 @@ pub enum Severity {
     Error,
     /// The session ends.
     Fatal,
-    /// Worth knowing; the statement went on.
+    /// A likely problem; the statement continues.
     Warning,
-    /// Worth a look.
+    /// Information that may help the user.
     Notice,
-    /// For information; every client gets it.
+    /// Information that is always sent to the client.
     Info,
-    /// For the server's log.
+    /// Information for the server log.
     Log,
-    /// For whoever looks for a mistake.
+    /// Information for debugging.
     Debug,
 }
 
 impl Severity {
-    /// The word on the wire.
+    /// Returns the severity's name in the wire protocol.
     pub fn as_str(self) -> &'static str {
         match self {
             Severity::Error => "ERROR",
@@ -265,26 +265,26 @@ pub struct ErrorObject {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SqlError(Box<Report>);
 
-/// The fields of a [`SqlError`]; boxed there, so that results stay small on the way of success.
+/// The fields of a [`SqlError`], which boxes them to keep `Result` values small.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// How serious.
+    /// The severity.
     pub severity: Severity,
-    /// What programs branch on.
+    /// The error code.
     pub sqlstate: SqlState,
-    /// One line, no full stop.
+    /// The primary message: one line, without a final period.
     pub message: String,
-    /// More, for people.
+    /// An optional secondary message with more detail.
     pub detail: Option<String>,
-    /// What to do about it.
+    /// An optional suggestion for fixing the problem.
     pub hint: Option<String>,
-    /// Where in the statement's text, in characters from 1.
+    /// The 1-based character position in the statement's text.
     pub position: Option<u32>,
-    /// COPY's line, the functions that were called, and the like (`W`).
+    /// The context (field `W`), such as COPY's line number or the function call stack.
     pub place: Option<String>,
-    /// A query that a function ran, and where in it, in characters from 1 (`q`, `p`).
+    /// An internal query that a function ran, and the 1-based character position in it (fields `q` and `p`).
     pub inner: Option<(String, Option<u32>)>,
-    /// The objects it is about.
+    /// The objects that the report is about.
     pub object: ErrorObject,
 }
 
@@ -307,7 +307,7 @@ impl From<pg::Error> for SqlError {
             data_type: object(pg::ErrorObject::Datatype),
             constraint: object(pg::ErrorObject::Constraint),
         };
-        // Both in bytes there, and the place from 0.
+        // `pg` reports a 0-based byte offset, but the protocol needs a 1-based character position.
         report.inner = error.internal_query().map(|(query, at)| {
             let before = at.and_then(|at| query.get(..at)).map(|before| before.chars().count() + 1);
             (query.to_owned(), before.and_then(|at| u32::try_from(at).ok()))
@@ -317,7 +317,7 @@ impl From<pg::Error> for SqlError {
 }
 
 impl SqlError {
-    /// An error of `pg` with its place in the statement's text, which it counts in bytes from 0.
+    /// Converts an error of `pg`, translating its 0-based byte offset in `sql` to a 1-based character position.
     pub fn located(error: pg::Error, sql: &str) -> Self {
         let before = error.position().and_then(|at| sql.get(..at)).map(|before| before.chars().count() + 1);
         let converted = SqlError::from(error);
@@ -328,7 +328,7 @@ impl SqlError {
     }
 }
 
-/// Result of everything in this crate that a client may see fail.
+/// The result of an operation whose error may be reported to a client.
 pub type SqlResult<T> = Result<T, SqlError>;
 
 impl SqlError {
@@ -346,7 +346,7 @@ impl SqlError {
             object: ErrorObject::default(),
         }))
     }
-    /// The same report of another severity.
+    /// Sets the severity.
     pub fn with_severity(mut self, severity: Severity) -> Self {
         self.0.severity = severity;
         self
@@ -357,15 +357,15 @@ impl SqlError {
         notice.0.severity = severity;
         notice
     }
-    /// 25006 for a command or a function that writes.
+    /// Builds the error for a command or function that writes in a read-only transaction (25006).
     pub fn read_only(command: &str) -> Self {
         Self::new(SqlState::READ_ONLY_SQL_TRANSACTION, format!("cannot execute {command} in a read-only transaction"))
     }
-    /// 0A000: `feature` has to wait. The message is "`feature` is not supported yet".
+    /// Builds the error "`feature` is not supported yet" (0A000).
     pub fn unsupported(feature: impl fmt::Display) -> Self {
         Self::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{feature} is not supported yet"))
     }
-    /// The same for a statement that a semicolon ends: what comes too early is the semicolon, not the end.
+    /// Moves a "syntax error at end of input" to the semicolon, for a statement `text` that was followed by one.
     pub fn before_semicolon(mut self, text: &str) -> Self {
         if self.message == "syntax error at end of input" {
             self.0.message = "syntax error at or near \";\"".to_owned();
@@ -373,92 +373,92 @@ impl SqlError {
         }
         self
     }
-    /// 42601 with PostgreSQL's words.
+    /// Builds a syntax error (42601).
     pub fn syntax(message: impl Into<String>) -> Self {
         Self::new(SqlState::SYNTAX_ERROR, message)
     }
-    /// XX000: a fault of ours.
+    /// Builds an internal error (XX000), which indicates a bug in FlareDB.
     pub fn internal(message: impl Into<String>) -> Self {
         Self::new(SqlState::INTERNAL_ERROR, message)
     }
-    /// 22P02 with PostgreSQL's words.
+    /// Builds PostgreSQL's "invalid input syntax" error (22P02).
     pub fn invalid_input(type_name: &str, input: &str) -> Self {
         Self::new(
             SqlState::INVALID_TEXT_REPRESENTATION,
             format!("invalid input syntax for type {type_name}: \"{input}\""),
         )
     }
-    /// 22003 with PostgreSQL's words for a value in text.
+    /// Builds PostgreSQL's out-of-range error for a value in text input (22003).
     pub fn value_out_of_range(type_name: &str, input: &str) -> Self {
         Self::new(
             SqlState::NUMERIC_VALUE_OUT_OF_RANGE,
             format!("value \"{input}\" is out of range for type {type_name}"),
         )
     }
-    /// 22003 with PostgreSQL's words for a computed value.
+    /// Builds PostgreSQL's out-of-range error for a computed value (22003).
     pub fn out_of_range(type_name: &str) -> Self {
         Self::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, format!("{type_name} out of range"))
     }
-    /// 22012.
+    /// Builds the "division by zero" error (22012).
     pub fn division_by_zero() -> Self {
         Self::new(SqlState::DIVISION_BY_ZERO, "division by zero")
     }
-    /// 22P03 with PostgreSQL's words.
+    /// Builds PostgreSQL's "incorrect binary data format" error (22P03).
     pub fn invalid_binary(what: &str) -> Self {
         Self::new(SqlState::INVALID_BINARY_REPRESENTATION, format!("incorrect binary data format in {what}"))
     }
-    /// 57P01 by request of another session; it ends the session.
+    /// Builds the fatal error for a session that another session has terminated (57P01).
     pub fn terminated() -> Self {
         Self::new(SqlState::ADMIN_SHUTDOWN, "terminating connection due to administrator command").fatal()
     }
-    /// 25P03: the client has left a transaction open for too long; it ends the session.
+    /// Builds the fatal error for the idle-in-transaction timeout (25P03).
     pub fn idle_in_transaction() -> Self {
         let message = "terminating connection due to idle-in-transaction timeout";
         Self::new(SqlState("25P03"), message).fatal()
     }
-    /// 57P05: the client has been silent for too long outside of a transaction; it ends the session.
+    /// Builds the fatal error for the idle-session timeout (57P05).
     pub fn idle_session() -> Self {
         Self::new(SqlState("57P05"), "terminating connection due to idle-session timeout").fatal()
     }
-    /// 57P01 because the session's advisory locks may be others' by now; it ends the session.
+    /// Builds the fatal error for a session whose advisory locks expired and may be held by other sessions (57P01).
     pub fn locks_lost() -> Self {
         Self::new(SqlState::ADMIN_SHUTDOWN, "terminating connection because its advisory locks were lost")
             .with_detail("This node could not renew its lease with the placement driver in time.")
             .fatal()
     }
-    /// 57014 by request of the client, or of another session.
+    /// Builds the error for a statement that the client or another session has canceled (57014).
     pub fn canceled() -> Self {
         Self::new(SqlState::QUERY_CANCELED, "canceling statement due to user request")
     }
-    /// 40001: repeat the transaction.
+    /// Builds a serialization failure (40001), after which the client should retry the transaction.
     pub fn serialization(detail: impl Into<String>) -> Self {
         Self::new(SqlState::SERIALIZATION_FAILURE, "could not serialize access due to concurrent update")
             .with_detail(detail)
             .with_hint("Repeat the transaction.")
     }
-    /// 40001 at the commit of a serializable transaction.
+    /// Builds the serialization failure (40001) for a serializable transaction whose reads fail validation at commit.
     pub fn read_conflict() -> Self {
         let message = "could not serialize access due to read/write dependencies among transactions";
         Self::new(SqlState::SERIALIZATION_FAILURE, message)
             .with_detail("Another transaction changed what this one has read.")
             .with_hint("The transaction might succeed if retried.")
     }
-    /// 42P01 with PostgreSQL's words.
+    /// Builds PostgreSQL's "relation does not exist" error (42P01).
     pub fn undefined_table(name: &str) -> Self {
         Self::new(SqlState::UNDEFINED_TABLE, format!("relation \"{name}\" does not exist"))
     }
-    /// 42703 with PostgreSQL's words for a column of a known relation.
+    /// Builds PostgreSQL's error for an unknown column of a known relation (42703).
     pub fn undefined_column(column: &str, relation: &str) -> Self {
         Self::new(SqlState::UNDEFINED_COLUMN, format!("column \"{column}\" of relation \"{relation}\" does not exist"))
     }
-    /// 54001: nested too deep for a stack.
+    /// Builds the "stack depth limit exceeded" error (54001).
     pub fn too_complex() -> Self {
         Self::new(SqlState::STATEMENT_TOO_COMPLEX, "stack depth limit exceeded")
             .with_detail("The statement is nested too deeply.")
             .with_hint("Write it with fewer levels of parentheses or operators.")
     }
 
-    /// Says something else in its place.
+    /// Replaces the message.
     pub fn with_message(mut self, message: impl Into<String>) -> Self {
         self.0.message = message.into();
         self
@@ -468,7 +468,7 @@ impl SqlError {
         self.0.detail = Some(detail.into());
         self
     }
-    /// The same without its detail.
+    /// Removes the detail.
     pub fn without_detail(mut self) -> Self {
         self.0.detail = None;
         self
@@ -478,22 +478,22 @@ impl SqlError {
         self.0.hint = Some(hint.into());
         self
     }
-    /// Adds the position: characters from 1.
+    /// Sets the 1-based character position.
     pub fn with_position(mut self, position: u32) -> Self {
         self.0.position = Some(position);
         self
     }
-    /// The position, if there is one, this many characters further on.
+    /// Advances the position, if there is one, by `characters`.
     pub fn shifted(mut self, characters: u32) -> Self {
         self.0.position = self.0.position.map(|position| position.saturating_add(characters));
         self
     }
-    /// Without a position: the client does not know the text.
+    /// Removes the position, for an error in a text that the client did not send.
     pub fn without_position(mut self) -> Self {
         self.0.position = None;
         self
     }
-    /// Adds the place, e.g. COPY's line; an earlier one stays.
+    /// Sets the context, such as COPY's line number, unless one is already set.
     pub fn with_place(mut self, place: impl Into<String>) -> Self {
         self.0.place.get_or_insert_with(|| place.into());
         self
@@ -514,7 +514,7 @@ impl SqlError {
         self.0.object.constraint = Some(constraint.to_owned());
         self
     }
-    /// Ends the session.
+    /// Sets the severity to FATAL, which ends the session.
     pub fn fatal(mut self) -> Self {
         self.0.severity = Severity::Fatal;
         self
@@ -544,13 +544,13 @@ impl From<kv::Error> for SqlError {
             E::ReadConflict { .. } => Self::read_conflict(),
             E::Aborted => Self::serialization("The transaction was rolled back by another one that waited for it."),
             E::Fenced => Self::serialization("The schema may have changed since the transaction began."),
-            // Callers that know the table name it.
+            // Callers that know the table add its name to the message.
             E::RowLocked { .. } => Self::new(SqlState::LOCK_NOT_AVAILABLE, "could not obtain lock on row"),
             E::LockTimeout => Self::new(SqlState::LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout"),
             E::Deadlock(deadlock) => Self::new(SqlState::DEADLOCK_DETECTED, "deadlock detected")
                 .with_detail(deadlock_detail(&deadlock))
                 .with_hint("Repeat the transaction."),
-            // Callers that know the table say which key of it.
+            // Callers that know the table add the constraint and the duplicate key.
             E::AlreadyExists { .. } => {
                 Self::new(SqlState::UNIQUE_VIOLATION, "duplicate key value violates unique constraint")
             }
@@ -581,7 +581,7 @@ impl From<kv::Error> for SqlError {
     }
 }
 
-/// Who waits for whom, and with which statement.
+/// Formats the detail of a deadlock error: the wait-for edges, then each transaction's statement.
 fn deadlock_detail(deadlock: &kv::deadlock::Deadlock) -> String {
     let waits = deadlock.cycle.iter();
     let edges = waits.clone().map(|wait| format!("Transaction {} waits for transaction {}.", wait.waiter, wait.holder));
@@ -596,19 +596,19 @@ impl From<kv::PdError> for SqlError {
 }
 
 impl SqlError {
-    /// 57P03: a part of the cluster did not answer in time; nothing was changed.
+    /// Builds the error for a part of the cluster that did not answer in time (57P03). Nothing was changed.
     pub fn unavailable(why: impl Into<String>) -> Self {
         Self::new(SqlState::CANNOT_CONNECT_NOW, "a part of the cluster is not available")
             .with_detail(why)
             .with_hint("Try again; see \"flaredb ctl cluster status\" if it lasts.")
     }
-    /// Running the same again, with a new snapshot, can succeed.
+    /// Returns true if a retry with a new snapshot can succeed.
     pub fn is_retryable(&self) -> bool {
         self.sqlstate == SqlState::SERIALIZATION_FAILURE
     }
 }
 
-/// An error as functions of the crate `pg` see it.
+/// Converts an `SqlError` to the error type of the crate `pg`.
 pub fn outside(error: SqlError) -> pg::Error {
     let state = pg::SqlState::parse(error.sqlstate.0).unwrap_or(pg::SqlState::INTERNAL_ERROR);
     let mut converted = pg::Error::new(state, error.message.clone());

@@ -1,4 +1,4 @@
-//! The expressions that descriptors keep as text. PURE.
+//! Helpers for the expressions that descriptors store as SQL text. PURE.
 
 use std::collections::BTreeSet;
 
@@ -19,21 +19,21 @@ impl TableDescriptor {
     }
 }
 
-/// What stands behind a key of an index.
+/// The clauses that follow one key in CREATE INDEX.
 #[derive(Clone, Debug, Default)]
 pub struct KeyClauses {
-    /// The operator class, if one was said.
+    /// The operator class, if one was specified.
     pub class: Option<RelationName>,
     /// DESC.
     pub descending: bool,
-    /// NULLS FIRST, said or implied by DESC.
+    /// NULLS FIRST, either explicit or implied by DESC.
     pub nulls_first: bool,
 }
 
-/// What only the definition of a special index has.
+/// The clauses of a special index that are stored only in its definition text.
 #[derive(Clone, Debug, Default)]
 pub struct IndexClauses {
-    /// One for each key.
+    /// The clauses of each key.
     pub keys: Vec<KeyClauses>,
     /// The names of the columns of INCLUDE.
     pub included: Vec<String>,

@@ -1,16 +1,19 @@
-//! What keeps a session's transaction and changes of the schema by others apart.
+//! A `Fence` tracks the tables that a session's transaction uses, to isolate it from concurrent schema changes.
 //!
 //! ```text
 //!   session     enter(tables, modes) ─ reads, writes ─ begin_commit ─ end
 //!                   │                                     │
-//!   gateway     a table lock of another session: barrier up; acknowledged when no fence is left that uses the table against it
-//!               the catalog lease ran out, or a table changed all the same: every fence that has entered is doomed, commits
-//!               under way are waited for
+//!   gateway     another session locks a table: set a barrier, and acknowledge once no fence has a conflicting use
+//!               the catalog lease expires, or a table changes regardless: doom the fences that use tables, and
+//!               wait for commits in flight
 //! ```
 //!
-//! Whoever changes a table has locked it ([`crate::table_locks`]), so transactions that use it have ended. One that is doomed has been
-//! taken for dead, or writes while an index is begun CONCURRENTLY: it ends with 40001, at its next statement, its next page of rows, or
-//! its commit. Barriers and catalogs are in place before fences are looked at: a session either enters behind them or is seen here.
+//! A session that changes a table locks it first ([`crate::table_locks`]), so the transactions that used the table have
+//! normally ended. A transaction is doomed if its gateway was presumed dead, or if it writes while CREATE INDEX
+//! CONCURRENTLY starts. It then fails with 40001 at its next statement, its next page of rows, or its commit.
+//!
+//! The gateway installs a barrier or a new catalog before it inspects the fences. So a session either sees the change
+//! when it enters, or is seen by the gateway.
 
 use std::sync::{
     Arc,
@@ -27,7 +30,7 @@ use crate::{
     table_locks::{Barriers, Mode, Modes, SessionId},
 };
 
-/// One for each session; entered by its transactions.
+/// The tables that one session's current transaction uses, with their lock modes.
 #[derive(Debug)]
 pub struct Fence {
     session: SessionId,
@@ -41,24 +44,24 @@ pub struct Fence {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Tables that the running transaction uses and how, in the order in which it came to them; what is covered by an earlier use is not
-    /// said again.
+    /// The tables that the transaction uses and their lock modes, in order of first use. Omits uses that an earlier
+    /// mode already covers.
     uses: Vec<(u32, Mode)>,
-    /// What it waits for.
+    /// The table lock that the transaction is waiting for.
     wanted: Option<(u32, Mode)>,
     committing: bool,
-    /// The end of the lease that ran out while it was committing: the commit stays below.
+    /// The end of the lease, if it expired during the commit. The commit timestamp must stay below it.
     bound: Option<Timestamp>,
 }
 
-/// Whether a transaction may use tables.
+/// The result of `Fence::enter`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Entered {
-    /// It may.
+    /// The transaction may use the tables.
     Yes,
-    /// The catalog has changed: plan again.
+    /// The catalog has changed, so the statement must be replanned.
     Stale,
-    /// Another session's lock of this table is in the way. Of the tables asked for none is used now that was not before.
+    /// Another session holds a conflicting lock on this table. None of the requested uses was registered.
     Blocked(u32, Mode),
 }
 
@@ -69,13 +72,14 @@ impl State {
 }
 
 impl Fence {
-    /// Of a new session of the gateway that has these barriers.
+    /// Creates the fence of a new session. `barriers` is shared by all sessions of the gateway.
     pub fn new(session: SessionId, barriers: Arc<Barriers>) -> Self {
         let (state, doomed, transaction) = (Mutex::default(), AtomicBool::default(), AtomicU64::default());
         Fence { session, barriers, state, doomed, transaction, ended: Notify::new() }
     }
-    /// The running transaction uses `tables`, as the catalog of version `planned` knows them; `current` is asked for the
-    /// version under the fence's lock. `past`: as they were once; no lock of today is in the way.
+    /// Registers that the transaction uses `tables`, as planned against catalog version `planned`. `current` returns
+    /// the current version, and is called under the fence's mutex. `past` marks a historical read, which ignores table
+    /// locks.
     pub fn enter(&self, tables: &[(u32, Mode)], past: bool, planned: u64, current: impl FnOnce() -> u64) -> Entered {
         let mut state = self.state.lock();
         let before = state.uses.len();
@@ -89,7 +93,7 @@ impl Fence {
             let stopped =
                 new.iter().find(|(table, mode)| self.barriers.stop(*table, *mode, state.held(*table), self.session));
             if let Some((table, mode)) = stopped {
-                // Whoever looked in between waits for the end of a use.
+                // Wake any locker that started waiting for these uses in the meantime.
                 self.barriers.use_less();
                 return Entered::Blocked(*table, *mode);
             }
@@ -97,32 +101,32 @@ impl Fence {
         }
         if current() == planned { Entered::Yes } else { Entered::Stale }
     }
-    /// The transaction has been given a strong lock.
+    /// Records that the transaction was granted a strong table lock.
     pub fn hold(&self, table: u32, mode: Mode) {
         self.state.lock().uses.push((table, mode));
     }
-    /// What the transaction has of a table.
+    /// Returns the lock modes that the transaction holds on a table.
     pub fn held(&self, table: u32) -> Modes {
         self.state.lock().held(table)
     }
-    /// The transaction waits for a use of a table, or does no more.
+    /// Records the table lock that the transaction is waiting for, or `None` when the wait ends.
     pub fn wants(&self, wanted: Option<(u32, Mode)>) {
         self.state.lock().wanted = wanted;
     }
-    /// The transaction has this name.
+    /// Records the transaction's start timestamp, which identifies it.
     pub fn begins(&self, transaction: u64) {
         self.transaction.store(transaction, Ordering::Relaxed);
     }
-    /// A place for [`Fence::end_since`].
+    /// Returns a savepoint marker for [`Fence::end_since`].
     pub fn place(&self) -> usize {
         self.state.lock().uses.len()
     }
-    /// The transaction goes back: it uses no more than it did at `place`.
+    /// Releases the table uses that were registered after the marker `place`.
     pub fn end_since(&self, place: usize) {
         self.state.lock().uses.truncate(place);
         self.barriers.use_less();
     }
-    /// 40001 when a table that the transaction uses has changed, or may have.
+    /// Fails with 40001 if the transaction is doomed: a table that it uses has changed, or may have.
     pub fn check(&self) -> SqlResult<()> {
         if self.doomed.load(Ordering::Acquire) {
             return Err(SqlError::serialization(
@@ -131,14 +135,14 @@ impl Fence {
         }
         Ok(())
     }
-    /// From here to [`Fence::end`] a schema change waits.
+    /// Marks the start of the commit, unless the transaction is doomed. Schema changes then wait for [`Fence::end`].
     pub fn begin_commit(&self) -> SqlResult<()> {
         let mut state = self.state.lock();
         self.check()?;
         state.committing = true;
         Ok(())
     }
-    /// The transaction has ended.
+    /// Resets the fence at the end of a transaction.
     pub fn end(&self) {
         let mut state = self.state.lock();
         state.uses.clear();
@@ -152,8 +156,8 @@ impl Fence {
         drop(state);
         self.barriers.use_less();
     }
-    /// Tables have other descriptors. Dooms the transaction if it uses one in a way that the change breaks, and has not locked it;
-    /// `true` when it is committing instead.
+    /// Dooms the transaction if a change in `changed` breaks its use of a table on which it holds no strong lock. If it
+    /// is already committing, returns `true` instead, and the caller must wait for the commit.
     pub fn doom(&self, changed: &[(u32, Change)]) -> bool {
         let state = self.state.lock();
         let is_broken = |(id, change): &(u32, Change)| {
@@ -168,8 +172,8 @@ impl Fence {
         }
         state.committing
     }
-    /// The lease under which the transaction used tables has run out at `end`, and others may have gone over it. A commit under way
-    /// stays below that, whatever is granted afterwards.
+    /// Handles the expiry of the catalog lease at `end`, after which other sessions may have changed tables. Dooms a
+    /// transaction that uses tables. A commit in flight must stay below `end`, even if a new lease is granted.
     pub fn lapse(&self, end: Timestamp) {
         let mut state = self.state.lock();
         if state.committing {
@@ -178,11 +182,12 @@ impl Fence {
             self.doomed.store(true, Ordering::Release);
         }
     }
-    /// What the commit under way has to stay below, when `end` was that of the catalog's lease just before.
+    /// Returns the upper bound for the commit timestamp: `end`, the end of the current lease, unless a lease expired
+    /// during the commit.
     pub fn bound(&self, end: Timestamp) -> Timestamp {
         self.state.lock().bound.unwrap_or(end)
     }
-    /// What the session's transaction uses of `table` that stands against `modes` of another session.
+    /// Returns the transaction's use of `table` if it conflicts with a lock in `modes` by the other session `session`.
     pub fn against(&self, table: u32, modes: Modes, session: SessionId) -> Option<TableUse> {
         if session == self.session {
             return None;
@@ -190,7 +195,7 @@ impl Fence {
         let held = self.state.lock().held(table);
         modes.exclude_any(held).then(|| self.shown(table, held, false))
     }
-    /// All that the session's transaction uses, and what it waits for.
+    /// Returns the table locks that the transaction holds or is waiting for.
     pub fn uses(&self) -> Vec<TableUse> {
         let state = self.state.lock();
         let mut tables: Vec<u32> = state.uses.iter().map(|(table, _)| *table).collect();
@@ -209,7 +214,7 @@ impl Fence {
         loop {
             let ended = self.ended.notified();
             tokio::pin!(ended);
-            // Registered before the look, so that an end in between is not missed.
+            // Register the waiter before the check, so that a notification in between is not missed.
             ended.as_mut().enable();
             if !self.state.lock().committing {
                 return;

@@ -1,7 +1,7 @@
 //! Ids that a gateway has reserved for tables, indexes and other objects.
 //!
 //! A gateway that makes many objects reserves ids ahead, which saves a commit for each object.
-//! Ids keep the order of creation: the gateway gives its reserve up when the catalog has a higher id.
+//! Ids must follow creation order, so the gateway discards its reserve when the catalog contains a higher id.
 
 use std::ops::Range;
 
@@ -10,11 +10,11 @@ use parking_lot::Mutex;
 
 use crate::{error::SqlResult, store};
 
-/// The reserve is this part of the ids that the gateway has used in a row. So few ids are lost.
+/// A gateway reserves 1/8 as many ids as it has used consecutively, so that few ids are wasted.
 const AHEAD_DIVISOR: u32 = 8;
 const MAX_AHEAD: u32 = 256;
 
-/// A gateway's reserve.
+/// The ids that a gateway has reserved.
 #[derive(Default)]
 pub struct Ids(Mutex<Reserve>);
 
@@ -26,7 +26,7 @@ struct Reserve {
 }
 
 impl Ids {
-    /// The first of `count` consecutive ids that nobody else gets. All are above `highest`.
+    /// Allocates `count` consecutive, cluster-wide unique ids above `highest`, and returns the first.
     pub async fn take(&self, client: &Client, count: u32, highest: u32) -> SqlResult<u32> {
         loop {
             let wanted = {

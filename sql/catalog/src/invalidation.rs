@@ -1,4 +1,4 @@
-//! Which changes of the catalog invalidate the analysis of a prepared statement (PostgreSQL manual, PREPARE, "Notes"). PURE.
+//! Decides which catalog changes invalidate a prepared statement (PostgreSQL manual, PREPARE, "Notes"). PURE.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use pg::{
 use crate::{CatalogSnapshot, snapshot::Searched};
 
 impl Searched {
-    /// Both look for names in the same schemas, in the same order. The users may differ.
+    /// Returns true if both search the same schemas in the same order. The users may differ.
     pub fn has_same_path(&self, other: &Searched) -> bool {
         (&self.path, &self.temporary, self.temporary_at, self.builtins_at)
             == (&other.path, &other.temporary, other.temporary_at, other.builtins_at)
@@ -23,7 +23,8 @@ fn descriptor_id(oid: u32) -> Option<u32> {
 }
 
 impl CatalogSnapshot {
-    /// Whether a statement that was analysed against `earlier` must be analysed again. `used`: the oids of its relations and functions.
+    /// Returns whether a statement that was analysed against `earlier` must be analysed again. `used` holds the oids of
+    /// its relations and functions.
     pub fn invalidates(&self, earlier: &CatalogSnapshot, used: &BTreeSet<u32>) -> bool {
         let differ = |kind| !self.of_kind(kind).eq(earlier.of_kind(kind));
         !self.searched().has_same_path(earlier.searched())
@@ -31,7 +32,8 @@ impl CatalogSnapshot {
             || used.iter().any(|oid| self.has_changed(earlier, *oid))
     }
 
-    /// The same without the changes that a renamed enum label may cause: it rewrites tables, and the texts of definitions.
+    /// Like `invalidates`, but ignores the changes that renaming an enum label causes: rewritten tables and definition
+    /// texts.
     pub fn invalidates_beside_labels(&self, earlier: &CatalogSnapshot, mut used: BTreeSet<u32>) -> bool {
         used.retain(|oid| {
             let [before, now] = [earlier, self].map(|catalog| {
@@ -67,8 +69,8 @@ impl CatalogSnapshot {
         before != now
     }
 
-    /// This catalog without the objects that have come into the search path since `earlier`, under the name of one of `used`.
-    /// `None` where there is no such object.
+    /// Returns this catalog without the objects that have appeared on the search path since `earlier` with the same
+    /// name as one in `used`. Returns `None` if there are no such objects.
     pub fn without_later_namesakes(&self, earlier: &CatalogSnapshot, used: &BTreeSet<u32>) -> Option<CatalogSnapshot> {
         let mut without = None;
         for (_, name, is_function) in used.iter().filter_map(|oid| self.name_of_id(descriptor_id(*oid)?)) {

@@ -1,6 +1,7 @@
-//! Names that were made, kept under the descriptors that they were made of. Making them takes longer than planning a small statement.
+//! A cache of analyser catalogs (`Names`), keyed by the descriptors that they were built from. Building one takes
+//! longer than planning a small statement.
 //!
-//! A change of the catalog leaves all names valid that have none of the changed descriptors.
+//! A catalog change invalidates only the entries that contain a changed descriptor.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,23 +16,24 @@ use pg::Names;
 
 use crate::{Object, Sequence, Table, error::SqlResult};
 
-/// One entry has some 100 KiB.
+/// The capacity of the main cache. One entry takes about 100 KiB.
 const MAX_KEPT: NonZeroUsize = NonZeroUsize::new(1024).expect("not zero");
-/// An entry with the names of all relations grows with the catalog, and every change of the catalog outdates it.
+/// The capacity of the cache for entries that list all relations. It is small, because such entries grow with the
+/// catalog and every catalog change makes them stale.
 const MAX_WIDE: NonZeroUsize = NonZeroUsize::new(32).expect("not zero");
 
-/// All that names depend on. Shared descriptors are compared by their addresses first.
+/// The cache key: everything that a `Names` is built from. Shared descriptors are compared by pointer first.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Sources {
-    /// Each table, and whether more than its rows counts.
+    /// Each table, and whether its full definition is needed rather than only its columns.
     pub tables: Vec<(Table, bool)>,
-    /// The ids of the tables that count as having no parents.
+    /// The ids of the tables that are treated as having no parents.
     pub detached: Vec<u32>,
     pub objects: Vec<Object>,
     pub sequences: Vec<Sequence>,
     pub system: BTreeSet<(&'static str, String)>,
     pub constraints: bool,
-    /// All relations of the catalog, where `regclass` may mean any of them.
+    /// All relations of the catalog, if a `regclass` value may refer to any of them.
     pub relations: Option<(Vec<Table>, Vec<Sequence>, Vec<Object>)>,
 }
 
@@ -44,15 +46,15 @@ impl Hash for Sources {
     }
 }
 
-/// Names, and the rows of system tables that were read from them.
+/// A cache entry: an analyser catalog, and the system table rows that were derived from it.
 pub struct Kept {
-    /// The names.
+    /// The analyser catalog.
     pub names: Arc<Names>,
     rows: Mutex<BTreeMap<String, Arc<pg::Rows>>>,
 }
 
 impl Kept {
-    /// The rows of a system table, read now if they are not there.
+    /// Returns the cached rows of a system table, calling `read` on a miss.
     pub fn rows(&self, table: &str, read: impl FnOnce() -> SqlResult<pg::Rows>) -> SqlResult<Arc<pg::Rows>> {
         if let Some(known) = self.rows.lock().get(table) {
             return Ok(Arc::clone(known));
@@ -67,7 +69,7 @@ type Cache = LazyLock<Mutex<LruCache<Sources, Arc<Kept>>>>;
 static KEPT: Cache = LazyLock::new(|| Mutex::new(LruCache::new(MAX_KEPT)));
 static WIDE: Cache = LazyLock::new(|| Mutex::new(LruCache::new(MAX_WIDE)));
 
-/// The names of these sources, made now if they are not there.
+/// Returns the cache entry for `sources`, calling `make` on a miss.
 pub(super) fn of(sources: Sources, make: impl FnOnce() -> SqlResult<Names>) -> SqlResult<Arc<Kept>> {
     let cache = if sources.relations.is_some() { &WIDE } else { &KEPT };
     if let Some(known) = cache.lock().get(&sources) {

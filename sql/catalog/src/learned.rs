@@ -1,4 +1,4 @@
-//! Builds the types that users have made from a catalog, for [`crate::types::cache`].
+//! Loads the user-defined types of a catalog snapshot into [`crate::types::cache`].
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -14,10 +14,10 @@ use crate::{
     },
 };
 
-/// What types are made of.
+/// The object kinds that a type definition can depend on.
 const PARTS: [ObjectKind; 3] = [ObjectKind::Type, ObjectKind::Function, ObjectKind::Operator];
 
-/// Learns the types of a database's newest committed catalog, for all sessions.
+/// Loads the types of a database's newest committed catalog, and makes them visible to all sessions.
 pub fn learn_committed(catalog: &CatalogSnapshot) {
     let database = of_database(catalog.searched().database);
     if database.committed.load_full().is_none_or(|known| !known.matches(catalog)) {
@@ -25,7 +25,8 @@ pub fn learn_committed(catalog: &CatalogSnapshot) {
     }
 }
 
-/// Learns the types of any catalog. If it is one of the running session's database, that session sees them until its transaction ends.
+/// Loads the types of a possibly uncommitted catalog. If it belongs to the current session's database, the session sees
+/// them until its transaction ends.
 pub fn learn(catalog: &CatalogSnapshot) {
     let database = of_database(catalog.searched().database);
     let session = SESSION.try_with(Arc::clone).ok().filter(|session| Arc::ptr_eq(&session.database, &database));
@@ -37,7 +38,8 @@ pub fn learn(catalog: &CatalogSnapshot) {
 }
 
 impl DatabaseTypes {
-    /// Finds or builds the version of a catalog, and makes it the latest one. `own` is a further candidate.
+    /// Finds or builds the set of types that matches `catalog`, and makes it the latest. `own` is the session's
+    /// uncommitted set, which may be reused.
     fn learn(&self, catalog: &CatalogSnapshot, own: Option<Arc<Version>>) -> Arc<Version> {
         let latest = self.latest.load_full();
         let mut candidates = [self.committed.load_full(), own, latest.clone()].into_iter().flatten();
@@ -54,7 +56,8 @@ impl DatabaseTypes {
 }
 
 impl Version {
-    /// Unchanged types keep their entries of `earlier`, because rows are never freed.
+    /// Builds the types of `catalog`. Reuses the entries of `earlier` for unchanged types, because type rows are
+    /// leaked.
     fn new(catalog: &CatalogSnapshot, earlier: Option<&Version>) -> Self {
         let (mut names, mut objects) = (Names::new(), BTreeMap::new());
         for schema in catalog.of_kind(ObjectKind::Schema).filter(|object| !object.is_gone()) {
@@ -65,7 +68,7 @@ impl Version {
         for object in catalog.of_kind(ObjectKind::Type) {
             make(object.id, catalog, &mut names, &mut objects);
         }
-        // What the functions of domains call in turn.
+        // Add the functions that domain constraints call indirectly.
         let functions = objects.values().filter(|object| object.kind == ObjectKind::Function);
         for called in crate::snapshot::callees::with_callees(functions, catalog) {
             make(called.id, catalog, &mut names, &mut objects);
@@ -111,7 +114,7 @@ fn make(id: u32, catalog: &CatalogSnapshot, names: &mut Names, made: &mut BTreeM
         return;
     };
     made.insert(id, Object::clone(object));
-    // A type depends on the function behind an operator, and not on the operator.
+    // A type records a dependency on an operator's function, not on the operator, so find the operators from there.
     let functions =
         object.objects.iter().filter(|id| catalog.object(**id).is_some_and(|known| known.kind == ObjectKind::Function));
     let operators = functions.flat_map(|id| catalog.users_of(*id)).filter(|user| user.kind == ObjectKind::Operator);

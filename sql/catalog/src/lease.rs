@@ -7,8 +7,9 @@
 //! The lease's end by this node's own clock is taken as: the clock *before* a timestamp was asked of PD, plus the
 //! time from that timestamp to the end, less a margin for clocks that run at different speeds.
 //!
-//! With the lease a gateway has every table in the shared modes ([`crate::table_locks`]). When it ran out before it was renewed, others may
-//! have locked tables meanwhile: open transactions are doomed, and the locks that stand now are read, before the next lease counts.
+//! The lease implicitly grants the weak lock modes on every table ([`crate::table_locks`]). If it expires before its
+//! renewal, other sessions may have locked tables in the meantime. The gateway then dooms its open transactions and
+//! reloads the table locks before it uses the next lease.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -32,13 +33,13 @@ use crate::{
     table_locks::{Barriers, SessionId, record::Holder},
 };
 
-/// How long PD may keep a renewal waiting for news. Well below any lease.
+/// How long PD may hold a renewal request while it waits for a new catalog version. Well below the lease duration.
 const RENEW_WAIT: Duration = Duration::from_secs(1);
-/// A lease as PD grants it (8 s), and the wait for news before it does.
+/// The upper bound for a lease's local duration: the 8 s that PD grants, plus the wait before it responds.
 const LONGEST: Duration = Duration::from_secs(8).saturating_add(RENEW_WAIT);
-/// Pause after a renewal that failed: PD's leader is being elected.
+/// The pause after a failed renewal, for example during the election of PD's leader.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// The lease is taken to be shorter by this part, for clocks that drift.
+/// The lease is shortened locally by 1/20 of its length, to allow for clock drift.
 const DRIFT_DIVISOR: u32 = 20;
 /// How long a statement waits for a lease that has run out before it is refused.
 const LEASE_WAIT: Duration = Duration::from_secs(10);
@@ -50,34 +51,34 @@ struct Lease {
     renewed: Instant,
 }
 
-/// Leases that ran out before they were renewed.
+/// A record of the leases that expired before they were renewed.
 #[derive(Default)]
 struct Lapsed {
     count: u64,
-    /// The end of the last one.
+    /// The end timestamp of the last expired lease.
     end: Timestamp,
 }
 
-/// A timestamp of PD, and an instant of the gateway's clock before it. Both together tell how long a lease lasts at least.
+/// A PD timestamp and an earlier instant of the local clock. Together they give a lower bound for a lease's duration.
 #[derive(Clone, Copy)]
 struct PdTime {
     asked: kv::Instant,
     now: Timestamp,
 }
 
-/// A renewal uses a [`PdTime`] of at most this age, which the lease loses of its length.
+/// The maximum age of a [`PdTime`] that a renewal reuses. The lease is shortened by that age.
 const RECENT: Duration = Duration::from_millis(50);
 
 /// One version of the catalog.
 #[derive(Default)]
 struct Catalogs {
     all: Arc<CatalogSnapshot>,
-    /// What each database has, by its id.
+    /// The catalog of each database, by database id.
     apart: BTreeMap<u32, Arc<CatalogSnapshot>>,
 }
 
 impl Catalogs {
-    /// The catalogs after an update, which has led to `all`.
+    /// Returns the catalogs after `update`. `all` is the cluster-wide catalog with the update already applied.
     fn next(&self, all: CatalogSnapshot, update: &Update) -> Self {
         let own = |database: u32| {
             let own = match self.apart.get(&database).filter(|_| !update.is_whole) {
@@ -129,7 +130,7 @@ impl LeasedCatalog {
             lapsed: Mutex::default(),
             plant,
         };
-        // Version 0 is acknowledged first: the gateway is known to PD before it loads, so no change is missed.
+        // Register with PD at version 0 before loading the catalog, so that no change is missed.
         let acknowledged = catalog.renew(0, Duration::ZERO, None).await?.published_version;
         catalog.read_locks().await?;
         tracing::info!(gateway, acknowledged, version = catalog.current().version, "catalog loaded");
@@ -147,20 +148,21 @@ impl LeasedCatalog {
     pub fn current(&self) -> Arc<CatalogSnapshot> {
         Arc::clone(&self.current.load().all)
     }
-    /// Its version, without counting a reference.
+    /// Returns the newest catalog version, without cloning the `Arc`.
     pub fn current_version(&self) -> u64 {
         self.current.load().all.version
     }
-    /// What the fence's transaction has to stay below when it commits. A renewal moves it up, unless the lease ran out before.
+    /// Returns the upper bound for the commit timestamp of the fence's transaction. A renewal raises it, unless the
+    /// lease expired first.
     pub fn bound(self: &Arc<Self>, fence: &Arc<Fence>) -> CommitBound {
         let (catalog, fence) = (Arc::clone(self), Arc::clone(fence));
-        // The lease first: one that follows a lapse is in place after the fence knows of it.
+        // Read the lease before the fence: a lease that follows an expiry is stored only after the fence was notified.
         CommitBound::new(move || {
             let end = catalog.lease.load().end;
             fence.bound(end)
         })
     }
-    /// A new session's fence.
+    /// Creates and registers the fence of a new session.
     pub fn fence(&self, pid: u32) -> Arc<Fence> {
         let session = SessionId { gateway: self.gateway, pid };
         let fence = Arc::new(Fence::new(session, Arc::clone(&self.barriers)));
@@ -169,22 +171,22 @@ impl LeasedCatalog {
         fences.push(Arc::downgrade(&fence));
         fence
     }
-    /// What this gateway knows of strong table locks.
+    /// Returns the strong table locks that this gateway knows of.
     pub fn barriers(&self) -> &Arc<Barriers> {
         &self.barriers
     }
-    /// What the transactions of all sessions use of tables.
+    /// Returns the table locks that this gateway's sessions hold or are waiting for.
     pub fn uses(&self) -> Vec<TableUse> {
         self.all_fences().iter().flat_map(|fence| fence.uses()).collect()
     }
-    /// A session locks a table: from now on uses of it wait which that excludes. Completes when there are none any more, or after a
-    /// while with those that are left.
+    /// Handles a strong lock by `holder` on `table`: blocks new conflicting uses, and waits up to `wait` for existing
+    /// ones to end. Returns the conflicting uses that remain.
     pub async fn called_back(&self, table: u32, holder: Holder, wait: Duration) -> Vec<TableUse> {
         self.barriers.set(table, holder);
         if self.plant.has(Planted::AcknowledgeInUse) {
             return Vec::new();
         }
-        // Whoever comes later meets the barrier.
+        // Sessions created after this point are stopped by the barrier.
         let fences = self.all_fences();
         let against = || {
             let stands = fences.iter().filter_map(|fence| fence.against(table, holder.modes, holder.session));
@@ -197,12 +199,13 @@ impl LeasedCatalog {
     fn all_fences(&self) -> Vec<Arc<Fence>> {
         self.fences.lock().iter().filter_map(std::sync::Weak::upgrade).collect()
     }
-    /// Reads the table locks that stand, and then the catalog: the commit of a change has ended that change's locks.
+    /// Loads the current table locks, then the catalog. In this order, because a schema change releases its locks on
+    /// commit.
     async fn read_locks(&self) -> SqlResult<()> {
         self.barriers.merge(table_locks::read_all(&self.client).await?);
         self.refresh().await.map(drop)
     }
-    /// Whether the lease holds at this moment: what was read before the call may be shown.
+    /// Returns true if the lease is valid right now, so that data read before the call may be returned to the client.
     pub fn holds(&self) -> bool {
         self.clock.now() < self.lease.load().local_end
     }
@@ -211,11 +214,11 @@ impl LeasedCatalog {
         self.clock.now().since(self.lease.load().renewed)
     }
 
-    /// How many leases have run out before they were renewed: what sessions hold beyond their transactions ended with each.
+    /// Returns how many leases have expired before their renewal. Each expiry ends the sessions' session-level locks.
     pub fn lapses(&self) -> u64 {
         self.lapsed.lock().count
     }
-    /// Calls `lost` whenever a lease has run out, for ever.
+    /// Runs forever, and calls `lost` whenever a lease expires.
     pub async fn watch(&self, lost: impl Fn()) {
         let mut seen = self.lapses();
         loop {
@@ -243,11 +246,11 @@ impl LeasedCatalog {
             }
         }
     }
-    /// 40001 when the lease ran out while something was read.
+    /// Fails with 40001 if the lease has expired. Called after a read.
     pub fn check(&self) -> SqlResult<()> {
         if self.holds() { Ok(()) } else { Err(SqlError::serialization("The gateway's catalog lease ran out.")) }
     }
-    /// Waits until the lease holds, for some seconds.
+    /// Waits until the lease is valid. Fails with 57P03 after `LEASE_WAIT`.
     pub async fn held(&self) -> SqlResult<()> {
         let deadline = self.clock.now() + LEASE_WAIT;
         while !self.holds() {
@@ -261,11 +264,11 @@ impl LeasedCatalog {
     /// Waits until this gateway works with `version` or a newer one.
     pub async fn reached(&self, version: u64) {
         let mut watching = self.version.subscribe();
-        // An error means that the gateway is gone, and with it everyone who could wait.
+        // An error means that the gateway has shut down, so there is nothing to wait for.
         let _ = watching.wait_for(|known| *known >= version).await;
     }
 
-    /// Keeps the lease and follows the published versions, for ever.
+    /// Runs forever: renews the lease and loads each published catalog version.
     pub async fn keep(&self) {
         let mut time = None;
         loop {
@@ -279,7 +282,7 @@ impl LeasedCatalog {
         }
     }
 
-    /// Renews the lease, and takes up a version that was published meanwhile. Returns the time that came with this version.
+    /// Renews the lease and loads any newly published version. Returns the PD time obtained with that version.
     async fn follow(&self, time: Option<PdTime>) -> SqlResult<Option<PdTime>> {
         let (acknowledged, asked) = (self.current_version(), self.clock.now());
         let lease = self.renew(acknowledged, RENEW_WAIT, time).await?;
@@ -312,7 +315,7 @@ impl LeasedCatalog {
                 self.read_locks().await?;
             }
         }
-        // PD's time may have stepped forward between the two.
+        // Cap the length, because PD's clock may have jumped forward between the two timestamps.
         let length = Duration::from_millis(end.physical_ms().saturating_sub(now.physical_ms())).min(LONGEST);
         self.lease.store(Arc::new(Lease {
             end,
@@ -322,14 +325,15 @@ impl LeasedCatalog {
         Ok(granted)
     }
 
-    /// Reads the newest catalog and makes it this gateway's. Returns a time after the catalog's commit.
+    /// Loads and installs the newest catalog. Returns a PD time after that catalog's commit.
     async fn refresh(&self) -> SqlResult<PdTime> {
         let (asked, txn) = (self.clock.now(), self.client.begin().await?);
         self.advance(&Update::read(&txn, self.current_version()).await?, txn.start_ts()).await;
         Ok(PdTime { asked, now: txn.start_ts() })
     }
 
-    /// Takes up an update that was committed before `at`. On return, no transaction of this gateway can commit that used an older form of a table.
+    /// Installs an update that was committed before `at`. Once it returns, no transaction of this gateway that used an
+    /// outdated table definition can commit.
     async fn advance(&self, update: &Update, at: Timestamp) {
         let old = self.current.load_full();
         if update.version <= old.all.version {

@@ -1,24 +1,24 @@
-//! The catalog: which tables there are, in system tables, and this gateway's copy of it under a lease.
+//! The catalog: the definitions of all SQL objects, stored in system tables and cached by each gateway under a lease.
 //!
 //! ```text
 //!   DDL transaction ── rows of the system tables (store.rs) ── commit ── PD: publish the new version
 //!                                                                          │
-//!   every gateway:  lease.rs reads journal.rs, dooms transactions that have lost their locks (fence.rs), acknowledges
+//!   every gateway:  lease.rs reads journal.rs, dooms transactions that lost their locks (fence.rs), acknowledges
 //!                                                                          │
 //!   the DDL is done when every live gateway has acknowledged, or its lease has run out
 //! ```
 //!
-//! A [`CatalogSnapshot`] never changes; statements are planned against one, and a plan is good as long as its version is the
-//! current one.
+//! A [`CatalogSnapshot`] is immutable. Statements are planned against one, and a plan is valid as long as that
+//! snapshot's version is current.
 //!
-//! | module | has |
+//! | module | contents |
 //! | --- | --- |
-//! | [`descriptor`], [`sequence`], [`object`], [`role`] | the records of tables, sequences, all other objects, and roles |
-//! | [`entity`] | one view of every kind of object and of its parts, by [`Address`] |
-//! | [`dependency`] | what each of them needs: `pg_depend`, and all that a DROP takes with it |
-//! | [`access`] | their owners and privileges |
-//! | [`placement`] | where the replicas and leaders of tables belong |
-//! | [`names`] | the objects that a statement can name, as the crate `pg` wants them |
+//! | [`descriptor`], [`sequence`], [`object`], [`role`] | the records of tables, sequences, other objects, and roles |
+//! | [`entity`] | one type for every object or part of one, identified by an [`Address`] |
+//! | [`dependency`] | dependencies between objects, for `pg_depend` and DROP |
+//! | [`access`] | owners and privileges |
+//! | [`placement`] | the placement of tables' replicas and leaders |
+//! | [`names`] | builds the analyser's catalog (`pg::Names`) for a statement |
 //! | [`system`] | `pg_catalog` as rows of a snapshot |
 //! | [`types`], [`error`] | the values that columns hold, and errors with their SQLSTATE |
 //!

@@ -1,4 +1,4 @@
-//! The ways from one table of a snapshot to others: partitions, inheritance and foreign keys. PURE.
+//! Navigation between the tables of a snapshot, along partitioning, inheritance and foreign keys. PURE.
 
 use crate::{
     CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor,
@@ -7,28 +7,28 @@ use crate::{
 };
 
 impl CatalogSnapshot {
-    /// The table that one is a partition of.
+    /// Returns the parent of `table` if `table` is a partition.
     pub fn partitioned(&self, table: u32) -> Option<&Table> {
         let family = &self.by_id(table)?.family;
         family.partition.as_ref().and_then(|_| self.by_id(*family.parents.first()?))
     }
-    /// The tables whose columns and constraints follow those of a table: its partitions, those that inherit from it, and theirs. Itself first.
+    /// Returns `table`, followed by its direct and indirect partitions and inheritance children.
     pub fn descendants(&self, table: u32) -> Vec<&Table> {
         self.descendants_where(table, |_| true)
     }
-    /// The descendants whose rows belong to a table for this session. The table itself is first.
+    /// Returns `table`, followed by the descendants that this session's scans of it include.
     pub fn visible_descendants(&self, table: u32) -> Vec<&Table> {
         self.descendants_where(table, |child| !self.omits_partition(child.id) && !self.is_other_temporary(child))
     }
-    /// A table and those of its partitions in which foreign keys find their rows.
+    /// Returns `table` and the partitions that foreign key checks search, which excludes those with a pending detach.
     pub fn referenced_partitions(&self, table: u32) -> Vec<&Table> {
         self.descendants_where(table, |child| child.family.partition.is_some() && !self.is_detach_pending(child.id))
     }
-    /// DETACH PARTITION CONCURRENTLY has begun to detach this partition, and has not finished.
+    /// Returns true if DETACH PARTITION CONCURRENTLY has started on this partition and has not finished.
     pub fn is_detach_pending(&self, partition: u32) -> bool {
         self.partitioned(partition).is_some_and(|parent| parent.family.detach_pending == Some(partition))
     }
-    /// The partition's detach is pending, and the session's snapshot is not older than that.
+    /// Returns true if the partition's detach is pending, and the session's snapshot does not predate the detach.
     pub fn omits_partition(&self, partition: u32) -> bool {
         self.is_detach_pending(partition) && !self.searched().snapshot_partitions.contains(&partition)
     }
@@ -45,11 +45,11 @@ impl CatalogSnapshot {
         }
         found
     }
-    /// The table is a temporary table of another session. Statements on its parents leave its rows out.
+    /// Returns true for a temporary table of another session. Statements on its parents skip its rows.
     pub fn is_other_temporary(&self, table: &TableDescriptor) -> bool {
         table.is_temporary() && *table.schema != *self.searched().temporary
     }
-    /// The foreign key of a partitioned table that a partition's foreign key stems from.
+    /// Returns the parent table and its foreign key from which a partition's foreign key `key` is inherited.
     pub fn inherited_key(
         &self,
         table: &TableDescriptor,
@@ -58,8 +58,9 @@ impl CatalogSnapshot {
         let parent = self.partitioned(table.id)?;
         Some((parent, parent.foreign_keys.iter().find(|other| key.is_like((table, parent), other))?))
     }
-    /// The tables that a change of rows of one may reach by foreign keys, and how they are locked: its parents, whose rows are
-    /// locked, and from child to child those that reference it, whose rows may be changed, with their parents. Itself first.
+    /// Returns `table` and the tables that modifying its rows may reach through foreign keys, with their lock modes.
+    /// Direct and indirect referencing tables may be written (ROW EXCLUSIVE). Referenced tables only have rows locked
+    /// (ROW SHARE).
     pub fn reached_from(&self, table: u32) -> Vec<(u32, Mode)> {
         let (mut reached, mut written) = (vec![table], vec![table]);
         let mut at = 0;
@@ -84,7 +85,7 @@ impl CatalogSnapshot {
         let mode = |id: u32| if written.contains(&id) { Mode::RowExclusive } else { Mode::RowShare };
         reached.into_iter().map(|id| (id, mode(id))).collect()
     }
-    /// The tables that new rows of one reach: its parents. Itself first.
+    /// Returns the table locks that an INSERT needs: on `table` first, then on the tables that it references.
     pub fn reached_by_insert(&self, table: u32) -> Vec<(u32, Mode)> {
         let keys = self.by_id(table).into_iter().flat_map(|table| &table.foreign_keys);
         let mut reached = vec![(table, Mode::RowExclusive)];
@@ -109,12 +110,12 @@ impl CatalogSnapshot {
         std::iter::successors(self.by_id(table), |table| self.partitioned(table.id))
     }
 
-    /// How many parents of a table have a column of this name.
+    /// Counts the parents of `table` that have a column with this name.
     pub fn parents_with_column(&self, table: &TableDescriptor, name: &str) -> usize {
         table.family.parents.iter().filter_map(|id| self.by_id(*id)?.position(name)).count()
     }
 
-    /// How many parents of a table hand down a check of this name.
+    /// Counts the parents of `table` that have an inheritable check with this name.
     pub fn parents_with_check(&self, table: &TableDescriptor, name: &str) -> usize {
         let checks = table.family.parents.iter().filter_map(|id| self.by_id(*id)).flat_map(|parent| &parent.checks);
         checks.filter(|check| check.name == name && !check.no_inherit).count()
@@ -127,7 +128,8 @@ impl CatalogSnapshot {
         keys.filter(|(_, key)| self.upwards(table.id).any(|above| above.id == key.parent)).collect()
     }
 
-    /// The foreign key that was declared, for one that a partition may have from a table above it.
+    /// Follows a partition's inherited foreign key up to the table that declared it, and returns that table and its
+    /// key.
     pub fn declared_key<'a>(
         &'a self,
         table: &'a Table,
@@ -138,7 +140,8 @@ impl CatalogSnapshot {
             .unwrap_or((table, key))
     }
 
-    /// A foreign key with the columns and the index of `holder`, which is its parent or a partition below that. 42830 without such an index.
+    /// Maps a foreign key to the columns and the unique index of `holder`, which is the referenced table or one of its
+    /// partitions. 42830 if `holder` has no such index.
     pub fn key_within(&self, key: &ForeignKeyDescriptor, holder: &TableDescriptor) -> SqlResult<ForeignKeyDescriptor> {
         let Some(parent) = self.by_id(key.parent).filter(|parent| parent.id != holder.id) else {
             return Ok(key.clone());
@@ -149,7 +152,8 @@ impl CatalogSnapshot {
         Ok(ForeignKeyDescriptor { referenced, index, ..key.clone() })
     }
 
-    /// The tables that hold the rows which a foreign key references, each with the key [within](Self::key_within) it.
+    /// Returns the leaf tables that store the rows referenced by a foreign key, each with the key
+    /// [mapped](Self::key_within) to it.
     pub fn holders(&self, key: &ForeignKeyDescriptor) -> SqlResult<Vec<(&Table, ForeignKeyDescriptor)>> {
         let holders =
             self.referenced_partitions(key.parent).into_iter().filter(|table| table.family.partitioned_by.is_none());
@@ -157,7 +161,7 @@ impl CatalogSnapshot {
     }
 }
 
-/// 42830.
+/// Builds the error for referenced columns without a unique constraint (42830).
 pub fn no_unique_index(parent: &TableDescriptor) -> SqlError {
     let message = format!("there is no unique constraint matching given keys for referenced table \"{}\"", parent.name);
     SqlError::new(SqlState::INVALID_FOREIGN_KEY, message)

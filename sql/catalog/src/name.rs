@@ -1,12 +1,12 @@
-//! Names as statements have them. PURE.
+//! Relation names, identifier quoting, and the names of the built-in schemas. PURE.
 
 pub use pg::{ddl::RelationName, quoted};
 
-/// The schema of user tables.
+/// The default schema for user tables.
 pub const PUBLIC_SCHEMA: &str = "public";
 
 /// The schema of PostgreSQL's system tables.
 pub const PG_CATALOG: &str = "pg_catalog";
 
-/// The standard's schema.
+/// The SQL standard's information schema.
 pub const INFORMATION_SCHEMA: &str = "information_schema";

@@ -1,6 +1,6 @@
-//! The tables, sequences and objects of a catalog snapshot that a statement can name, as `pg` wants them.
+//! Builds the analyser's catalog (`pg::Names`) from the tables, sequences and objects that a statement can reference.
 //!
-//! A statement that names a view or a function names all that is in its text, too.
+//! The selection is transitive: a view or function also brings in everything that its definition references.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -30,7 +30,7 @@ use crate::{
     usage::tables_using,
 };
 
-/// The kind of which a word may mean any object: `regtype`, `to_regtype`.
+/// Returns the kind of object that a word such as `regtype` or `to_regtype` can refer to without naming it.
 fn spoken_kind(word: &str) -> Option<ObjectKind> {
     match word.strip_prefix("to_").unwrap_or(word) {
         "regtype" | "regclass" | "format_type" => Some(ObjectKind::Type),
@@ -43,38 +43,38 @@ fn spoken_kind(word: &str) -> Option<ObjectKind> {
     }
 }
 
-/// What is wanted of a catalog.
+/// Collects the parts of a catalog snapshot that a statement needs.
 struct Wanted<'a> {
     snapshot: &'a CatalogSnapshot,
     tables: BTreeMap<u32, &'a Table>,
-    /// Tables that it speaks of itself. Of their partitions, and of those that inherit from them, only rows count.
+    /// The tables that are referenced directly. For their partitions and children, only the columns are needed.
     named: BTreeSet<u32>,
     objects: BTreeMap<u32, &'a Object>,
     sequences: BTreeSet<u32>,
-    /// Names that system tables may have which the crate `pg` does not know, with their schema.
+    /// The schema and name of each possible system table that the crate `pg` does not know.
     system: BTreeSet<(&'static str, String)>,
     /// Texts whose words are still to be looked up.
     texts: Vec<String>,
-    /// Something may change rows: triggers count.
+    /// The statement may modify rows, so triggers and rules are needed.
     writes: bool,
-    /// It may speak of relations that it does not name: of all, as `regclass` does.
+    /// The statement may refer to any relation without naming it, for example through `regclass`.
     speaks: bool,
-    /// Checks and indexes that call functions count: statements make or change objects.
+    /// The statement creates or alters objects, so checks and indexes that call functions are needed.
     constraints: bool,
-    /// Functions may run.
+    /// The statement will be executed, so function bodies are needed.
     runs: bool,
-    /// PL/pgSQL's EXECUTE names all tables.
+    /// A PL/pgSQL EXECUTE is assumed to reference all tables.
     dynamic: bool,
 }
 
-/// What the names of a statement mean.
+/// Returns the analyser catalog for a statement.
 pub fn of(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<Names>> {
     let mut wanted = Wanted::new(sql, snapshot);
     wanted.follow();
     wanted.names()
 }
 
-/// The locks that a dynamic statement takes before its analysis: those of the views and tables that it may name.
+/// Returns the locks that a dynamic statement takes before analysis: on the views and tables that it may reference.
 pub fn table_locks(sql: &str, snapshot: &CatalogSnapshot) -> Vec<(u32, Mode)> {
     let mut wanted = Wanted { dynamic: false, ..Wanted::new("", snapshot) };
     wanted.text(sql);
@@ -85,7 +85,8 @@ pub fn table_locks(sql: &str, snapshot: &CatalogSnapshot) -> Vec<(u32, Mode)> {
     views.map(|view| (view.id, Mode::AccessShare)).chain(tables.map(|id| (*id, mode))).collect()
 }
 
-/// What the names in the bodies of a statement's functions mean, and those in `texts`. `callers` may be of an older catalog.
+/// Returns the analyser catalog for the bodies of the functions in `callers`, and for `texts`. `callers` may come from
+/// an older catalog version.
 pub fn for_routines(callers: &Names, texts: &[String], snapshot: &CatalogSnapshot) -> SqlResult<Arc<Names>> {
     let mut wanted = Wanted { texts: texts.to_vec(), ..Wanted::new("", snapshot) };
     callers.object_ids().into_iter().for_each(|id| wanted.by_id(id));
@@ -95,7 +96,8 @@ pub fn for_routines(callers: &Names, texts: &[String], snapshot: &CatalogSnapsho
     wanted.names()
 }
 
-/// Words by which a statement's text names all that a dynamic statement needs beside tables. The order is fixed.
+/// Returns words that, added to a statement's text, select all objects except tables that the statement `dynamic`
+/// needs. The order is deterministic.
 pub fn needed_by(dynamic: &str, snapshot: &CatalogSnapshot) -> Vec<String> {
     let mut wanted = Wanted::new(dynamic, snapshot);
     wanted.follow();
@@ -114,25 +116,26 @@ pub fn needed_by(dynamic: &str, snapshot: &CatalogSnapshot) -> Vec<String> {
     objects.chain(sequences.map(|own| in_quotes(&own.name))).chain(system).chain(speaks).collect()
 }
 
-/// What the names of an object mean, itself included.
+/// Returns an analyser catalog with the object `id` and everything that it references.
 pub fn about(id: u32, snapshot: &CatalogSnapshot) -> SqlResult<Arc<Names>> {
     group(vec![id], snapshot).map(|group| Arc::clone(&group.kept.names))
 }
 
-/// Some objects, or some tables with nothing but their columns, and names that have them.
+/// A batch of objects, or of tables reduced to their columns, with one analyser catalog that contains them.
 pub struct Group {
-    /// Their ids.
+    /// The ids of the members.
     pub ids: Vec<u32>,
-    /// The names. They also have what the members are made of.
+    /// The analyser catalog, which also contains the members' dependencies.
     pub kept: Arc<Kept>,
 }
 
-/// The ids that one group spans. The time to make names grows with the square of their number, or faster.
+/// The width of one group's id range. The time to build an analyser catalog grows at least quadratically with its size.
 const GROUP_IDS: u32 = 32;
 
-/// Groups for objects or tables, whose ids ascend. A new object changes only one group. Operators name each other, and stay together.
+/// Splits ascending object or table ids into groups by id range, so that a new object changes only one group. Operators
+/// stay together, because they reference each other.
 ///
-/// An object that cannot be made is an error. Leaving it out would let a dump succeed without it.
+/// Fails if an object cannot be built. Skipping it would let a dump succeed without it.
 pub fn groups(ids: impl Iterator<Item = u32>, snapshot: &CatalogSnapshot) -> SqlResult<Vec<Group>> {
     let place = |id: u32| match snapshot.object(id) {
         Some(object) if object.kind == ObjectKind::Operator => 0,
@@ -173,7 +176,7 @@ fn group(ids: Vec<u32>, snapshot: &CatalogSnapshot) -> SqlResult<Group> {
     Ok(Group { ids, kept: wanted.kept()? })
 }
 
-/// A table with the objects that are made of it or of the tables above it.
+/// Returns an analyser catalog with a table and the objects that depend on it or on its partitioned ancestors.
 pub fn around(table: &TableDescriptor, snapshot: &CatalogSnapshot) -> SqlResult<Arc<Names>> {
     let mut wanted = Wanted::defining("", snapshot);
     snapshot.by_id(table.id).into_iter().for_each(|table| wanted.table(table));
@@ -181,7 +184,8 @@ pub fn around(table: &TableDescriptor, snapshot: &CatalogSnapshot) -> SqlResult<
     wanted.names()
 }
 
-/// A table or a sequence, with the objects that are made of it and the tables whose expressions name it.
+/// Returns an analyser catalog with a table or sequence, its dependent objects, and the tables whose expressions
+/// reference it.
 pub fn with_dependents(id: u32, snapshot: &CatalogSnapshot) -> SqlResult<Arc<Names>> {
     let mut wanted = Wanted::defining("", snapshot);
     wanted.named_by_alias(id);
@@ -191,7 +195,7 @@ pub fn with_dependents(id: u32, snapshot: &CatalogSnapshot) -> SqlResult<Arc<Nam
     wanted.names()
 }
 
-/// What the names in a new expression of a table or a domain mean.
+/// Returns the analyser catalog for a new expression of the table or domain `owner`.
 pub fn for_expression(text: &str, owner: u32, snapshot: &CatalogSnapshot) -> SqlResult<Arc<Names>> {
     let mut wanted = Wanted { runs: false, ..Wanted::new(text, snapshot) };
     snapshot.by_id(owner).into_iter().for_each(|table| wanted.one(table));
@@ -200,21 +204,21 @@ pub fn for_expression(text: &str, owner: u32, snapshot: &CatalogSnapshot) -> Sql
     wanted.names()
 }
 
-/// These ids, and those of the objects that are made of them, directly or not.
+/// Returns `ids` and the ids of all objects that depend on them, directly or indirectly.
 pub fn with_users(ids: impl IntoIterator<Item = u32>, snapshot: &CatalogSnapshot) -> BTreeSet<u32> {
     closure(ids, |id| snapshot.users_of(id).map(|user| user.id))
 }
 
-/// What the names of a statement mean that [stands alone](pg::Parsed::stands_alone).
+/// Returns the analyser catalog for a DDL statement that [needs no dependent objects](pg::Parsed::stands_alone).
 pub fn for_definition(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<Names>> {
-    // The words of a comment name nothing.
+    // The string of a COMMENT statement references no objects, so cut it off.
     let text = sql.split_once('\'').filter(|(head, _)| is_comment(sql) && head.matches('"').count() % 2 == 0);
     let mut wanted = Wanted::defining(text.map_or(sql, |(head, _)| head), snapshot);
     wanted.follow();
     wanted.names()
 }
 
-/// For any other statement about objects: those that it names, and all that depends on them.
+/// Returns the analyser catalog for DDL that changes objects: those that it names, and all their dependents.
 pub fn for_change(statement: &pg::Parsed, snapshot: &CatalogSnapshot) -> SqlResult<Arc<Names>> {
     let (text, mut wanted) = (statement.text(), Wanted::defining(statement.text(), snapshot));
     let words = words(text);
@@ -228,7 +232,7 @@ pub fn for_change(statement: &pg::Parsed, snapshot: &CatalogSnapshot) -> SqlResu
     wanted.names()
 }
 
-/// A text with these words has the name. A name in quotes may be any text.
+/// Returns true if `text`, split into `words`, contains `name`. A quoted name need not be a single word.
 fn has_name(text: &str, words: &BTreeSet<String>, name: &str) -> bool {
     words.contains(name) || text.contains(&format!("\"{}\"", name.replace('"', "\"\"")))
 }
@@ -244,7 +248,7 @@ fn names_object(text: &str, words: &BTreeSet<String>, object: &Object) -> bool {
     }
 }
 
-/// The ids that `step` reaches from `first`, and those of `first`.
+/// Returns the ids in `first` and all ids that are transitively reachable from them through `step`.
 fn closure<I: Iterator<Item = u32>>(first: impl IntoIterator<Item = u32>, step: impl Fn(u32) -> I) -> BTreeSet<u32> {
     let (mut next, mut reached) = (Vec::from_iter(first), BTreeSet::new());
     while let Some(id) = next.pop() {
@@ -255,7 +259,7 @@ fn closure<I: Iterator<Item = u32>>(first: impl IntoIterator<Item = u32>, step: 
     reached
 }
 
-/// What the names in expressions of a table mean.
+/// Returns the analyser catalog for the expressions of a table.
 pub fn of_table(table: &TableDescriptor, snapshot: &CatalogSnapshot) -> SqlResult<Arc<Names>> {
     let mut wanted = Wanted { runs: false, ..Wanted::new("", snapshot) };
     snapshot.by_id(table.id).into_iter().for_each(|table| wanted.table(table));
@@ -281,20 +285,20 @@ impl<'a> Wanted<'a> {
         }
     }
 
-    /// For a statement that makes or changes objects. All schemas are there.
+    /// Starts a collection for a statement that creates or alters objects. It includes all schemas.
     fn defining(sql: &str, snapshot: &'a CatalogSnapshot) -> Self {
         let schemas = snapshot.of_kind(ObjectKind::Schema).map(|schema| (schema.id, schema));
         Wanted { constraints: true, runs: false, objects: schemas.collect(), ..Wanted::new(sql, snapshot) }
     }
 
-    /// Adds the objects that are made of the wanted tables.
+    /// Adds the objects that depend on the collected tables.
     fn users(&mut self) {
         let users = self.tables.keys().flat_map(|id| self.snapshot.users_of(*id));
         Vec::from_iter(users).into_iter().for_each(|object| self.object(object));
         self.follow();
     }
 
-    /// A table, those whose rows are its own, and those that it is a partition of, whose triggers are its own.
+    /// Adds a table, its descendants (for their rows) and its partitioned ancestors (for their triggers).
     fn table(&mut self, table: &'a Table) {
         if !self.named.insert(table.id) {
             return;
@@ -316,7 +320,7 @@ impl<'a> Wanted<'a> {
         for id in table.columns.iter().filter_map(|column| object_of(column.column_type.pg_type.oid())) {
             self.by_id(id);
         }
-        // The default of a serial column names nothing but its sequence.
+        // The default of a serial column references only its sequence, so its text need not be scanned.
         let is_drawn = |text: &str| {
             table.columns.iter().any(|column| column.sequence.is_some() && column.default.as_deref() == Some(text))
         };
@@ -324,7 +328,7 @@ impl<'a> Wanted<'a> {
             .extend(table.expressions().filter(|text| !is_drawn(text)).chain(table.named_types()).map(str::to_owned));
     }
 
-    /// The table, sequence or object with this id.
+    /// Adds the table, sequence or object with this id.
     fn named_by_alias(&mut self, id: u32) {
         let snapshot = self.snapshot;
         self.by_id(id);
@@ -363,14 +367,14 @@ impl<'a> Wanted<'a> {
         }
     }
 
-    /// Adds what a text can name.
+    /// Adds everything that `text` may reference.
     fn text(&mut self, text: &str) {
         let (words, snapshot) = (words(text), self.snapshot);
         let is_named = |name: &str| has_name(text, &words, name);
         pg::aliases::ids(text).into_iter().for_each(|id| self.named_by_alias(id));
         self.writes |= ["insert", "update", "delete", "merge"].iter().any(|word| words.contains(*word));
         self.speaks |= words.iter().any(|word| word.ends_with("regclass") || spoken_kind(word).is_some());
-        // The argument of `pg_relation_size` and its kin is a `regclass` without a cast.
+        // `pg_relation_size` and similar functions take a `regclass` argument without an explicit cast.
         self.speaks |= words.iter().any(|word| word.starts_with("pg_") && word.ends_with("_size"));
         self.speaks |= words.iter().any(|word| word.starts_with("pg_partition_"));
         if words.contains(cluster::FLAREDB) {
@@ -392,7 +396,7 @@ impl<'a> Wanted<'a> {
             let named = system.iter().filter(|(_, may_be)| *may_be && !pg::relations::is_known(word));
             self.system.extend(named.map(|(schema, _)| (*schema, word.clone())));
         }
-        // What PL/pgSQL's EXECUTE runs is not known before it does.
+        // The statement of a PL/pgSQL EXECUTE is unknown until run time, so it may use any table.
         if self.runs
             && self.dynamic
             && words.contains("execute")
@@ -400,7 +404,7 @@ impl<'a> Wanted<'a> {
         {
             snapshot.tables().for_each(|table| self.table(table));
         }
-        // Many tables may have a trigger of one name. A statement means those of the tables that it names.
+        // Many tables may have a trigger with the same name. Take only the triggers of the tables that the text names.
         let is_near = |object: &Object| {
             object.rule_of.and_then(|id| snapshot.by_id(id)).is_none_or(|table| is_named(&table.name))
         };
@@ -414,7 +418,7 @@ impl<'a> Wanted<'a> {
         spoken.for_each(|object| self.object(object));
     }
 
-    /// Adds the triggers and rules of the wanted tables and views.
+    /// Adds the triggers and rules of the collected tables and views.
     fn triggers(&mut self) {
         let snapshot = self.snapshot;
         let views = self.objects.values().filter(|object| object.kind == ObjectKind::View).map(|view| view.id);
@@ -428,12 +432,12 @@ impl<'a> Wanted<'a> {
         }
     }
 
-    /// The table's rows do not belong to its parents in a statement that runs.
+    /// Returns true if execution must not treat the table as a child: it is another session's temporary table.
     fn is_detached(&self, table: &TableDescriptor) -> bool {
         self.runs && !table.family.parents.is_empty() && self.snapshot.is_other_temporary(table)
     }
 
-    /// The ids of the partitions that a statement which runs leaves out, because their detach is pending.
+    /// Returns the ids of the partitions that execution skips because their detach is pending.
     fn omitted_partitions(&self) -> Vec<u32> {
         let pending = self.tables.values().filter_map(|table| table.family.detach_pending);
         pending.filter(|id| self.runs && self.tables.contains_key(id) && self.snapshot.omits_partition(*id)).collect()
@@ -489,7 +493,7 @@ impl<'a> Wanted<'a> {
                 view.columns().iter().map(|(name, pg_type)| (*name, pg_type.oid())).collect();
             making.names.add_view(schema, name, &columns)?;
         }
-        // Each object starts a new run of tables, which costs a copy of the catalog. So the types of columns come first.
+        // Each object added between tables costs a copy of the analyser catalog, so add the column types first.
         let is_plain_type = |object: &&&Object| object.kind == ObjectKind::Type && object.tables.is_empty();
         self.objects.values().filter(is_plain_type).try_for_each(|object| making.object(object))?;
         self.tables.values().try_for_each(|table| making.table(table))?;
@@ -499,7 +503,7 @@ impl<'a> Wanted<'a> {
     }
 }
 
-/// Makes what is wanted, each behind what it is made of.
+/// Adds the collected items to an analyser catalog in dependency order.
 struct Making<'a> {
     names: Names,
     done: BTreeSet<u32>,
@@ -531,7 +535,7 @@ impl Making<'_> {
                 self.object(object)?;
             }
         }
-        // What its expressions call, and cast to.
+        // First add the functions that the table's expressions call, and the types that they cast to.
         let texts: Vec<&str> = table.expressions().collect();
         let named = table.family.callable.named();
         let called = self.wanted.objects.values().filter(|object| {
@@ -548,7 +552,7 @@ impl Making<'_> {
             true => add(&mut self.names, table, self.wanted.snapshot)?,
             false => add_rows(&mut self.names, table)?,
         }
-        // Only what may depend on a function is needed.
+        // Checks and indexes are needed only if they may depend on a function.
         if self.wanted.constraints && !table.family.callable.is_empty() {
             for check in &table.checks {
                 self.names.add_constraint(
@@ -592,13 +596,14 @@ impl Making<'_> {
     }
 }
 
-/// Adds a table of which nothing but its rows is known.
+/// Adds a table with only its column names and types.
 fn add_rows(names: &mut Names, table: &TableDescriptor) -> SqlResult<()> {
     let columns: Vec<NewColumn> = table.visible().map(|(_, column)| new_column(column)).collect();
     Ok(names.add_table(table.id, (&table.schema, &table.name), &columns, &[])?)
 }
 
-/// A partitioned table and all that is below it, and the tables above. `apart`: this one is no partition yet.
+/// Returns an analyser catalog with a partitioned table, its descendants and its ancestors. The table `apart` is left
+/// unattached.
 pub fn tree(snapshot: &CatalogSnapshot, table: u32, apart: Option<u32>) -> SqlResult<Names> {
     let above: Vec<&Table> =
         std::iter::successors(snapshot.partitioned(table), |table| snapshot.partitioned(table.id)).collect();
@@ -628,7 +633,7 @@ pub fn add_collations(names: &mut Names, table: &TableDescriptor) {
     }
 }
 
-/// A column of which nothing but its values is known.
+/// Describes a column by its name and type only, without default, identity or generation expression.
 pub fn new_column(column: &ColumnDescriptor) -> NewColumn {
     let ColumnType { pg_type, type_mod } = column.column_type;
     NewColumn {
@@ -641,7 +646,7 @@ pub fn new_column(column: &ColumnDescriptor) -> NewColumn {
     }
 }
 
-/// A table, which is there, is a partition of one of these or inherits from them.
+/// Attaches a table that is already in `names` to `parents`, as a partition or an inheritance child.
 fn link(names: &mut Names, table: &TableDescriptor, parents: &[&Table]) -> SqlResult<()> {
     let parents: Vec<u32> = parents.iter().map(|parent| parent.id).collect();
     match (&table.family.partition, parents.as_slice()) {

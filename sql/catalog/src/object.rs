@@ -1,6 +1,7 @@
 //! Objects that are neither tables nor sequences: schemas, views, types, functions, operators, triggers. PURE.
 //!
-//! A descriptor has the statements that make its object; the crate `pg` makes it of them wherever it is needed.
+//! A descriptor stores the SQL statements that define its object. The crate `pg` rebuilds the object from them on
+//! demand.
 
 use std::sync::Arc;
 
@@ -14,39 +15,39 @@ use crate::{
     name::PUBLIC_SCHEMA,
 };
 
-/// An object.
+/// The stored definition of an object that is neither a table nor a sequence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ObjectDescriptor {
-    /// Its identity, from the ids of tables. Its oids follow from it.
+    /// The object id, from the same counter as table ids. The object's oids are derived from it.
     pub id: u32,
-    /// What it is.
+    /// The kind of object.
     pub kind: ObjectKind,
-    /// Its schema; a trigger's is its table's, a schema's its own name.
+    /// The schema. For a trigger it is the table's schema, and for a schema its own name.
     pub schema: String,
     /// Its name.
     pub name: String,
     /// Counts changes of this descriptor, from 1.
     pub version: u64,
-    /// What makes it, in this order: CREATE, and what was said of it since.
+    /// The statements that define the object: the CREATE, followed by later statements such as ALTER or COMMENT.
     pub statements: Vec<String>,
-    /// The schemas of the search path when it was made. Bound statements do not depend on them.
+    /// The search path at creation time. Bound statements do not depend on it.
     pub path: Vec<String>,
     /// The statements are [bound](pg::binding).
     pub is_bound: bool,
-    /// Ids of the tables that it is made of.
+    /// The ids of the tables that the object depends on.
     pub tables: Vec<u32>,
-    /// Ids of the objects that it is made of.
+    /// The ids of the objects that the object depends on.
     pub objects: Vec<u32>,
-    /// Names of what comes with it: a range's multirange, an operator's commutator.
+    /// The names of objects created along with this one, such as a range's multirange or an operator's commutator.
     pub others: Vec<String>,
-    /// The table whose rule or trigger it is, or the materialized view whose query; a view has none.
+    /// The table of a rule or trigger, or the materialized view of a stored query. `None` for a view.
     pub rule_of: Option<u32>,
-    /// The id of the extension that it came with.
+    /// The id of the extension that created the object.
     pub extension: Option<u32>,
 }
 
 impl ObjectDescriptor {
-    /// Version 1 of an object that these statements have made under this search path.
+    /// Creates version 1 of an object, defined by `statements` under the search path `path`.
     pub fn new(id: u32, made: pg::Object, statements: Vec<String>, path: Vec<String>) -> Self {
         let pg::Object { kind, schema, name, others, rule_of, tables, objects } = made;
         ObjectDescriptor {
@@ -65,7 +66,7 @@ impl ObjectDescriptor {
             is_bound: false,
         }
     }
-    /// The descriptor that says that the schema `public` [is gone](Self::is_gone).
+    /// Creates the tombstone that marks the schema `public` as [dropped](Self::is_gone).
     pub fn gone_public(id: u32) -> Self {
         let (schema, name) = (PUBLIC_SCHEMA.to_owned(), PUBLIC_SCHEMA.to_owned());
         let (others, tables, objects) = (Vec::new(), Vec::new(), Vec::new());
@@ -76,16 +77,16 @@ impl ObjectDescriptor {
             Vec::new(),
         )
     }
-    /// The next version, which other statements make.
+    /// Returns the next version of the descriptor, with new statements.
     pub fn remade(&self, now: pg::Object, statements: Vec<String>) -> Object {
         let pg::Object { schema, name, others, tables, mut objects, .. } = now;
-        // The analyser's catalog does not record operators.
+        // The analyser does not record dependencies on operators, so carry over those that are still referenced.
         let named = pg::aliases::ids(&statements.join("\n"));
         objects.extend(Vec::from_iter(self.objects.iter().filter(|id| named.contains(id) && !objects.contains(id))));
         let version = self.version + 1;
         Arc::new(ObjectDescriptor { schema, name, others, tables, objects, statements, version, ..self.clone() })
     }
-    /// It says that something every database has is gone: the schema `public`.
+    /// Returns true for the tombstone of the dropped built-in schema `public`.
     pub fn is_gone(&self) -> bool {
         self.kind == ObjectKind::Schema && self.statements.is_empty()
     }
@@ -94,10 +95,10 @@ impl ObjectDescriptor {
         let text = self.statements.first().map_or("", String::as_str);
         text.split_once(" USING ").and_then(|(_, rest)| rest.split_whitespace().next()).unwrap_or_default()
     }
-    /// It is a part of the table: its trigger, its rule, what is said of it.
+    /// Returns true if the object is a part of `table`, such as its trigger, rule or comment.
     pub fn goes_with(&self, table: u32) -> bool {
         match self.kind {
-            // The tables of a trigger also have the partitions that it fires for.
+            // A trigger's `tables` also lists the partitions that it fires for, so compare `rule_of` instead.
             ObjectKind::Trigger if self.rule_of.is_some() => self.rule_of == Some(table),
             ObjectKind::Trigger | ObjectKind::Note => self.tables.contains(&table),
             ObjectKind::Rule | ObjectKind::Query | ObjectKind::Condition => self.rule_of == Some(table),
@@ -139,7 +140,7 @@ struct ObjectRecord {
     is_bound: bool,
 }
 
-/// Their places are what records have.
+/// Records store a kind as its index in this array, so the order must not change.
 const KINDS: [ObjectKind; 13] = [
     ObjectKind::Schema,
     ObjectKind::View,
@@ -156,7 +157,7 @@ const KINDS: [ObjectKind; 13] = [
     ObjectKind::Condition,
 ];
 
-/// A descriptor's bytes.
+/// Encodes a descriptor for storage.
 pub fn encode(object: &ObjectDescriptor) -> Bytes {
     let object = object.clone();
     versioned(&ObjectRecord {
@@ -176,7 +177,7 @@ pub fn encode(object: &ObjectDescriptor) -> Bytes {
     })
 }
 
-/// The reverse; XX001 for bytes that are no descriptor of this version.
+/// Decodes a stored descriptor. XX001 for corrupt bytes or another format version.
 pub fn decode(bytes: &[u8]) -> SqlResult<Object> {
     let record: ObjectRecord = record_of(bytes)?;
     let kind = KINDS.get(record.kind as usize).copied();

@@ -1,4 +1,4 @@
-//! Oids of objects that have no descriptor: schemas, databases, owners, access methods. They are PostgreSQL's own.
+//! The oids of built-in objects, which equal PostgreSQL's, and the derivation of oids from descriptor ids.
 
 use std::collections::BTreeSet;
 
@@ -12,13 +12,13 @@ use crate::{
     types::PgType,
 };
 
-/// pg_catalog
+/// The schema `pg_catalog`.
 pub const PG_CATALOG_NAMESPACE: u32 = 11;
-/// public
+/// The schema `public`.
 pub const PUBLIC_NAMESPACE: u32 = 2200;
-/// information_schema
+/// The schema `information_schema`.
 pub const INFORMATION_NAMESPACE: u32 = pg::oids::INFORMATION_SCHEMA;
-/// pg_toast
+/// The schema `pg_toast`.
 pub const TOAST_NAMESPACE: u32 = 99;
 /// The bootstrap superuser.
 pub const OWNER: u32 = 10;
@@ -36,9 +36,9 @@ pub const POSIX_COLLATION: u32 = 951;
 pub const DATABASE: u32 = 5;
 /// pg_default, the tablespace of everything.
 pub const TABLESPACE: u32 = 1663;
-/// pg_global, where PostgreSQL has what all databases share.
+/// pg_global, PostgreSQL's tablespace for shared catalogs.
 pub const GLOBAL_TABLESPACE: u32 = 1664;
-/// `pg_database.oid`: those that every cluster has PostgreSQL's.
+/// Returns `pg_database.oid` for a database id. The built-in databases have PostgreSQL's oids.
 pub fn database(id: u32) -> u32 {
     match id {
         0 => DATABASE,
@@ -58,17 +58,17 @@ pub fn view(id: u32) -> u32 {
     pg::oids::oid_of_relation(id)
 }
 
-/// The index of a table's primary key.
+/// Returns the oid of a table's primary key index.
 pub fn primary_index(table: &TableDescriptor) -> u32 {
     pg::oids::oid_beside(table.id, 0)
 }
 
-/// A table's primary key constraint.
+/// Returns the oid of a table's primary key constraint.
 pub fn primary_constraint(table: &TableDescriptor) -> u32 {
     pg::oids::oid_beside(table.id, 1)
 }
 
-/// A UNIQUE constraint's.
+/// Returns the oid of the UNIQUE constraint that an index belongs to.
 pub fn unique_constraint(index: &IndexDescriptor) -> u32 {
     pg::oids::oid_of(index.id) + 1
 }
@@ -90,36 +90,36 @@ pub fn constraints(table: &TableDescriptor) -> impl Iterator<Item = (u32, &Strin
         .chain(table.foreign_keys.iter().map(|key| (of(key.id), &key.name)))
 }
 
-/// The rule by which a view is its query.
+/// Returns the oid of a view's `_RETURN` rule.
 pub fn rule(view: u32) -> u32 {
     pg::oids::oid_beside(view, 2)
 }
 
-/// The oids of defaults begin behind all others. Each table has [`COLUMN_ROOM`] of them.
+/// The first oid for column defaults, above all other oid ranges. Each table gets [`COLUMN_ROOM`] of them.
 const FIRST_DEFAULT: u32 = 3_300_000_000;
 /// A table has at most 1,600 columns.
 const COLUMN_ROOM: u32 = 2048;
 /// Tables whose ids differ by a multiple of this number share the oids of their defaults.
 const DEFAULT_TABLES: u32 = 400_000;
 
-/// The default of a view's column. Tables and views have their ids from one counter.
+/// Returns the oid of a view column's default. It cannot clash with a table's, because both share one id counter.
 pub fn default_of_view(view: u32, number: i16) -> u32 {
     FIRST_DEFAULT + view % DEFAULT_TABLES * COLUMN_ROOM + u32::from(number.unsigned_abs())
 }
 
-/// A column's default.
+/// Returns the oid of a column's default.
 pub fn default(table: &TableDescriptor, column_id: u32) -> u32 {
     FIRST_DEFAULT + table.id % DEFAULT_TABLES * COLUMN_ROOM + column_id
 }
 
-/// The reverse: the table, and the id of the column.
+/// Returns the table and the column id for the oid of a column default.
 pub fn column_of_default(snapshot: &CatalogSnapshot, oid: u32) -> Option<(&Table, u32)> {
     let place = oid.checked_sub(FIRST_DEFAULT)?;
     let mut ids = (place / COLUMN_ROOM..=snapshot.highest_id()).step_by(DEFAULT_TABLES as usize);
     Some((ids.find_map(|id| snapshot.by_id(id))?, place % COLUMN_ROOM))
 }
 
-/// The unique index that a foreign key uses.
+/// Returns the oid of the unique index that a foreign key references.
 pub fn index_of_key(parent: &TableDescriptor, key: &ForeignKeyDescriptor) -> u32 {
     if key.index == PRIMARY_INDEX { primary_index(parent) } else { of(key.index) }
 }
@@ -149,7 +149,7 @@ pub fn namespace(name: &str) -> SqlResult<u32> {
     }
 }
 
-/// The oid of a schema that something is in: PostgreSQL's own, a user's, or that of temporary tables.
+/// Returns the oid of a built-in, user-defined or temporary schema.
 pub fn schema_of(snapshot: &CatalogSnapshot, name: &str) -> u32 {
     let made = || snapshot.schema(name).map(|schema| view(schema.id));
     namespace(name).ok().or_else(made).unwrap_or_else(|| temporary(name))
@@ -157,15 +157,15 @@ pub fn schema_of(snapshot: &CatalogSnapshot, name: &str) -> u32 {
 
 /// The oid of a session's schema for temporary relations.
 pub fn temporary(schema: &str) -> u32 {
-    /// Between those of system relations and those of defaults.
+    /// The range lies between the oids of system relations and those of column defaults.
     const FIRST: u32 = 3_200_000_000;
     const ROOM: u32 = 100_000_000;
-    // The session's process id stands at the end.
+    // The schema name ends with the session's process id.
     let pid = schema.rsplit('_').next().and_then(|pid| pid.parse::<u32>().ok());
     FIRST + pid.unwrap_or(0) % ROOM
 }
 
-/// Schemas of temporary relations: those that have some, and the session's own.
+/// Returns the temporary schemas that contain objects, plus the session's own.
 pub fn temporary_schemas(snapshot: &CatalogSnapshot) -> BTreeSet<&str> {
     let tables = snapshot.tables().map(|table| table.schema.as_str());
     let sequences = snapshot.sequences().map(|sequence| sequence.schema.as_str());
@@ -174,7 +174,7 @@ pub fn temporary_schemas(snapshot: &CatalogSnapshot) -> BTreeSet<&str> {
     all.filter(|schema| schema.starts_with(TEMPORARY)).collect()
 }
 
-/// The schema of an oid.
+/// Returns the name of the built-in schema with this oid.
 pub fn namespace_name(oid: u32) -> Option<&'static str> {
     match oid {
         PG_CATALOG_NAMESPACE => Some("pg_catalog"),
@@ -184,7 +184,7 @@ pub fn namespace_name(oid: u32) -> Option<&'static str> {
     }
 }
 
-/// The oid of a relation as `'schema.name'::regclass` writes it; 42P01 when there is none.
+/// Resolves a relation name to its oid, like `'schema.name'::regclass`. 42P01 if it does not exist.
 pub fn relation(snapshot: &CatalogSnapshot, text: &str) -> SqlResult<u32> {
     let parts = split_name(text);
     let (schema, name) = match parts.as_slice() {
@@ -216,7 +216,7 @@ pub fn relation(snapshot: &CatalogSnapshot, text: &str) -> SqlResult<u32> {
     index.map(|(oid, _)| oid).ok_or_else(|| SqlError::undefined_table(text))
 }
 
-/// Schema and name in the text of a relation's name.
+/// Splits a possibly qualified relation name into schema and name.
 pub fn relation_name(text: &str) -> pg::TableName {
     let mut parts = split_name(text);
     let name = parts.pop().unwrap_or_default();
@@ -244,7 +244,7 @@ pub fn split_name(text: &str) -> Vec<String> {
     parts
 }
 
-/// The names of a list such as the search path: `a, "B c"`. Blanks around them do not count.
+/// Splits a list of names such as the search path `a, "B c"`, ignoring blanks around the names.
 pub fn split_list(text: &str) -> Vec<String> {
     let mut names = Vec::new();
     let (mut begin, mut quoted) = (0, false);
@@ -266,7 +266,7 @@ pub fn split_list(text: &str) -> Vec<String> {
     names.into_iter().map(unquoted).collect()
 }
 
-/// `text` is such a list, or empty: its quotes are closed, and between its commas stand names.
+/// Returns true if `text` is empty or a well-formed list of names: balanced quotes and no empty items.
 pub fn is_list(text: &str) -> bool {
     let closed = text.bytes().filter(|byte| *byte == b'"').count().is_multiple_of(2);
     text.trim().is_empty() || (closed && text.split(',').all(|name| !name.trim().is_empty()))

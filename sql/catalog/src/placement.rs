@@ -1,7 +1,8 @@
 //! Placement parameters of tables and of the cluster, and the rules for PD that follow from them. PURE.
 //!
-//! A table takes each parameter that it does not set from the partitioned table above it, and at last from the cluster.
-//! The catalog is the only source of the rules: they commit and roll back with their DDL, and follow a table to a new storage id.
+//! A table inherits each parameter that it does not set from its partitioned ancestors, and finally from the cluster.
+//! The rules are derived only from the catalog, so they commit and roll back with their DDL, and follow a table to a
+//! new storage id.
 
 use std::collections::BTreeMap;
 
@@ -18,9 +19,9 @@ use crate::{
     error::{SqlError, SqlResult, SqlState},
 };
 
-/// The names of the parameters. A position is the part of the table's [`Topic::Placement`] annotation.
+/// The names of the parameters. A name's position is the `part` of the table's [`Topic::Placement`] annotation.
 pub const PARAMETERS: [&str; 3] = ["replicas", "constraints", "leader_preference"];
-/// The replicas of a region for which nobody has set a number.
+/// The number of replicas per region if no policy sets one.
 pub const DEFAULT_REPLICAS: u32 = 3;
 
 /// Sets one parameter of a policy, and returns the value's canonical text. 22023 for an invalid name or value.
@@ -61,7 +62,7 @@ impl TableDescriptor {
         self.placement_parameters().next().is_some()
     }
 
-    /// Sets or resets a placement parameter. `false`: the name is none. 22023 for an invalid value.
+    /// Sets or resets a placement parameter. Returns `false` if `name` is not one. 22023 for an invalid value.
     pub fn set_placement(&mut self, name: &str, value: Option<&str>) -> SqlResult<bool> {
         let Some((part, _)) = (0..).zip(PARAMETERS).find(|(_, known)| *known == name) else { return Ok(false) };
         self.annotate(Topic::Placement, part, value.map(|value| canonical(name, value)).transpose()?);
@@ -96,7 +97,8 @@ impl CatalogSnapshot {
         Ok(Some(policy))
     }
 
-    /// The rules for PD; the first is that of PD's keys and the system tables. 22023 for a stored value that this version does not know.
+    /// Returns the placement rules for PD. The first rule covers PD's keys and the system tables. 22023 for a stored
+    /// value that this version does not know.
     pub fn placement_rules(&self) -> SqlResult<wire::PlacementRules> {
         let default = self.default_policy()?;
         let mut ranges = BTreeMap::<PlacementPolicy, Vec<wire::KeyRange>>::new();
@@ -120,8 +122,8 @@ impl CatalogSnapshot {
     }
 }
 
-/// The policy of PD's keys and the system tables: the cluster's, with as many replicas as any table has. No table can be read
-/// without them.
+/// Returns the policy for PD's keys and the system tables: the cluster's policy with the highest replica count of any
+/// table, because no table can be read without them.
 pub fn system_policy<'a>(
     default: &PlacementPolicy,
     tables: impl Iterator<Item = &'a PlacementPolicy>,

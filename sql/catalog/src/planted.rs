@@ -1,49 +1,49 @@
-//! Bugs to plant, so that the simulator can show it finds them. Without the feature `planted-bugs` none can be
-//! planted, and every question for one is a constant no.
+//! Deliberate bugs that prove that the simulator detects them. Without the feature `planted-bugs`, every check for one
+//! is a constant `false`.
 
-/// One bug, each against one rule of a gateway.
+/// A deliberate bug that breaks one correctness rule of the gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Planted {
-    /// A commit is not fenced by the catalog lease: a gateway that was silent while its lease ran out commits by a schema
-    /// that is gone.
+    /// Commits are not bounded by the catalog lease, so a gateway with an expired lease can commit against an outdated
+    /// schema.
     CommitPastLease,
-    /// A new catalog is taken without regard to transactions that used the old one, and a new lease without regard to those that used
-    /// tables under one that had run out.
+    /// A new catalog version, or a new lease after an expiry, does not doom the transactions that depend on the old
+    /// one.
     KeepDoomed,
-    /// A single statement whose outcome is unknown is run again, as if it had met a conflict: it may be applied twice.
+    /// A single statement with an unknown commit outcome is retried like a conflict, so it may be applied twice.
     RepeatUnknown,
     /// An UPDATE writes no entries of the new row into the secondary indexes.
     ForgetEntry,
     /// An UPDATE leaves the entries of the old row in the secondary indexes.
     KeepOldEntry,
-    /// Who removes a key trusts that its lock kept children off until the commit: it may have gone with its leader.
+    /// Deleting a referenced key relies on its row lock until commit, although a leader change may have lost that lock.
     UnguardedParent,
-    /// Whoever is first in an advisory lock's queue has it, whatever its record says: a queue is lost with its leader.
+    /// The head of an advisory lock's queue gets the lock regardless of the replicated record, although a leader change
+    /// loses the queue.
     TrustQueue,
-    /// A session keeps its advisory locks when its gateway's lease has lapsed, and others take it for dead.
+    /// A session keeps its advisory locks after its gateway's lease has expired and other nodes presume it dead.
     KeepLostLocks,
     /// A gateway acknowledges a table lock while transactions of its own still use the table.
     AcknowledgeInUse,
-    /// Who looks whether a unique value that may be deferred is another row's does not lock it: two look at once, and neither sees
-    /// the other.
+    /// The check of a deferrable unique value does not lock it, so two concurrent checks can miss each other's row.
     LookAlone,
     /// CREATE INDEX CONCURRENTLY does not wait for transactions that wrote the table before they knew the index.
     IgnoreWriters,
-    /// A row's parent is looked for and not locked: it may go before the row is committed.
+    /// A foreign key check does not lock the parent row, which may then be deleted before the child commits.
     SkipParentLock,
     /// CREATE TRIGGER does not wait for the writers of its table. Their rows commit later, and never fire the trigger.
     TriggerWithoutLock,
     /// ALTER COLUMN TYPE misses the rows that were committed while it waited for its lock.
     SkipLastCatchUp,
-    /// After the wait for a row, a statement goes on with the version of its snapshot.
+    /// After waiting for a row lock, a statement continues with the row version of its snapshot instead of the newest.
     SkipRecheck,
     /// A row whose key another transaction has changed counts as deleted.
     LoseMovedRow,
-    /// A row that a join gives twice is changed twice.
+    /// An UPDATE modifies a row twice if a join returns it twice.
     UpdateTwice,
 }
 
-/// The bug of a gateway, if it has one.
+/// The deliberate bug that is enabled in a gateway, if any.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Plant {
     #[cfg(feature = "planted-bugs")]
@@ -51,19 +51,19 @@ pub struct Plant {
 }
 
 impl Plant {
-    /// With a bug.
+    /// Enables `bug`.
     #[cfg(feature = "planted-bugs")]
     pub fn of(bug: Planted) -> Self {
         Plant { bug: Some(bug) }
     }
 
-    /// That bug is planted.
+    /// Returns true if `bug` is enabled.
     #[cfg(feature = "planted-bugs")]
     pub fn has(self, bug: Planted) -> bool {
         self.bug == Some(bug)
     }
 
-    /// No gateway has a bug.
+    /// Always returns false, because the feature `planted-bugs` is off.
     #[cfg(not(feature = "planted-bugs"))]
     pub fn has(self, _: Planted) -> bool {
         false

@@ -1,6 +1,6 @@
-//! The protection of an object: its owner, its access control lists and its policies. One record serves every kind of object. PURE.
+//! `Protection`: the owner, ACLs and row security policies of an object of any kind. PURE.
 //!
-//! An object without a record has its initial protection: `postgres` owns it, and nothing is granted beyond the defaults.
+//! An object without a stored record is owned by `postgres` and has the default privileges.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -13,34 +13,34 @@ pub type ProtectionKey = (u32, u32);
 /// The records of all databases.
 pub type Protections = BTreeMap<ProtectionKey, Arc<Protection>>;
 
-/// In a [`ProtectionKey`]: the object is a database itself.
+/// The database id in the [`ProtectionKey`] of an object that is itself a database.
 pub const SHARED: u32 = u32::MAX;
 
-/// The protection of one object.
+/// The owner, ACLs and row security policies of one object.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Protection {
     /// The owner's oid.
     #[prost(uint32, tag = "1")]
     pub owner: u32,
-    /// `None`: the default privileges of the object's class.
+    /// The object's ACL. `None` means the default privileges of its class.
     #[prost(message, optional, tag = "2")]
     pub acl: Option<Acl>,
-    /// The lists of a relation's columns, by `attnum`. No list is empty.
+    /// The ACLs of a relation's columns, by `attnum`. None of them is empty.
     #[prost(btree_map = "uint32, message", tag = "3")]
     pub columns: BTreeMap<u32, Acl>,
     /// A table's policies, in the order of their names.
     #[prost(message, repeated, tag = "4")]
     pub policies: Vec<Policy>,
-    /// FORCE ROW LEVEL SECURITY: the policies bind the owner too.
+    /// FORCE ROW LEVEL SECURITY: the policies also apply to the owner.
     #[prost(bool, tag = "5")]
     pub binds_owner: bool,
-    /// The privileges of new objects in a schema or a database.
+    /// For a schema or a database: the default privileges of new objects in it.
     #[prost(message, repeated, tag = "6")]
     pub defaults: Vec<DefaultAcl>,
 }
 
 impl Protection {
-    /// The role owns the object, or stands in one of its lists or policies.
+    /// Returns true if the role owns the object, or appears in one of its ACLs or policies.
     pub fn mentions(&self, role: u32) -> bool {
         self.owner == role
             || self.acl.iter().chain(self.columns.values()).any(|acl| acl.mentions(role))
@@ -48,7 +48,7 @@ impl Protection {
             || self.defaults.iter().any(|default| default.role == role || default.acl.mentions(role))
     }
 
-    /// The object's own list and the lists of its columns.
+    /// Returns the object's ACL and the ACLs of its columns.
     pub fn acls_mut(&mut self) -> impl Iterator<Item = &mut Acl> {
         self.acl.iter_mut().chain(self.columns.values_mut())
     }
@@ -63,13 +63,13 @@ pub struct Policy {
     /// The name, unique in the table.
     #[prost(string, tag = "2")]
     pub name: String,
-    /// The letter of [`pg::authority::Policy::command`].
+    /// The `polcmd` character; see [`pg::authority::Policy::command`].
     #[prost(uint32, tag = "3")]
     pub command: u32,
     /// PERMISSIVE; otherwise RESTRICTIVE.
     #[prost(bool, tag = "4")]
     pub permissive: bool,
-    /// The oids of the roles that the policy binds, or PUBLIC alone.
+    /// The oids of the roles that the policy applies to, or only PUBLIC.
     #[prost(uint32, repeated, tag = "5")]
     pub roles: Vec<u32>,
     /// The object id of the USING condition.
@@ -99,15 +99,15 @@ pub struct DefaultAcl {
     /// `defaclobjtype`: `r` relations, `S` sequences, `f` functions, `T` types, `n` schemas.
     #[prost(string, tag = "2")]
     pub objects: String,
-    /// A database's list replaces the defaults of the class. A schema's list is added.
+    /// The privileges. A database-wide ACL replaces the built-in defaults; a schema's ACL adds to them.
     #[prost(message, required, tag = "3")]
     pub acl: Acl,
 }
 
-/// A transaction's change of one record. `None`: there is no record.
+/// A transaction's change to one `Protection` record. `None` means that the record does not exist.
 #[derive(Clone, Debug)]
 pub struct ProtectionChange {
-    /// The record that the transaction found. The commit fails with 40001 when another record is stored.
+    /// The record that the transaction read. The commit fails with 40001 if the stored record differs by then.
     pub before: Option<Arc<Protection>>,
     /// The new record.
     pub after: Option<Arc<Protection>>,

@@ -1,6 +1,6 @@
-//! Descriptors as bytes: the values of the system tables. PURE.
+//! The stored encoding of table and sequence descriptors. PURE.
 //!
-//! Protobuf records behind a version byte, so that fields can be added.
+//! Each is a Protobuf message prefixed with a version byte, so that fields can be added.
 
 use std::sync::Arc;
 
@@ -49,7 +49,7 @@ struct ColumnRecord {
     has_key_prefix: bool,
 }
 
-/// In [`ColumnRecord::identity`]; 0 is no identity column.
+/// The values of [`ColumnRecord::identity`]. 0 means that the column is not an identity column.
 const ALWAYS: u32 = 1;
 const BY_DEFAULT: u32 = 2;
 
@@ -87,7 +87,7 @@ struct SequenceRecord {
     owner_column: u32,
 }
 
-/// Tag 10 was a time until which writes were refused, tag 14 had what `family` has now.
+/// The stored form of a table descriptor. Tags 10, 14 and 16 occur in older records and must not be reused.
 #[derive(Clone, PartialEq, Message)]
 struct TableRecord {
     #[prost(uint32, tag = "1")]
@@ -122,7 +122,7 @@ struct TableRecord {
     hash_shards: u32,
 }
 
-/// What earlier builds wrote outside of the [`FamilyRecord`].
+/// The fields that older FlareDB versions stored outside the [`FamilyRecord`].
 #[derive(Clone, PartialEq, Message)]
 struct OlderRecord {
     #[prost(uint32, repeated, tag = "14")]
@@ -223,7 +223,7 @@ impl TryFrom<SpecialRecord> for SpecialIndex {
             Ok(SpecialKey { expr, column_type: ColumnType { pg_type, type_mod }, order })
         };
         let keys = keys.into_iter().map(key).collect::<SqlResult<_>>()?;
-        // A unique index had entries before records said so.
+        // Older records lack the `entries` field, but a unique index always has entries.
         let entries = if unique { Ok(Entries::Values) } else { Entries::try_from(entries) };
         let entries = entries.map_err(|_| corrupt(format!("index {name} has entries of no known kind")))?;
         Ok(SpecialIndex {
@@ -348,7 +348,7 @@ impl TryFrom<IndexRecord> for IndexDescriptor {
     }
 }
 
-/// A descriptor's bytes.
+/// Encodes a table descriptor for storage.
 pub fn encode(table: &TableDescriptor) -> Bytes {
     let column = |column: &ColumnDescriptor| ColumnRecord {
         id: column.id,
@@ -399,7 +399,7 @@ pub fn encode(table: &TableDescriptor) -> Bytes {
     versioned(&record)
 }
 
-/// A sequence's descriptor as bytes.
+/// Encodes a sequence descriptor for storage.
 pub fn encode_sequence(sequence: &SequenceDescriptor) -> Bytes {
     let options = sequence.options;
     versioned(&SequenceRecord {
@@ -421,7 +421,7 @@ pub fn encode_sequence(sequence: &SequenceDescriptor) -> Bytes {
     })
 }
 
-/// The reverse; XX001 for bytes that are no descriptor of this version.
+/// Decodes a stored sequence descriptor. XX001 for corrupt bytes or another format version.
 pub fn decode_sequence(bytes: &[u8]) -> SqlResult<Sequence> {
     let record: SequenceRecord = record_of(bytes)?;
     let pg_type = PgType::from_oid(record.type_oid).filter(|pg_type| pg_type.is_integer());
@@ -449,7 +449,7 @@ pub fn decode_sequence(bytes: &[u8]) -> SqlResult<Sequence> {
     }))
 }
 
-/// The reverse of [`encode`]; XX001 for bytes that are no descriptor of this version.
+/// Decodes a table descriptor written by [`encode`]. XX001 for corrupt bytes or another format version.
 pub fn decode(bytes: &[u8]) -> SqlResult<Table> {
     let record: TableRecord = record_of(bytes)?;
     let mut family = Family::from(record.family.unwrap_or_default());

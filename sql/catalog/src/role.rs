@@ -1,10 +1,11 @@
-//! Roles: who there is, and by what they show who they are. PURE.
+//! Roles and their credentials. PURE.
 //!
-//! All roles are one record. They are few, every login asks for them, and what a change must not break is about all of them: names are
-//! unique, and somebody can still log in. They are no objects as views are: `pg` makes those of their statements wherever names are looked
-//! up, and a role's would hold its password.
+//! All roles are stored in one record: there are few, every login reads them, and their invariants span all of them
+//! (names are unique, and a superuser can still log in). Unlike views, roles are not stored as SQL statements that `pg`
+//! replays during name resolution, because such a statement would contain the password.
 //!
-//! The record also has memberships, login rules, and the default settings of sessions. Privileges are kept with their objects ([`super::protection`]).
+//! The record also holds memberships, login rules and the default settings of sessions. Privileges are stored with
+//! their objects ([`super::protection`]).
 
 use std::{collections::BTreeMap, fmt, sync::LazyLock};
 
@@ -18,9 +19,9 @@ use crate::{
 
 /// The role that every cluster has; it is always a superuser.
 pub const POSTGRES: &str = "postgres";
-/// Its oid, as in PostgreSQL.
+/// The oid of the role `postgres`, as in PostgreSQL.
 pub const POSTGRES_OID: u32 = 10;
-/// Oids of users' roles are above.
+/// The highest oid of a built-in role. User-defined roles have higher oids.
 pub const LAST_SYSTEM_OID: u32 = 16_383;
 /// `pg_database_owner`: its one member is the owner of the session's database.
 pub const DATABASE_OWNER: u32 = 6171;
@@ -59,7 +60,7 @@ static PREDEFINED: LazyLock<[Role; 12]> = LazyLock::new(|| {
 /// A row of `pg_auth_members`. Memberships have no cycle.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub struct Membership {
-    /// The oid of the role that has the member.
+    /// The oid of the granted role.
     #[prost(uint32, tag = "1")]
     pub role: u32,
     /// The member's oid.
@@ -94,7 +95,7 @@ pub struct SettingDefault {
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]
 pub struct Role {
-    /// `pg_authid.oid`. It is never used again.
+    /// `pg_authid.oid`. Never reused.
     #[prost(uint32, tag = "1")]
     pub oid: u32,
     /// Its name.
@@ -121,13 +122,13 @@ pub struct Role {
     /// BYPASSRLS.
     #[prost(bool, tag = "9")]
     pub bypass_rls: bool,
-    /// Sessions at most, −1 for no limit. It does not bind superusers.
+    /// The maximum number of sessions, or −1 for no limit. It does not apply to superusers.
     #[prost(sint32, tag = "10")]
     pub connection_limit: i32,
-    /// What is kept of its password: the text of a verifier (`session::Verifier`).
+    /// The password verifier (`session::Verifier`) as text.
     #[prost(string, optional, tag = "11")]
     pub verifier: Option<String>,
-    /// The password does not count after, in microseconds since 1970 UTC; `i64::MAX` for infinity.
+    /// VALID UNTIL: when the password expires, in microseconds since 1970 UTC; `i64::MAX` for infinity.
     #[prost(sint64, optional, tag = "12")]
     pub valid_until_us: Option<i64>,
     /// COMMENT ON ROLE.
@@ -135,7 +136,7 @@ pub struct Role {
     pub comment: Option<String>,
 }
 
-/// The verifier is nobody's business.
+/// Omits the password verifier, which must not appear in logs.
 impl fmt::Debug for Role {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Role").field("oid", &self.oid).field("name", &self.name).finish_non_exhaustive()
@@ -145,21 +146,21 @@ impl fmt::Debug for Role {
 /// All roles.
 #[derive(Clone, PartialEq)]
 pub struct Roles {
-    /// Counts changes, from 1; 0 is what every cluster begins with.
+    /// Incremented by each change. A new cluster starts at 0.
     pub version: u64,
-    /// Known to the nodes of the cluster and to nobody else; empty until the first change of a role.
+    /// A secret shared by the nodes of the cluster. Empty until the first change of a role.
     pub secret: Bytes,
-    /// The newest oid that a role has had.
+    /// The highest oid that has been assigned to a role.
     pub last_oid: u32,
-    /// In the order in which they were made.
+    /// The stored roles, in creation order.
     pub all: Vec<Role>,
-    /// In the order in which they were granted.
+    /// The role memberships, in the order in which they were granted.
     pub memberships: Vec<Membership>,
     /// ALTER ROLE … SET and ALTER DATABASE … SET.
     pub defaults: Vec<SettingDefault>,
     /// The text of the login rules; `None`: the default rules.
     pub login_rules: Option<String>,
-    /// Sessions at most on each node, by database id.
+    /// The connection limit per node, by database id.
     pub database_limits: BTreeMap<u32, i32>,
     /// COMMENT ON DATABASE, by database id.
     pub database_comments: BTreeMap<u32, String>,
@@ -218,23 +219,23 @@ impl Roles {
     pub fn by_oid(&self, oid: u32) -> Option<&Role> {
         self.iter().find(|role| role.oid == oid)
     }
-    /// A role's name; the oid of a dropped role.
+    /// Returns a role's name, or its oid as text if the role was dropped.
     pub fn name_of(&self, oid: u32) -> String {
         self.by_oid(oid).map_or_else(|| oid.to_string(), |role| role.name.clone())
     }
-    /// The role has SUPERUSER.
+    /// Returns true if the role has SUPERUSER.
     pub fn is_superuser(&self, oid: u32) -> bool {
         self.by_oid(oid).is_some_and(|role| role.superuser)
     }
-    /// The role has INHERIT.
+    /// Returns true if the role has INHERIT.
     pub fn inherits(&self, oid: u32) -> bool {
         self.by_oid(oid).is_some_and(|role| role.inherit)
     }
-    /// The role has CREATEROLE or SUPERUSER.
+    /// Returns true if the role has CREATEROLE or SUPERUSER.
     pub fn may_create_roles(&self, oid: u32) -> bool {
         self.by_oid(oid).is_some_and(|role| role.create_role || role.superuser)
     }
-    /// The role has CREATEDB or SUPERUSER.
+    /// Returns true if the role has CREATEDB or SUPERUSER.
     pub fn may_create_databases(&self, oid: u32) -> bool {
         self.by_oid(oid).is_some_and(|role| role.create_db || role.superuser)
     }
@@ -246,7 +247,8 @@ impl Roles {
             .into_iter()
             .chain(self.memberships.iter().copied())
     }
-    /// `member` and its roles at any depth, the nearest first. `inheriting`: a role without INHERIT ends the way.
+    /// Returns `member` and the roles that it is a direct or indirect member of, nearest first. With `inheriting`, the
+    /// search stops at a role without INHERIT.
     pub fn reached(&self, member: u32, inheriting: bool) -> Vec<u32> {
         let (mut found, mut at) = (vec![member], 0);
         while let Some(&member) = found.get(at) {
@@ -259,7 +261,7 @@ impl Roles {
         }
         found
     }
-    /// `member` has the admin option on `role`, at any depth.
+    /// Returns true if `member` has the admin option on `role`, directly or through another role.
     pub fn is_admin(&self, member: u32, role: u32) -> bool {
         let reached = self.reached(member, false);
         self.is_superuser(member)
@@ -278,11 +280,11 @@ impl Roles {
     pub fn database_limit(&self, database: u32) -> i32 {
         self.database_limits.get(&database).copied().unwrap_or(-1)
     }
-    /// Some role has a password.
+    /// Returns true if any role has a password.
     pub fn has_passwords(&self) -> bool {
         self.all.iter().any(|role| role.verifier.is_some())
     }
-    /// Whether a superuser can log in today and any other day.
+    /// Returns true if no role has a password, or if a superuser can log in with a password that never expires.
     pub fn let_somebody_in(&self) -> bool {
         let lasts = |role: &Role| role.valid_until_us.is_none_or(|until| until == i64::MAX);
         let can = |role: &Role| role.verifier.is_some() && role.can_login && role.superuser && lasts(role);
@@ -321,7 +323,7 @@ impl fmt::Debug for RolesRecord {
     }
 }
 
-/// All roles as bytes.
+/// Encodes all roles for storage.
 pub fn encode(roles: &Roles) -> Bytes {
     let Roles {
         version,
@@ -349,7 +351,7 @@ pub fn encode(roles: &Roles) -> Bytes {
     })
 }
 
-/// The reverse; XX001 for bytes that are no roles of this version.
+/// Decodes the stored roles. XX001 for corrupt bytes or another format version.
 pub fn decode(bytes: &[u8]) -> SqlResult<Roles> {
     let RolesRecord {
         version,

@@ -6,7 +6,8 @@ use crate::Roles;
 
 /// `ours` and `theirs` both descend from `base`. Returns the successor of `theirs` with our changes.
 ///
-/// `None` if both have changed one entry in different ways, or if the result breaks an invariant that each side has checked alone.
+/// Returns `None` if both sides changed the same entry differently, or if the merged result breaks an invariant that
+/// each side satisfies on its own.
 pub(crate) fn merge(base: &Roles, ours: &Roles, theirs: &Roles) -> Option<Roles> {
     let sides = [base, ours, theirs];
     let merged = Roles {
@@ -21,7 +22,7 @@ pub(crate) fn merge(base: &Roles, ours: &Roles, theirs: &Roles) -> Option<Roles>
         login_rules: merge_values(sides.map(|side| side.login_rules.clone()))?,
         database_limits: merge_maps(sides.map(|side| &side.database_limits))?,
         database_comments: merge_maps(sides.map(|side| &side.database_comments))?,
-        // As a whole: each side has checked its parameters together.
+        // Merged as one value, because each side has validated its parameters in combination.
         placement: merge_values(sides.map(|side| side.placement.clone()))?,
     };
     let admits_superuser = |roles: &Roles| roles.login_rules.is_some() || roles.let_somebody_in();
@@ -51,7 +52,7 @@ fn merge_maps<K: Ord + Clone, V: PartialEq + Clone>(sides: [&BTreeMap<K, V>; 3])
     Some(merged)
 }
 
-/// Keeps their order. Our new entries come last.
+/// Merges lists by key. Keeps the order of `theirs`, and appends the new entries of `ours`.
 fn merge_lists<K: Ord + Clone, V: PartialEq + Clone>(sides: [&[V]; 3], key: impl Fn(&V) -> K) -> Option<Vec<V>> {
     let maps: [BTreeMap<K, &V>; 3] = sides.map(|side| side.iter().map(|entry| (key(entry), entry)).collect());
     let mut merged = merge_maps(maps.each_ref())?;

@@ -1,12 +1,12 @@
-//! Sequences: what the catalog knows of one, and how its value goes on. PURE.
+//! Sequence descriptors, and the arithmetic that advances a sequence. PURE.
 //!
 //! ```text
-//!   descriptor   limits, increment, cache …          changed by DDL, published as tables are
-//!   value        last value, was it given out        under the descriptor's value id, changed by nextval and setval
+//!   descriptor   limits, increment, cache …    changed by DDL, and published like a table descriptor
+//!   value        last_value, is_called         stored under the descriptor's value id; changed by nextval and setval
 //! ```
 //!
-//! A value is not rolled back: it is changed in transactions of its own ([`super::store`]), many values at a time where many are
-//! asked for. Starting anew is another value id, so that RESTART is as transactional as the rest of a schema change.
+//! The value is never rolled back: it is updated in separate transactions ([`super::store`]), which can reserve many
+//! values at once. RESTART assigns a new value id, which makes it as transactional as other schema changes.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::{
     types::PgType,
 };
 
-/// Whose column's end is a sequence's end.
+/// The column that owns a sequence (OWNED BY). Dropping the column drops the sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Owner {
     /// The table.
@@ -24,12 +24,12 @@ pub struct Owner {
     pub column: u32,
 }
 
-/// A sequence. Everyone holds it as `Arc`; it never changes.
+/// The definition of a sequence. It is immutable and shared through an `Arc`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SequenceDescriptor {
-    /// Its identity, and its oid in `pg_class`.
+    /// The sequence id, which determines its oid in `pg_class`.
     pub id: u32,
-    /// Under which its value is kept. Starting anew gives it a new one.
+    /// The id under which the current value is stored. RESTART assigns a new one.
     pub value_id: u32,
     /// Schema.
     pub schema: String,
@@ -43,16 +43,16 @@ pub struct SequenceDescriptor {
     pub options: Options,
     /// The first value under `value_id`.
     pub first: i64,
-    /// It is dropped with this column.
+    /// The owning column (OWNED BY), with which the sequence is dropped.
     pub owner: Option<Owner>,
-    /// Other transactions know it too. Not kept: what is loaded is published.
+    /// The sequence is committed, and so visible to other transactions. Not stored: every loaded descriptor has it set.
     pub published: bool,
 }
 
-/// What CREATE SEQUENCE says.
+/// The options of CREATE SEQUENCE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// Where RESTART without a value begins.
+    /// START WITH, which is also the default for RESTART.
     pub start: i64,
     /// Added for the next value; not 0.
     pub increment: i64,
@@ -60,32 +60,32 @@ pub struct Options {
     pub min: i64,
     /// Greatest value.
     pub max: i64,
-    /// Values a node takes at a time at least; from 1.
+    /// CACHE: the minimum number of values that a node reserves at a time; at least 1.
     pub cache: i64,
-    /// Begins again at the other end.
+    /// CYCLE: the sequence wraps around at its limit.
     pub cycle: bool,
 }
 
 /// A shared descriptor.
 pub type Sequence = Arc<SequenceDescriptor>;
 
-/// Where a sequence stands.
+/// The current state of a sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Value {
-    /// The value given out last; the next one when none was.
+    /// The last value returned, or the next value to return if `called` is false.
     pub last: i64,
-    /// It was given out.
+    /// `last` has already been returned (PostgreSQL's `is_called`).
     pub called: bool,
 }
 
-/// Values that follow each other.
+/// A run of consecutive sequence values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Block {
-    /// The first.
+    /// The first value.
     pub first: i64,
-    /// From one to the next.
+    /// The step between values.
     pub increment: i64,
-    /// How many; at least 1.
+    /// The number of values; at least 1.
     pub count: u64,
 }
 
@@ -95,19 +95,19 @@ impl Block {
         (0..self.count).map(move |at| self.at(at))
     }
     fn at(self, at: u64) -> i64 {
-        // Within the limits, so it fits.
+        // The value lies within the sequence's limits, so the cast cannot overflow.
         (i128::from(self.first) + i128::from(self.increment) * i128::from(at)) as i64
     }
 }
 
 impl SequenceDescriptor {
-    /// Where it stands before anybody asked.
+    /// Returns the state before the first `nextval`.
     pub fn beginning(&self) -> Value {
         Value { last: self.first, called: false }
     }
 
-    /// Up to `wanted` values behind `value`, fewer where a limit comes before, and where the sequence stands then. 2200H at the limit of
-    /// one that does not cycle.
+    /// Returns up to `wanted` values after `value` (fewer if the limit comes first), and the new state. 2200H if a
+    /// sequence without CYCLE has reached its limit.
     pub fn advance(&self, value: Value, wanted: u64) -> SqlResult<(Block, Value)> {
         let Options { increment, min, max, .. } = self.options;
         let first = if value.called { self.behind(value.last)? } else { value.last };
@@ -135,7 +135,7 @@ impl SequenceDescriptor {
         }
     }
 
-    /// 22003 for a value that setval must not set.
+    /// Checks a value for `setval`. 22003 if it is out of bounds.
     pub fn check(&self, value: i64) -> SqlResult<()> {
         let Options { min, max, .. } = self.options;
         if (min..=max).contains(&value) {

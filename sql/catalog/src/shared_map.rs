@@ -2,10 +2,10 @@
 
 use std::borrow::Borrow;
 
-/// Entries that a change copies at most.
+/// The chunk size of the tree: the most entries that a change copies per chunk.
 const CHUNK: usize = 32;
 
-/// The door to the crate `immutable-chunkmap`. Keys and values should be cheap to clone.
+/// A wrapper around the map of the crate `immutable-chunkmap`. Keys and values should be cheap to clone.
 #[derive(Clone, Debug)]
 pub struct SharedMap<K: Ord + Clone, V: Clone>(immutable_chunkmap::map::Map<K, V, CHUNK>);
 
@@ -24,12 +24,12 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         self.0.get(key)
     }
 
-    /// Returns the value that the key had.
+    /// Inserts an entry, and returns the previous value of the key.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         self.0.insert_cow(key, value)
     }
 
-    /// Returns the value that the key had.
+    /// Removes an entry, and returns its value.
     pub fn remove(&mut self, key: &K) -> Option<V> {
         self.0.get(key)?;
         self.0.remove_cow(key)
@@ -40,7 +40,8 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         (&self.0).into_iter().map(|(_, value)| value)
     }
 
-    /// The keys, ascending. There is no method for a range: that of the crate walks all smaller keys (`findings/chunkmap_range.sh`).
+    /// The keys, ascending. There is no range method, because the crate's own walks all smaller keys
+    /// (`findings/chunkmap_range.sh`).
     pub fn keys(&self) -> impl Iterator<Item = &K> {
         (&self.0).into_iter().map(|(key, _)| key)
     }

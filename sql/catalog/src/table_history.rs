@@ -1,4 +1,4 @@
-//! Which snapshots can read a table by its present descriptor. PURE.
+//! Tracks when a table changed, to decide which snapshots can read it with its current descriptor. PURE.
 
 use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 
@@ -6,7 +6,7 @@ use proto::Timestamp;
 
 use crate::descriptor::{Table, TableDescriptor};
 
-/// When a gateway has learned of the changes of one table.
+/// The timestamps at which a gateway learned of the changes to one table.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TableHistory {
     /// The last change of its storage, columns, indexes or inheritance.
@@ -34,7 +34,7 @@ impl TableHistory {
         self.indexed_at.get(&index).is_some_and(|complete_at| *complete_at > ts)
     }
 
-    /// The descriptor with only those indexes public that are complete at `ts`.
+    /// Returns the descriptor in which only the indexes that are complete at `ts` are public.
     pub(crate) fn readable_at<'a>(&self, table: &'a Table, ts: Timestamp) -> Cow<'a, Table> {
         if self.changed_at <= ts {
             return Cow::Borrowed(table);

@@ -1,4 +1,4 @@
-//! Which tables use an object. PURE.
+//! Finds the tables that depend on an object. PURE.
 
 use pg::{
     ObjectKind,

@@ -1,4 +1,4 @@
-//! The engine as the planner sees it: it accepts blocks, and makes the operators of their runs.
+//! The columnar engine's interface to the planner: it accepts query blocks and creates their physical plans.
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
@@ -32,15 +32,15 @@ use crate::{
     state,
 };
 
-/// Most memory that a sort keeps for merging what it has written to disk.
+/// The maximum memory that a sort reserves for merging its spill files.
 const MERGE_BYTES: usize = 10 << 20;
 
-/// The files and threads of an [`Engine`]. Its memory comes with each run.
+/// The disk space and threads of an [`Engine`]. The memory limit is passed with each run.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// Bytes of the files of all sorts and aggregates; a block that needs more runs by its row plan.
+    /// The maximum total size of all spill files, in bytes. A block that needs more falls back to its row plan.
     pub disk_bytes: u64,
-    /// Where the files are made; `None` for the system's folder of temporary files.
+    /// The directory for spill files; `None` for the system's temporary directory.
     pub folder: Option<PathBuf>,
     /// Threads for the operators; `None` for the runtime on which the engine is made.
     pub foreground: Option<Handle>,
@@ -57,14 +57,14 @@ impl Default for Limits {
 /// Runs query blocks through DataFusion.
 #[derive(Clone, Debug)]
 pub struct Engine {
-    /// The error of a folder that cannot be used. All blocks then run by their row plans.
+    /// DataFusion's runtime, or the error if the spill directory is unusable. All blocks then use their row plans.
     environment: SqlResult<Arc<RuntimeEnv>>,
     foreground: Handle,
     background: Option<Handle>,
 }
 
 impl Engine {
-    /// Panics outside of a tokio runtime, unless `foreground` names one.
+    /// Creates an engine. Panics outside a tokio runtime, unless `foreground` is set.
     pub fn new(Limits { disk_bytes, folder, foreground, background }: Limits) -> Self {
         let mode = folder.map_or(DiskManagerMode::OsTmpDirectory, |folder| DiskManagerMode::Directories(vec![folder]));
         let disk = DiskManagerBuilder::default().with_max_temp_directory_size(disk_bytes).with_mode(mode);
@@ -74,11 +74,12 @@ impl Engine {
         Engine { environment, foreground: foreground.unwrap_or_else(Handle::current), background }
     }
 
-    /// The settings, the memory and the transaction of a run. Physical plans hold their functions, so it needs no registry.
+    /// Builds a run's context: settings, memory pool and transaction. Physical plans hold their functions, so the
+    /// function registries stay empty.
     fn task(&self, input: &ColumnarInput) -> SqlResult<TaskContext> {
         let (mut options, memory_bytes) = (state::options(), input.space.limit());
         options.execution.sort_spill_reservation_bytes = MERGE_BYTES.min(memory_bytes / 16);
-        // A sort sorts what it holds as one batch: to merge many it would need the same memory once more.
+        // Sort the buffered rows as one batch, because merging many batches would double the memory needed.
         options.execution.sort_in_place_threshold_bytes = memory_bytes;
         let config = SessionConfig::from(options).with_extension(Arc::new(input.reader.clone()));
         let mut environment = Arc::unwrap_or_clone(self.environment.clone()?);
@@ -96,7 +97,8 @@ impl ColumnarEngine for Engine {
     }
 }
 
-/// `optimize_projections` of DataFusion 56 panics on an outer join below NOT EXISTS. A plan in the making shares nothing.
+/// Turns a planning error or panic into `None`. `optimize_projections` of DataFusion 56 panics on an outer join below
+/// NOT EXISTS. Catching that is safe, because an unfinished plan shares no state.
 fn unless_declined<T, Panic>(outcome: Result<SqlResult<T>, Panic>) -> Option<T> {
     let outcome = outcome.unwrap_or_else(|_| Err(SqlError::internal("DataFusion's planner has panicked")));
     outcome.inspect_err(|error| tracing::debug!(%error, "the columnar engine declines a block")).ok()

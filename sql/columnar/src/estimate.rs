@@ -1,6 +1,7 @@
-//! How many rows a plan gives, by the [statistics](table::statistics) of its tables.
+//! Estimates the row counts of logical plans from the [statistics](table::statistics) of their tables.
 //!
-//! Conditions on one table run over the table's sample. Joins follow Selinger et al., "Access Path Selection" (1979): the side with fewer distinct values finds partners.
+//! Conditions on one table are evaluated on the table's sample. Joins follow Selinger et al., "Access Path Selection"
+//! (1979): every value of the side with fewer distinct values is assumed to have a match.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -29,13 +30,13 @@ use crate::{
     state,
 };
 
-/// The share of rows that pass a condition of which nothing is known. PostgreSQL guesses the same for an inequality.
+/// The default selectivity of a condition without statistics. PostgreSQL uses the same for an inequality.
 const UNKNOWN_SHARE: f64 = 1.0 / 3.0;
-/// Distinct values of a column without statistics that is not the primary key, as in PostgreSQL.
+/// The default number of distinct values of a non-key column without statistics, as in PostgreSQL.
 const UNKNOWN_DISTINCT: f64 = 200.0;
-/// Rows of VALUES, of functions and of tables without statistics, as PostgreSQL guesses for a function.
+/// The default row count of VALUES, functions and tables without statistics. PostgreSQL uses the same for a function.
 const UNKNOWN_ROWS: f64 = 1000.0;
-/// A scan of so many rows takes milliseconds even from column blocks.
+/// The row count from which a scan counts as large: it takes milliseconds even from column blocks.
 const MANY_ROWS: f64 = 100_000.0;
 
 /// Whether a node is a scan that reads many rows, by the table's statistics.
@@ -48,19 +49,19 @@ pub fn scans_much(node: &LogicalPlan) -> bool {
 /// The size of a plan's result.
 #[derive(Clone, Debug, Default)]
 pub struct Estimate {
-    /// Rows.
+    /// The estimated number of rows.
     pub rows: f64,
     origins: HashMap<Column, Origin>,
 }
 
-/// A table's column, before any condition.
+/// The statistics of the table column that a plan column comes from, before any filter.
 #[derive(Clone, Copy, Debug)]
 struct Origin {
     distinct: f64,
     table_rows: f64,
 }
 
-/// The share of a table's rows for which all conditions hold, above 0 and up to 1.
+/// Returns the selectivity of all `conditions` together on a table, in (0, 1].
 pub fn share(table: &TableDescriptor, statistics: &TableStatistics, conditions: &[&Expr]) -> f64 {
     let is_read = |at: &usize| {
         conditions
@@ -82,7 +83,7 @@ pub fn share(table: &TableDescriptor, statistics: &TableStatistics, conditions: 
     guessed * if passed.num_rows() > 0 { passed.num_rows() as f64 / drawn } else { rarest.min(0.5 / drawn) }
 }
 
-/// The columns of the sample at these positions. Each column is decoded once. `None` for a sample that does not decode.
+/// Returns the sample's columns at `positions`; `None` if the sample cannot be decoded. Decoded columns are cached.
 fn sample(table: &TableDescriptor, statistics: &TableStatistics, positions: &[usize]) -> Option<RecordBatch> {
     let column = |at: &usize| {
         let key = (table.columns[*at].id, table.columns[*at].column_type);
@@ -100,7 +101,8 @@ fn sample(table: &TableDescriptor, statistics: &TableStatistics, positions: &[us
     RecordBatch::try_new_with_options(Arc::new(schema_of(table, positions)), columns, &options).ok()
 }
 
-/// `None` for a condition that needs an outer query or fails. The user must not see errors about sampled rows.
+/// Filters sampled rows. Returns `None` if the condition needs an outer query or fails, because the user must not see
+/// errors about sampled rows.
 fn filter(rows: &RecordBatch, condition: &Expr) -> Option<RecordBatch> {
     let schema = DFSchema::try_from(rows.schema()).ok()?;
     let test = state::physical_expr(unnormalize_col(condition.clone()), &schema).ok()?;
@@ -120,7 +122,7 @@ fn only_column(expr: &Expr) -> Option<&Column> {
 }
 
 impl Estimate {
-    /// `None` for a scan of an unknown kind.
+    /// Estimates the result of `plan`; `None` if it has a scan of an unknown kind.
     pub fn of(plan: &LogicalPlan) -> Option<Estimate> {
         Some(match plan {
             LogicalPlan::TableScan(scan) => Estimate::of_scan(scan, &[])?,
@@ -152,7 +154,7 @@ impl Estimate {
         })
     }
 
-    /// The rows of a scan that meet these conditions.
+    /// Estimates the rows of a scan that satisfy `conditions`.
     pub fn of_scan(scan: &TableScan, conditions: &[&Expr]) -> Option<Estimate> {
         let provider = source_as_provider(&scan.source).ok()?;
         let Some(source) = provider.downcast_ref::<RegionTable>() else {
@@ -195,7 +197,7 @@ impl Estimate {
         }))
     }
 
-    /// Rows of an inner join with `right` on these equalities.
+    /// Returns the estimated row count of an inner join with `right` on the equalities `on`.
     pub fn join_rows(&self, right: &Estimate, on: &[(Expr, Expr)]) -> f64 {
         let (mut product, mut most, mut smallest_table) = (1.0, 1.0_f64, f64::INFINITY);
         for (ours, theirs) in on.iter().map(|(ours, theirs)| (self.origin(ours), right.origin(theirs))) {
@@ -203,18 +205,19 @@ impl Estimate {
             (product, most) = (product * distinct, most.max(distinct));
             smallest_table = smallest_table.min(ours.table_rows).min(theirs.table_rows);
         }
-        // Several columns are mostly one foreign key, which has no more values than its parent has rows.
+        // A join on several columns is usually one foreign key, which has at most as many values as its parent has
+        // rows.
         (self.rows * right.rows / f64::min(product, smallest_table.max(most))).max(1.0)
     }
 
-    /// The estimate of that join.
+    /// Returns the full estimate of an inner join with `right` on the equalities `on`.
     pub fn joined(mut self, right: Estimate, on: &[(Expr, Expr)]) -> Estimate {
         self.rows = self.join_rows(&right, on);
         self.origins.extend(right.origins);
         self
     }
 
-    /// An unknown value counts as unique.
+    /// Returns the statistics of the column that `expr` reads. An expression without statistics counts as unique.
     fn origin(&self, expr: &Expr) -> Origin {
         only_column(expr)
             .and_then(|column| self.origins.get(column))
@@ -226,7 +229,7 @@ impl Estimate {
         Estimate { rows: rows(self.rows).max(1.0), ..self }
     }
 
-    /// The first columns of `plan` have the values of `exprs`.
+    /// Carries the column statistics over to `plan`, whose first columns are computed by `exprs`.
     fn renamed(self, plan: &LogicalPlan, exprs: &[Expr]) -> Estimate {
         let origins =
             plan.schema().columns().into_iter().zip(exprs).map(|(column, expr)| (column, self.origin(expr))).collect();

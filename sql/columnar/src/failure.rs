@@ -1,4 +1,5 @@
-//! Errors between DataFusion and SQL. Our own functions fail with a [`SqlError`], which comes out of DataFusion unchanged.
+//! Converts between DataFusion errors and SQL errors. A [`SqlError`] raised by one of FlareDB's own functions passes
+//! through DataFusion unchanged.
 
 use std::error::Error;
 
@@ -6,12 +7,12 @@ use arrow::error::ArrowError;
 use catalog::error::{SqlError, SqlState};
 use datafusion::common::DataFusionError;
 
-/// Lets our functions fail inside DataFusion.
+/// Wraps a `SqlError` so that it can be raised inside DataFusion.
 pub fn external(error: SqlError) -> DataFusionError {
     DataFusionError::External(Box::new(error))
 }
 
-/// The first cause of an error that has a SQLSTATE; XX000 without one.
+/// Converts a DataFusion error, using its first cause that maps to a SQLSTATE; XX000 if there is none.
 pub fn from_datafusion(error: impl Into<DataFusionError>) -> SqlError {
     let error = error.into();
     let mut causes = std::iter::successors(Some(&error as &(dyn Error + 'static)), |cause| (*cause).source());
@@ -39,8 +40,8 @@ pub fn too_wide() -> SqlError {
     SqlError::unsupported("a numeric of more than 38 digits, over columns,")
 }
 
-/// Whether the row plan may succeed where a run has failed so. Besides the engine's limits these are the errors of expressions,
-/// because batches also hold rows that PostgreSQL would never compute.
+/// Returns whether the row plan may succeed after a columnar run failed with `error`. This covers the engine's own
+/// limits, and also expression errors, because a batch may include rows that PostgreSQL would never evaluate.
 pub fn is_of_engine(error: &SqlError) -> bool {
     ["0A", "21", "22", "53100", "53200", "XX000"].iter().any(|start| error.sqlstate.0.starts_with(start))
 }

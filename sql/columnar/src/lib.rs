@@ -6,8 +6,9 @@
 //!                                                                  scan ──► column blocks and fragments on the stores
 //! ```
 //!
-//! The planner offers blocks to the [`Engine`], and keeps a row plan beside each block that it accepts. So the engine only needs
-//! to be fast and right on common reports: what it lacks, it declines, and at a limit of its own it gives up before its first row.
+//! The planner offers query blocks to the [`Engine`], and keeps a row plan as a fallback for each accepted block. So
+//! the engine only needs to be fast and correct on common reports. It declines what it does not support, and if it hits
+//! one of its own limits, it gives up before returning its first row.
 
 mod binder;
 mod engine;

@@ -8,10 +8,10 @@ use datafusion::{
 };
 use table::spill::SpillSpace;
 
-/// The memory of one run.
+/// The DataFusion memory pool of one run.
 #[derive(Debug)]
 pub struct SharedPool {
-    /// Divides it among the run's operators.
+    /// Divides the run's memory fairly among its operators.
     shares: FairSpillPool,
     space: SpillSpace,
 }

@@ -1,8 +1,8 @@
-//! ORDER BY of a subquery in FROM or WITH, which the query around it sees: `SELECT id FROM (SELECT id FROM t ORDER BY a) x LIMIT 1`,
-//! `SELECT string_agg(s, ',') FROM (… ORDER BY s) x`.
+//! Preserves the ORDER BY of a subquery in FROM or WITH for the outer query, as in `SELECT id FROM (SELECT id FROM t
+//! ORDER BY a) x LIMIT 1` or `SELECT string_agg(s, ',') FROM (… ORDER BY s) x`.
 //!
-//! SQL does not promise that order, PostgreSQL keeps it, and applications live by it. DataFusion drops a sort that no operator
-//! above it asks for; this node asks.
+//! SQL does not guarantee that order, but PostgreSQL keeps it and applications rely on it. DataFusion drops a sort that
+//! no operator above requires, so this node declares the requirement.
 
 use std::{cmp::Ordering, collections::HashSet, fmt, sync::Arc};
 
@@ -20,14 +20,14 @@ use datafusion::{
     physical_planner::{ExtensionPlanner, PhysicalPlanner},
 };
 
-/// The rows of a sorted plan, in their order.
+/// A logical node that passes on the rows of a sorted input and requires their order.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Ordered {
     input: LogicalPlan,
 }
 
 impl Ordered {
-    /// A sorted plan whose order the query around it sees.
+    /// Wraps a sorted plan so that the outer query sees its order.
     pub fn plan(input: LogicalPlan) -> LogicalPlan {
         LogicalPlan::Extension(Extension { node: Arc::new(Ordered { input }) })
     }
@@ -69,7 +69,7 @@ impl UserDefinedLogicalNodeCore for Ordered {
     }
 }
 
-/// Has the physical optimizer keep the sort under [`Ordered`]; nothing of the node is left when the plan runs.
+/// Plans [`Ordered`] as an ordering requirement, so that the physical optimizer keeps the sort. No operator remains.
 pub struct OrderedPlanner;
 
 #[async_trait]

@@ -1,7 +1,8 @@
 //! One run of a physical plan.
 //!
-//! The row plan can take over only while no row has left the engine. So a plan that may meet a limit of the engine runs to its end
-//! first, into a spool that spills. That also returns its hash tables to the pool before a slow client reads. Other plans stream.
+//! The row plan can take over only before the engine has returned a row. So a plan that may hit a limit of the engine
+//! first runs to completion, into a spool that can spill to disk. That also frees its hash tables before a slow client
+//! reads. Other plans stream their result.
 
 use std::{collections::VecDeque, panic::AssertUnwindSafe, sync::Arc};
 
@@ -26,7 +27,8 @@ use crate::{
     scan::store::{from_ipc, to_ipc},
 };
 
-/// The planner has expected far less than this. The row plan streams such a result without filling the disk.
+/// A run whose spool file exceeds this size falls back to the row plan, which streams without filling the disk. The
+/// planner has then badly underestimated the result.
 const MAX_SPOOL_BYTES: u64 = 1 << 30;
 
 /// A physical plan with all that it needs to run once.
@@ -38,12 +40,12 @@ pub struct Run {
     threads: Handle,
     has_started: bool,
     spool: Spool,
-    /// The batches after those of the spool.
+    /// The remaining batches of a streaming plan, which follow those in the spool.
     stream: Option<SendableRecordBatchStream>,
 }
 
 impl Run {
-    /// All operators will run on `threads`, one batch ahead of the reader.
+    /// Creates a run. Its operators will execute on `threads`, one batch ahead of the reader.
     pub fn new(
         logical: Arc<OptimizedPlan>,
         physical: Arc<dyn ExecutionPlan>,
@@ -116,7 +118,7 @@ impl ColumnarRun for Run {
     }
 }
 
-/// A queue of batches. Once the pool has refused one, all later ones go to a file.
+/// A queue of batches in memory. Once the memory pool refuses a batch, that batch and all later ones go to a file.
 struct Spool {
     in_memory: VecDeque<(RecordBatch, usize)>,
     bytes: usize,

@@ -26,7 +26,7 @@ const IDLE_RULES: [&str; 10] = [
     "rewrite_set_comparison",
     "extract_leaf_expressions",
     "push_down_leaf_projections",
-    // Their settings are off.
+    // These rules are disabled by their settings.
     "filter_null_join_keys",
     "unions_to_filter",
     "HashJoinBuffering",
@@ -37,16 +37,17 @@ const IDLE_RULES: [&str; 10] = [
     "PushdownSort",
 ];
 
-/// The states that plans are made with.
+/// The DataFusion session states used for planning.
 pub struct PlannerStates {
-    /// The binder has decided all types: nothing is coerced.
+    /// The default state. It has no analyzer rules, because the binder has resolved all types.
     pub state: SessionState,
-    /// For plans whose joins have their smaller input on the left: one hash table for all partitions, so the larger input is not copied.
+    /// The state for plans whose joins already have their smaller input on the left. It builds one hash table for all
+    /// partitions, so the larger input is not repartitioned.
     pub ordered: SessionState,
     series: Arc<TableFunction>,
 }
 
-/// Those of the process.
+/// The planner states, shared by the whole process.
 pub static STATES: LazyLock<PlannerStates> = LazyLock::new(PlannerStates::new);
 
 impl PlannerStates {
@@ -55,7 +56,7 @@ impl PlannerStates {
         let (mut logical, mut physical) = (Optimizer::new().rules, PhysicalOptimizer::new().rules);
         logical.retain(|rule| !IDLE_RULES.contains(&rule.name()));
         physical.retain(|rule| !IDLE_RULES.contains(&rule.name()));
-        // The rule stands in the list twice. Its second run finds only projections above limits.
+        // This rule is in the list twice. Drop its second run, which only finds projections above limits.
         if let Some(second) = physical.iter().rposition(|rule| rule.name() == "ProjectionPushdown") {
             physical.remove(second);
         }
@@ -86,18 +87,18 @@ pub fn options() -> ConfigOptions {
     options.execution.target_partitions = TARGET_PARTITIONS;
     options.execution.batch_size = ConfigNonZeroUsize::try_new(BATCH_ROWS).expect("not zero");
     options.execution.time_zone = Some("+00:00".parse().expect("an offset"));
-    // `optimise` decides about further passes.
+    // `OptimizedPlan::new` decides whether further passes are worthwhile.
     options.optimizer.max_passes = 1;
     // A region scan takes no filter that changes while the plan runs.
     options.optimizer.enable_dynamic_filter_pushdown = false;
-    // Scans are cut into partitions by regions already; dealing out the rows of a point look-up costs more than it brings.
+    // Scans are already partitioned by region, and repartitioning the rows of a point lookup costs more than it gains.
     options.optimizer.enable_round_robin_repartition = false;
-    // PostgreSQL types travel in the fields' metadata, which the two plans may keep differently.
+    // PostgreSQL types are stored in field metadata, which may differ between the logical and the physical plan.
     options.execution.skip_physical_aggregate_schema_check = true;
     options
 }
 
-/// The settings as physical expressions keep them.
+/// Returns the settings in the shared form that physical expressions hold.
 pub fn config() -> Arc<ConfigOptions> {
     Arc::clone(STATES.state.config_options())
 }

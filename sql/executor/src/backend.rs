@@ -14,13 +14,15 @@ use crate::trigger::TriggerQueue;
 pub trait Backend: WriteBackend {
     /// Polls a future to its end, and parks the thread while it is pending. Fails as [`Backend::check_interrupts`] does.
     fn block_on(&self, future: Pin<&mut (dyn Future<Output = ()> + '_)>) -> SqlResult<()>;
-    /// 57014 after a cancel or a timeout, 57P01 after a termination, 53200 when the statement grows and the process has no room.
+    /// Fails with 57014 after a cancel or timeout, 57P01 after termination, and 53200 if the statement grows while the
+    /// process is out of memory.
     fn check_interrupts(&self) -> SqlResult<()>;
-    /// Other sessions of the node are at work, so a large scan should give way to them.
+    /// Returns whether other sessions on this node are active, so that a large scan should run at low priority.
     fn has_busy_neighbours(&self) -> bool;
     /// Monotonic time, for EXPLAIN ANALYZE.
     fn elapsed(&self) -> Duration;
-    /// All rows of the relation that a scan reads in the transaction `txn`. 0A000 for a table that FlareDB does not fill.
+    /// Returns all rows of the system table that `scan` reads, as of `txn`; 0A000 for a table that FlareDB does not
+    /// fill.
     fn system_table(
         &self,
         scan: &planner::plan::SystemScan,
@@ -30,22 +32,23 @@ pub trait Backend: WriteBackend {
 
 /// The part of the session that writes and row locks need.
 pub trait WriteBackend {
-    /// Takes table locks, by id, until the transaction ends. Returns the session's state with the catalog as it is then.
+    /// Locks tables, given by id, until the transaction ends. Returns the constraint state with the catalog as of the
+    /// lock.
     fn lock_tables(&self, tables: &[(u32, Mode)]) -> SqlResult<ConstraintState>;
     /// The session's settings, with the time of its transaction.
     fn settings(&self) -> FormatSettings;
     /// The key for a new row of a table without a primary key.
     fn next_row_id(&self) -> SqlResult<i64>;
-    /// Runs the action of a foreign key. Its events are added to `queue`, and do not fire yet.
+    /// Runs a foreign key's referential action. Its trigger events are added to `queue` and do not fire yet.
     fn run_action(&self, statement: foreign::Statement, queue: &mut Option<Box<TriggerQueue>>) -> SqlResult<()>;
-    /// Begins a bulk load, if the table and the statement allow one. `may_stage`: the commit follows the statement.
+    /// Begins a bulk load, if the table and statement allow one. `may_stage` means that the commit directly follows.
     fn begin_load(&self, table: &Table, may_stage: bool) -> SqlResult<Option<BulkWriter>>;
     /// Finishes the load, and makes its rows part of the transaction.
     fn end_load(&self, writer: BulkWriter) -> SqlResult<()>;
 }
 
 impl dyn Backend + '_ {
-    /// The output of a future; see [`Backend::block_on`].
+    /// Blocks on a future and returns its output; see [`Backend::block_on`].
     pub fn wait<T>(&self, future: impl Future<Output = T>) -> SqlResult<T> {
         let mut output = None;
         self.block_on(std::pin::pin!(async { output = Some(future.await) }))?;

@@ -6,7 +6,7 @@ use catalog::error::SqlResult;
 use hashbrown::{DefaultHashBuilder, HashTable};
 use table::spill::{RecordCursor, RecordStore, SpillSpace};
 
-/// Numbers distinct keys from 0, in memory. Its owner reserves [`KeyTable::bytes`].
+/// An in-memory table that numbers distinct keys from 0. Its owner must reserve [`KeyTable::bytes`] of memory.
 #[derive(Default)]
 pub(crate) struct KeyTable {
     /// The hash and the number of each key.
@@ -18,12 +18,12 @@ pub(crate) struct KeyTable {
 }
 
 impl KeyTable {
-    /// The number of a key.
+    /// Returns the number of `key`, if it is in the table.
     pub fn find(&self, key: &[u8]) -> Option<usize> {
         self.find_hashed(self.hasher.hash_one(key), key)
     }
 
-    /// The number of a key, and whether the key is new.
+    /// Inserts `key` if it is absent. Returns its number, and whether it is new.
     pub fn insert(&mut self, key: &[u8]) -> (usize, bool) {
         let hash = self.hasher.hash_one(key);
         if let Some(number) = self.find_hashed(hash, key) {
@@ -41,7 +41,7 @@ impl KeyTable {
         &self.keys[number.checked_sub(1).map_or(0, |before| self.ends[before])..self.ends[number]]
     }
 
-    /// The allocated memory.
+    /// Returns the allocated memory in bytes.
     pub fn bytes(&self) -> usize {
         self.slots.allocation_size() + self.keys.capacity() + self.ends.capacity() * size_of::<usize>()
     }
@@ -51,7 +51,8 @@ impl KeyTable {
     }
 }
 
-/// A set that must answer at once, whatever its size. The keys spill; only their hashes and numbers stay in memory.
+/// A set of keys whose lookups can never be deferred. The keys can spill to disk; their hashes and numbers stay in
+/// memory.
 pub(crate) struct KeySet {
     slots: HashTable<(u64, usize)>,
     hasher: DefaultHashBuilder,
@@ -77,7 +78,7 @@ impl KeySet {
         Ok(false)
     }
 
-    /// `true` if the key is new.
+    /// Inserts `key`, and returns `true` if it is new.
     pub fn insert(&mut self, key: &[u8]) -> SqlResult<bool> {
         if self.contains(key)? {
             return Ok(false);

@@ -1,7 +1,8 @@
-//! Sorts and groups by rows with a field that cannot be compared: it has no order, such as `json`, or has different types in two rows.
+//! Raises PostgreSQL's errors for sorting or grouping by records with an incomparable field: one whose type has no
+//! order, such as `json`, or differs between two records.
 //!
-//! PostgreSQL fails only when a comparison reaches that field, that is, when two keys are equal up to it. Our operators compare bytes,
-//! so they look for such a pair separately.
+//! PostgreSQL fails only when a comparison reaches that field, that is, when two keys are equal up to it. Our operators
+//! compare encoded bytes, so this module looks for such a pair of keys separately.
 
 use std::collections::BTreeSet;
 
@@ -14,24 +15,24 @@ use planner::plan::SortKey;
 
 use crate::{execution::Execution, hash_table::KeySet};
 
-/// Keys that are kept while all rows have the same field types, which is the rule. A row with other types is compared with these and
-/// with all later keys.
+/// The maximum number of keys remembered while all records have the same field types, which is the usual case. A record
+/// with other types is compared with these keys and with all later ones.
 const MAX_SIMILAR_KEYS: usize = 1024;
 
 type Key<'a> = (&'a SortOrder, &'a Value);
 type OwnedKey = Vec<(SortOrder, Value)>;
 
-/// What an operator remembers of its keys with rows.
+/// The record-valued keys that a sorting or grouping operator has seen, as far as the checks need them.
 #[derive(Default)]
 pub(crate) struct IncomparableKeys(Option<Box<RowKeys>>);
 
 struct RowKeys {
-    /// The keys that have a field without an order, each up to that field.
+    /// The keys that have a field without an order, each encoded up to that field.
     unordered: KeySet,
     shapes: RowShapes,
-    /// The first keys, each with the number of its sort. `None` once two rows have had different types.
+    /// The first keys, each with the number of its sort. `None` once two records have had different field types.
     similar: Option<Vec<(usize, OwnedKey)>>,
-    /// From then on: each key up to each of its fields, followed by that field's type.
+    /// Once `similar` is `None`: the prefix of each key before each of its fields, followed by that field's type.
     typed_prefixes: KeySet,
     field_types: BTreeSet<u32>,
 }
@@ -43,7 +44,8 @@ impl IncomparableKeys {
         self.check(0, keys.iter().map(|key| (&key.order, execution.get(key.column))), execution)
     }
 
-    /// Adds a key of the sort with the number `sort`. 42883 or 42804 if only such a field could tell it from an earlier key.
+    /// Adds a key of sort number `sort`. Fails with 42883 or 42804 if comparing it with an earlier key would reach an
+    /// incomparable field.
     #[inline]
     pub fn check<'a>(
         &mut self,

@@ -5,10 +5,11 @@
 //!                               └── Execution: registers, subplans, WITH queries, the session as a Backend
 //! ```
 //!
-//! An operator yields a row by assigning registers, and does no work until it is asked for a row. Only reads from `kv` come in
-//! batches. Operators that hold rows reserve memory from the node's pool, and write to disk what the pool refuses.
+//! An operator yields a row by assigning registers (one value slot per column), and does no work until a row is
+//! requested. Only reads from `kv` are batched. Operators that buffer rows reserve memory from the node's pool, and
+//! spill to disk when the pool refuses.
 //!
-//! Not here: the choice of a plan, transactions, table locks and the client.
+//! This crate does not choose plans, manage transactions or table locks, or talk to the client.
 
 pub mod backend;
 pub mod execution;

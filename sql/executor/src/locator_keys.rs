@@ -1,4 +1,5 @@
-//! The keys behind the hashed `ctid`s that one statement has computed. So `WHERE ctid IN (SELECT ctid …)` reads by key.
+//! Maps the hashed `ctid`s that a statement has computed back to row keys, so that `WHERE ctid IN (SELECT ctid …)` can
+//! read by key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,11 +10,11 @@ use table::{
     spill::{RecordStore, SpillSpace},
 };
 
-/// The keys spill; their locators stay in memory.
+/// A map from locators (`ctid`s) to row keys. The keys can spill to disk; the locators stay in memory.
 pub(crate) struct LocatorKeys {
-    /// Each locator with the number of a key.
+    /// Each locator with the index of its key in `keys`.
     numbers: BTreeSet<(Locator, usize)>,
-    /// Without their prefix: a locator does not depend on the partition.
+    /// The row keys without their table prefix, because a locator does not depend on the partition.
     keys: RecordStore,
     /// By storage id: how often the whole table was searched for unknown locators.
     pub searches: BTreeMap<u32, u32>,

@@ -4,9 +4,9 @@
 
 use std::cmp::Ordering;
 
-/// Fewer items are sorted by insertion. With more, the pivot is a median of three.
+/// Slices shorter than this use a stable insertion sort. Longer ones take a median of three as the pivot.
 const INSERTION_ITEMS: usize = 7;
-/// With more items, the pivot is a median of three medians.
+/// Slices longer than this take a median of three medians as the pivot.
 const MEDIAN_OF_THREE_ITEMS: usize = 40;
 
 /// Sorts by a total order.
@@ -36,7 +36,7 @@ fn pivot<T>(items: &[T], compare: &impl Fn(&T, &T) -> Ordering) -> usize {
     }
 }
 
-/// Splits the items by the first one. Returns where the lesser ones end, and where the greater ones start.
+/// Partitions the items around the first one. Returns where the lesser items end and where the greater ones start.
 fn partition<T>(items: &mut [T], compare: &impl Fn(&T, &T) -> Ordering) -> (usize, usize) {
     // Equal items collect before `front` and from `back` on. The items `low..high` are unseen.
     let count = items.len();

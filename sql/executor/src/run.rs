@@ -24,7 +24,8 @@ pub struct Executor {
 }
 
 impl Executor {
-    /// Reads nothing yet. `reader` is the statement's view; `demand` says how many rows the caller will ask for.
+    /// Creates an executor without reading anything. `reader` is the statement's view of the data, and `demand` says
+    /// how many rows the caller will request.
     pub fn new(plan: Arc<Plan>, parameters: Vec<Value>, reader: Reader, spill: SpillSpace, demand: Demand) -> Self {
         let state = ExecutionState::new(&plan, parameters, reader, spill, operator::create);
         Executor { plan, root: Input::default(), pending_start: Some(demand), state }
@@ -35,7 +36,8 @@ impl Executor {
         &self.plan
     }
 
-    /// Computes the next row, which [`Executor::row`] then has. `false` at the end. After an error, drop the executor.
+    /// Computes the next row, available from [`Executor::row`]. Returns `false` at the end. After an error, drop the
+    /// executor.
     pub fn next_row(&mut self, backend: &dyn Backend, runtime: &Runtime<'_>) -> SqlResult<bool> {
         // Other statements may run between two rows of a cursor.
         self.state.memo.forget_settings();

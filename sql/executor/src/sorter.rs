@@ -11,12 +11,12 @@ use std::{
 use catalog::error::{SqlError, SqlResult};
 use table::spill::{RecordCursor, RecordStore, Reservation, SpillSpace};
 
-/// Runs that one merge reads. Each has an open file and a buffer.
+/// The number of runs merged at once. Each needs an open file and a buffer.
 const MERGE_ORDER: usize = 32;
-/// A bounded sort collects at least so many records beyond its bound before it drops some.
+/// A bounded sort collects at least this many records beyond its bound before it drops any.
 const BOUND_SLACK: usize = 64;
 
-/// Most records for [`Sorter::order_ties_as_postgres`], whose sort is slower.
+/// The maximum number of records for [`Sorter::order_ties_as_postgres`], whose sort is slower.
 const QUICKSORT_RECORDS: usize = 256;
 
 /// A record in the buffer.
@@ -38,15 +38,15 @@ pub(crate) struct Sorter {
     bound: Option<usize>,
     /// No record with this key or a greater one is among the first `bound`.
     cutoff: Option<Vec<u8>>,
-    /// Oldest first, each with the number of merges that it has been through.
+    /// The sorted runs on disk, oldest first, each with the number of merges that it has been through.
     runs: Vec<(u32, RecordStore)>,
-    /// The next of `entries`, once reading has begun.
+    /// The index of the next entry to return; `None` until reading has begun.
     position: Option<usize>,
     merge: Option<Merge>,
 }
 
 impl Sorter {
-    /// With a `bound`, only so many records are right.
+    /// Creates a sorter. With a `bound`, only the first `bound` records of the output are valid.
     pub fn new(space: &SpillSpace, bound: Option<usize>) -> Self {
         Sorter {
             space: space.clone(),
@@ -91,7 +91,7 @@ impl Sorter {
         }
     }
 
-    /// Some records are on disk.
+    /// Returns whether any records were written to disk.
     pub fn has_spilled(&self) -> bool {
         !self.runs.is_empty() || self.merge.is_some()
     }
@@ -160,7 +160,7 @@ fn compare_keys(buffer: &[u8], left: &Entry, right: &Entry) -> Ordering {
     left.prefix.cmp(&right.prefix).then_with(|| key(left).cmp(key(right)))
 }
 
-/// Appends the head of a record: the key behind its length. The payload follows.
+/// Appends the head of a record: the key's length, then the key. The caller appends the payload.
 pub(crate) fn pack(key: &[u8], record: &mut Vec<u8>) {
     record.extend_from_slice(&(key.len() as u32).to_le_bytes());
     record.extend_from_slice(key);

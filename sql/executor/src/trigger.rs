@@ -5,8 +5,9 @@
 //!                       or INSTEAD OF, for a view         └─ a deferred constraint or constraint trigger ─────┘
 //! ```
 //!
-//! The parts of a WITH statement and the actions of its foreign keys share one queue. For each relation and operation they fire the
-//! statement triggers once and fill the same transition tables, until a trigger has read those.
+//! The parts of a WITH statement and its foreign key actions share one queue. For each relation and operation, they
+//! fire the statement triggers once and fill the same transition tables. That "round" ends when a trigger reads the
+//! tables.
 
 use std::{any::Any, collections::BTreeMap, sync::Arc};
 
@@ -25,18 +26,18 @@ use table::{
 /// The rows of OLD TABLE or NEW TABLE.
 pub(crate) type TransitionTable = Mutex<RowStore>;
 
-/// OLD and NEW.
+/// The OLD and NEW rows of a trigger call.
 pub(crate) type TriggerRows = [Option<Vec<Value>>; 2];
 
-/// The AFTER triggers and constraint events of one statement. Events and transition tables spill.
+/// The queued AFTER triggers and constraint events of one statement. Events and transition tables can spill to disk.
 pub struct TriggerQueue {
     pub(crate) events: EventQueue,
-    /// By [`TriggerEvent::slot`].
+    /// The triggers that have queued events, indexed by [`TriggerEvent::slot`].
     slots: Vec<Slot>,
     /// Positions in `slots`, by the trigger's id, relation, operation and round.
     slot_numbers: BTreeMap<(u32, u32, i16, Option<usize>), u32>,
     rounds: Vec<Round>,
-    /// Positions in `rounds` of those that still take rows, by relation and operation.
+    /// The indexes in `rounds` of the rounds that still accept rows, by relation and operation.
     open_rounds: BTreeMap<(u32, i16), usize>,
 }
 
@@ -44,13 +45,13 @@ pub struct TriggerQueue {
 struct Slot {
     trigger: Trigger,
     round: Option<usize>,
-    /// Its events that are still queued. Of a statement trigger only the last one fires.
+    /// The number of the trigger's events still queued. A statement trigger fires only for its last event.
     queued: u64,
 }
 
-/// The writes for which the statement triggers of one relation and operation fire once.
+/// A group of writes with one relation and operation, for which the statement triggers fire once.
 struct Round {
-    /// OLD TABLE and NEW TABLE, where some trigger has them.
+    /// OLD TABLE and NEW TABLE, each present only if some trigger references it.
     tables: [Option<Arc<TransitionTable>>; 2],
 }
 
@@ -60,7 +61,7 @@ impl TriggerQueue {
         TriggerQueue { events: EventQueue::new(spill), slots, slot_numbers, rounds, open_rounds }
     }
 
-    /// A write begins. `true` if it is the first of its round, and fires the BEFORE STATEMENT triggers.
+    /// Registers the start of a write. Returns `true` if it opens a round, and so must fire BEFORE STATEMENT triggers.
     pub(crate) fn begin_write(&mut self, relation: u32, triggers: &StatementTriggers, spill: &SpillSpace) -> bool {
         let is_first = *self.open_rounds.entry((relation, triggers.operation as i16)).or_insert(self.rounds.len())
             == self.rounds.len();
@@ -79,7 +80,7 @@ impl TriggerQueue {
         round.and_then(|round| self.rounds[*round].tables[side].as_ref()).map_or(Ok(()), |table| table.lock().push(row))
     }
 
-    /// Queues a call of an AFTER trigger whose condition holds for `rows`. They are only borrowed.
+    /// Queues a call of an AFTER trigger whose condition holds for `rows`. On success, `rows` is left unchanged.
     pub(crate) fn push(&mut self, trigger: &Trigger, operation: Operation, rows: &mut TriggerRows) -> SqlResult<()> {
         let relation = trigger.relation();
         let round = self.open_rounds.get(&(relation, operation as i16)).copied();
@@ -104,7 +105,7 @@ impl TriggerQueue {
         Ok(())
     }
 
-    /// Calls the trigger of an event that the queue has given back.
+    /// Calls the trigger of a dequeued event.
     pub(crate) fn fire(&mut self, event: Event, runtime: &Runtime<'_>) -> SqlResult<()> {
         let EventKind::Trigger(TriggerEvent { slot, old, new, .. }) = event.kind else {
             return Err(SqlError::internal("a constraint's event was fired as a trigger"));

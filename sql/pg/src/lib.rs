@@ -2,33 +2,35 @@
 //!
 //! ```text
 //!   text ── parse ──► Parsed ── analyze ──► Statement ── (the planner) ──► eval::Scalar ── eval ──► Value
-//!                       Names: what the statement's names mean               Runtime: the session
+//!                       Names: the catalog that resolves names               Runtime: the session
 //! ```
 //!
-//! The crates `rupg-*` supply the grammar, name and type resolution, and the kernels of types and functions. No other crate names
-//! them. `compat` corrects what they do otherwise than PostgreSQL 15. Callers see [`Value`]s, oids and [`Error`]s with SQLSTATE,
-//! message and position.
+//! The `rupg-*` crates ("rupg") supply the grammar, name and type resolution, and the implementations ("kernels") of
+//! types and functions. No other FlareDB crate depends on them. `compat` works around their differences from
+//! PostgreSQL 15. Callers see [`Value`]s, oids and [`Error`]s with SQLSTATE, message and position.
 //!
-//! Folders import downwards only, which a test checks. The root exports their public modules.
+//! A module may import only from the layers below it, which a test checks. The crate root re-exports the public
+//! modules.
 //!
 //! ```text
-//!   routine                    functions and triggers of users
+//!   routine                    user-defined functions and triggers
 //!   deparse  partition         definitions as text; partition bounds
 //!   analyze                    parsed → analysed; objects, privileges, policies, constant folding
 //!   eval  aggregate  window    compiled expressions and calls
 //!   values                     text and binary forms, index keys
 //!   runtime  tree              the session as rupg sees it; the analysed tree
-//!   functions                  built-in functions of our own, and the Host
-//!   query  catalog             analysed statements; what names mean
-//!   compat  ddl  extensions    corrections of rupg; DDL as typed statements; CREATE EXTENSION
+//!   functions                  FlareDB's replacements for built-in functions, and the Host
+//!   query  catalog             analysed statements; the analyser's catalog
+//!   compat  ddl  extensions    workarounds for rupg; DDL as typed statements; CREATE EXTENSION
 //!   parse  oids                the grammar; object ids
 //! ```
 //!
-//! A thread that runs a statement needs a deep stack: analysis and evaluation recurse as deep as the statement is nested.
+//! A thread that runs a statement needs a large stack: analysis and evaluation recurse on the statement's nesting.
 //!
-//! Functions in SQL and PL/pgSQL run on the thread of the statement that calls them; their statements go through [`Host`], too.
+//! SQL and PL/pgSQL functions run on the thread of the statement that calls them, and run their own statements through
+//! [`Host`].
 //!
-//! Not here: tables, transactions, sessions. What a function asks of them goes through [`Host`].
+//! Tables, transactions and sessions are outside this crate. Functions reach them through [`Host`].
 
 pub mod aggregate;
 mod analyze;
@@ -115,7 +117,7 @@ pub use values::{
     embedded_oids, io, keys, spatial_terms, terms,
 };
 
-/// What may cross threads, checked by the compiler.
+/// A compile-time check that these types can be shared between threads.
 const _: () = {
     const fn shared<T: Send + Sync>() {}
     shared::<Value>();

@@ -1,8 +1,8 @@
-//! Oids: those that PostgreSQL has for good, and those of tables and objects of users, which follow from their ids.
+//! Oids: PostgreSQL's fixed oids, and those of user-defined tables and objects, which are computed from their ids.
 //!
 //! ```text
-//!   1,000,000 + 64 × id       a table, index, sequence or constraint, with its row type and what goes with it
-//!   1,600,000,000 + 1000 × id a view, type, function …, with all that it has in the catalog
+//!   1,000,000 + 64 × id       a table, index, sequence or constraint, with its row type and auxiliary objects
+//!   1,600,000,000 + 1000 × id a view, type, function …, with all its catalog entries
 //!   3,100,000,000 …           PostgreSQL's own relations, as statements read them
 //! ```
 
@@ -14,7 +14,7 @@ use rupg_catalog::FIRST_NORMAL_OID;
 pub(crate) const PG_CATALOG: u32 = 11;
 /// `pg_namespace.oid` of `public`.
 pub(crate) const PUBLIC: u32 = 2200;
-/// `pg_authid.oid` of the user that owns everything here; who may do what is asked elsewhere.
+/// `pg_authid.oid` of the nominal owner of all objects in the analyser catalog. Privileges are checked elsewhere.
 pub const OWNER: u32 = 10;
 /// `pg_namespace.oid` of `information_schema`.
 pub const INFORMATION_SCHEMA: u32 = 13_207;
@@ -23,19 +23,21 @@ pub(crate) const INFORMATION_SCHEMA_NAME: &str = "information_schema";
 pub(crate) const FLAREDB: u32 = 16_099;
 /// `pg_language.oid` of functions in C.
 pub(crate) const C: u32 = 13;
-/// Of functions in SQL.
+/// `pg_language.oid` of SQL functions.
 pub(crate) const SQL: u32 = 14;
-/// `pg_rewrite.ev_type` of what a view reads.
+/// `pg_rewrite.ev_type` of a view's ON SELECT rule.
 pub(crate) const VIEWS: u8 = b'1';
 
-/// The oids of the functions that FlareDB answers itself are PostgreSQL's plus this. No object of a user reaches it.
+/// The offset from the oid of a PostgreSQL function to that of FlareDB's replacement. It is above the oids of all
+/// user-defined objects.
 pub(crate) const OWN_FUNCTIONS: u32 = 3_000_000_000;
 
-/// Oids of the table with id 0 and its row type; each table has [`TABLE_OIDS`].
+/// The first oid of the table with id 0. Each table has a range of [`TABLE_OIDS`] oids.
 const FIRST_TABLE: u32 = 1_000_000;
-/// A relation, its row type, the type's array; and what rupg makes for columns: expressions, a place for long values.
+/// The number of oids per table: for the relation, its row type, that type's array, and the objects that rupg creates
+/// for columns (default expressions and a TOAST table).
 const TABLE_OIDS: u32 = 64;
-/// Most ids of tables that oids are left for.
+/// The number of table ids for which oids are reserved.
 const MAX_TABLES: u32 = 24_000_000;
 
 /// The oid of the table, index, sequence or constraint with this id.
@@ -48,17 +50,18 @@ pub fn row_type(relation: u32) -> u32 {
     relation + 2
 }
 
-/// The array of that type.
+/// The oid of the array type of a relation's row type.
 pub fn row_type_array(relation: u32) -> u32 {
     relation + 1
 }
 
-/// The oid of the `number`th thing that goes with it and has no id: a primary key's index and the like. `number` is below 8.
+/// Returns the oid of the `number`th auxiliary object of a table, such as its primary key's index. Such objects have no
+/// id of their own. `number` must be below 8.
 pub fn oid_beside(id: u32, number: u32) -> u32 {
     oid_of(id) + TABLE_OIDS - 8 + number
 }
 
-/// The id whose oid this is.
+/// The inverse of `oid_of`.
 pub fn id_of(oid: u32) -> Option<u32> {
     table_of(oid).filter(|id| oid_of(*id) == oid)
 }
@@ -69,16 +72,16 @@ pub fn table_of(oid: u32) -> Option<u32> {
     (id < MAX_TABLES).then_some(id)
 }
 
-/// The oid of the object with id 0; each has [`OBJECT_OIDS`].
+/// The first oid of the object with id 0. Each object has a range of [`OBJECT_OIDS`] oids.
 const FIRST_OBJECT: u32 = 1_600_000_000;
-/// Oids of one object: itself, its array type, the labels of an enum.
+/// The number of oids per object: for the object itself, its array type, and the labels of an enum.
 const OBJECT_OIDS: u32 = 1000;
-/// Most ids that there are oids for.
+/// The number of object ids for which oids are reserved.
 pub(crate) const MAX_OBJECTS: u32 = 1_300_000;
-/// The id of the function that holds the code of DO.
+/// The object id of the temporary function that holds the code of a DO block.
 pub(crate) const INLINE_CODE: u32 = MAX_OBJECTS - 1;
 
-/// `pg_class.oid` of the view, `pg_namespace.oid` of the schema with this id.
+/// Returns `pg_class.oid` of the view, or `pg_namespace.oid` of the schema, with this id.
 pub fn oid_of_relation(id: u32) -> u32 {
     of_object(id).start
 }
@@ -95,17 +98,19 @@ pub fn object_of(oid: u32) -> Option<u32> {
     (id < MAX_OBJECTS).then_some(id)
 }
 
-/// Oids of PostgreSQL's relations as statements read them, behind all others; each has a row type and its array, and a view its rule, too.
+/// The first of the oids under which statements read PostgreSQL's system relations; above all other oids. Each relation
+/// has oids for itself, its row type, that type's array and, for a view, its rule.
 const FIRST_SYSTEM: u32 = 3_100_000_000;
 const SYSTEM_OIDS: u32 = 4;
 
-/// The oid of the relation of PostgreSQL with this place: those that rupg has by their `pg_class.oid`, then views that
-/// are added, then PostgreSQL 15's own ([`OWN`]).
+/// Returns the oid of the system relation at this position. First come rupg's relations, at their `pg_class.oid`, then
+/// added views, then PostgreSQL 15's own relations (from [`OWN`] on).
 pub(crate) fn system(place: u32) -> u32 {
     FIRST_SYSTEM + place * SYSTEM_OIDS
 }
 
-/// The place of PostgreSQL 15's own relations ([`crate::catalog::relations`]) among all.
+/// The position of the first of PostgreSQL 15's own relations ([`crate::catalog::relations`]) among the system
+/// relations.
 pub(crate) const OWN: u32 = 2 * FIRST_NORMAL_OID;
 
 /// The reverse of [`system`]; `None` for the oid of anything else.
@@ -113,7 +118,7 @@ pub(crate) fn system_place(oid: u32) -> Option<u32> {
     oid.checked_sub(FIRST_SYSTEM).map(|beyond| beyond / SYSTEM_OIDS)
 }
 
-/// The oid is that of a system table.
+/// Returns whether the oid is that of a system relation.
 pub fn is_system(oid: u32) -> bool {
     oid >= FIRST_SYSTEM
 }

@@ -1,4 +1,4 @@
-//! The session as expressions and rupg see it: [`Facts`], [`Names`] and a [`Host`], on the thread that runs a statement.
+//! The context in which expressions and rupg run: [`Facts`], [`Names`] and a [`Host`], on the statement's thread.
 
 use std::{
     any::Any,
@@ -27,26 +27,28 @@ use crate::{
 };
 
 const SEARCH_PATH: &str = "search_path";
-/// Settings that a function cannot have its own value of.
+/// Settings that a function's SET clause may not change.
 const FIXED_SETTINGS: [&str; 2] = ["role", "session_authorization"];
-/// Settings of [`Facts`], spelled as in `pg_proc.proconfig`. Only a session can give a function its own value of them.
+/// The settings held in [`Facts`], spelled as in `pg_proc.proconfig`. A function's SET clause can change them only if
+/// there is a session.
 const VALUE_SETTINGS: [&str; 6] =
     ["TimeZone", "DateStyle", "IntervalStyle", "extra_float_digits", "bytea_output", "default_text_search_config"];
 /// The schemas that every database has.
 const FIXED_SCHEMAS: [(&str, u32); 3] = [("pg_catalog", PG_CATALOG), ("pg_toast", 99), ("public", 2200)];
 
-/// What the expressions of a statement or of a function's body need beside their rows. Making one allocates nothing.
+/// The context for evaluating the expressions of a statement or a function body. Creating one does not allocate.
 pub struct Runtime<'a> {
     /// The session's settings when the statement began.
     pub facts: &'a Facts,
     names: Known<'a>,
     host: &'a dyn Host,
     zone: OnceCell<Rc<dyn TimeZone>>,
-    /// `None` during analysis, where no function of a user runs.
+    /// The executor of user-defined functions. `None` during analysis, where none may run.
     pub(crate) functions: Option<&'static dyn Functions>,
     /// The compiled functions, whose type only [`Functions`] knows.
     pub(crate) routines: OnceCell<Rc<dyn Any>>,
-    /// The search path of each function with settings that runs or is checked. It counts where no session keeps the settings.
+    /// A stack with the search path of each function with a SET clause that is running or being checked. Used only if
+    /// there is no session to hold the settings.
     paths: RefCell<Vec<Option<Vec<String>>>>,
     /// The scope of a function's body. `None` outside of functions.
     scope: Option<&'a CallScope>,
@@ -55,9 +57,10 @@ pub struct Runtime<'a> {
     _retention: Option<Retention>,
 }
 
-/// Runs the functions of users.
+/// Runs user-defined functions.
 pub(crate) trait Functions {
-    /// The value of a function, or the values of a set. `types` are those of the arguments and of the result.
+    /// Returns the value of a function, or all values of a set-returning function. `types` holds the argument types and
+    /// the result type.
     fn values(
         &self,
         runtime: &Runtime<'_>,
@@ -65,7 +68,8 @@ pub(crate) trait Functions {
         types: (&[u32], u32),
         arguments: &[Value],
     ) -> Result<Vec<Value>>;
-    /// Starts a set-returning function that computes each value on demand. `None`, and no call, for a function that cannot.
+    /// Starts a set-returning function that computes its values on demand. Returns `None`, without calling it, if the
+    /// function cannot be streamed.
     fn stream(
         &self,
         runtime: &Runtime<'_>,
@@ -74,7 +78,7 @@ pub(crate) trait Functions {
         arguments: &[Value],
         is_in_from: bool,
     ) -> Result<Option<Box<dyn ValueStream>>>;
-    /// The column types and the rows of a query that a built-in function runs.
+    /// Runs a query for a built-in function. Returns its column types and rows.
     fn query(&self, runtime: &Runtime<'_>, text: &str) -> Result<(Vec<u32>, Rows)>;
 }
 
@@ -88,29 +92,30 @@ fn no_functions() -> Error {
     Error::new(SqlState::FEATURE_NOT_SUPPORTED, "a function of a user in this place is not supported yet")
 }
 
-/// A date or time type, a range or composite type, or an array of one.
+/// Returns whether a value of this type may contain a date or time: true for date/time, range and composite types, and
+/// arrays of them.
 fn may_contain_time(oid: u32) -> bool {
     rupg_pgcatalog::builtin::type_by_oid(rupg_func::base_type(oid))
         .is_some_and(|row| matches!(row.category, b'D' | b'R' | b'C') || may_contain_time(row.elem))
 }
 
-/// What names mean.
+/// The catalog that a runtime resolves names in.
 enum Known<'a> {
-    /// Types of users.
+    /// Only user-defined types, for handling values outside a statement.
     Types(Option<Arc<Names>>),
     Lent(&'a Names),
-    /// Where statements run.
+    /// A shared catalog, for running statements.
     Shared(Arc<Names>),
 }
 
 impl<'a> Runtime<'a> {
-    /// For values of a type.
+    /// Creates a runtime for handling values of one type.
     pub(crate) fn about(facts: &'a Facts, oid: u32) -> Self {
         types::use_learned_for(oid);
         Runtime::for_user(facts, Known::Types(types::names_of(oid)))
     }
 
-    /// For built-in functions over built-in types.
+    /// Creates a runtime for built-in functions over built-in types.
     pub(crate) fn without_names(facts: &'a Facts) -> Self {
         Runtime::for_user(facts, Known::Types(None))
     }
@@ -135,20 +140,20 @@ impl<'a> Runtime<'a> {
         }
     }
 
-    /// For analysis.
+    /// Creates a runtime for analysis.
     pub(crate) fn naming(facts: &'a Facts, names: &'a Names) -> Self {
         types::use_names(names);
         own::register();
         Runtime::for_user(facts, Known::Lent(names))
     }
 
-    /// For the text of values, between the rows of a running statement.
+    /// Creates a runtime for formatting values between the rows of a running statement.
     pub(crate) fn for_output(facts: &'a Facts, names: &'a Names) -> Self {
         thread_types::include(names.types());
         Runtime::for_user(facts, Known::Lent(names))
     }
 
-    /// For execution.
+    /// Creates a runtime for execution.
     pub(crate) fn running(facts: &'a Facts, names: &Arc<Names>, host: &'a dyn Host) -> Self {
         thread_types::include(names.types());
         own::register();
@@ -159,12 +164,12 @@ impl<'a> Runtime<'a> {
         }
     }
 
-    /// The same, where functions of users run.
+    /// Enables calls of user-defined functions.
     pub(crate) fn calling(self, functions: &'static dyn Functions) -> Self {
         Runtime { functions: Some(functions), ..self }
     }
 
-    /// For the body of a function that an expression of this runtime calls.
+    /// Creates a runtime for the body of a function that an expression of this runtime calls.
     pub(crate) fn for_body(&self, names: &Arc<Names>, scope: &'a CallScope, routines: Rc<dyn Any>) -> Self {
         thread_types::include(names.types());
         Runtime {
@@ -178,7 +183,8 @@ impl<'a> Runtime<'a> {
         }
     }
 
-    /// Makes the statement's types and functions known to rupg again, after other work on this thread. Cheap if they still are.
+    /// Registers the statement's types and functions with rupg again, after other work on this thread. Cheap if they
+    /// are still registered.
     #[inline]
     pub fn activate(&self) {
         if let Known::Shared(names) = &self.names {
@@ -195,7 +201,7 @@ impl<'a> Runtime<'a> {
         }
     }
 
-    /// 0A000 where no statement runs.
+    /// Returns the shared catalog. 0A000 if this runtime cannot run statements.
     pub(crate) fn shared_names(&self) -> Result<&Arc<Names>> {
         match &self.names {
             // The check of a domain may call functions that read no table.
@@ -230,7 +236,7 @@ impl<'a> Runtime<'a> {
         String::from_utf8(text).map_err(|_| Error::internal("an output is not UTF-8"))
     }
 
-    /// [`Runtime::facts`] with the settings of values as they are now.
+    /// Returns [`Runtime::facts`], updated with the session's current settings for formatting and parsing values.
     pub(crate) fn current_facts(&self) -> Facts {
         let mut facts = self.facts.clone();
         if let Some(now) = self.host.value_settings() {
@@ -241,7 +247,7 @@ impl<'a> Runtime<'a> {
         facts
     }
 
-    /// 0A000 for a function's setting (`name=value`) that needs a session, where there is none.
+    /// Fails with 0A000 if one of a function's settings (`name=value`) needs a session and there is none.
     pub(crate) fn check_function_settings(&self, config: &[String]) -> Result<()> {
         let mut settings = config.iter().filter_map(|setting| setting.split_once('='));
         match settings.find(|(name, _)| VALUE_SETTINGS.contains(name) && self.host.statements().is_none()) {
@@ -289,7 +295,7 @@ impl rupg_func::Session for Runtime<'_> {
         self.call_scope().depth
     }
     fn statement_start(&self) -> i64 {
-        // A transaction opens within its first statement, and the two have one timestamp.
+        // A transaction starts during its first statement, and both must report the same timestamp.
         self.facts.clock.as_ref().map_or(i64::MIN, |clock| clock.statement_start()).max(self.facts.transaction_start)
     }
     fn clock(&self) -> i64 {
@@ -384,7 +390,8 @@ impl rupg_analyze::Env for Runtime<'_> {
     fn input(&self, oid: u32, text: &str, type_mod: i32) -> Result<Value> {
         self.has_read_time.set(self.has_read_time.get() || may_contain_time(oid));
         let value = crate::extensions::base_type::forms::input(oid, &fifteen::input_text(oid, text)?, type_mod, self)?;
-        // A stored definition is read without a user. It must stay readable when a domain gets a constraint.
+        // Skip these checks for stored definitions, which are analysed without a user: they must stay readable after a
+        // domain gains a constraint.
         if self.facts.user.authority.is_some() {
             crate::compat::nested_domains::check_literal(oid, &value, self)?;
             crate::parse::later_syntax::check_path(&value)?;
@@ -401,7 +408,8 @@ impl rupg_analyze::Env for Runtime<'_> {
             .find(|table| table.name == name && !self.names().is_some_and(|names| names.is_read_by_view(name)))
             .map(|table| table.relation)
     }
-    /// Reports mistakes in the body's text. A name that is unknown here may be known when the function runs.
+    /// Reports syntax and type errors in a function's body. Unknown names are tolerated, because they may exist when
+    /// the function runs.
     fn check_function(&self, function: &rupg_catalog::Function) -> Result<()> {
         let quoted = crate::parse::later_keywords::quotes(&function.src).apply(&function.src);
         let quoted = quoted.map(|src| rupg_catalog::Function { src, ..function.clone() });
@@ -413,7 +421,7 @@ impl rupg_analyze::Env for Runtime<'_> {
     fn check_function_bodies(&self) -> bool {
         self.facts.check_bodies
     }
-    /// SET in CREATE FUNCTION. 0A000 for the user.
+    /// Converts a SET clause of CREATE FUNCTION. 0A000 for `role` and `session_authorization`.
     fn function_setting(&self, set: &rupg_sql::nodes::VariableSetStmt) -> Result<(String, Option<String>)> {
         let Assignment { name, value } = Assignment::of(set)?;
         let name = name.unwrap_or_default();

@@ -1,4 +1,5 @@
-//! An analysed statement as a tree, for a planner of its own: every name is resolved, every type decided, every cast written out.
+//! The analysed tree of a statement, as the planner sees it: every name is resolved, every type determined, and every
+//! cast explicit.
 
 use rupg_analyze::{Write, WriteKind};
 use rupg_pgcatalog::builtin;
@@ -19,27 +20,27 @@ pub use crate::{compat::wait_policy::WaitPolicy, parse::walk::clauses as write_c
 
 pub use crate::parse::walk::visit as visit_queries;
 
-/// How often a function gives the same value for the same arguments.
+/// A function's volatility: when it is guaranteed to return the same value for the same arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Volatility {
-    /// Always.
+    /// The result is always the same.
     Immutable,
-    /// Within a statement.
+    /// The result is the same within one statement.
     Stable,
-    /// It gives another one each time, or does more than compute.
+    /// The result may differ on each call, or the function has side effects.
     Volatile,
 }
 
-/// What a planner may know of a function.
+/// The properties of a function that the planner needs.
 #[derive(Clone, Copy, Debug)]
 pub struct Function {
-    /// `pg_proc.prosrc`: the name of its body in C, which no two functions of different meaning share.
+    /// `pg_proc.prosrc`: the name of the C implementation, which identifies the function's semantics.
     pub body: &'static str,
     /// `pg_proc.proname`
     pub name: &'static str,
     /// `pg_proc.provolatile`
     pub volatility: Volatility,
-    /// It asks the session, or is one of a user: only a [`crate::Host`] can run it.
+    /// The function needs the session or is user-defined, so it can run only with a [`crate::Host`].
     pub asks: bool,
     /// `pg_proc.proisstrict`
     pub strict: bool,
@@ -49,7 +50,7 @@ pub struct Function {
     pub cost: f64,
 }
 
-/// The function with an oid of a tree.
+/// Returns the properties of the function with this oid, as it appears in an analysed tree.
 pub fn function(oid: u32) -> Option<Function> {
     let row = builtin::proc_by_oid(own::original(oid)).or_else(|| builtin::proc_by_oid(oid))?;
     let volatility = match row.volatile {
@@ -74,12 +75,12 @@ pub fn first_argument_type(function: u32) -> Option<u32> {
     builtin::proc_by_oid(function)?.argtypes.first().copied()
 }
 
-/// The name of the operator that a function is behind.
+/// Returns the name of the operator that this function implements.
 pub fn operator(function: u32) -> Option<&'static str> {
     builtin::operators().iter().find(|row| row.code == function).map(|row| row.name)
 }
 
-/// Whether an operator of ORDER BY has the greatest first; `None` for one that neither `<` nor `>` is.
+/// Returns whether an ORDER BY operator sorts in descending order, or `None` if it is neither `<` nor `>`.
 pub fn descends(operator: u32) -> Option<bool> {
     match builtin::operator_by_oid(operator)?.name {
         "<" => Some(false),
@@ -88,12 +89,12 @@ pub fn descends(operator: u32) -> Option<bool> {
     }
 }
 
-/// The type that a domain is over, or the type itself.
+/// Returns the base type of a domain, or the type itself.
 pub fn base_type(oid: u32) -> u32 {
     rupg_func::base_type(oid)
 }
 
-/// How often an expression gives the same value for the same row, and whether it asks the session.
+/// Returns an expression's volatility, and whether it needs the session.
 pub fn behaviour(expr: &Expr) -> (Volatility, bool) {
     let own = match &expr.kind {
         ExprKind::Func(call) => {
@@ -107,13 +108,14 @@ pub fn behaviour(expr: &Expr) -> (Volatility, bool) {
 }
 
 impl Statement {
-    /// Makes the statement's functions known to [`function`] on this thread. Reading or writing a value makes the thread forget them.
+    /// Registers the statement's functions on this thread, so that [`function`] finds them. Any input or output of a
+    /// value may unregister them.
     pub fn recall_functions(&self) {
         crate::catalog::types::use_names(&self.names);
     }
 }
 
-/// It gives another value each time, or a subquery of it does.
+/// Returns whether the expression or one of its subqueries is volatile.
 pub fn is_volatile(expr: &Expr) -> bool {
     let others = expr.find(0, &mut |expr, _| match &expr.kind {
         ExprKind::SubLink(link) => gives_others(&link.query).then_some(()),
@@ -122,7 +124,8 @@ pub fn is_volatile(expr: &Expr) -> bool {
     others.is_some() || behaviour(expr).0 == Volatility::Volatile
 }
 
-/// The query only computes one row of expressions: it has no other clause, no subquery and no set-returning call.
+/// Returns whether the query only computes one row of expressions, with no other clause, no subquery and no
+/// set-returning call.
 pub(crate) fn is_select_list(query: &Query) -> bool {
     query.relations.is_empty()
         && query.write.is_none()
@@ -136,7 +139,7 @@ pub(crate) fn is_select_list(query: &Query) -> bool {
         && !query.targets.iter().any(|target| has_subquery(&target.expr))
 }
 
-/// It gives other rows each time it runs.
+/// Returns whether the query has a volatile expression, so that its rows may differ on each run.
 pub fn gives_others(query: &Query) -> bool {
     let mut others = false;
     visit(query, &mut |query| {
@@ -145,7 +148,7 @@ pub fn gives_others(query: &Query) -> bool {
     others
 }
 
-/// The rows of a query may depend on the order in which its input arrives.
+/// Returns whether a query's result may depend on the order of its input rows.
 pub fn depends_on_order(query: &Query) -> bool {
     let mut is_sensitive = |expr: &Expr, _| {
         let ExprKind::Agg(call) = &expr.kind else { return None };
@@ -163,7 +166,7 @@ pub fn depends_on_order(query: &Query) -> bool {
     found
 }
 
-/// Of a locking clause, weakest first.
+/// The strength of a locking clause, weakest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Strength {
     /// FOR KEY SHARE.
@@ -176,7 +179,7 @@ pub enum Strength {
     Update,
 }
 
-/// How a clause locks.
+/// Converts the parser's lock strength, ignoring the wait policy encoded in it.
 pub(crate) fn strength(said: LockClauseStrength) -> Strength {
     match wait_policy::split(said).0 {
         LockClauseStrength::LCS_FORKEYSHARE => Strength::KeyShare,
@@ -186,12 +189,12 @@ pub(crate) fn strength(said: LockClauseStrength) -> Strength {
     }
 }
 
-/// The relations of a query whose rows it locks, and how.
+/// Returns the query's row marks: the position of each locked relation, with its lock strength and wait policy.
 pub fn marks(query: &Query) -> impl Iterator<Item = (usize, Strength, WaitPolicy)> {
     query.row_marks.iter().map(|mark| (mark.relation, strength(mark.strength), wait_policy::split(mark.strength).1))
 }
 
-/// It reads columns of the queries around it.
+/// Returns whether the query is correlated, that is, reads columns of an enclosing query.
 pub fn reads_outer(query: &Query) -> bool {
     query.all_exprs(0).into_iter().any(|(expr, depth)| {
         let outer = expr.find(depth, &mut |expr, depth| match &expr.kind {
@@ -202,17 +205,17 @@ pub fn reads_outer(query: &Query) -> bool {
     })
 }
 
-/// A column of a result that has no name.
+/// Builds an unnamed result column.
 pub fn target(expr: Expr) -> Target {
     Target { name: String::new(), expr, origin: None, junk: false }
 }
 
-/// A column of a table or of rows that are made.
+/// Builds a column of a table or of computed rows.
 pub fn column(name: &str, oid: u32, type_mod: i32) -> Column {
     Column { name: name.to_owned(), ty: oid, typmod: type_mod, not_null: false }
 }
 
-/// A relation with these columns whose rows come from outside.
+/// Builds a relation with these columns, whose rows the caller supplies.
 pub fn given(columns: Vec<Column>) -> Relation {
     Relation {
         oid: 0,
@@ -233,7 +236,7 @@ pub fn given(columns: Vec<Column>) -> Relation {
 /// `pg_attribute.attnum` of `xmin`.
 pub(crate) const XMIN: i16 = -2;
 
-/// The expression is this column of the first relation of the query `depth` levels up.
+/// Returns whether the expression is system column `attnum` of the first relation of the query `depth` levels up.
 pub(crate) fn is_system_column(expr: &Expr, depth: usize, attnum: i16) -> bool {
     matches!(expr.kind, ExprKind::Var(var) if var == Var { relation: 0, attnum, levels_up: depth })
 }
@@ -243,12 +246,12 @@ pub(crate) fn reads_system_column(query: &Query, attnum: i16) -> bool {
     query.all_exprs(0).into_iter().any(|(expr, depth)| expr.find(depth, &mut is_it).is_some())
 }
 
-/// The expression holds a subquery.
+/// Returns whether the expression contains a subquery.
 pub(crate) fn has_subquery(expr: &Expr) -> bool {
     expr.find(0, &mut |expr, _| matches!(expr.kind, ExprKind::SubLink(_)).then_some(())).is_some()
 }
 
-/// A write of `table` without rows, whose RETURNING is `query`.
+/// Builds a dummy write of `table` that has no rows and has `query` as its RETURNING clause.
 pub(crate) fn over_given(query: Query, table: u32) -> Query {
     let write = Write {
         kind: WriteKind::Delete,
@@ -272,7 +275,7 @@ pub(crate) fn over_given(query: Query, table: u32) -> Query {
     Query { write: Some(write), ..Query::default() }
 }
 
-/// A query of WITH. `write` is its number among the statements that run before the main statement.
+/// Builds a WITH query. `write` is its number among the data-modifying statements that run before the main statement.
 pub(crate) fn with_query(name: &str, query: Query, write: Option<usize>) -> Cte {
     Cte {
         name: name.to_owned(),
@@ -287,15 +290,16 @@ pub(crate) fn with_query(name: &str, query: Query, write: Option<usize>) -> Cte 
     }
 }
 
-/// A relation of one row, whose one column is false. A table with row security is joined with a gate on its policies.
+/// A marker relation with one row and one column, which is false. A table with row security is joined to a gate, with
+/// its policies as the join condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gate;
 
 impl Gate {
-    /// No statement can say this name.
+    /// The gate's relation name. It contains a NUL, so no statement can refer to it.
     const NAME: &str = "\0policies";
 
-    /// The gate that an item of FROM is, with its place among `relations`.
+    /// If a FROM item is a gate, returns it with its position in `relations`.
     pub fn of(item: &FromItem, relations: &[Relation]) -> Option<(usize, Gate)> {
         let FromItem::Relation(at) = item else { return None };
         (relations[*at].name == Gate::NAME).then_some((*at, Gate))

@@ -1,4 +1,5 @@
-//! Calls of window functions, and frame clauses (PostgreSQL manual, 4.2.8 and 9.22). The executor moves through the rows.
+//! Window function calls and frame clauses (PostgreSQL manual, 4.2.8 and 9.22). Iterating over the rows is the
+//! executor's job.
 
 use std::sync::Arc;
 
@@ -37,9 +38,9 @@ pub enum WindowFunction {
     Shift {
         /// 1 for `lead`, −1 for `lag`.
         direction: i64,
-        /// Evaluated for the other row.
+        /// The expression to evaluate for the row at the offset.
         value: Scalar,
-        /// In rows; 1 if absent.
+        /// The offset in rows; 1 if absent.
         offset: Option<Scalar>,
         /// The result if there is no such row.
         default: Option<Scalar>,
@@ -58,7 +59,7 @@ pub enum WindowFunction {
 }
 
 impl WindowCall {
-    /// `expr` is a `Window` over registers.
+    /// Wraps a `Window` expression whose columns have been replaced by registers.
     pub fn new(expr: Expr) -> Self {
         WindowCall(LazyProgram::new(expr))
     }
@@ -68,7 +69,8 @@ impl WindowCall {
         self.0.expr()
     }
 
-    /// The compiled call, which always has the same frame. 0A000 for a function without an implementation.
+    /// Returns the compiled call. It is compiled once, so `frame` must be the same each time. 0A000 for an
+    /// unimplemented function.
     #[inline]
     pub fn function(&self, frame: &WindowFrame, runtime: &Runtime<'_>) -> Result<&WindowFunction> {
         self.0.get(|expr| compile(expr, frame.frame(), runtime))
@@ -94,7 +96,7 @@ fn compile(expr: &Expr, frame: &Frame, runtime: &Runtime<'_>) -> Result<WindowFu
             order: Vec::new(),
             distinct: Vec::new(),
         };
-        // Removing a row evaluates its arguments again, so they must repeat.
+        // Removing a row evaluates its arguments again, so they must not be volatile.
         let may_move = frame.start_bound() != FrameBound::UnboundedPreceding
             && tree::behaviour(expr).0 != Volatility::Volatile
             && expr.find(0, &mut |part, _| matches!(part.kind, ExprKind::SubColumn(_)).then_some(())).is_none();
@@ -132,9 +134,9 @@ pub enum FrameEdge {
     /// The first or the last row of the partition.
     #[default]
     Unbounded,
-    /// So many rows later; negative for earlier.
+    /// An offset in rows; negative for preceding rows.
     Rows(i64),
-    /// So many peer groups later; negative for earlier.
+    /// An offset in peer groups; negative for preceding groups.
     Groups(i64),
     /// A distance between values of the sort key.
     Range(Box<RangeEdge>),
@@ -170,7 +172,7 @@ impl RangeEdge {
 }
 
 impl WindowFrame {
-    /// The offsets of `frame` read only parameters, subplans and outer registers.
+    /// Wraps a frame clause. Its offsets may read only parameters, subplans and outer registers.
     pub fn new(frame: Frame) -> Self {
         WindowFrame {
             offsets: [&frame.start, &frame.end].map(|offset| offset.clone().map(Scalar::new)),
@@ -183,7 +185,7 @@ impl WindowFrame {
         &self.frame
     }
 
-    /// Its offsets.
+    /// The offset expressions of the frame.
     pub fn exprs(&self) -> impl Iterator<Item = &Expr> {
         self.offsets.iter().flatten().map(Scalar::expr)
     }

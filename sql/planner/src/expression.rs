@@ -11,7 +11,8 @@ use pg::{
 
 use crate::predicate;
 
-/// Nested subqueries that read a column twice would double an expression at each level. The growth ends at so many nodes.
+/// The maximum size of an expression that may be copied. Nested subqueries that read a column twice would otherwise
+/// double the expression at each level.
 const MAX_COPIED_NODES: usize = 500;
 
 /// A set of registers.
@@ -79,7 +80,7 @@ pub(crate) fn node_count(expr: &Expr) -> usize {
     1 + expr.children().into_iter().map(node_count).sum::<usize>()
 }
 
-/// The expression is small enough to be copied to each reader of its register.
+/// Returns whether `expr` is small enough to be copied to each place that reads its register.
 pub(crate) fn may_copy(expr: &Expr) -> bool {
     node_count(expr) <= MAX_COPIED_NODES
 }
@@ -96,7 +97,7 @@ pub(crate) fn returns_set(expr: &Expr) -> bool {
     expr.first_set_call().is_some()
 }
 
-/// The sides of an equality whose operands can be hashed, and their common encoding.
+/// Returns the two sides of a hashable equality, and their common key encoding.
 pub(crate) fn as_equality(condition: &Expr) -> Option<(&Expr, &Expr, SortOrder)> {
     let ExprKind::Func(call) = &condition.kind else { return None };
     let ([left, right], FuncForm::Operator(_)) = (&call.args[..], call.form) else { return None };
@@ -107,7 +108,7 @@ fn is_strict(function: u32) -> bool {
     tree::function(function).is_some_and(|known| known.strict)
 }
 
-/// The expression is NULL whenever the registers that `is_null` names are.
+/// Returns whether `expr` is NULL whenever the registers that `is_null` accepts are NULL.
 pub(crate) fn propagates_null(expr: &Expr, is_null: &dyn Fn(ColumnId) -> bool) -> bool {
     let propagates = |operand: &Expr| propagates_null(operand, is_null);
     match &expr.kind {
@@ -120,7 +121,7 @@ pub(crate) fn propagates_null(expr: &Expr, is_null: &dyn Fn(ColumnId) -> bool) -
     }
 }
 
-/// The condition is false or NULL whenever the registers that `is_null` names are NULL.
+/// Returns whether `condition` is false or NULL whenever the registers that `is_null` accepts are NULL.
 pub(crate) fn rejects_null(condition: &Expr, is_null: &dyn Fn(ColumnId) -> bool) -> bool {
     match &condition.kind {
         ExprKind::Bool(BoolOp::And, parts) => parts.iter().any(|part| rejects_null(part, is_null)),

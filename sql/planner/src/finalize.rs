@@ -1,4 +1,4 @@
-//! The planner's last pass: which registers pass between the nodes, and the numbers of the nodes.
+//! The planner's last pass: determines which registers each node outputs, and numbers the nodes.
 
 use pg::tree::Expr;
 
@@ -20,13 +20,13 @@ pub(crate) fn finalize(state: PlannerState, Branch { node: mut root, columns: ou
     Plan { root, output, columns, subplans: numbering.subplans, ctes, node_count: numbering.node_count }
 }
 
-/// Holds the place of a subquery that no expression of the plan runs.
+/// Returns a placeholder for a subquery that no expression of the plan runs.
 fn unused_subplan() -> Subplan {
     Subplan::new(SubplanKind::Exists, no_rows(Vec::new()), Vec::new())
 }
 
 struct Numbering {
-    /// Each moves to `subplans` when the first expression that runs it is met.
+    /// The statement's subqueries. Each moves to `subplans` when the first expression that runs it is visited.
     sublinks: Vec<SubLink>,
     subplans: Vec<Subplan>,
     node_count: usize,
@@ -56,12 +56,13 @@ impl Numbering {
     }
 }
 
-/// Sets `output`, `outer_columns` and `is_repeatable` in a tree whose reader takes `output`. Scans lose their unread columns.
+/// Sets `output`, `outer_columns` and `is_repeatable` in a tree whose consumer reads `output`. Drops unread scan
+/// columns.
 pub(crate) fn resolve_columns(state: &PlannerState, root: &mut Node, output: &[ColumnId]) {
     resolve(state, root, &output.iter().copied().collect());
 }
 
-/// The root of a subplan or a WITH query may give other rows for each outer row, even for one with equal values.
+/// Returns whether a subplan or WITH query may give different rows for each outer row, even for rows with equal values.
 pub(crate) fn varies_by_outer_row(root: &Node) -> bool {
     !root.is_repeatable && !root.outer_columns.is_empty()
 }
@@ -92,7 +93,7 @@ fn resolve(state: &PlannerState, node: &mut Node, needed: &Columns) {
     usage.read.extend(node.key_columns());
     usage.assigned.extend(node.assigned_columns());
     let mut wanted = needed | &usage.read;
-    // The inner side of a nested loop reads the outer side.
+    // Visit the inputs in reverse, because the inner side of a nested loop reads registers of the outer side.
     for input in node.inputs_mut().into_iter().rev() {
         resolve(state, input, &wanted);
         wanted.extend(&input.outer_columns);

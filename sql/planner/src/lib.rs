@@ -5,9 +5,11 @@
 //!                                 └─► join ─► access ─► cost
 //! ```
 //!
-//! - `bind` makes the query blocks of `logical`: columns become registers, and views and subqueries are pulled up.
+//! - `bind` builds the query blocks of `logical`: columns become registers (the executor's value slots), and views and
+//!   subqueries are pulled up.
 //! - `rewrite` folds constants, reduces and removes outer joins, and drops unread columns.
-//! - `upper` plans what stands above the joins: groups, windows, sets, order and limit. `modify` plans writes and row locks.
+//! - `upper` plans the operations above the joins: grouping, windows, set operations, ORDER BY and LIMIT. `modify`
+//!   plans writes and row locks.
 //! - `columnar` offers large read-only blocks to the columnar engine.
 //! - `finalize` numbers the nodes, and finds the registers that pass between them.
 
@@ -31,7 +33,8 @@ mod upper;
 use catalog::error::SqlResult;
 pub use state::PlanRequest;
 
-/// Plans a query or a write. 22012 and the like for a constant that fails, 0A000 for what cannot run, 57014 after a cancel.
+/// Plans a query or a write. Fails with 22012 or similar if constant folding fails, 0A000 for an unsupported construct,
+/// and 57014 after a cancel.
 pub fn plan(request: PlanRequest<'_>) -> SqlResult<plan::Plan> {
     request.runtime.activate();
     let mut state = state::PlannerState::new(request);

@@ -12,7 +12,7 @@ static FALSE: Expr = Expr { kind: ExprKind::Const(Value::Bool(false)), ty: oid::
 /// A condition that is true exactly when its subject passes a test.
 #[derive(Clone, Debug)]
 pub(crate) struct Predicate<'a> {
-    /// Reads the relation's row. The values of the test do not.
+    /// The tested expression. It reads the relation's row, whereas the test's values do not.
     pub subject: &'a Expr,
     /// The [`order_class`] in which the subject is tested.
     pub class: u32,
@@ -21,11 +21,11 @@ pub(crate) struct Predicate<'a> {
 
 #[derive(Clone, Debug)]
 pub(crate) enum Test<'a> {
-    /// With a value of the subject's class.
+    /// A comparison with a value of the subject's order class.
     Compare(Strategy, &'a Expr),
-    /// With a value of another class: a date with a timestamp.
+    /// A comparison with a value of another order class, such as a date with a timestamp.
     CompareAcross(Strategy, &'a Expr),
-    /// Equal to one of these.
+    /// Equal to one of these values.
     OneOf(Vec<&'a Expr>),
     /// Equal to an element of this array.
     ElementOf(&'a Expr),
@@ -55,7 +55,7 @@ impl PatternKind {
         }
     }
 
-    /// What all texts that match a pattern begin with.
+    /// Returns the fixed prefix that every text matching `pattern` starts with.
     pub(crate) fn prefix(self, pattern: &str) -> String {
         match self {
             PatternKind::StartsWith => pattern.to_owned(),
@@ -73,7 +73,8 @@ impl PatternKind {
                 };
                 let is_literal = |letter: &char| letter.is_alphanumeric() || " _-/:@,".contains(*letter);
                 let mut prefix = String::from_iter(rest.chars().take_while(is_literal));
-                // A quantifier may follow, also behind a comment.
+                // Drop the last character if a quantifier may apply to it. A `(` may open a comment before a
+                // quantifier.
                 if rest[prefix.len()..].starts_with(['*', '?', '{', '(']) {
                     prefix.pop();
                 }
@@ -84,7 +85,8 @@ impl PatternKind {
 }
 
 impl<'a> Predicate<'a> {
-    /// `reads_row` says whether an expression reads the relation.
+    /// Converts a condition to a predicate, if it has that form. `reads_row` says whether an expression reads the
+    /// relation.
     pub fn of(condition: &'a Expr, reads_row: &dyn Fn(&Expr) -> bool) -> Option<Self> {
         let new = |subject: &'a Expr, class, test| {
             reads_row(subject).then(|| Predicate { subject: without_relabeling(subject), class, test })
@@ -129,7 +131,7 @@ impl<'a> Predicate<'a> {
         }
     }
 
-    /// `a = 1 OR a IN (2, 3)`.
+    /// Converts an OR of equalities on one subject, such as `a = 1 OR a IN (2, 3)`, to one list test.
     fn of_equalities(arms: &'a [Expr], reads_row: &dyn Fn(&Expr) -> bool) -> Option<Self> {
         let (mut first, mut values) = (None, Vec::new());
         for arm in arms {
@@ -145,28 +147,28 @@ impl<'a> Predicate<'a> {
         first.map(|(subject, class)| Predicate { subject, class, test: Test::OneOf(values) })
     }
 
-    /// It tests this expression, by the order of the expression's own type.
+    /// Returns whether the predicate tests `expr`, using the order of that expression's own type.
     pub fn is_about(&self, expr: &Expr) -> bool {
         is_same(self.subject, expr) && self.class == order_class(expr.ty)
     }
 
-    /// All subjects that pass are among some values.
+    /// Returns whether the test is an equality or a list of equalities.
     pub fn is_list(&self) -> bool {
         self.is_equality() || matches!(self.test, Test::OneOf(_) | Test::ElementOf(_))
     }
 
-    /// All subjects that pass equal one value.
+    /// Returns whether the test is an equality with one value.
     pub fn is_equality(&self) -> bool {
         matches!(self.test, Test::Compare(Strategy::Equal, _))
     }
 }
 
-/// The expression reads a parameter.
+/// Returns whether `expr` reads a parameter.
 pub(crate) fn has_parameter(expr: &Expr) -> bool {
     expr.find(0, &mut |expr, _| matches!(expr.kind, ExprKind::Param(_)).then_some(())).is_some()
 }
 
-/// The parts of an AND or an OR; any other expression itself.
+/// Returns the flattened operands of an AND or OR. Any other expression is its own only operand.
 pub(crate) fn operands(operator: BoolOp, expr: &Expr) -> Vec<&Expr> {
     match &expr.kind {
         ExprKind::Bool(own, parts) if *own == operator => {
@@ -184,7 +186,7 @@ pub(crate) fn combine(operator: BoolOp, parts: Vec<Expr>) -> Expr {
     }
 }
 
-/// Inclusive bounds of the type `class` for a [`Test::CompareAcross`].
+/// Converts a [`Test::CompareAcross`] to inclusive bounds of the type `class`.
 pub(crate) fn datetime_bounds(strategy: Strategy, value: &Expr, class: u32) -> impl Iterator<Item = (Strategy, Expr)> {
     let lower = strategy.is_lower_bound().then_some(Strategy::GreaterOrEqual);
     let sides = lower.into_iter().chain(strategy.is_upper_bound().then_some(Strategy::LessOrEqual));

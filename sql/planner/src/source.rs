@@ -27,11 +27,11 @@ pub(crate) trait QueryPlanner<'a> {
     fn plan_clause(&mut self, clause: &Query, rows: Vec<BTreeMap<i16, Expr>>) -> SqlResult<Clause>;
 }
 
-/// The rows that UPDATE, DELETE or MERGE looks at.
+/// The plan of the rows that UPDATE, DELETE or MERGE processes.
 pub(crate) struct WriteSource {
-    /// Computes no target.
+    /// The plan of FROM and WHERE. It does not compute the targets.
     pub node: Node,
-    /// The query's targets over the registers of `node`. rupg's id of a row version has become the row's key.
+    /// The query's targets over the registers of `node`. The analyser's row version id is replaced by the row's key.
     pub targets: Vec<Expr>,
     /// The written table, with a register for each visible column and for each other [`crate::plan::ScanColumn`].
     pub table: TableRelation,

@@ -1,4 +1,4 @@
-//! What the caller gives the planner, and what all phases share while they plan one statement.
+//! The planner's input, and the state that all phases share while planning one statement.
 
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
@@ -16,28 +16,28 @@ use crate::{
     plan::{ColumnId, ColumnarEngine, ColumnarMode, CtePlan, PlanColumn},
 };
 
-/// A statement with all that its plan depends on.
+/// A statement together with everything that its plan depends on.
 #[derive(Clone, Copy)]
 pub struct PlanRequest<'a> {
     /// The analysed statement.
     pub statement: &'a Statement,
-    /// The catalog that it was analysed against.
+    /// The catalog snapshot that the statement was analysed against.
     pub catalog: &'a Arc<CatalogSnapshot>,
-    /// The snapshot of a transaction that is older than the catalog. Newer indexes lack its rows.
+    /// The transaction's read timestamp, if it is older than the catalog. Indexes built later lack its rows.
     pub read_ts: Option<proto::Timestamp>,
-    /// The snapshot may have several rows under one unique key ([`table::dead_rows`]).
+    /// Whether the snapshot may have several rows with the same unique key ([`table::dead_rows`]).
     pub has_dead_rows: bool,
-    /// Computes constants, and reports a cancel.
+    /// The runtime that evaluates constants and reports cancellation.
     pub runtime: &'a Runtime<'a>,
     /// The parameters of a custom plan, which become constants. `None` for a generic plan.
     pub parameters: Option<&'a [Value]>,
-    /// For a generic plan: the parameters of one execution, or none. They only enter estimates.
+    /// For a generic plan: the parameters of one execution, or empty. They are only used for estimates.
     pub example_parameters: &'a [Value],
-    /// Gives `None` for a table that was never analysed.
+    /// Returns a table's statistics; `None` if it was never analysed.
     pub statistics: &'a dyn Fn(&Table) -> Option<Arc<TableStatistics>>,
-    /// `None` forbids columnar leaves.
+    /// The columnar engine and its mode; `None` forbids columnar nodes.
     pub columnar: Option<(&'a Arc<dyn ColumnarEngine>, ColumnarMode)>,
-    /// The caller will probably stop after so many rows. `None`: it reads all.
+    /// The number of rows after which the caller will probably stop; `None` if it reads all.
     pub wanted_rows: Option<f64>,
 }
 
@@ -45,16 +45,16 @@ pub struct PlanRequest<'a> {
 pub(crate) struct PlannerState<'a> {
     pub request: PlanRequest<'a>,
     pub estimator: Estimator,
-    /// By [`ColumnId`].
+    /// The description of each register, indexed by [`ColumnId`].
     pub columns: Vec<PlanColumn>,
     /// The subqueries of expressions, by [`crate::plan::SubplanId`].
     pub sublinks: Vec<SubLink>,
-    /// The relations of FROM that are no tables, by the id of [`crate::join::DerivedSource::Subquery`].
+    /// The FROM items that are not tables, indexed by the id of [`crate::join::DerivedSource::Subquery`].
     pub derived: Vec<Rc<Derived>>,
     /// The plans that were made of `derived` so far. Without them, nested subqueries would be planned exponentially often.
     pub derived_paths: Vec<DerivedPath>,
     pub ctes: Vec<CtePlan>,
-    /// How many tables have got each name.
+    /// How often each table alias has been used.
     aliases: BTreeMap<String, usize>,
 }
 
@@ -73,7 +73,7 @@ impl<'a> PlannerState<'a> {
         }
     }
 
-    /// 57014 after a cancel or a timeout.
+    /// Fails with 57014 after a cancel or a timeout.
     pub fn check_interrupts(&self) -> SqlResult<()> {
         Ok(self.request.runtime.host().interrupted()?)
     }
@@ -89,7 +89,7 @@ impl<'a> PlannerState<'a> {
         ColumnId(self.columns.len() as u32 - 1)
     }
 
-    /// The name by which EXPLAIN tells a table with these registers from earlier ones of that name: `t`, `t_1`, `t_2`.
+    /// Returns a table alias that is unique for EXPLAIN (`t`, `t_1`, `t_2`), and labels the table's registers with it.
     pub fn unique_alias(&mut self, name: &str, columns: impl Iterator<Item = ColumnId>) -> String {
         let earlier = *self.aliases.entry(name.to_owned()).and_modify(|count| *count += 1).or_default();
         let alias = if earlier == 0 { name.to_owned() } else { format!("{name}_{earlier}") };
@@ -108,7 +108,7 @@ impl<'a> PlannerState<'a> {
         self.request.catalog.table(schema, name).cloned()
     }
 
-    /// The same for a scan: only the indexes that the snapshot can read are public.
+    /// Like `find_table`, for a scan: only the indexes that the snapshot can read are marked public.
     pub fn readable_table(&self, oid: u32) -> Option<Table> {
         Some(self.request.catalog.readable_at(&self.find_table(oid)?, self.request.read_ts).into_owned())
     }

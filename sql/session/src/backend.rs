@@ -1,12 +1,14 @@
-//! The sessions of a gateway as others see them, and what they may do to one another: `pg_stat_activity`,
-//! `pg_cancel_backend`, `pg_terminate_backend`, on whichever node a session is.
+//! The registry of a gateway's sessions. It serves `pg_stat_activity`, `pg_cancel_backend` and `pg_terminate_backend`
+//! across all nodes.
 //!
 //! ```text
-//!   session ── what it does ──► Backend ◄── Backends of this gateway ◄── kv's gateway door ◄── gateways of all nodes
+//!   session ── its activity ──► Backend ◄── Backends of this gateway ◄── kv's gateway requests ◄── gateways of all
+//! nodes
 //! ```
 //!
-//! What takes the place of a process id is unique in the cluster: a node's store in the upper bits, a number in the lower ones. Of
-//! stores 1024 apart it is not, and then a secret tells them apart or the signal goes to both.
+//! A session's process id has the store id in its upper bits and a counter in its lower bits. It is unique in the
+//! cluster unless two store ids are equal modulo 1024. In that case the cancel secret distinguishes the sessions, and a
+//! signal without a secret reaches both.
 
 use std::{
     collections::BTreeMap,
@@ -37,15 +39,15 @@ use crate::{
     sequence::Sequences,
 };
 
-/// Bytes of a statement that others are shown: PostgreSQL's track_activity_query_size.
+/// Bytes of a statement's text that other sessions can see: PostgreSQL's `track_activity_query_size`.
 const MAX_QUERY_BYTES: usize = 1024;
-/// Bytes of notifications that wait for a client.
+/// Maximum bytes of notifications queued for one client.
 const MAX_INBOX_BYTES: usize = 16 << 20;
-/// Notices of functions that wait for the client to be told; what is beyond is dropped.
+/// Maximum number of function notices queued for the client. Further ones are dropped.
 const MAX_NOTICES: usize = 1000;
-/// Lower bits of a process id: a node's sessions at once stay far below.
+/// Width of the counter in the lower bits of a process id. A node has far fewer concurrent sessions.
 const NUMBER_BITS: u32 = 21;
-/// The upper ones; the sign stays clear.
+/// Mask for the store id in the upper bits of a process id. The sign bit stays clear.
 const STORE_MASK: u64 = (1 << (31 - NUMBER_BITS)) - 1;
 
 /// The sessions of one gateway.
@@ -55,10 +57,10 @@ pub(crate) struct Backends {
     all: Mutex<BTreeMap<u32, Arc<Backend>>>,
 }
 
-/// A session, as others see it and as the functions of its statements reach it.
+/// The shared state of a session, accessible to other sessions and to the functions that its statements call.
 #[derive(Debug)]
 pub struct Backend {
-    /// What takes the place of a process id, never 0.
+    /// The session's equivalent of a PostgreSQL process id; never 0.
     pub pid: u32,
     /// The name of the role that has logged in.
     pub user: String,
@@ -66,15 +68,15 @@ pub struct Backend {
     pub role: u32,
     /// The database.
     pub database: Database,
-    /// What it draws from.
+    /// The source of the session's sequence values.
     pub(crate) sequences: Arc<Sequences>,
-    /// Its advisory locks.
+    /// The session's advisory locks.
     pub(crate) advisory: Arc<Advisory>,
-    /// Ends what it does.
+    /// Cancels the session's statement or terminates the session.
     pub(crate) cancel: CancelToken,
     client_address: String,
     started_us: u64,
-    /// What its transaction has said and not committed.
+    /// The LISTEN and NOTIFY actions of the open transaction, which take effect at commit.
     pub(crate) pending: Mutex<Pending>,
     inbox: Mutex<Inbox>,
     told: Notify,
@@ -83,14 +85,14 @@ pub struct Backend {
     activity: Mutex<Activity>,
 }
 
-/// Notifications that the client has not been told yet.
+/// Notifications that have not been sent to the client yet.
 #[derive(Debug, Default)]
 struct Inbox {
     waiting: Vec<Notification>,
     bytes: usize,
 }
 
-/// Times are microseconds since 1970 UTC.
+/// A session's data for `pg_stat_activity`. Times are microseconds since 1970 UTC.
 #[derive(Debug, Default)]
 struct Activity {
     state: SessionState,
@@ -110,12 +112,12 @@ struct Open {
     start_ts: Timestamp,
     isolation: Isolation,
     read_only: bool,
-    /// The transactions whose end its safe snapshot waits for.
+    /// Start timestamps of the transactions that this DEFERRABLE transaction waits for to get a safe snapshot.
     blockers: Vec<u64>,
 }
 
 impl Backends {
-    /// A new session of the node with this store.
+    /// Registers a new session and assigns its process id. `store` is the id of this node's store.
     pub(crate) fn enter(
         &self,
         store: u64,
@@ -153,7 +155,7 @@ impl Backends {
         backend
     }
 
-    /// The session has ended.
+    /// Unregisters a session that has ended.
     pub(crate) fn leave(&self, pid: u32) {
         self.all.lock().remove(&pid);
     }
@@ -162,12 +164,12 @@ impl Backends {
         self.all.lock().values().map(|backend| backend.status()).collect()
     }
 
-    /// How many there are.
+    /// Returns the number of sessions.
     pub(crate) fn len(&self) -> usize {
         self.all.lock().len()
     }
 
-    /// How many sessions are `wanted`.
+    /// Returns the number of sessions for which `wanted` is true.
     pub(crate) fn count(&self, wanted: impl Fn(&Backend) -> bool) -> usize {
         self.all.lock().values().filter(|backend| wanted(backend)).count()
     }
@@ -177,14 +179,14 @@ impl Backends {
         self.all.lock().values().for_each(|backend| backend.cancel.terminate(SqlError::terminated()));
     }
 
-    /// The gateway's lease has lapsed: sessions whose locks end with it end as well.
+    /// Terminates the sessions that hold advisory locks. Called when the gateway's lease has lapsed.
     pub(crate) fn end_holders(&self) {
         let all = self.all.lock();
         let holders = all.values().filter(|backend| backend.advisory.holds_any());
         holders.for_each(|backend| backend.cancel.terminate(SqlError::locks_lost()));
     }
 
-    /// `true`: the session is here, and it has been told. A wrong secret is not told apart from a wrong process id.
+    /// Cancels or terminates a session of this gateway. Returns `false` for an unknown process id or a wrong secret.
     pub(crate) fn signal(&self, signal: &SignalRequest) -> bool {
         let Some(backend) = self.all.lock().get(&signal.pid).cloned() else { return false };
         if !signal.secret.is_empty() && backend.secret.get() != Some(&signal.secret) {
@@ -199,12 +201,12 @@ impl Backends {
 }
 
 impl Backend {
-    /// Its advisory locks.
+    /// Returns the session's advisory locks.
     pub fn advisory(&self) -> &Arc<Advisory> {
         &self.advisory
     }
 
-    /// What a CancelRequest has to know. The first one stays.
+    /// Sets the secret that a CancelRequest must present. Only the first call has an effect.
     pub fn set_secret(&self, secret: Bytes) {
         let _ = self.secret.set(secret);
     }
@@ -213,12 +215,12 @@ impl Backend {
         name.clone_into(&mut self.activity.lock().application_name);
     }
 
-    /// A channel's name among those of all databases.
+    /// Returns a channel's name qualified with the session's database.
     pub(crate) fn channel(&self, name: &str) -> String {
         database::stored(self.database.id, name)
     }
 
-    /// A notification for the client. One that takes none for too long is sent away.
+    /// Queues a notification for the client. Terminates the session if the queue exceeds `MAX_INBOX_BYTES`.
     pub(crate) fn tell(&self, mut notification: Notification) {
         if let Some(name) = database::own(self.database.id, &notification.channel) {
             notification.channel = name.to_owned();
@@ -242,12 +244,12 @@ impl Backend {
         }
     }
 
-    /// For the client, outside of a transaction.
+    /// Takes the queued notifications. They are sent to the client only between transactions.
     pub fn take_notifications(&self) -> Vec<Notification> {
         std::mem::take(&mut *self.inbox.lock()).waiting
     }
 
-    /// For the client: what a function has to say besides its value.
+    /// Queues a notice that a function raised, for the client.
     pub(crate) fn notice(&self, notice: SqlError) {
         let mut notices = self.notices.lock();
         if notices.len() < MAX_NOTICES {
@@ -259,7 +261,7 @@ impl Backend {
         std::mem::take(&mut self.notices.lock())
     }
 
-    /// A statement starts.
+    /// Records the start of a statement.
     pub(crate) fn runs(&self, query: &str, now_us: u64) {
         let mut activity = self.activity.lock();
         activity.full_query.clear();
@@ -282,7 +284,7 @@ impl Backend {
         self.activity.lock().progress = Some(Progress { command: command.to_owned(), table, index, rows: 0, bytes: 0 });
     }
 
-    /// That work has got through so many rows and bytes more.
+    /// Adds rows and bytes to the progress of the running COPY or index build.
     pub(crate) fn progresses(&self, rows: usize, bytes: usize) {
         if let Some(progress) = &mut self.activity.lock().progress {
             progress.rows += rows as u64;
@@ -290,7 +292,7 @@ impl Backend {
         }
     }
 
-    /// The running statement.
+    /// Returns the running statement's text as other sessions see it.
     pub(crate) fn label(&self) -> Bytes {
         Bytes::copy_from_slice(&self.activity.lock().query)
     }
@@ -300,30 +302,30 @@ impl Backend {
         self.activity.lock().full_query.clone()
     }
 
-    /// It waits for the client.
+    /// Records that the session is idle and waits for the client.
     pub(crate) fn rests(&self, state: SessionState, now_us: u64) {
         self.activity.lock().go_to(state, now_us);
     }
 
-    /// It has a transaction now.
+    /// Records the start of a transaction.
     pub(crate) fn begins(&self, start_ts: Timestamp, (isolation, read_only): (Isolation, bool), started_us: u64) {
         self.activity.lock().transaction =
             Some(Open { started_us, start_ts, isolation, read_only, blockers: Vec::new() });
     }
 
-    /// Its transaction cannot write any more.
+    /// Marks the open transaction as read-only.
     pub(crate) fn set_read_only(&self) {
         self.activity.lock().transaction.iter_mut().for_each(|open| open.read_only = true);
     }
 
-    /// Its DEFERRABLE transaction waits for the transactions with these start timestamps.
+    /// Records the start timestamps of the transactions that the session's DEFERRABLE transaction waits for.
     pub(crate) fn set_safe_snapshot_blockers(&self, blockers: Vec<u64>) {
         if let Some(open) = &mut self.activity.lock().transaction {
             open.blockers = blockers;
         }
     }
 
-    /// It has none any more.
+    /// Records the end of the transaction.
     pub(crate) fn ends(&self) {
         self.activity.lock().transaction = None;
     }

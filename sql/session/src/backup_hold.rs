@@ -1,4 +1,4 @@
-//! Holds: while a backup runs, the rows of dropped tables and indexes stay.
+//! Backup holds: records that postpone the deletion of dropped tables and indexes while a backup runs.
 //!
 //! ```text
 //!   system table 14     id u64 BE → the timestamp of the last renewal, u64 BE
@@ -19,7 +19,7 @@ use proto::{
     keyspace::{SQL_KEYSPACE, index_prefix, index_range},
 };
 
-/// A hold that is not renewed for so long may be removed. Several fail-overs fit in.
+/// A hold that is not renewed within this time may be removed. Long enough for several failovers.
 pub const TERM: Duration = Duration::from_secs(120);
 
 fn key(id: u64) -> Bytes {

@@ -18,24 +18,25 @@ use tokio::sync::Notify;
 
 use crate::thread;
 
-/// How often a statement that waits for memory asks again.
+/// Polling interval of a statement that waits for memory.
 const MEMORY_POLL: Duration = Duration::from_millis(20);
 
 /// Cancels a session's running statement. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct CancelToken(Arc<Shared>);
 
-/// What ends a statement before it is done: a cancel, statement_timeout, and the memory limit.
+/// Interrupts a statement on a cancel request, at `statement_timeout`, or at the memory limit.
 #[derive(Clone)]
 pub(crate) struct Guard {
     pub(crate) cancel: CancelToken,
     pub(crate) clock: Arc<dyn Clock>,
-    /// `None`: it has all the time it wants.
+    /// The time at which `statement_timeout` expires; `None` if there is no timeout.
     pub(crate) deadline: Option<Instant>,
 }
 
 impl Guard {
-    /// Runs `work` until it ends; when it is dropped before, 57014, 57P01 or 53200. A large statement may wait for memory first.
+    /// Runs `work` to completion, or drops it and fails with 57014, 57P01 or 53200. A large statement may first wait
+    /// for memory.
     pub(crate) fn run<T, F>(&self, work: F) -> impl Future<Output = SqlResult<T>> + use<T, F>
     where
         F: Future<Output = SqlResult<T>>,
@@ -92,8 +93,8 @@ impl Guard {
         }))?
     }
 
-    /// Fails as [`Guard::run`] does, for code on the session's thread that is about to allocate `more` bytes.
-    /// Lets other sessions compute or grow first, if many do.
+    /// Checks for interrupts like [`Guard::run`], for code on the session's thread that is about to allocate `more`
+    /// bytes. Under contention it blocks until admission control grants CPU time or memory.
     pub(crate) fn check(&self, more: usize) -> SqlResult<()> {
         self.cancel.check()?;
         if thread::is_abandoned() {
@@ -117,7 +118,7 @@ impl Guard {
         thread::block_on(self.run_after(Some(wait), std::future::ready(Ok(()))))?
     }
 
-    /// Completes when the statement may grow on, by `more` bytes at once.
+    /// Completes when the statement is allowed to keep growing, starting with `more` bytes.
     fn await_memory(&self, more: usize) -> MemoryWait {
         let Guard { cancel, clock, .. } = self.clone();
         Box::pin(async move {
@@ -157,7 +158,7 @@ struct Shared {
 }
 
 impl CancelToken {
-    /// The growth of the session's transaction.
+    /// Returns the memory account of the session's transaction.
     pub(crate) fn memory(&self) -> &Account {
         &self.0.memory
     }
@@ -174,13 +175,13 @@ impl CancelToken {
         self.0.requested.store(true, Ordering::Release);
         self.0.wake.notify_waiters();
     }
-    /// Asks the session to end with this error, its running statement first.
+    /// Asks the session to terminate with this error, and cancels its running statement.
     pub(crate) fn terminate(&self, why: SqlError) {
-        // The first reason stays.
+        // Only the first reason is kept.
         let _ = self.0.terminated.set(why);
         self.cancel();
     }
-    /// A new statement starts: an earlier request does not concern it.
+    /// Clears an earlier cancel request at the start of a new statement. A termination stays in effect.
     pub(crate) fn reset(&self) {
         self.0.requested.store(self.0.terminated.get().is_some(), Ordering::Release);
     }
@@ -216,7 +217,7 @@ impl CancelToken {
     async fn wait_for(&self, happened: impl Fn() -> bool) {
         loop {
             let mut wake = pin!(self.0.wake.notified());
-            // Registered before the look, so that a request in between is not missed.
+            // Register before checking the condition, so that a request in between is not missed.
             wake.as_mut().enable();
             if happened() {
                 return;

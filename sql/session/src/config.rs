@@ -1,20 +1,20 @@
-//! What a gateway and a session start with.
+//! The configuration of a gateway, and the startup parameters of a session.
 
 use std::sync::Arc;
 
 use planner::plan::ColumnarEngine;
 use table::spill::SpillSpace;
 
-/// What a gateway is made of.
+/// The services that a gateway depends on.
 #[derive(Clone)]
 pub struct GatewayConfig {
-    /// Transactions.
+    /// The KV client, for transactions.
     pub client: kv::Client,
-    /// Timestamps, ids, catalog leases.
+    /// The PD client, for timestamps, ids and catalog leases.
     pub pd: Arc<dyn kv::Pd>,
-    /// Time.
+    /// The source of time and timers.
     pub clock: Arc<dyn kv::Clock>,
-    /// Background work.
+    /// Starts background tasks.
     pub spawn: Arc<dyn kv::Spawn>,
     /// Runs large read-only query blocks. Without it the executor runs everything.
     pub columnar: Option<Arc<dyn ColumnarEngine>>,
@@ -24,15 +24,15 @@ pub struct GatewayConfig {
     pub background: Option<tokio::runtime::Handle>,
 }
 
-/// What the startup packet says.
+/// The contents of the client's startup packet.
 #[derive(Clone, Debug, Default)]
 pub struct Startup {
-    /// User; already authenticated.
+    /// The name of the user, who is already authenticated.
     pub user: String,
-    /// Database.
+    /// The name of the database to connect to.
     pub database: String,
-    /// Settings the client wants.
+    /// The run-time parameters that the client requests.
     pub parameters: Vec<(String, String)>,
-    /// ADDRESS:PORT of the client, for others to see; empty when unknown.
+    /// The client's ADDRESS:PORT, for `pg_stat_activity`; empty if unknown.
     pub client_address: String,
 }

@@ -5,15 +5,15 @@ use catalog::types::{ColumnType, Format, PgType};
 /// A column of a result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Field {
-    /// Its name.
+    /// The column's name.
     pub name: String,
-    /// The table it is a plain column of; 0 otherwise.
+    /// The oid of the source table if this is a plain table column; 0 otherwise.
     pub table_oid: u32,
     /// The column's number in that table, from 1; 0 otherwise.
     pub column_id: i16,
     /// Type and modifier.
     pub column_type: ColumnType,
-    /// How the portal wants it; text where no portal is bound yet.
+    /// The format that the portal requests; text if no portal is bound yet.
     pub format: Format,
 }
 
@@ -22,7 +22,7 @@ impl Field {
     pub fn computed(name: impl Into<String>, column_type: impl Into<ColumnType>) -> Self {
         Field { name: name.into(), table_oid: 0, column_id: 0, column_type: column_type.into(), format: Format::Text }
     }
-    /// PostgreSQL's oid and modifier of the type that clients see: the one below a domain.
+    /// Returns the type oid and modifier that clients see. For a domain these are the base type's.
     pub fn wire_type(&self) -> (u32, i32) {
         let (oid, type_mod) = (self.column_type.pg_type.oid(), self.column_type.type_mod);
         match self.column_type.pg_type {
@@ -30,7 +30,7 @@ impl Field {
             _ => (oid, type_mod),
         }
     }
-    /// `pg_type.typlen` of that type.
+    /// Returns `pg_type.typlen` of the type that clients see.
     pub fn type_len(&self) -> i16 {
         PgType::from_oid(self.wire_type().0).unwrap_or(PgType::Unknown).row().len
     }

@@ -1,7 +1,7 @@
 //! Sessions: statements in, rows out, with PostgreSQL's rules for transactions, portals and settings.
 //!
 //! ```text
-//!   Gateway (one a node) ── connect ──► Session (one a connection)
+//!   Gateway (per node) ──── connect ──► Session (per connection)
 //!      │ plan cache, catalog lease         │ parse, bind, execute, simple
 //!      ▼                                   ▼
 //!   catalog ── descriptors ──►  statement ─┬─► keyplan             a few keys or one range, in the session's task

@@ -1,4 +1,4 @@
-//! Keys and records of notifications, and what a transaction says before it commits. PURE.
+//! Keys and records of notifications, and a transaction's pending LISTEN and NOTIFY actions. PURE.
 //!
 //! ```text
 //!   newest       := sequence u64 BE                                                of the last notification
@@ -16,54 +16,54 @@ use proto::{
 
 /// The system table of notifications.
 const TABLE: u32 = 9;
-/// Its index of the one row that every transaction with notifications writes.
+/// The index id of the counter row, which every transaction with notifications writes.
 const NEWEST: u32 = 0;
-/// Its index of notifications, by their number.
+/// The index id of the notifications, keyed by their number.
 const SENT: u32 = 1;
 const VERSION: u8 = 1;
-/// Bytes of a channel's name, as of any name.
+/// Maximum bytes of a channel's name, as for any identifier.
 const MAX_CHANNEL: usize = 63;
-/// Bytes of a payload; PostgreSQL's bound.
+/// Maximum bytes of a payload, as in PostgreSQL.
 const MAX_PAYLOAD: usize = 7999;
-/// Notifications of one transaction: they are written with it.
+/// Maximum number of notifications per transaction. They are written as part of it.
 const MAX_PENDING: usize = 10_000;
 
-/// What listeners are told.
+/// A notification, as delivered to listeners.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notification {
     /// The process id of the session that sent it.
     pub pid: u32,
-    /// Its channel.
+    /// The channel's name.
     pub channel: String,
-    /// What it says; may be empty.
+    /// The payload; may be empty.
     pub payload: String,
 }
 
-/// Where the newest number stands.
+/// Returns the key of the row that holds the newest notification's number.
 pub fn newest_key() -> Bytes {
     let mut key = BytesMut::from(&index_prefix(SQL_KEYSPACE, TABLE, NEWEST)[..]);
     key.put_u8(0);
     key.freeze()
 }
 
-/// Where a notification stands.
+/// Returns the key of the notification with this number.
 pub fn sent_key(number: u64) -> Bytes {
     let mut key = BytesMut::from(&index_prefix(SQL_KEYSPACE, TABLE, SENT)[..]);
     key.put_u64(number);
     key.freeze()
 }
 
-/// Notifications behind this number.
+/// Returns the key range of the notifications after this number.
 pub fn sent_after(number: u64) -> KeyRange {
     KeyRange::new(sent_key(number.saturating_add(1)), index_range(SQL_KEYSPACE, TABLE, SENT).end)
 }
 
-/// The number in a key.
+/// Returns the notification number in a key.
 pub fn number_of(key: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(key.get(PREFIX_LEN..)?.try_into().ok()?))
 }
 
-/// For a record.
+/// Encodes a notification as its record.
 pub fn encode(notification: &Notification) -> Bytes {
     let Notification { pid, channel, payload } = notification;
     let mut out = BytesMut::with_capacity(6 + channel.len() + payload.len());
@@ -75,7 +75,7 @@ pub fn encode(notification: &Notification) -> Bytes {
     out.freeze()
 }
 
-/// From a record; `None` when it is damaged.
+/// Decodes a notification's record; `None` if it is corrupt.
 pub fn decode(mut record: Bytes) -> Option<Notification> {
     if record.len() < 6 || record.get_u8() != VERSION {
         return None;
@@ -88,7 +88,7 @@ pub fn decode(mut record: Bytes) -> Option<Notification> {
     Some(Notification { pid, channel: text(record.split_to(length))?, payload: text(record)? })
 }
 
-/// What becomes of a session's channels at COMMIT.
+/// A change to a session's channels that takes effect at COMMIT.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// LISTEN
@@ -99,7 +99,7 @@ pub enum Change {
     UnlistenAll,
 }
 
-/// What a transaction has said so far.
+/// The uncommitted NOTIFY, LISTEN and UNLISTEN actions of a transaction.
 #[derive(Debug, Default)]
 pub struct Pending {
     notifications: Vec<(String, String)>,
@@ -107,12 +107,13 @@ pub struct Pending {
     changes: Vec<Change>,
 }
 
-/// A place to go back to.
+/// A position in the pending actions, for ROLLBACK TO.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place(usize, usize);
 
 impl Pending {
-    /// NOTIFY. The same again is not sent twice. 22023 for what is too long, 53400 when there are too many.
+    /// Queues a NOTIFY, unless an identical one is pending. Fails with 22023 for a bad channel or payload length, and
+    /// 53400 if too many are pending.
     pub fn notify(&mut self, channel: &str, payload: &str) -> SqlResult<()> {
         let bad = |message: &str| Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
         match () {
@@ -132,22 +133,22 @@ impl Pending {
         Ok(())
     }
 
-    /// LISTEN, UNLISTEN.
+    /// Queues a LISTEN or UNLISTEN.
     pub fn change(&mut self, change: Change) {
         self.changes.push(change);
     }
 
-    /// There is something to be sent.
+    /// Returns whether any NOTIFY is pending.
     pub fn has_notifications(&self) -> bool {
         !self.notifications.is_empty()
     }
 
-    /// For ROLLBACK TO.
+    /// Returns the current position, for a savepoint.
     pub fn place(&self) -> Place {
         Place(self.notifications.len(), self.changes.len())
     }
 
-    /// ROLLBACK TO.
+    /// Discards the actions queued after `place`.
     pub fn roll_back_to(&mut self, place: Place) {
         for said in self.notifications.split_off(place.0.min(self.notifications.len())) {
             self.known.remove(&said);
@@ -155,7 +156,7 @@ impl Pending {
         self.changes.truncate(place.1);
     }
 
-    /// All of it, at the transaction's end.
+    /// Takes all pending notifications and channel changes, at the end of the transaction.
     pub fn take(&mut self) -> (Vec<(String, String)>, Vec<Change>) {
         let Pending { notifications, changes, .. } = std::mem::take(self);
         (notifications, changes)

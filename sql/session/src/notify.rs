@@ -1,15 +1,14 @@
-//! LISTEN and NOTIFY between the sessions of all nodes, with PostgreSQL's promises: sent when and only when the transaction commits,
-//! in the order of the commits, each to everybody who listens.
+//! LISTEN and NOTIFY across all nodes, with PostgreSQL's guarantees: a notification is delivered if and only if its
+//! transaction commits, in commit order, to every listener.
 //!
 //! ```text
-//!   COMMIT   lock the row with the newest number ─► write the notifications behind it ─► commit ─► poke all gateways
-//!   gateway  poked, or after a while: a newer number? ─► read what is behind the last one seen ─► to its sessions
+//!   COMMIT   lock the counter row ─► write the notifications under the next numbers ─► commit ─► poke all gateways
+//!   gateway  on a poke or a timer: counter changed? ─► read the new notifications ─► deliver to its sessions
 //! ```
 //!
-//! The number's row makes transactions with notifications commit one after the other, as PostgreSQL's lock on its queue does; numbers
-//! have no gaps, so a listener sees when it has missed something that was deleted already: its session is
-//! ended rather than left in the belief that nothing happened. A poke is only news early: what it
-//! does not reach asks by itself.
+//! The counter row serialises the commits of notifying transactions, like PostgreSQL's lock on its queue. Numbers have
+//! no gaps, so a gateway notices if it has missed notifications that are already deleted. It then terminates its
+//! listening sessions rather than lose them silently. A poke only reduces latency: gateways also poll.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -30,9 +29,9 @@ use crate::{
     notification::{Change, Notification, decode, encode, newest_key, number_of, sent_after, sent_key},
 };
 
-/// How long news takes at most when a poke was lost.
+/// The polling interval, which bounds the delay if a poke is lost.
 const ASK_EVERY: Duration = Duration::from_millis(500);
-/// How long notifications stay: a gateway that is silent for so long has missed some.
+/// How long notifications are stored. A gateway that cannot read for this long may miss some.
 const KEPT: Duration = Duration::from_secs(60);
 /// How long a COMMIT waits for its notifications to reach the listeners of its own gateway.
 const OWN_PATIENCE: Duration = Duration::from_secs(1);
@@ -46,7 +45,7 @@ fn number(value: Option<Bytes>) -> SqlResult<u64> {
     value[..].try_into().map(u64::from_be_bytes).map_err(|_| damaged())
 }
 
-/// Puts a session's notifications into its transaction, which is about to commit; the number of the last one.
+/// Writes a session's notifications in its transaction, just before the commit. Returns the number of the last one.
 pub(crate) async fn write(txn: &Txn, backend: &Backend, said: Vec<(String, String)>) -> SqlResult<u64> {
     let label = Bytes::from_static(b"NOTIFY");
     let lock = RowLock { mode: RowLockMode::Update, on_locked: OnLocked::Wait, absent: true, label };
@@ -61,29 +60,30 @@ pub(crate) async fn write(txn: &Txn, backend: &Backend, said: Vec<(String, Strin
     Ok(newest)
 }
 
-/// The sessions of a gateway that listen.
+/// The listening sessions of a gateway, and the delivery of notifications to them.
 pub struct Channels {
     config: GatewayConfig,
     state: Mutex<State>,
     poked: Notify,
-    /// Everything up to this number has been handed out; `None` while nobody listens.
+    /// The number of the last delivered notification; `None` while no session listens.
     seen: watch::Sender<Option<u64>>,
 }
 
 #[derive(Default)]
 struct State {
-    /// By process id.
+    /// Each listening session with its channels, by process id.
     listeners: BTreeMap<u32, (Arc<Backend>, BTreeSet<String>)>,
 }
 
 impl Channels {
-    /// Nobody listens yet.
+    /// Creates the registry, without listeners.
     pub(crate) fn new(config: GatewayConfig) -> Arc<Self> {
         let (seen, poked) = (watch::Sender::new(None), Notify::new());
         Arc::new(Channels { config, state: Mutex::default(), poked, seen })
     }
 
-    /// Carries a committed transaction's LISTENs and UNLISTENs out. What is committed after a LISTEN is told.
+    /// Applies a committed transaction's LISTENs and UNLISTENs. Every notification committed after a LISTEN is
+    /// delivered.
     pub(crate) async fn apply(self: &Arc<Self>, backend: &Arc<Backend>, changes: Vec<Change>) -> SqlResult<()> {
         for change in changes {
             match change {
@@ -100,7 +100,7 @@ impl Channels {
         let mut state = self.state.lock();
         let listener = state.listeners.entry(backend.pid).or_insert_with(|| (Arc::clone(backend), BTreeSet::new()));
         listener.1.insert(channel);
-        // Under the lock: the task stops under it, too.
+        // Start the delivery task while holding `state`, because the task also decides to stop under that lock.
         if self.seen.borrow().is_none() {
             self.seen.send_replace(Some(newest));
             let this = Arc::clone(self);
@@ -109,7 +109,7 @@ impl Channels {
         Ok(())
     }
 
-    /// `None`: all channels.
+    /// Unsubscribes a session from a channel, or from all channels for `None`.
     pub(crate) fn unlisten(&self, pid: u32, channel: Option<&str>) {
         let mut state = self.state.lock();
         let Some((_, channels)) = state.listeners.get_mut(&pid) else { return };
@@ -122,8 +122,8 @@ impl Channels {
         }
     }
 
-    /// Notifications up to this number were committed by a session of this gateway: everybody is told that there are some.
-    /// The listeners of this gateway have them before the COMMIT is answered.
+    /// Pokes all gateways after a local session has committed the notifications `first` to `last`. Waits briefly for
+    /// local delivery, so that local listeners get them before the COMMIT is answered.
     pub(crate) async fn sent(self: &Arc<Self>, first: u64, last: u64) {
         self.poke();
         let client = self.config.client.clone();
@@ -141,7 +141,7 @@ impl Channels {
         }
     }
 
-    /// There may be news.
+    /// Wakes the delivery task, because there may be new notifications.
     pub(crate) fn poke(&self) {
         self.poked.notify_one();
     }
@@ -156,14 +156,14 @@ impl Channels {
                 txn.commit(CommitOptions { floor: Floor::StartTs, max_commit_ts: None }).await
             };
             if let Err(error) = forgotten.await {
-                // The next listener that follows deletes what it finds before its beginning.
+                // The records stay behind. Listeners skip them, because they only read newer numbers.
                 tracing::warn!(first, last, %error, "old notifications were not deleted");
             }
         };
         self.config.spawn.spawn(forget.boxed());
     }
 
-    /// Hands out what is new, as long as somebody listens.
+    /// Delivers new notifications as long as any session listens.
     async fn follow(&self) {
         loop {
             select(std::pin::pin!(self.poked.notified()), self.config.clock.sleep(ASK_EVERY)).await;
@@ -188,7 +188,8 @@ impl Channels {
         }
     }
 
-    /// What is behind a number, without a gap; `None`: nothing. 53200 when some of it is deleted already.
+    /// Returns all notifications after `position`, or `None` if there are none. Fails with 53200 if some are already
+    /// deleted.
     async fn news(&self, position: u64) -> SqlResult<Option<Vec<Notification>>> {
         let client = &self.config.client;
         if number(client.get_latest(&newest_key()).await?)? == position {
@@ -221,7 +222,7 @@ impl Channels {
         }
     }
 
-    /// Nobody who listens knows what it has missed: all of them end.
+    /// Terminates all listening sessions, because they have missed notifications.
     fn lose(&self, why: &SqlError) {
         let mut state = self.state.lock();
         for (_, (backend, _)) in std::mem::take(&mut state.listeners) {

@@ -1,16 +1,17 @@
-//! Sequences as statements draw from them.
+//! `nextval`, `currval`, `lastval` and `setval` at run time.
 //!
 //! ```text
 //!   nextval ──► Sequences (a session: currval, lastval) ──► Pools (a node) ── a transaction of its own ──► the sequence's value
 //! ```
 //!
-//! One reservation of a node is under way for each sequence; it takes what all that wait have asked for, or CACHE values if those are
-//! more. So sessions at the same time share a commit, and without CACHE a node keeps nothing back: values come in the order
-//! in which they are asked for, on all nodes, and setval holds at once. What CACHE keeps back is lost when the node stops.
+//! A node runs at most one reservation per sequence at a time. It reserves as many values as all waiters need, or CACHE
+//! values if that is more, so concurrent sessions share a commit. Without CACHE a node keeps no values: they are issued
+//! in request order across all nodes, and `setval` takes effect at once. Cached values are lost when the node stops.
 //!
-//! A busy sequence commits some values ahead, which the leader of its value hands out from memory ([`kv::Tickets`]). The order stays.
+//! A busy sequence commits some values in advance, which the leader of its key issues from memory ([`kv::Tickets`]).
+//! This preserves the order.
 //!
-//! A statement that draws many values one by one reserves ahead, and gives the rest back at its end.
+//! A statement that calls `nextval` many times reserves ahead, and returns the unused values at its end.
 //!
 //! `nextval` and `setval` lock the sequence in ROW EXCLUSIVE mode until their transaction ends. That is a weak table lock, so it costs no message.
 
@@ -39,26 +40,27 @@ use parking_lot::Mutex;
 
 use crate::table_locks::{Ask, TableLocks, Wanted};
 
-/// Sequences a node has values of; of one that is used least the values are lost.
+/// Maximum number of sequences with a pool on one node. Evicting the least recently used pool loses its values.
 const MAX_POOLS: NonZeroUsize = NonZeroUsize::new(10_000).expect("not zero");
-/// Values of one reservation at most: they are held in memory.
+/// Maximum number of values in one reservation. They are held in memory.
 const MAX_RESERVED: u64 = 100_000;
 
-/// A statement reserves ahead after so many calls, as many values as it has drawn, up to the end of this range.
+/// A statement starts to reserve ahead after `AHEAD.start` calls. It then reserves as many values as it has used, at
+/// most `AHEAD.end`.
 const AHEAD: std::ops::Range<u64> = 32..1024;
 
 /// Values that a busy sequence commits ahead, as many as PostgreSQL logs ahead. They become a gap when the leader changes.
 const SPARE_VALUES: u64 = 32;
-/// A sequence is busy while so many reservations of a node count.
+/// A sequence is busy while its leaky bucket on this node holds at least this many reservations.
 const BUSY_RESERVATIONS: u64 = 128;
-/// Each whole interval of a pause takes one reservation off the count.
+/// The bucket leaks one reservation for each whole such interval between two reservations.
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A leaky bucket of reservations.
 #[derive(Default)]
 struct ReservationRate {
     count: u64,
-    /// PD's time at the last one.
+    /// PD's time at the last reservation, in milliseconds.
     last_ms: u64,
 }
 
@@ -80,7 +82,7 @@ struct Pool {
     reserving: tokio::sync::Mutex<ReservationRate>,
 }
 
-/// Takes what it asked for off the pool's count when it has got it, or is dropped.
+/// Subtracts a request from the pool's `waiting` count when the request completes or is cancelled.
 struct Waiting<'a>(&'a Pool, u64);
 
 impl Drop for Waiting<'_> {
@@ -98,15 +100,15 @@ impl Pool {
     }
 }
 
-/// What a node has reserved.
+/// The sequence values that a node has reserved.
 pub struct Pools {
     client: kv::Client,
-    /// By value id and version: after a change of the sequence what is left is not used any more.
+    /// The pools by value id and version, so that values reserved before an ALTER SEQUENCE are not used after it.
     pools: Mutex<LruCache<(u32, u64), Arc<Pool>>>,
 }
 
 impl Pools {
-    /// Nothing yet.
+    /// Creates an empty set of pools.
     pub fn new(client: kv::Client) -> Self {
         Pools { client, pools: Mutex::new(LruCache::new(MAX_POOLS)) }
     }
@@ -145,7 +147,7 @@ impl Pools {
     }
 }
 
-/// What a session knows of sequences.
+/// A session's sequence state.
 pub struct Sequences {
     pools: Arc<Pools>,
     seen: Mutex<Seen>,
@@ -165,10 +167,10 @@ pub(crate) struct LockOwner {
 
 #[derive(Default)]
 struct Seen {
-    /// By the sequence's id.
+    /// The `currval` of each sequence, by its id.
     values: HashMap<u32, i64>,
     last: Option<i64>,
-    /// What the running statement has reserved ahead, by the sequence's id.
+    /// The values that the running statement has reserved ahead, by the sequence's id.
     ahead: BTreeMap<u32, (Sequence, VecDeque<i64>)>,
 }
 
@@ -186,7 +188,7 @@ impl fmt::Debug for Sequences {
 }
 
 impl Sequences {
-    /// Of a new session.
+    /// Creates the sequence state of a new session.
     pub fn new(pools: Arc<Pools>) -> Self {
         Sequences {
             pools,
@@ -197,7 +199,7 @@ impl Sequences {
         }
     }
 
-    /// A transaction begins, or with `None` ends.
+    /// Sets the transaction that owns the sequence locks; `None` when it ends.
     pub(crate) fn set_lock_owner(&self, owner: Option<LockOwner>) {
         *self.lock_owner.lock() = owner;
     }
@@ -243,7 +245,7 @@ impl Sequences {
         if is_refused { Err(SqlError::read_only(function)) } else { Ok(()) }
     }
 
-    /// nextval, `count` times. 2200H at the limit, 42P01 when the sequence is gone.
+    /// Calls `nextval` `count` times. Fails with 2200H at the sequence's limit, and 42P01 if it was dropped.
     pub async fn next(&self, sequence: &Sequence, count: usize) -> SqlResult<Vec<i64>> {
         self.check_writable(sequence, "nextval()")?;
         let sequence = &self.lock(sequence, Mode::RowExclusive).await?;
@@ -278,7 +280,7 @@ impl Sequences {
         self.draw(sequence, 1).await?.pop().ok_or_else(|| SqlError::internal("nothing was drawn"))
     }
 
-    /// Gives back what was reserved ahead. After a failure, or when the future is dropped, the values stay a gap.
+    /// Returns the values reserved ahead to their sequences. If that fails or the future is dropped, they remain a gap.
     pub fn give_back(&self) -> impl Future<Output = ()> {
         let ahead = std::mem::take(&mut self.seen.lock().ahead);
         async move {
@@ -292,7 +294,8 @@ impl Sequences {
         }
     }
 
-    /// Where a sequence stands now, whatever the snapshot of `txn`. Only AS OF SYSTEM TIME reads an older value.
+    /// Returns a sequence's current state, regardless of the snapshot of `txn`. Only AS OF SYSTEM TIME reads an older
+    /// state.
     pub async fn value(&self, txn: &kv::Txn, sequence: &Sequence) -> SqlResult<catalog::sequence::Value> {
         if txn.is_historical() {
             return store::sequence_value(txn, sequence).await;
@@ -302,7 +305,7 @@ impl Sequences {
         store::current_value(&self.pools.client, sequence).await
     }
 
-    /// A statement begins: it must not use what an interrupted one has reserved.
+    /// Discards the values that an interrupted statement has reserved ahead. Called when a statement begins.
     pub fn forget_ahead(&self) {
         self.seen.lock().ahead.clear();
     }
@@ -332,7 +335,7 @@ impl Sequences {
         Ok(value)
     }
 
-    /// DISCARD SEQUENCES.
+    /// Clears the session's sequence state, for DISCARD SEQUENCES.
     pub fn forget(&self) {
         *self.seen.lock() = Seen::default();
     }

@@ -19,15 +19,16 @@ use crate::statement::normalise;
 
 /// The extension that turns the counting on.
 const EXTENSION: &str = "pg_stat_statements";
-/// Statements that a gateway keeps; the one that ran longest ago goes first. With their texts they fit one message.
+/// Maximum number of statements that a gateway tracks; the least recently run is evicted. With their texts they fit
+/// into one message.
 const MAX_STATEMENTS: NonZeroUsize = NonZeroUsize::new(2000).expect("not zero");
-/// Bytes of a text that are kept.
+/// Maximum bytes of a statement's text that are kept.
 const MAX_TEXT_BYTES: usize = 1024;
 
 /// The oids of a role and a database, and a query id.
 type Key = (u32, u32, i64);
 
-/// One gateway's statements.
+/// The statement statistics of one gateway.
 #[derive(Debug)]
 pub struct Statements(Mutex<LruCache<Key, StatementStatus>>);
 
@@ -37,14 +38,14 @@ impl Default for Statements {
     }
 }
 
-/// Some database has the extension.
+/// Returns whether any database has the extension `pg_stat_statements`.
 pub fn are_counted(all: &CatalogSnapshot) -> bool {
     let mut named = all.candidates(EXTENSION).filter_map(|id| all.object(id));
     named.any(|object| object.kind == ObjectKind::Extension && object.name == EXTENSION)
 }
 
 impl Statements {
-    /// A statement has ended without an error.
+    /// Records a statement that has completed without an error.
     pub fn record(&self, (role_oid, database_oid): (u32, u32), sql: &str, rows: u64, time: Duration) {
         let (text, mut hasher) = (normalise::with_parameters(sql.trim()), DefaultHasher::new());
         text.hash(&mut hasher);
@@ -57,7 +58,7 @@ impl Statements {
         merge(self.0.lock().get_or_insert_mut((role_oid, database_oid, query_id), new), &run);
     }
 
-    /// The statements that a request names. A reset forgets them, and returns none.
+    /// Returns the statistics that a request selects. A reset request deletes them instead, and returns none.
     pub fn answer(&self, request: &StatementsRequest) -> Vec<StatementStatus> {
         let is_named = |(role, database, query): &Key| {
             [0, *role].contains(&request.role_oid)
@@ -85,7 +86,8 @@ pub async fn fetch(client: &kv::Client) -> SqlResult<Vec<StatementStatus>> {
     Ok(all.into_values().collect())
 }
 
-/// Adds runs. Mean and variance follow Chan, Golub and LeVeque (1979), which stays exact where sums of squares do not.
+/// Merges the runs of `more` into `known`. Mean and variance follow Chan, Golub and LeVeque (1979), which is
+/// numerically stable.
 fn merge(known: &mut StatementStatus, more: &StatementStatus) {
     let (before, added, distance) = (known.calls as f64, more.calls as f64, more.mean_ms - known.mean_ms);
     known.squares += more.squares + distance * distance * before * added / (before + added);

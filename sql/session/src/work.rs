@@ -1,4 +1,4 @@
-//! What a statement works with while it runs.
+//! The execution context of a key plan.
 
 use std::sync::Arc;
 
@@ -16,25 +16,28 @@ use table::{
 
 use crate::{scalar::Env, sequence::Sequences};
 
-/// One statement's surroundings.
+/// The context in which one statement runs its key plan.
 pub struct Work<'a> {
-    /// Reads, and buffers writes.
+    /// The statement's access to rows, which also buffers its writes.
     pub reader: Reader,
-    /// The parameters.
+    /// The parameter values.
     pub params: &'a [Datum],
     /// When the transaction began, in microseconds since 1970 UTC.
     pub now_us: i64,
-    /// Of the session.
+    /// The session's format settings.
     pub settings: &'a FormatSettings,
-    /// The transaction goes on after this statement: constraint errors are wanted now, not at its commit.
+    /// Whether the transaction continues after this statement, so that constraint errors must be raised now rather than
+    /// at commit.
     pub eager: bool,
-    /// The commit follows, and after an error the statement runs again without this flag: see [`kv::Txn::get_speculative`].
+    /// Whether reads may speculate ([`kv::Txn::get_speculative`]). The commit follows at once, and after an error the
+    /// statement reruns without this flag.
     pub may_speculate: bool,
-    /// How rows are locked before they are changed. `None`: what has changed meanwhile is left to the commit, which follows.
+    /// How rows are locked before they are changed. `None` means no locks: the commit follows at once and detects
+    /// conflicts.
     pub locking: Option<RowLocking>,
-    /// What keeps foreign keys and deferrable constraints; `None` where the statement touches none.
+    /// The state for enforcing foreign keys and deferrable constraints; `None` if the statement affects none.
     pub links: Option<ConstraintState>,
-    /// For tables without a primary key.
+    /// The source of hidden row ids, for tables without a primary key.
     pub row_ids: &'a RowIds,
     /// The session's sequences.
     pub sequences: &'a Arc<Sequences>,
@@ -43,11 +46,11 @@ pub struct Work<'a> {
 }
 
 impl Work<'_> {
-    /// How rows of a table are locked. Those of a table that only this transaction knows need no locks.
+    /// Returns how to lock a table's rows. `None` for an unpublished table, which needs no locks.
     pub fn locking(&self, storage_id: u32) -> Option<&RowLocking> {
         self.locking.as_ref().filter(|_| !self.reader.is_unpublished(storage_id))
     }
-    /// How the statement writes the rows of a table.
+    /// Returns the options for writing a table's rows.
     pub fn options(&self, storage_id: u32) -> WriteOptions<'_> {
         let certainty = match self.locking(storage_id) {
             Some(_) if self.may_speculate && self.reader.main().is_speculative() => Certainty::AtCommit,
@@ -70,7 +73,7 @@ impl Work<'_> {
         (0..count).try_for_each(|at| integrity.queue_row(&mut queue, table, change(at)))?;
         Box::pin(integrity.enforce(&mut queue, self.settings)).await
     }
-    /// For expressions over a row.
+    /// Returns the environment for evaluating expressions over a row.
     pub fn env<'b>(&'b self, row: &'b [Datum]) -> Env<'b> {
         Env { row, params: self.params, now_us: self.now_us, settings: self.settings }
     }

@@ -1,8 +1,8 @@
-//! Dead rows: versions that a transaction's snapshot still sees, and that no key leads to.
+//! Dead rows: row versions that a transaction's snapshot must still see, but that a read by key no longer returns.
 //!
-//! A key has one value for a reader. So a row of the snapshot is lost to reads when the transaction takes its key or one of its unique
-//! values after another transaction has freed it, or when its table was copied without it ([`crate::old_snapshot`]). Scans add such rows.
-//! Their keys are marked, because they cannot be locked or written: 40001.
+//! A read returns only one value for a key. So it misses a row of the snapshot if another transaction freed the row's
+//! key or one of its unique values and this transaction then reused it, or if the table was copied without the row
+//! ([`crate::old_snapshot`]). Scans add such rows under marked keys. Locking or writing one fails with 40001.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -12,10 +12,10 @@ use kv::{ReinsertedKey, SubstituteSnapshot};
 
 use crate::{reader::Reader, write::Target};
 
-/// Replaces the keyspace in the key of a dead row. Decoders skip it.
+/// The marker that replaces the keyspace prefix in the key of a dead row. Decoders skip it.
 const DEAD_KEYSPACE: [u8; 4] = [0xff; 4];
 
-/// The key that scans give to a dead row.
+/// Returns the marked key under which scans return a dead row.
 pub fn dead_key(key: &[u8]) -> Bytes {
     [&DEAD_KEYSPACE, key.get(DEAD_KEYSPACE.len()..).unwrap_or_default()].concat().into()
 }
@@ -25,27 +25,27 @@ pub fn is_dead(key: &[u8]) -> bool {
     key.starts_with(&DEAD_KEYSPACE)
 }
 
-/// A row that scans add.
+/// A row that scans must return in addition to the rows that they read.
 pub struct ExtraRow {
-    /// Its key, without the mark of a dead row.
+    /// The row's key, without the dead row marker.
     pub key: Bytes,
-    /// Its stored value.
+    /// The row's stored value.
     pub value: Bytes,
-    /// Otherwise it is the transaction's own row under a dead row's key.
+    /// True for a dead row. False for the transaction's own row that has reused a dead row's key.
     pub is_dead: bool,
 }
 
-/// How the rows that a statement sees of one table differ from what its reads return.
+/// The rows to add to and remove from the reads of one table, so that a statement sees its snapshot correctly.
 #[derive(Default)]
 pub struct RowCorrections {
-    /// The rows to add. A dead row stands before an own row of the same key.
+    /// The rows to add. A dead row precedes the transaction's own row with the same key.
     pub extra: Vec<ExtraRow>,
     hidden: BTreeSet<Bytes>,
     substitute: Option<Arc<SubstituteSnapshot>>,
 }
 
 impl RowCorrections {
-    /// Those of the statement that reads through `reader`.
+    /// Loads the corrections for the statement that reads `table` through `reader`.
     pub async fn load(reader: &Reader, table: &Table) -> SqlResult<Self> {
         let (txn, mut this) = (reader.txn(table.storage_id), RowCorrections::default());
         if let Some(snapshot) = reader.old_snapshot(table.storage_id) {
@@ -53,7 +53,7 @@ impl RowCorrections {
             snapshot.dead_rows.iter().for_each(|(key, value)| this.add(key, Some(value.clone()), true));
         }
         let (target, rows) = (Target::of(table), table.rows());
-        // The keys of rows come before those of index entries.
+        // Row keys sort before index entries, so rows are handled first.
         for ReinsertedKey { key, deleted, own } in txn.reinserted_in(&rows_of(table.storage_id)).await? {
             if rows.contains(&key) {
                 this.add(&key, Some(deleted).filter(|_| !this.hides(&key)), true);
@@ -73,12 +73,12 @@ impl RowCorrections {
         self.extra.extend(value.map(|value| ExtraRow { key: key.clone(), value, is_dead }));
     }
 
-    /// Whether the row that a read returns under this key is to be left out.
+    /// Whether the row that a read returns under this key must be skipped.
     pub fn hides(&self, key: &[u8]) -> bool {
         self.hidden.contains(key) || self.substitute.as_ref().is_some_and(|other| other.newer_keys().contains(key))
     }
 
-    /// The reads are right as they are.
+    /// Whether reads need no correction.
     pub fn is_empty(&self) -> bool {
         self.extra.is_empty() && self.substitute.as_ref().is_none_or(|other| other.newer_keys().is_empty())
     }

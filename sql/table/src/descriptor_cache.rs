@@ -1,4 +1,5 @@
-//! Keeps what was compiled from a table's descriptor for as long as that descriptor and the types of users stay the same.
+//! Caches values compiled from a table's descriptor, for as long as that descriptor and the user-defined types are
+//! unchanged.
 
 use std::{
     num::NonZeroUsize,
@@ -9,18 +10,18 @@ use catalog::{Table, TableDescriptor};
 use lru::LruCache;
 use parking_lot::Mutex;
 
-/// The tables that one cache holds.
+/// Maximum number of tables in one cache.
 const MAX_TABLES: NonZeroUsize = NonZeroUsize::new(1024).expect("not zero");
 
 struct Entry<T> {
-    /// Keeps the descriptor's address from being used again.
+    /// Keeps the descriptor's address, which is the cache key, from being reused.
     _descriptor: Weak<TableDescriptor>,
     /// [`pg::types::generation`] before the compilation.
     generation: u64,
     value: Arc<T>,
 }
 
-/// Values by the addresses of descriptors.
+/// An LRU cache of compiled values, keyed by the address of the table's descriptor.
 pub struct DescriptorCache<T>(Mutex<LruCache<usize, Entry<T>>>);
 
 impl<T> Default for DescriptorCache<T> {
@@ -30,7 +31,7 @@ impl<T> Default for DescriptorCache<T> {
 }
 
 impl<T> DescriptorCache<T> {
-    /// The value for a descriptor, compiled now if it is not there.
+    /// Returns the cached value for a descriptor, or compiles and caches it.
     pub fn get(&self, table: &Table, compile: impl FnOnce() -> T) -> Arc<T> {
         let (address, generation) = (Arc::as_ptr(table).addr(), pg::types::generation());
         if let Some(entry) = self.0.lock().get(&address).filter(|entry| entry.generation == generation) {

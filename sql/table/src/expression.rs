@@ -1,6 +1,8 @@
-//! The expressions that descriptors keep as text: defaults, checks, generated columns, and the keys and predicates of indexes. PURE.
+//! Compiles the expressions that descriptors store as text: defaults, checks, generated columns, and index keys and
+//! predicates. PURE.
 //!
-//! Each is analysed by itself, and reads a row through registers that are the positions of the table's columns.
+//! Each expression is analysed on its own. It reads a row through registers, numbered by the positions of the table's
+//! columns.
 
 use std::{
     collections::BTreeMap,
@@ -23,29 +25,30 @@ use pg::{
     tree::{self, Expr, ExprKind, Volatility},
 };
 
-/// The table that a value is inserted into to be assigned. No table of a user is called so.
+/// The name of a dummy table. Analysing an INSERT into it yields the assignment cast of an expression.
 const ASSIGNED: &str = "assigned to";
 
-/// No table of a user has this id.
+/// The id of the dummy table. No user table has this id.
 const ASSIGNED_ID: u32 = 499_999_999;
 
 /// `pg_attribute.attnum` of `tableoid`.
 const TABLE_OID: i16 = -6;
 
-/// The settings outside of a session.
+/// The format settings to use outside a session.
 pub static DEFAULT_SETTINGS: LazyLock<FormatSettings> = LazyLock::new(FormatSettings::default);
 static DEFAULT_FACTS: LazyLock<Facts> = LazyLock::new(Facts::default);
 
 /// Computes the expressions whose values may depend on a session.
 pub trait Evaluator {
-    /// The value of an expression over a row.
+    /// Evaluates an expression over the row in `registers`.
     fn evaluate(&self, expression: &Expression, registers: &[Value]) -> SqlResult<Value>;
 }
 
-/// An evaluator that a future may hold.
+/// An evaluator that can be held across an `await`.
 pub type SharedEvaluator<'a> = &'a (dyn Evaluator + Sync);
 
-/// Knows the user, the time and the formats. A function that asks the session is 0A000.
+/// Evaluates with the user, the time and the formats of the settings. A function that needs the session fails with
+/// 0A000.
 impl Evaluator for FormatSettings {
     fn evaluate(&self, expression: &Expression, registers: &[Value]) -> SqlResult<Value> {
         let mut facts = values::facts(self, self.now_us);
@@ -72,14 +75,14 @@ impl<E: Evaluator + ?Sized> Evaluator for &E {
 pub struct Expression {
     scalar: Scalar,
     names: Arc<Names>,
-    /// The columns that it reads, by ascending position.
+    /// The columns that the expression reads, by ascending position.
     reads: Vec<(usize, ColumnType)>,
     gives: ColumnType,
-    /// The search path of the bodies of its functions, where no session computes it.
+    /// The search path for the bodies of the called functions, used when no session evaluates the expression.
     body_path: Vec<String>,
     volatility: Volatility,
     calls_users: bool,
-    /// It needs no [`Evaluator`].
+    /// Whether the expression can be evaluated without an [`Evaluator`].
     is_self_contained: bool,
 }
 
@@ -89,7 +92,7 @@ impl fmt::Debug for Expression {
     }
 }
 
-/// Analyses a statement around a bound expression.
+/// Analyses a statement that wraps a stored expression, whose names are already bound.
 fn analysed(sql: &str, mut names: Names) -> SqlResult<Statement> {
     let parsed = pg::parse(sql)?.pop().ok_or_else(|| SqlError::syntax("syntax error at end of input"))?;
     names.add_aliases(sql)?;
@@ -107,7 +110,8 @@ fn result_type(statement: &Statement) -> SqlResult<ColumnType> {
 }
 
 impl Expression {
-    /// `query` gives one value, of the row of `table`. It is assigned to `column`.
+    /// Compiles `query`, which returns one value computed from a row of `table`. With `column`, the value is cast as
+    /// for an assignment to it.
     fn new(
         query: String,
         callable: &Callable,
@@ -161,7 +165,7 @@ impl Expression {
         Ok(expression)
     }
 
-    /// A column's DEFAULT: the value that its assignment makes.
+    /// Compiles a column's DEFAULT, including the assignment cast to the column's type.
     pub fn default(text: &str, column: &ColumnDescriptor, callable: &Callable) -> SqlResult<Self> {
         Self::new(format!("VALUES ({text})"), callable, None, Some(column)).map_err(|error| match error.sqlstate {
             SqlState::DATATYPE_MISMATCH => {
@@ -172,7 +176,7 @@ impl Expression {
         })
     }
 
-    /// A CHECK over a table's rows. 42804 for an expression that is no condition.
+    /// Compiles a CHECK condition over a table's rows. Fails with 42804 if it is not boolean.
     pub fn check(text: &str, table: &TableDescriptor) -> SqlResult<Self> {
         let expression = Self::computed(text, table)?;
         if expression.gives.pg_type != PgType::Bool {
@@ -183,65 +187,68 @@ impl Expression {
         Ok(expression)
     }
 
-    /// A value made of a table's row, of whatever type it is.
+    /// Compiles an expression of any type over a table's rows.
     pub fn computed(text: &str, table: &TableDescriptor) -> SqlResult<Self> {
         Self::new(select(text, table), &table.family.callable, Some(table), None)
     }
 
-    /// The type of an expression over a table's rows that may call functions of users, and whether a function in it is not IMMUTABLE.
+    /// Returns the type of an expression over a table's rows, and whether it calls a function that is not IMMUTABLE.
+    /// The expression may call user-defined functions.
     pub fn described(text: &str, table: &TableDescriptor, catalog: &CatalogSnapshot) -> SqlResult<(ColumnType, bool)> {
         let sql = select(text, table);
         let statement = analysed(&sql, Arc::unwrap_or_clone(names::of(&sql, catalog)?))?;
         Ok((result_type(&statement)?, statement.is_mutable()))
     }
 
-    /// The type of its values.
+    /// Returns the expression's result type.
     pub fn gives(&self) -> ColumnType {
         self.gives
     }
 
-    /// A value made of a table's row, as an assignment to `column` makes it fit. 42804 when none does.
+    /// Compiles an expression over a table's rows, with the assignment cast to `column`. Fails with 42804 if there is
+    /// no such cast.
     pub fn assigned(text: &str, table: &TableDescriptor, column: &ColumnDescriptor) -> SqlResult<Self> {
         Self::new(select(text, table), &table.family.callable, Some(table), Some(column))
     }
 
-    /// The tree after a function of [`pg::fold`]. If that fails, the error is left to the row that meets it.
+    /// Returns the expression simplified by a function of [`pg::fold`]. If folding fails, returns it unchanged, so that
+    /// the error is raised at evaluation.
     pub(crate) fn folded(&self, fold: impl Fn(Expr, Option<&[Value]>, &Runtime<'_>) -> pg::Result<Expr>) -> Expr {
         let (expr, facts) = (self.scalar.expr(), Facts { schemas: self.body_path.clone(), ..Facts::default() });
         fold(expr.clone(), None, &Runtime::new(&facts, &self.names, &NoHost)).unwrap_or_else(|_| expr.clone())
     }
 
-    /// The types, functions and relations that it names.
+    /// Returns the types, functions and relations that the expression refers to.
     pub fn names(&self) -> &Arc<Names> {
         &self.names
     }
 
-    /// It calls a function that a user has written.
+    /// Whether the expression calls a user-defined function.
     pub fn calls_users(&self) -> bool {
         self.calls_users
     }
 
-    /// It gives another value each time.
+    /// Whether the expression is VOLATILE: its value may differ at each evaluation.
     pub fn is_volatile(&self) -> bool {
         self.volatility == Volatility::Volatile
     }
 
-    /// Its value depends on the row alone, as far as its functions are declared truthfully.
+    /// Whether the expression's value depends only on the row, according to the declared volatility of its functions.
     pub fn is_immutable(&self) -> bool {
         self.volatility == Volatility::Immutable
     }
 
-    /// Positions of the columns that it reads.
+    /// Returns the positions of the columns that the expression reads.
     pub fn columns(&self) -> impl Iterator<Item = usize> {
         self.reads.iter().map(|(at, _)| *at)
     }
 
-    /// The position of the column that it is, unchanged.
+    /// Returns the column's position if the expression is a plain column reference.
     pub fn as_column(&self) -> Option<usize> {
         eval::as_column(self.scalar.expr()).map(|column| column.index()).filter(|at| self.reads == [(*at, self.gives)])
     }
 
-    /// Its value for a row in the descriptor's column order.
+    /// Evaluates the expression for a row, whose values are in the descriptor's column order.
     pub fn eval(&self, row: &[Datum], evaluator: &dyn Evaluator) -> SqlResult<Datum> {
         if let Some(at) = self.as_column() {
             return Ok(row[at].clone());
@@ -264,7 +271,7 @@ impl Expression {
     }
 }
 
-/// The one value that a statement selects or inserts, over the columns of its table.
+/// Returns the expression of the single value that a statement selects or inserts, in terms of its table's columns.
 fn only_value(statement: &Statement) -> SqlResult<Expr> {
     let first = |query: &tree::Query| query.targets.first().map(|target| target.expr.clone());
     let query = statement.query();
@@ -281,7 +288,8 @@ fn only_value(statement: &Statement) -> SqlResult<Expr> {
     Ok(expr)
 }
 
-/// Replaces a column by its register, and notes it in `reads`. `false` for any other node. 0A000 for what needs more than one row.
+/// Replaces a column reference by its register and records it in `reads`. Returns false for any other node. Fails with
+/// 0A000 for subqueries, aggregates and window functions.
 fn bind_column(
     expr: &mut Expr,
     table: Option<&TableDescriptor>,
@@ -346,24 +354,25 @@ fn is_immutable(expr: &Expr) -> bool {
 /// A compiled CHECK constraint.
 #[derive(Clone, Debug)]
 pub struct Check {
-    /// Its name.
+    /// The constraint's name.
     pub name: String,
     condition: Arc<SqlResult<Expression>>,
 }
 
 impl Check {
-    /// For rows of `table`. If the condition does not compile, each row gets that error.
+    /// Compiles a CHECK constraint of `table`. If the condition does not compile, checking any row fails with that
+    /// error.
     pub fn new(table: &TableDescriptor, check: &CheckDescriptor) -> Self {
         Check { name: check.name.clone(), condition: Arc::new(Expression::check(&check.expr, table)) }
     }
 
-    /// It is not false for the row.
+    /// Whether the row satisfies the constraint: the condition is true or NULL.
     pub fn holds(&self, row: &[Datum], evaluator: &dyn Evaluator) -> SqlResult<bool> {
         let condition = (*self.condition).as_ref().map_err(SqlError::clone)?;
         Ok(condition.eval(row, evaluator)? != Datum::Bool(false))
     }
 
-    /// It calls a volatile function of a user, which sees the earlier rows of a statement.
+    /// Whether the condition calls a volatile user-defined function, which must see the statement's earlier writes.
     pub fn sees_writes(&self) -> bool {
         (*self.condition).as_ref().is_ok_and(|condition| condition.calls_users() && condition.is_volatile())
     }

@@ -1,12 +1,14 @@
-//! Tables over a `kv` transaction: their keys and rows as bytes, reads, writes, constraints, statistics and spill files.
+//! Tables on top of a `kv` transaction: the encoding of keys and rows, reads, writes, constraints, statistics and spill
+//! files.
 //!
 //! ```text
 //!   the executor, key plans, COPY, DDL ─┬─► read ───────────────┬─► codec ─► kv, through a reader::Reader
 //!                                       └─► write ─► constraint ┘
 //! ```
 //!
-//! [`expression`] compiles what a table stores: defaults, checks, generated columns and index keys. [`statistics`] samples tables
-//! for the planner. [`spill`] is the node's memory pool with its temporary files, and [`memory`] guards the process's limit.
+//! [`expression`] compiles the expressions that a table stores: defaults, checks, generated columns and index keys.
+//! [`statistics`] samples tables for the planner. [`spill`] has the node's memory pool and temporary files, and
+//! [`memory`] enforces the process's memory limit.
 //!
 //! Not here: plans, the choice of an index, sessions, DataFusion.
 

@@ -1,7 +1,8 @@
-//! What a snapshot sees of a table whose storage is newer than the snapshot (PostgreSQL manual, 13.6).
+//! Reads a table at a snapshot that is older than the table's storage (PostgreSQL manual, 13.6).
 //!
-//! A new storage is filled before its descriptor is committed, so the timestamps of its rows say nothing. The table is read at a
-//! substitute timestamp instead:
+//! A new storage is filled before its descriptor is committed, so the timestamps of its rows are meaningless for
+//! visibility. The table is read at a substitute timestamp instead. For each cause of a new storage, the rows that the
+//! snapshot sees and the timestamp are:
 //!
 //! ```text
 //!   CREATE, TRUNCATE, a rewrite      no rows              a time before the first row
@@ -9,8 +10,9 @@
 //!   a copy, as for ADD PRIMARY KEY   the snapshot's rows  now, corrected by a comparison with the old storage
 //! ```
 //!
-//! The comparison sums the hashes of both sides' rows into buckets, and then matches the rows of the buckets that differ. So its memory
-//! grows with the changes since the snapshot, and the two sides need no common key or order.
+//! The comparison sums the row hashes of both storages into buckets, and then matches the rows of the buckets that
+//! differ. So its memory use grows only with the changes since the snapshot, and the two storages need no common key or
+//! order.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,24 +33,26 @@ use proto::{KeyRange, Timestamp};
 
 use crate::codec::TableCodec;
 
-/// Sums of a comparison: 4 MiB. Each changed row brings the other rows of its bucket into memory.
+/// Number of hash buckets of a comparison, 4 MiB in total. Each changed row brings the other rows of its bucket into
+/// memory.
 const BUCKETS: usize = 1 << 19;
-/// Bytes of the rows that a comparison matches at most.
+/// Maximum total size of the rows that a comparison holds in memory to match them.
 const MAX_DIFFERENCE_BYTES: usize = 32 << 20;
-/// What such a row costs besides its bytes, roughly.
+/// Estimated memory overhead of each such row, in bytes.
 const ROW_OVERHEAD: usize = 128;
 
-/// How one transaction reads one such table.
+/// How a transaction reads a table whose storage is newer than its snapshot.
 pub struct OldSnapshot {
-    /// When the storage is read, and which of its rows are left out.
+    /// The timestamp at which the storage is read, and the rows to skip there.
     pub substitute: Arc<SubstituteSnapshot>,
-    /// Keys and values of the snapshot's rows that the storage lacks then.
+    /// Keys and values of the snapshot's rows that the storage lacks at the substitute timestamp.
     pub dead_rows: Vec<(Bytes, Bytes)>,
 }
 
 impl OldSnapshot {
-    /// `None` if `txn` reads the table rightly as it is. [`unreadable`] if the snapshot's rows are gone or do not fit the table, if
-    /// too many have changed, and for a read of the past.
+    /// Determines how `txn` must read `table`. Returns `None` if its own snapshot gives the right rows. Fails with
+    /// [`unreadable`] if the snapshot's rows are gone or do not fit the table, if too many rows have changed, or for an
+    /// AS OF SYSTEM TIME read.
     pub async fn of(txn: &Txn, table: &TableDescriptor) -> SqlResult<Option<Self>> {
         let (client, ts) = (txn.client(), txn.read_ts().await?);
         let at = |ts| OldSnapshot {
@@ -64,18 +68,18 @@ impl OldSnapshot {
         })
     }
 
-    /// Whether reads at the substitute need corrections.
+    /// Whether reads at the substitute timestamp need corrections.
     pub fn differs(&self) -> bool {
         !self.dead_rows.is_empty() || !self.substitute.newer_keys().is_empty()
     }
 }
 
-/// 40001 for a snapshot that cannot read a table.
+/// Returns error 40001 for a snapshot that cannot read a table.
 pub fn unreadable() -> SqlError {
     SqlError::serialization("A table was changed since the transaction began.")
 }
 
-/// A timestamp up to `ts` at which a storage has no key. The steps back double.
+/// Finds a timestamp at or before `ts` at which a storage is empty, going back in doubling steps.
 async fn empty_at(client: &Client, storage_id: u32, mut ts: Timestamp) -> SqlResult<Timestamp> {
     let mut step_ms = 16;
     loop {
@@ -99,19 +103,20 @@ async fn has_keys(txn: &Txn, range: KeyRange) -> Result<bool, kv::Error> {
     Ok(false)
 }
 
-/// A row's key and value in the present table. The key is empty for a row id, which a copy does not keep.
+/// A row's key and value, encoded for the current table. The key is empty if it is a row id, which a copy does not
+/// preserve.
 type Content = (Bytes, Bytes);
 
 /// One side of a comparison.
 struct Side<'a> {
     txn: &'a Txn,
-    /// Has the storage and key of this side, and all columns of `table`.
+    /// A descriptor with this side's storage and key, and with all columns of `table`.
     stored: &'a TableDescriptor,
     table: &'a TableDescriptor,
 }
 
 impl Side<'_> {
-    /// Calls `visit` with each row's stored key, its content, and the hash of that.
+    /// Calls `visit` with each row's stored key, its content, and the content's hash.
     async fn scan(&self, mut visit: impl FnMut(&[u8], Content, u64) -> SqlResult<()>) -> SqlResult<()> {
         let Side { txn, stored, table } = *self;
         let (from, to) = (TableCodec::new(stored), TableCodec::new(table));
@@ -136,7 +141,7 @@ impl Side<'_> {
     }
 }
 
-/// `old` with the columns that `table` has got or widened since.
+/// Returns `old` extended by the columns that were since added to `table` or widened.
 fn with_columns_of(old: &TableDescriptor, table: &TableDescriptor) -> SqlResult<TableDescriptor> {
     let mut stored = old.clone();
     for (_, column) in table.visible() {

@@ -1,4 +1,4 @@
-//! What a query reads through.
+//! The transactions through which a statement reads its tables.
 
 use std::sync::Arc;
 
@@ -11,7 +11,8 @@ use crate::{
 
 /// The unpublished tables that running statements write or check, by storage id, with the transactions that hold those writes.
 ///
-/// Such a transaction commits when its statement ends. So the statement's triggers and functions must read and write through it.
+/// Such a transaction commits only when its statement ends, so the statement's triggers and functions must read and
+/// write through it.
 #[derive(Clone, Default)]
 pub struct OpenFills(Vec<(u32, kv::Txn)>);
 
@@ -39,8 +40,9 @@ impl std::fmt::Debug for OpenFills {
 
 /// The transactions a statement reads through, by the storage id of the table. Cheap to clone.
 ///
-/// A table that this very transaction created, truncated or rebuilt is filled outside of the transaction's buffer,
-/// under a storage id that nobody else knows yet; it is read at a later snapshot than everything else.
+/// A table that this transaction has created, truncated or rebuilt is unpublished: it is filled outside the
+/// transaction's write buffer, under a storage id that no other transaction knows yet. It is read at a later snapshot
+/// than all other tables.
 #[derive(Clone)]
 pub struct Reader {
     main: kv::Txn,
@@ -64,16 +66,16 @@ impl Reader {
     pub fn wrote(&self, counter: Counter, table: &TableDescriptor, rows: usize) {
         self.count(counter, oids::of(table.id), rows);
     }
-    /// The same reader, whose requests are counted in `trips`.
+    /// Returns a copy of this reader that counts its requests in `trips`.
     pub fn counting(&self, trips: &kv::RoundTrips) -> Self {
         self.map(|txn| txn.counting(trips))
     }
-    /// Reads the tables with these storage ids through `txn`.
+    /// Makes the reader read the unpublished tables with these storage ids through `txn`.
     pub fn with_unpublished(mut self, storage_ids: Arc<[u32]>, txn: kv::Txn) -> Self {
         self.unpublished = Some((storage_ids, txn));
         self
     }
-    /// For a statement that runs within others.
+    /// Makes the reader of a nested statement use the open fills of the enclosing statements.
     pub fn within(self, enclosing: &OpenFills) -> Self {
         Reader { enclosing: enclosing.clone(), ..self }
     }
@@ -84,7 +86,7 @@ impl Reader {
             _ => self.old_snapshots.iter().find(|(id, ..)| *id == storage_id).map_or(&self.main, |(.., txn)| txn),
         }
     }
-    /// Reads a storage that is newer than the transaction's snapshot as `snapshot` says.
+    /// Registers how to read a storage that is newer than the transaction's snapshot.
     pub fn add_old_snapshot(&mut self, storage_id: u32, snapshot: &Arc<OldSnapshot>) {
         if self.old_snapshot(storage_id).is_none() {
             self.old_snapshots.push((
@@ -94,29 +96,30 @@ impl Reader {
             ));
         }
     }
-    /// What [`Reader::add_old_snapshot`] was given for a storage.
+    /// Returns the snapshot that [`Reader::add_old_snapshot`] has registered for a storage.
     pub fn old_snapshot(&self, storage_id: u32) -> Option<&OldSnapshot> {
         self.old_snapshots.iter().find(|(id, ..)| *id == storage_id).map(|(_, snapshot, _)| &**snapshot)
     }
-    /// Whether the snapshot may have other rows of some table than reads return.
+    /// Whether reads of some table may need corrections to match the snapshot (see `dead_rows`).
     pub fn needs_corrections(&self) -> bool {
         self.main.has_reinserted() || self.old_snapshots.iter().any(|(_, snapshot, _)| snapshot.differs())
     }
-    /// The table with this storage id is one that nobody else knows yet.
+    /// Whether the storage is unpublished, that is, known only to this transaction.
     pub fn is_unpublished(&self, storage_id: u32) -> bool {
         self.unpublished.as_ref().is_some_and(|(ids, _)| ids.contains(&storage_id))
     }
-    /// The same transactions, published tables at a fresh snapshot.
+    /// Returns a copy of this reader that reads published tables at a fresh snapshot.
     pub fn at_fresh_snapshot(&self) -> Self {
         let mut fresh = Reader { main: self.main.at_fresh_snapshot(), ..self.clone() };
         fresh.old_snapshots.iter_mut().for_each(|(.., txn)| *txn = txn.at_fresh_snapshot());
         fresh
     }
-    /// For what a statement reads that writes meanwhile: it sees what was written before now.
+    /// Returns a reader that sees only the transaction's writes so far, so that a statement does not read its own
+    /// writes.
     pub fn as_statement(&self) -> Self {
         self.map(kv::Txn::as_statement)
     }
-    /// The same statement, reading all of the transaction's writes.
+    /// Returns a reader for the same statement that sees all of the transaction's writes.
     pub fn reading_newest(&self) -> Self {
         self.map(kv::Txn::reading_newest)
     }

@@ -1,4 +1,4 @@
-//! A peer's certificate, and the PEM files of `--certs-dir`.
+//! Fuzzes the parsing of a peer's certificate, and of the PEM files in `--certs-dir`.
 #![no_main]
 
 #[path = "../../../server/platform/src/tls/certificate.rs"]

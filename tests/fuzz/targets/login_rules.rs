@@ -1,4 +1,4 @@
-//! What a login reads from the catalog: the login rules, and a verifier.
+//! Fuzzes the parsing of login rules and password verifiers, which a login reads from the catalog.
 #![no_main]
 
 #[path = "../../../sql/session/src/login/rules.rs"]

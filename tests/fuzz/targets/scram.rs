@@ -1,4 +1,5 @@
-//! Both messages of a SCRAM client, with a line end between them. `$` in the second stands for the exchange's nonce.
+//! Fuzzes the SCRAM exchange. The input is both client messages, separated by a newline. A `$` in the second is
+//! replaced by the exchange's nonce.
 #![no_main]
 
 use pgwire::api::auth::sasl::scram::{ScramSecret, ScramServerAuth};

@@ -1,4 +1,4 @@
-//! The bytes of a SQL client: startup packets, and messages.
+//! Fuzzes the decoding of a SQL client's startup packets and protocol messages.
 #![no_main]
 
 #[path = "../../../server/src/pgwire/guard.rs"]

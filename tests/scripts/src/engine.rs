@@ -1,4 +1,4 @@
-//! The server under a script: a FlareDB cluster inside the test's process, or a PostgreSQL.
+//! The server that a script runs against: a FlareDB cluster inside the test process, or a PostgreSQL server.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,7 +13,7 @@ use tests::{
 use tokio::runtime::Runtime;
 use tokio_postgres::Client;
 
-/// How long tasks that still compute may hold up the end of a test.
+/// How long the end of a test waits for tasks that are still running.
 const SHUTDOWN_LIMIT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -44,7 +44,7 @@ pub enum Instance {
 }
 
 impl Instance {
-    /// Returns when SQL is served. PostgreSQL ignores `nodes`.
+    /// Starts a server and waits until it serves SQL. PostgreSQL ignores `nodes`.
     pub fn start(engine: Engine, nodes: usize) -> Instance {
         match engine {
             Engine::FlareDb => Instance::FlareDb(EmbeddedCluster::start(nodes).expect("the cluster starts")),
@@ -59,7 +59,8 @@ impl Instance {
         }
     }
 
-    /// The connection string of the script's `session`th session. Sessions take the nodes in turn.
+    /// Returns the connection string of the script's `session`th session. Sessions are spread round-robin over the
+    /// nodes.
     pub fn connection(&self, session: usize) -> String {
         match self {
             Instance::FlareDb(cluster) => {

@@ -23,7 +23,7 @@ use crate::engine::{Engine, Instance};
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// Differences of one file that are printed.
+/// The maximum number of differences printed per file.
 const DIFFERENCES_SHOWN_MAX: usize = 40;
 
 #[derive(Clone, Copy)]
@@ -68,7 +68,7 @@ fn files(folder: &str, extension: &str) -> Vec<PathBuf> {
     files
 }
 
-/// The answers that differ from the file's.
+/// Runs one script on a fresh server, and returns the answers that differ from those in the file.
 fn run(engine: Engine, suite: Suite, file: &Path) -> Vec<String> {
     // Three nodes put regions behind gRPC, and the sessions of a schedule on different gateways.
     let instance = Instance::start(engine, if matches!(suite, Suite::Psql) { 1 } else { 3 });
@@ -93,7 +93,8 @@ fn judge(differences: &[String], is_known_failure: bool) -> Result<(), Failed> {
     }
 }
 
-/// Memory limits and the spill folder belong to a process, so two clusters must not share one. Nextest isolates tests by itself.
+/// Runs a test in a child process. Memory limits and the spill folder are per process, so two clusters must not share
+/// one. Nextest isolates tests by itself.
 fn run_in_own_process(name: &str) -> Result<(), Failed> {
     let output = Command::new(std::env::current_exe()?).args(["--exact", "--quiet", name]).output()?;
     match output.status.success() {

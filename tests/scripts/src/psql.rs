@@ -1,4 +1,4 @@
-//! The scripts of `tests/psql`: what a person at psql sees, compared to the letter with the script's `.out` file.
+//! Runs the scripts of `tests/psql` through psql, and compares the exact output with each script's `.out` file.
 
 use std::{fs, path::Path, process::Command};
 
@@ -17,7 +17,7 @@ pub fn run(instance: &Instance, script: &Path) -> Vec<String> {
     diff.unified_diff().iter_hunks().map(|hunk| hunk.to_string()).collect()
 }
 
-/// What psql prints, statements and errors included.
+/// Runs psql on `script` and returns its output, including the echoed statements and errors.
 fn output(script: &Path, connection: &str) -> String {
     let shown = tempfile::NamedTempFile::new().expect("temporary file");
     let errors = fs::OpenOptions::new().append(true).open(shown.path()).expect("the file is there");

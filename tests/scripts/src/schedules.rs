@@ -1,22 +1,22 @@
-//! Sessions that get in each other's way: the files of tests/schedules against FlareDB, and against PostgreSQL, which is right.
+//! Runs the concurrent-session schedules of tests/schedules against FlareDB and against PostgreSQL, the reference.
 //!
 //! ```text
-//!   a> UPDATE t SET v = 1 WHERE k = 1      session a says this
-//!     1                                    and is told that one row was changed
+//!   a> UPDATE t SET v = 1 WHERE k = 1      session a runs this statement
+//!     1                                    which changes one row
 //!   b> UPDATE t SET v = 2 WHERE k = 1
-//!     waits                                for another session
+//!     waits                                b blocks on a's row lock
 //!   a> COMMIT
 //!     0
-//!     b: 1                                 which lets b go on
-//!   circle a b: b> UPDATE …                with this they would wait for each other for ever: one of them is told 40P01, all are
+//!     b: 1                                 b's statement finishes
+//!   circle a b: b> UPDATE …                this step deadlocks a and b: one of them gets 40P01, and all are
 //!                                          rolled back
 //! ```
 //!
-//! Answers are rows (`1 | x`) and a count, or an SQLSTATE. Where FlareDB is meant to differ the line says
-//! `flaredb: …` beside PostgreSQL's `postgresql: …`, and prose above it why.
+//! An answer is rows (`1 | x`) and a count, or a SQLSTATE. Where FlareDB differs on purpose, the step has a `flaredb:
+//! …` line and a `postgresql: …` line, and prose above it explains why.
 //! `UPDATE_GOLDENFILES=1` writes PostgreSQL's answers into the files.
 //!
-//! Whether a session waits is asked, not guessed: see [`waiting_pids`].
+//! Lock waits are detected by querying the server, not by timing: see [`waiting_pids`].
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -35,10 +35,10 @@ use tokio_postgres::{Client, SimpleQueryMessage};
 
 use crate::engine::{Engine, Instance};
 
-/// A statement that is neither done nor waits after so long hangs.
+/// A statement that has neither finished nor begun to wait for a lock after this time counts as hung.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// How often in a row all that are not done must wait, before that is believed: a lock that was given up takes a moment to be
-/// somebody else's.
+/// The number of consecutive polls in which all unfinished sessions must be waiting. One poll is not enough, because a
+/// released lock takes a moment to reach the next session.
 const SURE: usize = 4;
 
 /// Runs the steps of `file`, and returns the answers that differ.
@@ -72,7 +72,7 @@ pub async fn run(instance: &Instance, file: &Path) -> Vec<String> {
     differences
 }
 
-/// What lines begin with that one engine alone answers.
+/// The prefixes of answer lines that apply to only one engine.
 const ENGINES: [&str; 2] = ["flaredb: ", "postgresql: "];
 
 /// Prose, or a step with its answers.
@@ -88,7 +88,7 @@ impl Block {
     fn differs(&self) -> bool {
         self.answers().any(|line| ENGINES.iter().any(|engine| line.trim_start().starts_with(engine)))
     }
-    /// The answer of one engine.
+    /// Returns the answer that the file expects from `engine`.
     fn expected(&self, engine: &str) -> String {
         let mut expected = String::new();
         for line in self.answers() {
@@ -139,7 +139,7 @@ struct Session {
 }
 
 impl Stage<'_> {
-    /// What a step prints, two blanks before each line.
+    /// Runs a step and returns its answer, with each line indented by two spaces.
     async fn perform(&mut self, step: &str) -> String {
         if let Some((names, last)) = step.strip_prefix("circle ").and_then(|circle| circle.split_once(": ")) {
             self.begin(last).await;
@@ -150,7 +150,7 @@ impl Stage<'_> {
         self.collect(name).await
     }
 
-    /// Has a session say something; its name.
+    /// Starts a step's statement in its session, and returns the session's name.
     async fn begin<'s>(&mut self, step: &'s str) -> &'s str {
         let (name, sql) = step.split_once("> ").expect("a step is NAME> SQL");
         if !self.sessions.contains_key(name) {
@@ -166,13 +166,13 @@ impl Stage<'_> {
         name
     }
 
-    /// Process ids of those who are not done.
+    /// Returns the process ids of the sessions whose statements are still running.
     fn unfinished(&self) -> BTreeSet<i32> {
         let open = |session: &&Session| session.running.as_ref().is_some_and(|task| !task.is_finished());
         self.sessions.values().filter(open).map(|session| session.pid).collect()
     }
 
-    /// Until everybody is done or waits for a lock.
+    /// Waits until every session has finished its statement or is waiting for a lock.
     async fn settle(&mut self) {
         let (mut sure, mut pace) = (0, wait::Pace::start());
         let settled = async {
@@ -190,7 +190,7 @@ impl Stage<'_> {
         assert!(waited.is_ok(), "everybody is done or waits, but {:?}", self.unfinished());
     }
 
-    /// Process ids of those who wait for a lock that somebody has.
+    /// Returns the process ids of the sessions that are waiting for a lock.
     async fn waiting(&self) -> BTreeSet<i32> {
         let dialect = match self.instance.engine() {
             Engine::FlareDb => Dialect::FlareDb,
@@ -199,7 +199,7 @@ impl Stage<'_> {
         waiting_pids(&self.monitor, dialect).await.expect("the locks are listed")
     }
 
-    /// What is known now of `first` and then of the others.
+    /// Returns the answers of all finished statements: that of session `first` (or "waits"), then those of the others.
     async fn collect(&mut self, first: &str) -> String {
         let mut out = String::new();
         let mut names: Vec<String> = self.sessions.keys().cloned().collect();
@@ -221,8 +221,8 @@ impl Stage<'_> {
         out
     }
 
-    /// Sessions that wait for each other: one is told, and is rolled back, and so are the others when they have what they wanted.
-    /// Which one is told differs; how many, and that the others go on, does not.
+    /// Waits for a deadlock among the sessions `names` to be broken, and rolls each back when it finishes. Reports only
+    /// how many got 40P01 and how many continued, because the choice of victim differs between engines.
     async fn circle(&mut self, names: &str) -> String {
         let (mut told, mut others) = (0, 0);
         let mut left: Vec<&str> = names.split(' ').collect();

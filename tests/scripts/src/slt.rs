@@ -9,7 +9,7 @@ use tokio_postgres::{Client, SimpleQueryMessage};
 
 use crate::engine::Instance;
 
-/// Runs all records of `file`, also those behind one that fails, and returns the answers that differ.
+/// Runs all records of `file`, continuing after failures, and returns the answers that differ.
 pub async fn run(instance: &Instance, file: &Path) -> Vec<String> {
     let engine = instance.engine().name();
     let mut runner = Runner::new(|| async { Ok(Server { client: instance.connect(0).await, engine }) });
@@ -52,7 +52,7 @@ impl Server {
     }
 }
 
-/// An error with its message.
+/// A server error, displayed as its SQLSTATE and message.
 #[derive(Debug)]
 struct Refused(tokio_postgres::Error);
 
@@ -82,7 +82,7 @@ impl AsyncDB for Server {
 
     async fn run(&mut self, sql: &str) -> Result<DBOutput<DefaultColumnType>, Refused> {
         let first = self.answer(sql).await?;
-        // A second time the plan comes from the cache.
+        // Run a SELECT twice, so that the cached plan is tested too.
         if matches!(first, DBOutput::Rows { .. }) && sql.trim_start().to_ascii_uppercase().starts_with("SELECT") {
             return self.answer(sql).await;
         }

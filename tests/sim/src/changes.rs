@@ -1,8 +1,9 @@
-//! Regions that do not stand still: splits, merges, memberships and hand-overs at random, beside faults and load.
+//! Random region changes (splits, merges, membership changes, leader transfers), concurrent with faults and load.
 //!
-//! Whoever asks is the harness: it goes to the store that leads, as an operator's step would, and takes what comes:
-//! refused, lost, or done. What must hold is judged by the workload, by the referee, and at the end by [`Changes::settled`]:
-//! every store has the replicas it should have and no other, ranges join without gap, and replicas hold the same.
+//! The harness sends each request directly to the leader's store, as a PD operator would, and accepts any outcome:
+//! refused, lost or done. Correctness is checked by the workload, by the referee, and at the end by
+//! [`Changes::settled`]: every store has exactly the replicas it should, ranges have no gaps, and replicas hold the
+//! same data.
 
 mod verify;
 
@@ -28,31 +29,31 @@ use crate::{
     runtime::{Owner, World},
 };
 
-/// Between two changes.
+/// The maximum pause between two changes.
 const PAUSE_MAX: Duration = Duration::from_millis(800);
-/// How long one is waited for; it may still happen later.
+/// How long the harness waits for a change. It may still take effect later.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// A leader that hands over is deaf from within this long on: about when Raft asks for votes.
+/// A leader that transfers leadership may stop receiving messages within this time: about when Raft requests votes.
 const DEAF_WITHIN_MAX: Duration = Duration::from_millis(4);
-/// And for so long: about a lease.
+/// How long such a leader receives no messages: about one lease.
 const DEAF_FOR: Duration = Duration::from_millis(300);
-/// Regions beyond which none is split any more: enough for borders everywhere, few enough to elect in.
+/// No region is split once there are this many: enough for many boundaries, few enough for quick elections.
 const REGIONS_AT_MOST: usize = 16;
-/// The first id that the harness gives away.
+/// The first region or peer id that the harness allocates.
 const FIRST_ID: u64 = 10_000;
 
-/// Where a region may be cut, drawn by the workload.
+/// Draws a random split key. The workload supplies it.
 pub type Border = Arc<dyn Fn(&mut ChaCha8Rng) -> Option<Bytes> + Send + Sync>;
 
-/// The stores of a cluster, as an operator reaches them.
+/// Direct access to a cluster's stores, for requesting region changes.
 pub trait Stores: Send + Sync + 'static {
-    /// How many nodes.
+    /// Returns the number of nodes.
     fn nodes(&self) -> usize;
-    /// The store of a node that is up.
+    /// Returns a node's store; `None` if the node is down.
     fn store(&self, node: usize) -> Option<StoreHandle>;
-    /// What it holds.
+    /// Returns a node's state engine.
     fn engine(&self, node: usize) -> MemoryEngine;
-    /// The links.
+    /// Returns the simulated network.
     fn network(&self) -> &Network;
 }
 
@@ -71,7 +72,7 @@ impl<S: Software> Stores for Arc<Cluster<S>> {
     }
 }
 
-/// Who changes regions.
+/// Applies random changes to the regions of a cluster.
 #[derive(Clone)]
 pub struct Changes {
     world: World,
@@ -92,12 +93,12 @@ impl Led {
 }
 
 impl Changes {
-    /// Of this cluster.
+    /// Creates the change generator for a cluster.
     pub fn new(world: World, stores: Arc<dyn Stores>) -> Self {
         Changes { world, stores }
     }
 
-    /// Changes regions until `until`; in some seeds none, so that those that stand still are seen too.
+    /// Changes regions at random until `until`. Some seeds make no changes, so that stable regions are tested too.
     pub async fn torment(self, border: Border, until: Duration) {
         let mut rng = self.world.rng("changes");
         if rng.random_bool(0.3) {
@@ -119,7 +120,7 @@ impl Changes {
         }
     }
 
-    /// All regions but PD's, with a store that says it leads them.
+    /// Returns all regions except PD's, each with a store that believes it is the leader.
     fn led(&self) -> Vec<Led> {
         let up = (0..self.stores.nodes()).filter_map(|node| self.stores.store(node));
         let led = up.flat_map(|store| {
@@ -130,7 +131,7 @@ impl Changes {
         led.collect()
     }
 
-    /// A split or a merge; where the workload draws no borders, those that are there stay.
+    /// Requests a random split or merge. Does nothing if the workload draws no split keys.
     async fn reshape(&self, led: &[Led], border: &Border, next_id: &mut u64, rng: &mut ChaCha8Rng) {
         let wanted = rng.random_range(1..=3);
         let mut keys: Vec<_> = (0..wanted).filter_map(|_| border(rng)).collect();
@@ -162,7 +163,7 @@ impl Changes {
         self.note("splits", async move { store.split(&target, at).await.map(drop) }).await;
     }
 
-    /// Merges neighbours that are on the same stores; others are brought together first.
+    /// Merges a region into a neighbour on the same stores. If their stores differ, moves its replicas instead.
     async fn merge(&self, led: &[Led], next_id: &mut u64, rng: &mut ChaCha8Rng) {
         let source = &led[rng.random_range(0..led.len())];
         let (range, merges_right) = (&source.region.range, rng.random_bool(0.5));
@@ -208,7 +209,7 @@ impl Changes {
         self.note("memberships", async move { store.change_peers(&target, changes).await.map(drop) }).await;
     }
 
-    /// While a voter's node is down: what would leave its region without a quorum.
+    /// If one of three voters is down, returns a change that would cost the region its quorum.
     fn spite(&self, led: &Led) -> Option<PeerChange> {
         let voters: Vec<_> = led.region.peers.iter().filter(|p| p.role == PeerRole::Voter).collect();
         let down = |p: &&&Peer| self.stores.store(node_of(p.store)).is_none();
@@ -228,7 +229,8 @@ impl Changes {
         self.note("hand-overs", async move { store.transfer_leader(&target, to).await }).await;
     }
 
-    /// After a moment a node hears nobody for a while: a leader that has handed over does not know when it is over.
+    /// Cuts all links to `node` for a while, after the delay `within`. A leader in mid-transfer then misses the
+    /// outcome.
     async fn deafen(self, node: usize, within: Duration) {
         self.world.sleep(Owner::Harness, within).await;
         let others: Vec<_> = (0..self.stores.nodes()).filter(|other| *other != node).collect();
@@ -251,8 +253,8 @@ impl Changes {
         }
     }
 
-    /// When all is quiet: whether every store has what it should have. `Err`: not yet, and what is missing. The inner
-    /// error: it never will be right.
+    /// Checks, once the cluster is quiet, that every store has the right replicas and data. The outer `Err` says what
+    /// has not settled yet; the inner `Err` is a permanent violation.
     pub fn settled(&self) -> Result<Result<(), String>, String> {
         let mut replicas = BTreeMap::<RegionId, BTreeMap<StoreId, ReplicaStatus>>::new();
         for node in 0..self.stores.nodes() {
@@ -301,7 +303,8 @@ impl Changes {
         Ok(())
     }
 
-    /// Replicas that have applied the same hold the same. `Err`: they have not applied the same yet.
+    /// Checks that a region's replicas hold the same data. The outer `Err` means that their applied indexes still
+    /// differ.
     fn compare(&self, region: &Region, here: &BTreeMap<StoreId, ReplicaStatus>) -> Result<Result<(), String>, String> {
         let look = |store: &StoreId| {
             let engine = self.stores.engine(node_of(*store));
@@ -322,7 +325,7 @@ impl Changes {
     }
 }
 
-/// What brings a region to the stores of another one, as voters there.
+/// Returns the next peer changes that move `source` to the stores of `into`, as voters.
 fn come_together(source: &Led, into: &Region, next_id: &mut u64) -> Vec<PeerChange> {
     let mut changes = Vec::new();
     for there in &into.peers {
@@ -341,7 +344,7 @@ fn come_together(source: &Led, into: &Region, next_id: &mut u64) -> Vec<PeerChan
     changes
 }
 
-/// How far the state is, which may be further than its store has noticed.
+/// Returns a region's applied index from the engine, which may be ahead of what its store has noticed.
 fn applied(engine: &MemoryEngine, region: RegionId) -> Option<LogIndex> {
     let value = engine.snapshot().get(Cf::Meta, &keys::apply_key(region)).expect("memory does not fail")?;
     Some(keys::decode_apply(&value).expect("a store writes what it can read").applied.index)

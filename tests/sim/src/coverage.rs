@@ -1,4 +1,4 @@
-//! What a suite of seeds has met. A fault that never happened proves nothing.
+//! Counts the events that a suite of seeds has covered, since a fault that never happened proves nothing.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -11,15 +11,15 @@ impl Coverage {
     pub fn add(&mut self, what: &'static str, by: u64) {
         *self.0.entry(what).or_default() += by;
     }
-    /// Adds all of another run's.
+    /// Adds all counters of another run.
     pub fn merge(&mut self, other: &Coverage) {
         other.0.iter().for_each(|(what, by)| self.add(what, *by));
     }
-    /// A counter.
+    /// Returns a counter's value; 0 if it was never incremented.
     pub fn get(&self, what: &str) -> u64 {
         self.0.get(what).copied().unwrap_or_default()
     }
-    /// Which of `wanted` never happened.
+    /// Returns those of `wanted` that never happened.
     pub fn missing(&self, wanted: &[&'static str]) -> Vec<&'static str> {
         wanted.iter().copied().filter(|what| self.get(what) == 0).collect()
     }

@@ -1,4 +1,4 @@
-//! A node's disk: how long a sync takes now, how much is free, whether it works at all, and what a crash takes away.
+//! A simulated disk: its sync latency, its free space, write failures, and the data lost in a crash.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,12 +9,12 @@ use tokio::sync::oneshot;
 
 use crate::runtime::World;
 
-/// A sync of a healthy disk takes between these.
+/// The range of a healthy disk's sync time.
 const SYNC_MIN: Duration = Duration::from_micros(80);
 const SYNC_MAX: Duration = Duration::from_millis(2);
-/// A slow disk is so many times slower.
+/// The factor by which a slow disk's syncs take longer.
 const SLOWNESS: u32 = 25;
-/// What it holds.
+/// The capacity of a disk, in bytes.
 pub const DISK_BYTES: u64 = 1 << 40;
 
 struct State {
@@ -22,11 +22,11 @@ struct State {
     slow_until: Duration,
     stalled_until: Duration,
     free: u64,
-    /// The next write to the log fails, and this is told.
+    /// If set, the next log write fails and this sender is notified.
     failing: Option<oneshot::Sender<()>>,
 }
 
-/// The timing of one node's disk; it outlives the node's lives.
+/// The timing and faults of one node's disk. It persists across the node's restarts.
 #[derive(Clone)]
 pub struct Disk {
     world: World,
@@ -34,7 +34,7 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// A healthy disk. `name` gives it randomness of its own.
+    /// Creates a healthy disk. `name` selects its own random stream.
     pub fn new(world: World, name: &str) -> Disk {
         let (slow_until, stalled_until) = (Duration::ZERO, Duration::ZERO);
         let state = State { rng: world.rng(name), slow_until, stalled_until, free: DISK_BYTES, failing: None };
@@ -57,12 +57,12 @@ impl Disk {
         time
     }
 
-    /// Many times slower for a while.
+    /// Makes syncs `SLOWNESS` times slower for `duration`.
     pub fn slow_down(&self, duration: Duration) {
         self.state.lock().slow_until = self.world.now() + duration;
     }
 
-    /// No sync ends for a while.
+    /// Keeps all syncs from completing for `duration`.
     pub fn stall(&self, duration: Duration) {
         self.state.lock().stalled_until = self.world.now() + duration;
     }
@@ -72,28 +72,28 @@ impl Disk {
         self.state.lock().free
     }
 
-    /// Somebody else's files leave so many bytes free.
+    /// Sets the free space in bytes, as if other files had filled the disk.
     pub fn fill(&self, free: u64) {
         self.state.lock().free = free;
     }
 
-    /// The next write to the log will fail; tells when it has.
+    /// Makes the next log write fail. The receiver is notified when that happens.
     pub fn fail(&self) -> oneshot::Receiver<()> {
         let (told, failed) = oneshot::channel();
         self.state.lock().failing = Some(told);
         failed
     }
 
-    /// Whether the write that begins now fails. Its store must not live on.
+    /// Returns whether the log write that begins now fails. If so, the store must crash.
     pub fn has_failed(&self) -> bool {
         let Some(told) = self.state.lock().failing.take() else { return false };
         self.world.count("failed log writes", 1);
-        // Nobody may wait for it any more.
+        // Ignore a send error: the receiver may have been dropped.
         let _ = told.send(());
         true
     }
 
-    /// Healthy again.
+    /// Clears all faults of the disk.
     pub fn heal(&self) {
         let mut state = self.state.lock();
         (state.free, state.failing) = (DISK_BYTES, None);
@@ -101,8 +101,8 @@ impl Disk {
         state.stalled_until = Duration::ZERO;
     }
 
-    /// How many of `unsynced` batches reached the platter before the power went: a prefix, any. A batch that was
-    /// torn in the middle fails its checksum and counts as not written.
+    /// Returns how many of `unsynced` batches survive a power loss: a random prefix. A torn batch fails its checksum,
+    /// and so counts as not written.
     pub fn survivors(&self, unsynced: usize) -> usize {
         if unsynced == 0 {
             return 0;

@@ -1,4 +1,5 @@
-//! What goes wrong, when, for how long: drawn from the seed, one fault after the other, sometimes overlapping.
+//! Fault injection. The kind, time and duration of each fault are drawn from the seed. Faults mostly follow one
+//! another, and sometimes overlap.
 
 use std::{collections::BTreeSet, pin::pin, sync::Arc, time::Duration};
 
@@ -16,27 +17,27 @@ use crate::{
     runtime::{NodeIndex, Owner, World},
 };
 
-/// What faults do to a cluster.
+/// The operations that fault injection needs from a cluster.
 pub trait Victim: Send + Sync + 'static {
-    /// How many nodes.
+    /// Returns the number of nodes.
     fn nodes(&self) -> usize;
-    /// Ends a node's life where it stands; unsynced writes are lost from some point on.
+    /// Crashes a node. A random suffix of its unsynced writes is lost.
     fn crash(&self, node: NodeIndex);
-    /// Begins another life on what the disk holds.
+    /// Restarts a node from the contents of its disk.
     fn boot(&self, node: NodeIndex);
-    /// Whether it leads any region: faults like leaders.
+    /// Returns whether the node leads any region. Faults prefer to hit leaders.
     fn leads(&self, node: NodeIndex) -> bool;
-    /// Whether it leads PD's region.
+    /// Returns whether the node leads PD's region.
     fn leads_pd(&self, node: NodeIndex) -> bool;
-    /// What it leads although a voter elsewhere could at once.
+    /// Returns the regions that the node leads although another voter could take over at once, with their terms.
     fn leads_beside_heirs(&self, node: NodeIndex) -> BTreeSet<(RegionId, Term)>;
-    /// Tells who wins the next election, of any region.
+    /// Returns a receiver for the store that wins the next election, in any region.
     fn next_election(&self) -> oneshot::Receiver<StoreId>;
     /// The node's disk.
     fn disk(&self, node: NodeIndex) -> &Disk;
-    /// Tells who takes the next snapshot.
+    /// Returns a receiver for the store that next starts to apply a snapshot.
     fn next_snapshot(&self) -> oneshot::Receiver<StoreId>;
-    /// Tells where a region is taken over next.
+    /// Returns a receiver for the store that next applies a region merge.
     fn next_merge(&self) -> oneshot::Receiver<StoreId>;
     /// Moves the node's wall clock.
     fn jump_clock(&self, node: NodeIndex, by_ms: i64);
@@ -49,49 +50,49 @@ pub enum Fault {
     Crash,
     /// All nodes die at once and come back.
     CrashAll,
-    /// Two nodes die at once: what only they had acknowledged has to be on their disks.
+    /// Two nodes crash at once, so whatever only they acknowledged must be on their disks.
     CrashMajority,
     /// One node is cut off from all others, both ways.
     Isolate,
     /// One direction of one link is cut.
     OneWay,
-    /// Two nodes are cut off from each other; one sees both, and now and then restarts in between.
+    /// Two nodes are cut off from each other. A third, which reaches both, may restart repeatedly.
     Bridge,
-    /// A leader is cut off; whoever is elected instead dies at once, with its voters, and the old leader comes back.
+    /// A leader is cut off. Its successor and the other voters crash right after the election, and the old leader
+    /// returns.
     Coup,
-    /// A node is cut off until the others' logs do not reach back to it; it dies while it takes the snapshot it needs.
+    /// A node is cut off until it needs a snapshot, and then crashes while applying that snapshot.
     Relapse,
-    /// A node dies soon after a region there has taken over another one: its state may go back to before.
+    /// A node crashes soon after applying a region merge, so its state may revert to before the merge.
     HeirDies,
-    /// All links lose, delay, double and reorder.
+    /// All links lose, delay, duplicate and reorder messages.
     RoughLinks,
-    /// A node stands still, and goes on as if nothing had happened.
+    /// A node is paused, and later continues without noticing.
     Pause,
     /// Syncs take many times longer.
     SlowDisk,
-    /// Syncs do not end for a while.
+    /// Syncs hang for a while.
     StalledDisk,
-    /// A disk is full but for its store's reserve, or for less: others lead, without an election timeout.
+    /// A disk fills up into its store's reserve. Leadership must move away without an election timeout.
     FullDisk,
-    /// A write to the log fails: that store's life ends there.
+    /// A log write fails, and the store crashes.
     FailedLog,
     /// The wall clock jumps.
     ClockJump,
-    /// PD's clock stands still: all wall clocks go back by as much as this lasts, so that timestamps are only counted on.
+    /// All wall clocks go back by the fault's duration, so that PD's timestamps advance only in their logical part.
     StandingClock,
-    /// For longer than a gateway's catalog lease a node is cut off, or hears nobody while all others hear it, or stands
-    /// still.
+    /// For longer than a gateway's catalog lease, a node is isolated, or can send but not receive, or is paused.
     Exile,
-    /// The same for so long that others see its leases end and act on it.
+    /// Like `Exile`, but long enough for other nodes to see its leases expire and act on that.
     LongExile,
-    /// A node stands still or is cut off for so long that changes of the schema no longer wait for its gateway, and have been made
-    /// before it is back.
+    /// A node is paused or isolated for so long that schema changes stop waiting for its gateway, and complete before
+    /// it returns.
     Absence,
-    /// A node runs for a tenth of the time, in short bursts, as on a machine whose cores are taken.
+    /// A node runs only a tenth of the time, in short bursts, as on an overloaded machine.
     Starvation,
 }
 
-/// What every cluster must stand.
+/// The faults that every kind of cluster must tolerate.
 pub const USUAL: &[Fault] = &[
     Fault::Crash,
     Fault::CrashAll,
@@ -108,7 +109,7 @@ pub const USUAL: &[Fault] = &[
     Fault::ClockJump,
 ];
 
-/// What holds up writes whose place in the order is chosen; and a few faults besides, so that leaders change.
+/// Faults that delay writes after their timestamps are chosen, plus a few that make leaders change.
 pub const DELAYS: &[Fault] = &[
     Fault::SlowDisk,
     Fault::StalledDisk,
@@ -120,10 +121,10 @@ pub const DELAYS: &[Fault] = &[
     Fault::Crash,
 ];
 
-/// Disks on which nothing can be written any more, for nodes that must go on serving without them.
+/// Faults that make a disk unwritable. The cluster must keep serving without it.
 pub const DEAD_DISKS: &[Fault] = &[Fault::FullDisk, Fault::FullDisk, Fault::FailedLog];
 
-/// Nodes that others take for gone, and that go on; and a few faults besides.
+/// Mostly nodes that are presumed dead and then resume, plus a few other faults.
 #[cfg(feature = "sql")]
 pub const ABSENCES: &[Fault] = &[
     Fault::Absence,
@@ -138,59 +139,60 @@ pub const ABSENCES: &[Fault] = &[
     Fault::ClockJump,
 ];
 
-/// Nodes that are short of CPU; and a few faults besides.
+/// Mostly CPU starvation, plus a few other faults.
 #[cfg(feature = "sql")]
 pub const OVERLOAD: &[Fault] =
     &[Fault::Starvation, Fault::Starvation, Fault::Starvation, Fault::SlowDisk, Fault::Crash];
 
-/// A starved node stands still for up to this at a time: from a few time slices to most of an election timeout.
+/// The longest single pause of a starved node: most of an election timeout.
 const STARVED_PAUSE_MAX: Duration = Duration::from_millis(800);
-/// Quiet time between two faults: shorter than an election, up to long enough for calm work.
+/// The range of the quiet time between two faults: from less than an election to long enough for normal work.
 const QUIET_MIN: Duration = Duration::from_millis(50);
 const QUIET_MAX: Duration = Duration::from_millis(1500);
-/// How long a fault lasts: from a hiccup to several election timeouts.
+/// The range of a fault's duration: from a hiccup to several election timeouts.
 const LASTS_MIN: Duration = Duration::from_millis(20);
 const LASTS_MAX: Duration = Duration::from_millis(3000);
-/// An exile: longer than the catalog lease of a gateway (8 s), which then counts as gone; and not much longer, so that what
-/// the node was doing is not given up but goes on.
+/// The duration of `Fault::Exile`: longer than a gateway's catalog lease (8 s), but short enough that the node's
+/// operations continue instead of timing out.
 const EXILE_MIN: Duration = Duration::from_millis(8300);
 const EXILE_MAX: Duration = Duration::from_millis(9900);
 const LONG_EXILE_MAX: Duration = Duration::from_secs(14);
-/// An absence: until a gateway counts as gone (10 s), and a change of the schema is made; and not much longer, so that what the node was
-/// doing is not given up (15 s) but goes on.
+/// The duration of `Fault::Absence`: long enough for a gateway to count as gone (10 s) and a schema change to complete,
+/// but short enough that the node's operations continue instead of timing out (15 s).
 const ABSENCE_MIN: Duration = Duration::from_millis(12_000);
 const ABSENCE_MAX: Duration = Duration::from_millis(14_500);
-/// A restart that nobody else notices, and how long disks die: much shorter than an election.
+/// The range of a brief downtime, or of a disk stall before a crash: much shorter than an election.
 const BLINK_MIN: Duration = Duration::from_millis(10);
 const BLINK_MAX: Duration = Duration::from_millis(250);
-/// How often the middle of a bridge restarts.
+/// The maximum number of restarts of the middle node in `Fault::Bridge`.
 const RESTARTS_MAX: u32 = 8;
-/// So long others write without a node before it comes back and dies again: more than their logs keep.
+/// The minimum isolation in `Fault::Relapse`: long enough for the other nodes to truncate their logs past the node.
 const AWAY_MIN: Duration = Duration::from_millis(1800);
-/// So long it may take until it gets a snapshot.
+/// How long `Fault::Relapse` waits for a snapshot to start.
 const SNAPSHOT_WAIT: Duration = Duration::from_millis(2000);
-/// About what the steps of a snapshot take.
+/// Roughly the time that applying a snapshot takes. The crash comes at a random point within it.
 const SNAPSHOT_STEPS_MAX: Duration = Duration::from_millis(8);
-/// So long it may take until regions are merged.
+/// How long `Fault::HeirDies` waits for a merge.
 const MERGE_WAIT: Duration = Duration::from_millis(4000);
-/// About what a log write and its sync take: the source's log may be gone by then, the state is not synced yet.
+/// The maximum delay between a merge and the crash: about one log write and sync. The source's log may be deleted by
+/// then, while the state is not synced yet.
 const HEIR_LIVES_MAX: Duration = Duration::from_millis(60);
-/// A coup waits this long for an election.
+/// How long `Fault::Coup` waits for an election.
 const ELECTION_WAIT: Duration = Duration::from_millis(3000);
-/// What is free of a full disk: less than the reserve, or too little to append anything.
+/// The free bytes of a full disk: below the store's reserve, or too few to append anything.
 const FREE_BYTES: [u64; 2] = [300 << 20, 10 << 20];
-/// So long after a disk became full its store may still lead what others could: a disk that stalled until then, a region that was
-/// being split or merged.
+/// How long a store with a full disk may keep leading regions that others could lead. This allows for a disk that was
+/// stalled, and for splits or merges in progress.
 const HAND_OVER_MAX: Duration = Duration::from_secs(4);
-/// And it must not be in the middle of handing over.
+/// The delay before a second check, so that a leadership transfer in progress does not count as a failure.
 const LOOK_AGAIN: Duration = Duration::from_millis(1200);
-/// What a winner is given before it dies: about what a disk needs for its first entry.
+/// The maximum time that an election winner lives before it crashes: about one disk write for its first entry.
 const GRACE_MAX: Duration = Duration::from_millis(2);
 
-/// Lets faults of `kinds` happen until `until`, then heals everything and boots who is down.
+/// Injects faults of `kinds` until `until`, then heals everything and boots the nodes that are down.
 pub async fn torment(world: World, network: Network, victim: Arc<dyn Victim>, mut kinds: Vec<Fault>, until: Duration) {
     let mut rng = world.rng("faults");
-    // Each seed has its own mix: all kinds, or only a few of them, many times.
+    // Each seed uses its own random subset of the kinds, so that some seeds repeat a few kinds many times.
     kinds.shuffle(&mut rng);
     kinds.truncate(rng.random_range(2..=kinds.len()));
     let mut nemesis = Nemesis { world: world.clone(), network, victim, rng };
@@ -256,7 +258,7 @@ impl Nemesis {
             Fault::Exile => self.exile(node, EXILE_MIN..EXILE_MAX).await,
             Fault::LongExile => self.exile(node, EXILE_MAX..LONG_EXILE_MAX).await,
             Fault::Absence => self.absence(node).await,
-            // These two go on beside whatever comes next.
+            // These two faults return at once, and overlap with the following ones.
             Fault::SlowDisk => self.victim.disk(node).slow_down(lasts),
             Fault::StalledDisk => self.victim.disk(node).stall(lasts),
             Fault::FullDisk => self.fill_disk(node, lasts).await,
@@ -280,7 +282,7 @@ impl Nemesis {
         }
     }
 
-    /// Any node, or, as often, one that leads.
+    /// Chooses the node to hit: half of the time a leader, otherwise any node.
     fn choose(&mut self) -> NodeIndex {
         let all = self.victim.nodes();
         let leaders: Vec<_> = (0..all).filter(|node| self.victim.leads(*node)).collect();
@@ -327,7 +329,8 @@ impl Nemesis {
         }
     }
 
-    /// Seldom PD's node: a new PD takes longer until it is certain that a gateway is gone.
+    /// Injects `Fault::Absence`. It mostly spares PD's node, because a new PD takes longer to be sure that a gateway is
+    /// gone.
     async fn absence(&mut self, any: NodeIndex) {
         self.world.count("absences", 1);
         let lasts = self.rng.random_range(ABSENCE_MIN..ABSENCE_MAX);
@@ -366,7 +369,8 @@ impl Nemesis {
             let (up, down) =
                 (self.rng.random_range(BLINK_MIN..BLINK_MAX * 2), self.rng.random_range(BLINK_MIN..BLINK_MAX / 3));
             self.wait(up).await;
-            // Often the middle does not hear one end for a moment after its restart: the other may speak first.
+            // Cut the middle node off from one end for a moment after its restart, so that the other end may reach it
+            // first.
             let mute = ends[self.rng.random_range(0..ends.len())];
             let muted = self.rng.random_range(BLINK_MIN..BLINK_MAX);
             self.network.cut(mute, middle);
@@ -385,7 +389,7 @@ impl Nemesis {
 
     async fn relapse(&mut self, node: NodeIndex, lasts: Duration) {
         self.isolate(node, lasts.max(AWAY_MIN)).await;
-        // Now and then on links that bend what they carry.
+        // Sometimes send the snapshot over lossy links, which also corrupt its chunks.
         if self.rng.random_bool(0.3) {
             self.network.set_quality(LinkQuality::ROUGH);
         }
@@ -423,7 +427,7 @@ impl Nemesis {
             _ => return self.network.heal(),
         };
         self.world.count("coups", 1);
-        // Before or after the voter's disk has the winner's first entry.
+        // Crash before or after the voters have synced the winner's first entry.
         let grace = self.rng.random_range(Duration::ZERO..GRACE_MAX);
         self.wait(grace).await;
         others.iter().for_each(|&node| self.victim.crash(node));
@@ -432,14 +436,14 @@ impl Nemesis {
             let down = self.rng.random_range(BLINK_MIN..BLINK_MAX);
             self.wait(down).await;
             self.victim.boot(node);
-            // Time enough for the old leader and the voters to choose again.
+            // Leave time for the old leader and the restarted voters to hold another election.
             let alone = self.rng.random_range(BLINK_MIN..ELECTION_WAIT / 2);
             self.wait(alone).await;
         }
     }
 
     async fn crash(&mut self, nodes: &[NodeIndex], down: Duration) {
-        // Power seldom fails at once: in half of the cases the disks go first, and what is appended then is lost.
+        // In half of the crashes the disks stall first, so that everything appended during the stall is lost.
         if self.rng.random_bool(0.5) {
             let dying = self.rng.random_range(BLINK_MIN..BLINK_MAX);
             nodes.iter().for_each(|&node| self.victim.disk(node).stall(dying * 2));

@@ -1,4 +1,4 @@
-//! What outlives a node's lives: its disk with both engines, its clock's faults, the network.
+//! The simulated hardware, which persists across node restarts: disks with both engines, clock errors, and the network.
 
 use std::sync::{
     Arc,
@@ -16,7 +16,7 @@ use crate::{
     runtime::{NodeClock, NodeIndex, Owner, World},
 };
 
-/// Clocks run at most this much fast or slow: half a percent, far worse than quartz, a tenth of what leases allow for.
+/// The maximum clock drift in ppm: half a percent, far worse than quartz, but a tenth of what leases allow for.
 const DRIFT_PPM_MAX: i64 = 5_000;
 
 struct Platter {
@@ -34,20 +34,20 @@ pub struct Machines {
     platters: Mutex<Vec<Platter>>,
 }
 
-/// What one life of a node runs on. Clones are the same machine.
+/// The hardware that one incarnation of a node runs on. Clones share the same machine.
 #[derive(Clone)]
 pub struct Machine {
-    /// Which node.
+    /// The node's index.
     pub node: NodeIndex,
-    /// Its life.
+    /// The node's current incarnation.
     pub owner: Owner,
-    /// Its clock.
+    /// The node's clock.
     pub clock: NodeClock,
-    /// Its disk's timing.
+    /// The timing and faults of the node's disk.
     pub disk: Disk,
-    /// Its state.
+    /// The node's state engine.
     pub engine: MemoryEngine,
-    /// Its Raft log.
+    /// The node's Raft log.
     pub log: Arc<MemoryLog>,
 }
 
@@ -66,22 +66,22 @@ impl Machines {
         }
     }
 
-    /// How many.
+    /// Returns the number of machines.
     pub fn len(&self) -> usize {
         self.disks.len()
     }
 
-    /// None.
+    /// Returns whether there are no machines.
     pub fn is_empty(&self) -> bool {
         self.disks.is_empty()
     }
 
-    /// The links between them.
+    /// Returns the network between the machines.
     pub fn network(&self) -> &Network {
         &self.network
     }
 
-    /// What a node's state engine holds now.
+    /// Returns a node's current state engine.
     pub fn engine(&self, node: NodeIndex) -> MemoryEngine {
         self.platters.lock()[node].engine.clone()
     }
@@ -96,7 +96,7 @@ impl Machines {
         self.wall_offset_ms[node].fetch_add(by_ms, Ordering::Relaxed);
     }
 
-    /// Power on.
+    /// Powers a node's machine on, and returns it for the new incarnation.
     pub fn boot(&self, node: NodeIndex) -> Machine {
         let owner = self.world.boot(node);
         let offset = self.wall_offset_ms[node].clone();
@@ -111,7 +111,7 @@ impl Machines {
         }
     }
 
-    /// Power off: the life ends, and what was not synced is lost from some point on, in both engines.
+    /// Powers a node's machine off. Both engines lose a random suffix of their unsynced writes.
     pub fn crash(&self, node: NodeIndex) {
         self.world.crash(node);
         let mut platters = self.platters.lock();
@@ -122,7 +122,7 @@ impl Machines {
     }
 }
 
-/// Store ids are nodes' numbers from 1.
+/// Returns a node's store id: its index plus 1.
 pub fn store_of(node: NodeIndex) -> StoreId {
     StoreId(node as u64 + 1)
 }

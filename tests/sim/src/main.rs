@@ -104,7 +104,7 @@ fn bug(name: &str) -> Result<Bug, String> {
     found.copied().ok_or(format!("no bug {name} in this build; there are {BUGS:?}"))
 }
 
-/// Seed and commit together name a failure.
+/// Returns the git commit. A failure can only be replayed with both its seed and its commit.
 fn commit() -> String {
     let out = Command::new("git").args(["describe", "--always", "--dirty"]).output();
     out.map_or("unknown".into(), |out| String::from_utf8_lossy(&out.stdout).trim().to_string())

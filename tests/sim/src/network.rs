@@ -1,4 +1,4 @@
-//! Links between nodes: every message takes a seeded time, and may be lost, doubled or overtaken.
+//! The simulated network. Every message has a seeded delay, and may be lost, duplicated or reordered.
 
 use std::{collections::BTreeSet, future::Future, sync::Arc, time::Duration};
 
@@ -11,9 +11,9 @@ use crate::runtime::{NodeIndex, World};
 /// How links behave; faults change it for a while.
 #[derive(Clone, Copy, Debug)]
 pub struct LinkQuality {
-    /// The fastest a message arrives.
+    /// The minimum delay of a message.
     pub delay_min: Duration,
-    /// The slowest, spikes aside.
+    /// The maximum delay of a message, apart from spikes.
     pub delay_max: Duration,
     /// Of a thousand messages, how many are lost.
     pub lost_per_mille: u32,
@@ -32,7 +32,7 @@ impl LinkQuality {
         doubled_per_mille: 0,
         spiked_per_mille: 1,
     };
-    /// A bad day.
+    /// A bad network, with long delays, losses and duplicates.
     pub const ROUGH: LinkQuality = LinkQuality {
         delay_min: Duration::from_micros(100),
         delay_max: Duration::from_millis(12),
@@ -42,22 +42,22 @@ impl LinkQuality {
     };
 }
 
-/// A caller learns that a call's connection broke after this long at most (keep-alive).
+/// The maximum time until a caller notices that its connection broke (keep-alive).
 const BROKEN_CALL_NOTICED_MAX: Duration = Duration::from_millis(1500);
 
-/// How a call ended that brought no answer.
+/// The reason why a call returned no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CallFailure {
-    /// The other side never got it.
+    /// The callee never received the request.
     Unreachable,
-    /// It was sent; whether it was carried out is not known.
+    /// The request was sent, and may or may not have been executed.
     Lost,
 }
 
 struct Links {
     rng: ChaCha8Rng,
     quality: LinkQuality,
-    /// Pairs (from, to) that nothing passes.
+    /// The directed links (from, to) that drop all messages.
     cut: BTreeSet<(NodeIndex, NodeIndex)>,
 }
 
@@ -69,33 +69,34 @@ pub struct Network {
 }
 
 impl Network {
-    /// Links of a calm day.
+    /// Creates a network with `LinkQuality::CALM` and no cuts.
     pub fn new(world: World) -> Network {
         let links = Links { rng: world.rng("network"), quality: LinkQuality::CALM, cut: BTreeSet::new() };
         Network { world, links: Arc::new(Mutex::new(links)) }
     }
 
-    /// From now on.
+    /// Sets the quality of all links for future messages.
     pub fn set_quality(&self, quality: LinkQuality) {
         self.links.lock().quality = quality;
     }
 
-    /// Cuts messages from `from` to `to`; the way back stays.
+    /// Drops all messages from `from` to `to`. The reverse direction is not affected.
     pub fn cut(&self, from: NodeIndex, to: NodeIndex) {
         self.links.lock().cut.insert((from, to));
     }
 
-    /// Mends one cut.
+    /// Restores the link from `from` to `to`.
     pub fn mend(&self, from: NodeIndex, to: NodeIndex) {
         self.links.lock().cut.remove(&(from, to));
     }
 
-    /// Mends every cut.
+    /// Restores all cut links.
     pub fn heal(&self) {
         self.links.lock().cut.clear();
     }
 
-    /// One way, lossy, unordered. `deliver` runs as the receiver, once for every copy that arrives.
+    /// Sends a one-way message, which may be lost or reordered. `deliver` runs on the receiver for every copy that
+    /// arrives.
     pub fn send(
         &self,
         from: NodeIndex,
@@ -119,7 +120,8 @@ impl Network {
         self.arrive(to, delay, label, detail, move || deliver());
     }
 
-    /// A call over a connection: never doubled; the caller learns when it breaks. `serve` runs as the callee.
+    /// Makes an RPC, which is never duplicated. `serve` runs on the callee. A broken connection is reported to the
+    /// caller.
     pub async fn call<Answer, Serving>(
         &self,
         from: NodeIndex,
@@ -166,14 +168,14 @@ impl Network {
         }
     }
 
-    /// Whether the next piece of a bulk transfer arrives with other bytes than it was sent with, on links that lose too.
+    /// Returns whether the next chunk of a bulk transfer is corrupted. The probability equals the loss rate.
     pub fn bends(&self) -> bool {
         let mut links = self.links.lock();
         let lost = links.quality.lost_per_mille;
         hit(&mut links.rng, lost)
     }
 
-    /// Until the caller sees that the connection is gone.
+    /// Waits for the random time until the caller notices its broken connection.
     async fn notice_broken(&self, caller: NodeIndex) {
         let after = self.links.lock().rng.random_range(Duration::from_millis(1)..BROKEN_CALL_NOTICED_MAX);
         if let Some(owner) = self.world.owner(caller) {
@@ -209,8 +211,8 @@ impl Network {
         detail: u64,
         deliver: impl FnOnce() + Send + 'static,
     ) {
-        // Whoever is up at arrival takes it: a restarted node gets what was sent to its former life, as over UDP
-        // or a fresh connection, and has to cope.
+        // Deliver to the node's current incarnation. A restarted node can so receive messages from before its restart,
+        // as over UDP or a fresh connection, and has to cope.
         if let Some(owner) = self.world.owner(to) {
             self.world.schedule(owner, delay, label, detail, deliver);
         }

@@ -1,4 +1,4 @@
-//! One seed from boot to verdict.
+//! Runs one seed, from booting the cluster to the verdict.
 
 use std::{
     sync::{
@@ -46,80 +46,80 @@ use crate::{
 
 /// Nodes of a simulated cluster: the smallest that survives the loss of one.
 const NODES: usize = 3;
-/// Two more than a region has replicas.
+/// The number of nodes for `Kind::Moving`: two more than a region has replicas.
 const MOVING_NODES: usize = 5;
 /// Sessions on each node.
 const SESSIONS: usize = 3;
-/// How long faults go on: some ten of them.
+/// How long faults are injected: enough for about ten of them.
 const TORMENT: Duration = Duration::from_secs(25);
-/// Where leases of gateways shall run out: each time takes half as long as [`TORMENT`].
+/// The same for runs in which gateway leases expire, since each expiry takes about half of [`TORMENT`].
 #[cfg(feature = "sql")]
 const LONG_TORMENT: Duration = Duration::from_secs(40);
-/// Before the first and after the last fault everything must settle within this: elections, expired locks.
+/// The time limit for the cluster to settle (elections, expired locks), before the first fault and after the last.
 const SETTLE: Duration = Duration::from_secs(60);
-/// Quiet time in which elections end and regions fall asleep.
+/// A quiet time long enough for elections to end and regions to hibernate.
 const FALL_ASLEEP: Duration = Duration::from_secs(4);
-/// Between two attempts of the harness to prepare or to judge.
+/// The pause between the harness's attempts to prepare or check the workload.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-/// Which cluster and workload.
+/// The kind of a run: its cluster and its workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Stores without PD and transactions, single keys, linearizability.
+    /// Linearizability of single keys, on bare stores without PD and transactions.
     Stores,
-    /// Nodes, single keys, linearizability.
+    /// Linearizability of single keys, on whole nodes.
     Register,
-    /// Nodes, transfers between accounts, sums.
+    /// Transfers between accounts, whose sum must stay constant.
     Bank,
-    /// The same on more nodes than a region has replicas, whose PD splits regions, moves them, and makes those of a silent
-    /// store anew.
+    /// `Bank` on more nodes than a region has replicas. PD splits and moves regions, and replaces the replicas of a
+    /// silent store.
     Moving,
-    /// Gateways, [`Kind::Register`] in SQL.
+    /// [`Kind::Register`] through SQL.
     #[cfg(feature = "sql")]
     SqlRegister,
-    /// Gateways, [`Kind::Bank`] in SQL.
+    /// [`Kind::Bank`] through SQL.
     #[cfg(feature = "sql")]
     SqlBank,
-    /// Gateways, tables that are emptied and made anew while others fill them.
+    /// SQL tables that are truncated and recreated while other sessions insert into them.
     #[cfg(feature = "sql")]
     Schema,
     /// [`Kind::Register`] through the public KV service.
     Space,
-    /// Nodes, transactions that keep each other off by row locks.
+    /// Transactions that exclude each other with row locks.
     Guard,
-    /// Nodes, lists that transactions read and append to, SERIALIZABLE, cycles.
+    /// Transactions that read and append to lists at SERIALIZABLE, checked for dependency cycles.
     Append,
-    /// The same at REPEATABLE READ.
+    /// `Append` at REPEATABLE READ.
     AppendSnapshot,
-    /// The same at READ COMMITTED.
+    /// `Append` at READ COMMITTED.
     AppendCommitted,
-    /// Gateways, parents that go while children come.
+    /// SQL foreign keys: parent rows are deleted while child rows are inserted.
     #[cfg(feature = "sql")]
     Family,
-    /// Gateways, unique values that are looked at late.
+    /// SQL unique constraints whose checks are deferred.
     #[cfg(feature = "sql")]
     Seats,
-    /// Gateways, advisory locks of their sessions.
+    /// Advisory locks of SQL sessions.
     #[cfg(feature = "sql")]
     Advisory,
-    /// Nodes, transfers, and looks at moments of the past from any replica.
+    /// Transfers, with reads at past timestamps from any replica.
     Past,
-    /// Nodes, [`Kind::Bank`] in transactions that leave every step with the stores.
+    /// [`Kind::Bank`] with transactions that spill their writes to the stores after every step.
     Large,
-    /// Gateways that are away for longer than their leases run, an index that is built anew meanwhile.
+    /// A SQL index that is rebuilt while gateways are absent for longer than their leases.
     #[cfg(feature = "sql")]
     Indexed,
-    /// [`Kind::Append`] without time to think, beside reads of single newest versions.
+    /// [`Kind::Append`] without think time, mixed with single-key reads of the newest version.
     Haste,
-    /// Nodes, scans of column blocks beside writes and bulk loads.
+    /// Scans of column blocks, concurrent with writes and bulk loads.
     Blocks,
-    /// Gateways, a table in use while its columns, trigger, privileges and partitions change.
+    /// A SQL table in use while its columns, trigger, privileges and partitions change.
     #[cfg(feature = "sql")]
     Migrations,
-    /// Gateways, joins, triggers, spills and re-checks of the executor.
+    /// The SQL executor's joins, triggers, spills and rechecks.
     #[cfg(feature = "sql")]
     Warehouse,
-    /// Gateways in three zones, whose PD follows placement policies that change.
+    /// Gateways in three zones, with PD following placement policies that keep changing.
     #[cfg(feature = "sql")]
     Placement,
     /// [`Kind::SqlRegister`] on nodes that are short of CPU.
@@ -127,7 +127,7 @@ pub enum Kind {
     Starved,
 }
 
-/// All that this build has.
+/// All kinds of runs in this build.
 pub const KINDS: &[Kind] = &[
     Kind::Stores,
     Kind::Register,
@@ -167,7 +167,7 @@ pub const KINDS: &[Kind] = &[
 ];
 
 impl Kind {
-    /// What goes wrong, and for how long.
+    /// Returns the faults to inject, and for how long.
     fn torment(self) -> (Vec<Fault>, Duration) {
         match self {
             Kind::Stores => ([faults::USUAL, &[Fault::HeirDies]].concat(), TORMENT),
@@ -196,7 +196,7 @@ impl Kind {
         }
     }
 
-    /// Nodes of its cluster.
+    /// Returns the number of nodes in the cluster.
     fn nodes(self) -> usize {
         match self {
             Kind::Moving => MOVING_NODES,
@@ -206,10 +206,10 @@ impl Kind {
         }
     }
 
-    /// How long a run may take beside its faults.
+    /// Returns how much virtual time a run may take in addition to its fault phase.
     fn patience(self) -> Duration {
         match self {
-            // Its verdict waits twice for PD.
+            // This workload's final check waits for PD twice.
             #[cfg(feature = "sql")]
             Kind::Placement => SETTLE * 8,
             _ => SETTLE * 3,
@@ -217,7 +217,7 @@ impl Kind {
     }
 }
 
-/// What PD strives for where regions move: everything happens within seconds and bytes instead of hours and megabytes.
+/// Returns PD rules that split, merge and move regions at seconds and kilobytes instead of hours and megabytes.
 fn hasty() -> node::Rules {
     let (split_bytes, merge_bytes) = (12 << 10, 4 << 10);
     node::Rules {
@@ -230,12 +230,12 @@ fn hasty() -> node::Rules {
     }
 }
 
-/// What a run did.
+/// The result of a run.
 #[derive(Debug)]
 pub struct Report {
     /// The hash of all events.
     pub hash: u64,
-    /// How many.
+    /// The number of events.
     pub events: u64,
     /// What was covered.
     pub coverage: Coverage,
@@ -245,7 +245,7 @@ pub struct Report {
 
 /// Runs `kind` from `seed`.
 pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
-    // Equal seeds of different kinds shall not share their faults.
+    // Mix the kind into the seed, so that different kinds do not get the same faults.
     let world = World::new(seed.wrapping_add((kind as u64 + 1) << 48), kind.nodes());
     let stores = |world: &World| Stores::cluster(world.clone(), NODES, settings.clone());
     let nodes = |world: &World| Nodes::cluster(world.clone(), NODES, settings.clone(), Bare);
@@ -337,17 +337,17 @@ fn perform<S: Software>(
     report
 }
 
-/// The plot: boot, prepare, work under faults, settle, judge.
+/// The course of one run: boot, prepare, work under faults, settle, check.
 struct Play<S: Software> {
     world: World,
     cluster: Arc<Cluster<S>>,
     workload: Arc<dyn Workload<S::Client>>,
-    /// Which faults, and for how long.
+    /// The faults to inject, and for how long.
     torment: (Vec<Fault>, Duration),
     nodes: usize,
-    /// Regions are changed by PD, and nobody else.
+    /// Whether regions are changed by PD instead of by the harness.
     pd_changes: bool,
-    /// Whether a node dies for good when all is quiet.
+    /// Whether a node crashes permanently once the cluster is quiet.
     last_blow: bool,
 }
 
@@ -366,7 +366,8 @@ impl<S: Software> Play<S> {
         let workload = self.workload.clone();
         let border: changes::Border = Arc::new(move |rng| workload.border(rng));
         let until = self.world.now() + lasts;
-        // Ids that somebody else gives away and PD's own would not grow together, as stores expect of a region's peers.
+        // The harness and PD must not both change regions: stores expect a region's peer ids to increase, and the two
+        // allocate them independently.
         if !self.pd_changes {
             self.world.spawn(Owner::Harness, changes.clone().torment(border, until));
         }
@@ -388,7 +389,7 @@ impl<S: Software> Play<S> {
         }
     }
 
-    /// When nobody uses them any more and all regions sleep, a node that leads some dies for good.
+    /// Waits until all regions hibernate, then permanently crashes a node that leads some of them.
     async fn strike_a_sleeper(&self) {
         self.world.sleep(Owner::Harness, FALL_ASLEEP).await;
         if let Some(node) = (0..NODES).find(|node| self.cluster.leads(*node) && self.cluster.can_spare(*node)) {
@@ -397,8 +398,8 @@ impl<S: Software> Play<S> {
         }
     }
 
-    /// Tries on one node after the other until it works. Only while no faults happen: a node that crashes takes
-    /// the attempt with it.
+    /// Retries `attempt` on one node after the other until it succeeds. Use it only while no faults are injected,
+    /// because a crash of the node would lose the attempt.
     async fn insist<T>(&self, attempt: impl Fn(S::Client) -> BoxFuture<'static, Result<T, String>>) -> T {
         let give_up = self.world.now() + SETTLE;
         let mut turn = 0;

@@ -1,4 +1,4 @@
-//! Drives one store core by events: what `raftstore::driver` does with threads.
+//! Drives one store core with simulation events, as `raftstore::driver` does with threads.
 //!
 //! ```text
 //!   inbox wakes ──► turn ──► answers, messages          (at once)
@@ -8,8 +8,8 @@
 //!                    └ snapshots ┄ made ┄► SnapshotMade; taken step by step ┄► SnapshotTaken   one at a time
 //! ```
 //!
-//! Between any two of these steps the node may crash: what was appended or applied and not synced is lost from
-//! some point on.
+//! The node may crash between any two of these steps. It then loses a random suffix of what was appended or applied but
+//! not synced.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -32,26 +32,26 @@ use rand_chacha::ChaCha8Rng;
 
 use crate::{check::referee::Referee, disk::DISK_BYTES, machines::Machine, runtime::World, trace::Trace};
 
-/// A store loop wakes up within this.
+/// The maximum delay before the store loop wakes up.
 const WAKE_UP_MAX: Duration = Duration::from_micros(40);
-/// A leader hears of a death within two election timeouts; one more for clocks and links.
+/// The election timeouts after which every leader knows that a store is dead: two, plus one for clock drift and links.
 const SILENT_ELECTIONS: u32 = 3;
-/// Applying a round takes up to this.
+/// The maximum time that one apply round takes.
 const APPLY_MAX: Duration = Duration::from_micros(300);
-/// Making a snapshot takes up to this.
+/// The maximum time that creating a snapshot takes.
 const MAKE_MAX: Duration = Duration::from_millis(30);
 
-/// What a store runs on.
+/// The simulated environment that a store runs in.
 pub struct StoreDrivers {
-    /// The run.
+    /// The simulation.
     pub world: World,
     /// Clock, disk and engines.
     pub machine: Machine,
-    /// The way to other stores.
+    /// The Raft transport to other stores.
     pub transport: Arc<dyn Transport>,
-    /// Who sees all stores.
+    /// The checker of the invariants between stores.
     pub referee: Arc<Referee>,
-    /// Randomness of its own.
+    /// The store's own random stream.
     pub rng: ChaCha8Rng,
 }
 
@@ -60,19 +60,19 @@ struct Busy {
     turn_is_due: bool,
     writes: Vec<LogWrite>,
     writing: bool,
-    /// A turn is scheduled for held appends.
+    /// Whether a turn is already scheduled for delayed appends.
     has_alarm: bool,
     applies: Vec<ApplyTask>,
     applying: bool,
-    /// Making and sending; taking. In order each.
+    /// The queues of the two snapshot threads: one creates and sends snapshots, the other applies them.
     snapshots: [Work; 2],
-    /// The last term led of each region.
+    /// The last term in which this store led each region.
     led: BTreeMap<RegionId, Term>,
     asleep: BTreeSet<RegionId>,
     rng: ChaCha8Rng,
 }
 
-/// What a thread of the snapshot driver would do.
+/// The task queue of one simulated thread of the snapshot driver.
 #[derive(Default)]
 struct Work {
     tasks: VecDeque<SnapshotTask>,
@@ -85,13 +85,13 @@ pub struct StoreHost {
     handle: StoreHandle,
     applier: Applier,
     snapshots: SnapshotDriver,
-    /// A store that did nothing for so long is dead, and every leader knows it.
+    /// The inactivity after which every leader must know that a store is dead.
     silence: Duration,
     busy: Mutex<Busy>,
 }
 
 impl StoreHost {
-    /// Runs `core` until its owner's life ends.
+    /// Starts running `core`, until its node crashes.
     pub fn start(core: StoreCore, handle: StoreHandle, drivers: StoreDrivers) -> Arc<StoreHost> {
         let applier = Applier::new(Arc::new(drivers.machine.engine.clone()), core.config());
         let silence = core.config().election_timeout() * SILENT_ELECTIONS;
@@ -122,7 +122,7 @@ impl StoreHost {
         host
     }
 
-    /// Turns come at least once a tick.
+    /// Wakes the store at least once per tick, and reports changes of the free disk space.
     async fn tick(self: Arc<Self>) {
         let mut free = DISK_BYTES;
         loop {
@@ -131,14 +131,14 @@ impl StoreHost {
                 self.handle.disk_free(seen);
             }
             let due = self.busy.lock().core.next_turn().since(self.drivers.machine.clock.now());
-            // Not zero: a clock that runs slow would be asked again at the same instant.
+            // Sleep a minimum time, or a slow clock would be polled again at the same instant.
             kv::Clock::sleep(&self.drivers.machine.clock, due.max(Duration::from_micros(100))).await;
-            // As a thread that was asleep: others may run first.
+            // Like a real thread after a sleep, let other events run first.
             self.wake();
         }
     }
 
-    /// Shows the referee who leads, and counts what befell leaders.
+    /// Reports leaders and leases to the referee, and counts elections, hibernations and lease expiries.
     fn observe(&self) {
         let (world, referee, store) = (&self.drivers.world, &self.drivers.referee, self.handle.store());
         let now = self.drivers.machine.clock.now();
@@ -180,7 +180,7 @@ impl StoreHost {
         self.drivers.world.schedule(self.drivers.machine.owner, after, label, detail, move || then(&host));
     }
 
-    /// Events wait: a turn soon.
+    /// Schedules a turn after a short random delay, unless one is already due.
     fn wake(self: &Arc<Self>) {
         let after = {
             let mut busy = self.busy.lock();
@@ -230,7 +230,7 @@ impl StoreHost {
         }
     }
 
-    /// Held appends may be due before the next tick.
+    /// Schedules a wake-up for delayed appends, which may be due before the next tick.
     fn set_alarm(self: &Arc<Self>) {
         let due = {
             let mut busy = self.busy.lock();
@@ -244,7 +244,7 @@ impl StoreHost {
         });
     }
 
-    /// Starts all writes that wait, when none is on its way.
+    /// Starts all waiting log writes, unless a write is already in flight.
     fn write(self: &Arc<Self>) {
         let writes = {
             let mut busy = self.busy.lock();
@@ -255,7 +255,7 @@ impl StoreHost {
             std::mem::take(&mut busy.writes)
         };
         if self.drivers.machine.disk.has_failed() {
-            // Nothing is ever acknowledged again: whoever broke the disk ends this life.
+            // Never complete the write. The fault injector crashes the node.
             return;
         }
         let last = writes.last().expect("some wait").sequence;
@@ -274,7 +274,7 @@ impl StoreHost {
         });
     }
 
-    /// Applies all that waits, when nothing is being applied.
+    /// Starts applying all waiting tasks, unless an apply round is already running.
     fn apply(self: &Arc<Self>) {
         let after = {
             let mut busy = self.busy.lock();
@@ -323,7 +323,7 @@ impl StoreHost {
         });
     }
 
-    /// Every step takes a sync, and between any two the node may crash.
+    /// Applies a snapshot step by step. Each step takes a sync, and the node may crash between any two.
     fn take_snapshot(self: &Arc<Self>, thread: usize, mut taking: Taking) {
         let time = self.drivers.machine.disk.sync_time();
         self.later(time, "snapshot step", taking.region().0, move |host| {
@@ -343,19 +343,19 @@ impl StoreHost {
         self.next_snapshot(thread);
     }
 
-    /// Looks at what is to be written: logs that begin, and whom leaders want as voters (their
-    /// entries say it in their context).
+    /// Checks a log write: no existing log may be recreated, and the referee must accept each proposed set of voters
+    /// (which the entry carries in its context).
     fn show_writes(&self, write: &LogWrite) {
         let silence = self.silence;
         let (world, referee) = (&self.drivers.world, &self.drivers.referee);
         for (region, change) in &write.batch.regions {
             let begins = change.removed && change.truncated.is_some();
             if begins && self.drivers.machine.log.load(*region).expect("memory does not fail").is_some() {
-                // Votes and entries that were promised would be forgotten.
+                // Recreating a log would forget promised votes and entries.
                 world.fail(format!("{region}: {} begins a log anew that exists", self.handle.store()));
             }
             for entry in change.entries.iter().filter(|entry| !entry.context.is_empty()) {
-                // A merge's context is none of a membership.
+                // Skip entries whose context is not a membership, such as those of merges.
                 let Ok(wanted) = wire::Membership::decode(&*entry.context) else { continue };
                 let peers: Vec<_> = wanted.peers.into_iter().filter_map(|p| Peer::try_from(p).ok()).collect();
                 if peers.iter().any(|p| matches!(p.role, PeerRole::IncomingVoter | PeerRole::DemotingVoter)) {
@@ -383,7 +383,7 @@ impl StoreHost {
     }
 }
 
-/// Whether a region has taken over another one.
+/// Returns whether the applied entries include a completed region merge.
 fn merges(applied: &Applied) -> bool {
     let Applied::Entries { outcomes, .. } = applied else { return false };
     let absorbs =
@@ -396,7 +396,7 @@ pub fn leads(handle: &StoreHandle) -> bool {
     handle.statuses().iter().any(|status| status.view.role == Role::Leader)
 }
 
-/// What a store leads although a voter elsewhere could at once, by region and term.
+/// Returns the regions that a store leads although another voter is active and caught up, with their terms.
 pub fn leads_beside_heirs(handle: &StoreHandle) -> BTreeSet<(RegionId, Term)> {
     let has_heir = |status: &ReplicaStatus| {
         let voters =

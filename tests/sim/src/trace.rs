@@ -1,4 +1,4 @@
-//! One number for everything that happened.
+//! A hash of everything that happened in a run, to check determinism.
 
 /// FNV-1a over labels and numbers: fast, and the same on every machine.
 #[derive(Clone)]
@@ -22,7 +22,7 @@ impl Trace {
         self.add_bytes(label.as_bytes());
         self.add_bytes(&detail.to_le_bytes());
     }
-    /// The number so far.
+    /// Returns the hash of everything added so far.
     pub fn hash(&self) -> u64 {
         self.0
     }

@@ -1,4 +1,4 @@
-//! Snapshots over links: every block is a call, and any of them may be lost, cut off or bent.
+//! Snapshot transfers over the simulated network. Every block is an RPC, which may be lost, cut off or corrupted.
 
 use std::sync::Arc;
 
@@ -11,14 +11,14 @@ use crate::{
     runtime::{NodeIndex, World},
 };
 
-/// What the receiver has of it, in the life in which it began.
+/// The receiver's state of a transfer, in the incarnation in which the transfer began.
 type Slot = Arc<Mutex<Option<Receiving>>>;
 
-/// One transfer.
+/// One snapshot transfer.
 pub struct Transfer {
-    /// The run.
+    /// The simulation.
     pub world: World,
-    /// The links.
+    /// The simulated network.
     pub network: Network,
     /// The sender.
     pub from: NodeIndex,
@@ -27,7 +27,7 @@ pub struct Transfer {
 }
 
 impl Transfer {
-    /// Carries `snapshot`; `begin` runs as the receiver.
+    /// Starts transferring `snapshot`. `begin` runs on the receiver.
     pub fn start(self, mut snapshot: Outgoing, begin: impl FnOnce() -> Result<Receiving, String> + Send + 'static) {
         let Some(owner) = self.world.owner(self.from) else { return };
         self.world.clone().spawn(owner, async move {
@@ -61,7 +61,7 @@ impl Transfer {
         self.call("snapshot ends", move || slot.lock().take().ok_or("it was broken off")?.finish()).await
     }
 
-    /// Runs `work` as the receiver.
+    /// Runs `work` on the receiver, as an RPC.
     async fn call(
         &self,
         label: &'static str,
@@ -79,7 +79,7 @@ fn in_slot(slot: &Slot, work: impl FnOnce(&mut Receiving) -> Result<(), String>)
     let mut receiving = slot.lock();
     let result = work(receiving.as_mut().ok_or("it was broken off")?);
     if result.is_err() {
-        // As when a stream ends: what there is goes.
+        // Discard the partial snapshot, as when a real stream breaks.
         *receiving = None;
     }
     result

@@ -85,7 +85,7 @@ async fn run_programs(Arguments { programs, settings, workers, subject, .. }: &A
     let columnar = if let Subject::FlareDb(mode) = *subject { mode } else { "auto" };
     let options = program::Options { columnar, workers: *workers, checks_integrity, shows_known: programs.shows_known };
     let summary = program::compare_programs(seeds, options, &|script| println!("{script}")).await?;
-    // As comments, so that the whole output can be replayed.
+    // Print the summary as SQL comments, so that the whole output can be replayed.
     summary.to_string().lines().for_each(|line| println!("-- {line}"));
     Ok(!summary.failures.is_empty() || summary.races > 0)
 }
@@ -127,7 +127,7 @@ fn parse(mut given: impl Iterator<Item = String>) -> Result<Arguments, String> {
     let seeds = &mut parsed.settings.seeds;
     match statements {
         Some(statements) => parsed.settings.statements = statements,
-        // Rounds that were asked for run to their end.
+        // Seeds that were requested explicitly run to their end, without a statement limit.
         None if seeds.end < u64::MAX => parsed.settings.statements = u64::MAX,
         None if seeds.start > 1 || parsed.settings.position.is_some() => {
             *seeds = seeds.start..seeds.start + 1;

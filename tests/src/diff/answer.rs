@@ -1,15 +1,15 @@
-//! Answers, and how those of two servers differ.
+//! A server's answer to a statement, and the classification of differences between two servers' answers.
 
 use std::fmt;
 
 use super::script::Line;
 
-/// What a server has said to one statement.
+/// A server's answer to one statement.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Answer {
     /// Rows, with their columns' names (simple protocol) or types (extended).
     Rows(Vec<String>, Vec<Vec<Option<String>>>),
-    /// So many rows were changed.
+    /// The number of rows that were changed.
     Done(u64),
     /// An error: SQLSTATE and message.
     Refused(String, String),
@@ -17,39 +17,40 @@ pub enum Answer {
     Lost(String),
 }
 
-/// What kind of difference it is. Two that are equal here may have one cause.
+/// The kind of a difference. Differences of equal class may have the same cause.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Class {
-    /// Other rows, or other rows changed.
+    /// The rows differ, or the number of changed rows does.
     Wrong,
-    /// FlareDB fails where PostgreSQL answers, and does not say that it lacks something: SQLSTATE and message.
+    /// FlareDB fails where PostgreSQL succeeds, and not with a missing-feature error: SQLSTATE and message.
     Broken(String),
-    /// FlareDB answers where PostgreSQL refuses: PostgreSQL's SQLSTATE and message.
+    /// FlareDB succeeds where PostgreSQL fails: PostgreSQL's SQLSTATE and message.
     Taken(String),
     /// The same rows under other column names, or with other column types.
     Header,
-    /// Numbers that are equal up to their last digits.
+    /// Numbers differ only in their last digits.
     Digits,
-    /// Texts that are equal up to the blanks at their end.
+    /// Strings differ only in trailing blanks.
     Blanks,
-    /// Both refuse, for different reasons: PostgreSQL's, FlareDB's.
+    /// Both servers fail, with different SQLSTATEs: PostgreSQL's, then FlareDB's.
     State(String, String),
-    /// FlareDB says that it lacks something: the message.
+    /// FlareDB reports a missing feature, with this message.
     Missing(String),
 }
 
-/// What FlareDB lacks it may name in these ways: not supported, no such function, no such type.
+/// The SQLSTATEs that indicate a missing feature: not supported, undefined function, undefined type.
 const MISSING: [&str; 3] = ["0A000", "42883", "42704"];
-/// Digits that two numbers have to share: a sum of float8 depends on the order in the last ones, and real has no more than six.
+/// The relative tolerance for numbers. The last digits of a float8 sum depend on the order of addition, and `real` has
+/// only six digits.
 const CLOSE: f64 = 1e-6;
 
 impl Class {
-    /// Whether a server's message tells the kind: one statement is enough then.
+    /// Returns whether the class contains an error message. One example statement per such class is enough.
     pub fn has_message(&self) -> bool {
         matches!(self, Class::Broken(_) | Class::Taken(_) | Class::Missing(_))
     }
 
-    /// Whether a run that has found it has failed.
+    /// Returns whether a difference of this class makes the run fail.
     pub fn is_failure(&self) -> bool {
         matches!(self, Class::Wrong | Class::Broken(_))
     }
@@ -70,23 +71,23 @@ impl fmt::Display for Class {
     }
 }
 
-/// Errors of PostgreSQL that FlareDB does not repeat: how they begin.
+/// Prefixes of PostgreSQL error messages that FlareDB deliberately does not reproduce.
 const NOT_REPEATED: [&str; 4] = [
-    // A bug of its own: JOIN … USING of columns that no operator compares.
+    // A PostgreSQL bug: JOIN … USING on columns that no operator compares.
     "failed to find conversion function from",
-    // PostgreSQL sends an empty tsquery in binary format, and does not receive it.
+    // PostgreSQL can send an empty tsquery in binary format, but cannot receive one.
     "malformed tsquery: operand not found",
-    // `$1 IN (a, $2)`: the parameter has the column's type here.
+    // `$1 IN (a, $2)`: FlareDB gives the parameter the column's type.
     "inconsistent types deduced for parameter",
-    // `enum_last('a')`: here an argument without a type is the reason, there a function that takes it is missing.
+    // `enum_last('a')`: FlareDB reports the untyped argument, PostgreSQL a missing function.
     "function enum_",
 ];
 
-/// An error that FlareDB finds when it analyses a statement, and PostgreSQL when it runs it: another one may come first there, or none where
-/// no row is read.
+/// An error that FlareDB raises during analysis and PostgreSQL during execution. PostgreSQL may therefore raise another
+/// error first, or none if it reads no row.
 const FOUND_EARLY: &str = "could not identify a comparison function for type";
 
-/// How FlareDB's answers differ from PostgreSQL's, if they do: the first difference that is a failure, or else the first one.
+/// Compares the two servers' answers. Returns the first difference that is a failure, or else the first difference.
 pub fn compare(lines: &[Line], postgres: &[Answer], flaredb: &[Answer]) -> Option<Class> {
     let mut found = None;
     for (line, (theirs, ours)) in lines.iter().zip(postgres.iter().zip(flaredb)) {
@@ -95,7 +96,7 @@ pub fn compare(lines: &[Line], postgres: &[Answer], flaredb: &[Answer]) -> Optio
             return class;
         }
         found = found.or(class);
-        // What follows an error says nothing.
+        // Answers after an error are not comparable.
         if matches!(theirs, Answer::Refused(..)) || matches!(ours, Answer::Refused(..)) {
             break;
         }
@@ -139,7 +140,7 @@ fn difference(theirs: &Answer, ours: &Answer, ordered: bool) -> Option<Class> {
 fn sorted(rows: &[Vec<Option<String>>], ordered: bool) -> Vec<Vec<Option<String>>> {
     let mut rows = rows.to_vec();
     if !ordered {
-        // Numbers by their value: 0.1 and 0.10 stand at the same place, whatever is beside them.
+        // Sort numbers by value, so that 0.1 and 0.10 are equal and the other columns decide the order.
         let cells = |(a, b): (&Option<String>, &Option<String>)| match (number(a), number(b)) {
             (Some(x), Some(y)) => x.total_cmp(&y),
             (None, None) => a.cmp(b),
@@ -155,7 +156,7 @@ fn trimmed(rows: &[Vec<Option<String>>]) -> Vec<Vec<Option<String>>> {
     rows.iter().map(|row| row.iter().map(cell).collect()).collect()
 }
 
-/// NaN has no place among numbers and is compared as text.
+/// Parses a cell as a number. Returns `None` for NaN, which is unordered and so is compared as text.
 fn number(cell: &Option<String>) -> Option<f64> {
     cell.as_ref().and_then(|text| text.parse::<f64>().ok()).filter(|number| !number.is_nan())
 }
@@ -171,7 +172,7 @@ fn close(theirs: &[Vec<Option<String>>], ours: &[Vec<Option<String>>]) -> bool {
     theirs.len() == ours.len() && theirs.iter().zip(ours).all(|(a, b)| same_row(a, b))
 }
 
-/// A message without names and numbers. Keywords stay: they say what a parser can't read.
+/// Strips quoted names and digits from a message. Quoted keywords remain, because they show what failed to parse.
 pub fn outline(message: &str) -> String {
     let mut outline = String::new();
     for (at, part) in message.lines().next().unwrap_or_default().split('"').enumerate() {
@@ -185,7 +186,7 @@ pub fn outline(message: &str) -> String {
     outline
 }
 
-/// Rows that a report shows.
+/// The maximum number of rows that a report shows.
 const MAX_SHOWN: usize = 8;
 
 impl fmt::Display for Answer {

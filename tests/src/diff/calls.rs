@@ -1,10 +1,10 @@
-//! Every function, operator, aggregate and set-returning function of PostgreSQL, over some rows of values.
+//! Generates calls of every PostgreSQL function, operator, aggregate and set-returning function over a few rows.
 //!
 //! ```text
 //!   SELECT n, date_trunc('day', x1) FROM (VALUES (1, '2020-02-29'::timestamp), (2, NULL)) AS v(n, x1) ORDER BY n
 //! ```
 //!
-//! There is one call in a statement: of two that fail, it is not said which one does first.
+//! Each statement contains only one call, because with two failing calls it is unspecified which fails first.
 
 use super::{
     expression::{Maker, Name, Scope},
@@ -26,7 +26,7 @@ const FRAMES: [&str; 8] = [
 ];
 
 impl Maker<'_> {
-    /// A statement with one call.
+    /// Generates a statement with one call.
     pub fn call(&mut self) -> Tree {
         match self.below(10) {
             0..7 => self.scalar_call(),
@@ -36,7 +36,7 @@ impl Maker<'_> {
         }
     }
 
-    /// A window function or an aggregate over all rows that `order` tells apart, of this type where there is one.
+    /// Generates a window call, of type `kind` if possible. `order` must order the rows uniquely.
     pub fn window(&mut self, kind: Kind, scope: &Scope, order: &str) -> Name {
         let rules = if self.once_in(3) { grammar::aggregates() } else { grammar::windows() };
         let fitting: Vec<&Rule> = rules.iter().filter(|rule| rule.gives.is_none_or(|gives| gives == kind)).collect();
@@ -74,7 +74,7 @@ impl Maker<'_> {
         let kind = rule.gives.unwrap_or_else(|| self.pick(&KINDS));
         let (rows, scope) = self.rows_for(rule, kind);
         let call = self.apply(rule, kind, &scope, 0);
-        // The order counts for some of them.
+        // Some aggregates depend on the order of their input.
         let (name, arguments) = rule.template.split_once('(').expect("a call");
         let call = match self.below(4) {
             0 => Tree::form(Sort::Value, "{} FILTER (WHERE n <> 2)", [call]),
@@ -112,7 +112,7 @@ impl Maker<'_> {
         }
     }
 
-    /// VALUES with a number for each row, `n`, and a column for each type that a line takes.
+    /// Generates a VALUES list with a row number `n` and one column for each argument type of `rule`.
     fn rows_for(&mut self, rule: &Rule, kind: Kind) -> (Tree, Scope) {
         let mut kinds: Vec<Kind> = rule.holes.iter().filter_map(|hole| hole_kind(*hole, kind)).collect();
         if rule.holes.iter().any(|hole| matches!(hole, Hole::Any | Hole::Other)) && rule.gives.is_some() {
@@ -134,7 +134,7 @@ impl Maker<'_> {
         (tree, scope.chain([name("n", Kind::Int4)]).collect())
     }
 
-    /// A literal with its type, or NULL.
+    /// Generates a literal with a cast, or a typed NULL.
     fn typed(&mut self, kind: Kind) -> Tree {
         if self.once_in(8) {
             return Tree::text(Sort::Value, format!("NULL::{kind}"));

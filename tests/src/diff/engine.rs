@@ -1,4 +1,4 @@
-//! A server under comparison: runs scripts and says what it answered.
+//! One of the servers under comparison. Runs scripts and records the answers.
 
 use std::{collections::HashMap, error::Error, pin::pin, time::Duration};
 
@@ -16,14 +16,14 @@ use super::{
 };
 use crate::{cluster::connect, wait};
 
-/// Longer than a server may take (`servers::LIMIT`).
+/// The client's timeout. It is longer than the servers' statement timeout (`servers::LIMIT`).
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A server and a session on it.
 pub struct Engine {
     connection: String,
     client: Client,
-    /// What the last COPY … TO has given, for the next COPY … FROM.
+    /// The output of the last COPY … TO, used as input for the next COPY … FROM.
     copied: Vec<u8>,
 }
 
@@ -39,7 +39,7 @@ impl Engine {
         self.client.batch_execute(script).await.with_context(|| format!("on {}:\n{script}", self.connection))
     }
 
-    /// An answer for each line, unless the connection is lost in between: then that is the last one, and there is a new connection.
+    /// Returns one answer per line. If the connection is lost, stops at that line and reconnects.
     pub async fn run(&mut self, lines: &[Line], encoder: &Encoder) -> Vec<Answer> {
         let mut answers = Vec::new();
         let mut prepared = HashMap::new();
@@ -63,7 +63,7 @@ impl Engine {
         answers
     }
 
-    /// The last statement's answer.
+    /// Runs `sql` with the simple protocol and returns the last statement's answer.
     async fn simple(&self, sql: &str) -> Answer {
         let messages = match self.client.simple_query(sql).await {
             Ok(messages) => messages,
@@ -85,7 +85,7 @@ impl Engine {
         answer
     }
 
-    /// COPY … TO answers with its lines, or with the bytes of each field in hexadecimal digits.
+    /// Runs a COPY. The answer to COPY … TO is its text lines or, in binary format, each field in hexadecimal.
     async fn copy(&mut self, sql: &str) -> Answer {
         let run = async {
             if sql.contains(" FROM STDIN") {
@@ -144,7 +144,7 @@ impl Engine {
     }
 }
 
-/// Of a COPY's binary form: behind a header there are rows, each with the number of its fields, each field with its length.
+/// Parses binary COPY data: a header, then rows that each have a field count and length-prefixed fields.
 fn tuples(mut bytes: &[u8]) -> Vec<Vec<Option<String>>> {
     const HEADER: usize = 19;
     bytes.advance(HEADER);

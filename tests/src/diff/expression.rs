@@ -1,4 +1,4 @@
-//! Random conditions and expressions, from the lines of `expressions.txt`.
+//! Generates random conditions and expressions from the rules in `expressions.txt`.
 
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
@@ -10,37 +10,38 @@ use super::{
     tree::{Literal, Look, Sort, Tree},
 };
 
-/// What an expression can name.
+/// A column or aggregate that an expression can refer to.
 #[derive(Clone, Debug)]
 pub struct Name {
     /// `t.a`, `a`, or an aggregate.
     pub tree: Tree,
-    /// Its type.
+    /// The type of its value.
     pub kind: Kind,
-    /// An aggregate, which a subquery must not name: there it would be the subquery's own.
+    /// Whether this is an aggregate. A subquery must not refer to one, as it would become the subquery's own aggregate.
     pub aggregate: bool,
 }
 
-/// All that can be named at one place, those of outer queries too.
+/// The names that are visible at one place in a statement, including those of outer queries.
 pub type Scope = Vec<Name>;
 
 /// Writes random statements over a schema.
 pub struct Maker<'a> {
-    /// Decides everything.
+    /// The source of all random choices.
     pub rng: ChaCha8Rng,
     /// The tables.
     pub schema: &'a Schema,
-    /// Relations that have a name already: names differ in a whole statement, so that a part of it may move.
+    /// The number of relation aliases assigned. Aliases are unique in a statement, so that shrinking can move its
+    /// parts.
     pub relations: usize,
 }
 
 const PATTERNS: [&str; 10] = ["%", "_", "a%", "%b", "_b", "a_", "", "a", "__", "%a%"];
 const REGEXES: [&str; 8] = ["a", "^a", "b$", "^a.?$", "[ab]+", "^$", "^..$", "a|b"];
 const OPERATORS: [&str; 8] = ["=", "=", "=", "<>", "<", "<=", ">", ">="];
-/// Items of an IN list.
+/// The maximum number of items in an IN list.
 const MAX_LIST: usize = 4;
 
-/// What the holes of one line share.
+/// The choices that all holes of one rule share.
 struct Shared {
     any: Kind,
     other: Kind,
@@ -48,23 +49,23 @@ struct Shared {
 }
 
 impl Maker<'_> {
-    /// A number below `end`.
+    /// Returns a random number below `end`.
     pub fn below(&mut self, end: usize) -> usize {
         self.rng.random_range(0..end)
     }
 
-    /// True in `part` of `whole` cases.
+    /// Returns `true` with probability 1 / `whole`.
     pub fn once_in(&mut self, whole: usize) -> bool {
         self.below(whole) == 0
     }
 
-    /// One of them.
+    /// Returns a random element of `from`.
     pub fn pick<T: Clone>(&mut self, from: &[T]) -> T {
         let at = self.below(from.len());
         from[at].clone()
     }
 
-    /// A type, mostly one that something in scope has.
+    /// Picks a type, usually that of a name in scope.
     pub fn kind(&mut self, scope: &Scope) -> Kind {
         match scope.is_empty() || self.once_in(8) {
             true => self.pick(&KINDS),
@@ -75,12 +76,12 @@ impl Maker<'_> {
         }
     }
 
-    /// A condition; `depth` bounds how deep it is nested.
+    /// Generates a condition, nested at most `depth` levels deep.
     pub fn condition(&mut self, scope: &Scope, depth: usize) -> Tree {
         self.value(Kind::Bool, scope, depth)
     }
 
-    /// An expression of a type.
+    /// Generates an expression of type `kind`.
     pub fn value(&mut self, kind: Kind, scope: &Scope, depth: usize) -> Tree {
         let leaf = match kind {
             Kind::Bool => depth == 0 && self.once_in(3),
@@ -113,13 +114,13 @@ impl Maker<'_> {
         }
     }
 
-    /// One with `=` and `<`: the lines compare.
+    /// Picks a type that has `=` and `<`, because rules may compare its values.
     fn ordered_kind(&mut self, scope: &Scope) -> Kind {
         let kind = self.kind(scope);
         if kind.has_order() { kind } else { Kind::Text }
     }
 
-    /// What a line makes.
+    /// Generates an expression from `rule` by filling its holes.
     pub fn apply(&mut self, rule: &Rule, kind: Kind, scope: &Scope, depth: usize) -> Tree {
         let any = match rule.gives {
             None => kind,
@@ -165,7 +166,7 @@ impl Maker<'_> {
         }
     }
 
-    /// A condition among other expressions stands in parentheses: `a = b = c` means nothing.
+    /// Generates an operand. A compound condition gets parentheses, because `a = b = c` is a syntax error.
     fn operand(&mut self, kind: Kind, scope: &Scope, depth: usize) -> Tree {
         let value = self.value(kind, scope, depth);
         match kind == Kind::Bool && value.size() > 1 {
@@ -174,7 +175,7 @@ impl Maker<'_> {
         }
     }
 
-    /// Of a list: mostly literals, now and then NULL.
+    /// Generates a list item: usually a literal, sometimes NULL or an expression.
     fn item(&mut self, kind: Kind, scope: &Scope, depth: usize) -> Tree {
         match self.below(10) {
             0 => Tree::text(Sort::Value, "NULL"),
@@ -196,10 +197,10 @@ impl Maker<'_> {
         (!fitting.is_empty()).then(|| scope[self.pick(&fitting)].tree.clone())
     }
 
-    /// A literal of a type, in one of the ways in which it can be written.
+    /// Generates a literal of type `kind`, written plain, quoted or with a cast.
     pub fn literal(&mut self, kind: Kind) -> Tree {
         let plain = !kind.plain().is_empty() && !self.once_in(8);
-        // A number without a point is an integer, one with a point is numeric, whatever is wanted.
+        // A plain number is an integer without a decimal point and numeric with one, regardless of `kind`.
         let (look, pool) = match plain {
             true => (Look::Plain, kind.plain()),
             false if self.once_in(3) => (Look::Quoted, kind.values()),
@@ -223,7 +224,7 @@ impl Maker<'_> {
         Tree::literal(Literal { kind: Kind::Text, look: Look::Quoted, values })
     }
 
-    /// A literal integer.
+    /// Generates an integer literal from `pool`.
     pub fn number_of(&mut self, pool: &[&str]) -> Tree {
         let values = [self.pick(pool), self.pick(pool)].map(|value| Some(value.to_owned()));
         Tree::literal(Literal { kind: Kind::Int4, look: Look::Plain, values })

@@ -1,21 +1,21 @@
-//! The lines of the files that say what statements are made of.
+//! Parses the grammar files. Each line is a rule: a result type, a weight, and an SQL template with holes.
 
 use std::sync::LazyLock;
 
 use super::kind::{KINDS, Kind};
 
-/// What stands in a hole of a line.
+/// A placeholder in a rule's template, by the kind of text that fills it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hole {
     /// An expression of this type.
     Kind(Kind),
-    /// One of the type that was chosen for the line.
+    /// An expression of the type `any`, which is chosen once per use of the rule.
     Any,
-    /// One of a second type.
+    /// An expression of a second chosen type, `other`.
     Other,
-    /// One of a type with arithmetic.
+    /// An expression of a number type.
     Number,
-    /// A column of type `any`, the same in the whole line.
+    /// A column of type `any`, the same throughout the rule.
     Column,
     /// A literal of type `any`.
     Literal,
@@ -35,16 +35,16 @@ pub enum Hole {
     Pair,
     /// A query with one column of type `any`, and one row at most.
     Scalar,
-    /// A query with whatever columns.
+    /// A query with arbitrary columns.
     Rows,
 }
 
-/// A line.
+/// One line of a grammar file.
 #[derive(Debug)]
 pub struct Rule {
-    /// The type of the result; `None` is whatever type is wanted.
+    /// The result type. `None` means that the rule can produce any type.
     pub gives: Option<Kind>,
-    /// How often it is taken, beside the others.
+    /// The relative frequency with which the rule is chosen.
     pub weight: u32,
     /// The text with `{}` for each hole.
     pub template: String,
@@ -52,31 +52,31 @@ pub struct Rule {
     pub holes: Vec<Hole>,
 }
 
-/// `expressions.txt`: what conditions consist of.
+/// Returns the rules of `expressions.txt`: the building blocks of conditions.
 pub fn expressions() -> &'static [Rule] {
     static RULES: LazyLock<Vec<Rule>> = LazyLock::new(|| rules(include_str!("expressions.txt")));
     &RULES
 }
 
-/// `functions.txt`: functions, operators and casts.
+/// Returns the rules of `functions.txt`: functions, operators and casts.
 pub fn functions() -> &'static [Rule] {
     static RULES: LazyLock<Vec<Rule>> = LazyLock::new(|| rules(include_str!("functions.txt")));
     &RULES
 }
 
-/// `aggregates.txt`.
+/// Returns the rules of `aggregates.txt`.
 pub fn aggregates() -> &'static [Rule] {
     static RULES: LazyLock<Vec<Rule>> = LazyLock::new(|| rules(include_str!("aggregates.txt")));
     &RULES
 }
 
-/// `windows.txt`: functions that need OVER.
+/// Returns the rules of `windows.txt`: functions that need OVER.
 pub fn windows() -> &'static [Rule] {
     static RULES: LazyLock<Vec<Rule>> = LazyLock::new(|| rules(include_str!("windows.txt")));
     &RULES
 }
 
-/// `sets.txt`: functions that return sets.
+/// Returns the rules of `sets.txt`: set-returning functions.
 pub fn sets() -> &'static [Rule] {
     static RULES: LazyLock<Vec<Rule>> = LazyLock::new(|| rules(include_str!("sets.txt")));
     &RULES

@@ -1,10 +1,10 @@
-//! The types that columns have, and small pools of values, so that rows meet conditions often.
+//! The column types, each with a small pool of values so that rows often satisfy random conditions.
 
 use std::{collections::HashMap, fmt, sync::LazyLock};
 
 use tokio_postgres::types::Type;
 
-/// A type of PostgreSQL's, or one of [`OWN_TYPES`].
+/// A built-in PostgreSQL type, or one of [`OWN_TYPES`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[allow(missing_docs, reason = "the names are PostgreSQL's")]
 pub enum Kind {
@@ -53,7 +53,7 @@ pub enum Kind {
     Couple,
 }
 
-/// All of them.
+/// All types.
 pub const KINDS: [Kind; 43] = [
     Kind::Bool,
     Kind::Int2,
@@ -100,10 +100,10 @@ pub const KINDS: [Kind; 43] = [
     Kind::Couple,
 ];
 
-/// The types that arithmetic mixes.
+/// The number types, which arithmetic expressions can mix.
 pub const NUMBERS: [Kind; 6] = [Kind::Int2, Kind::Int4, Kind::Int8, Kind::Float4, Kind::Float8, Kind::Numeric];
 
-/// Makes the types that are none of PostgreSQL's: an enum, a domain, a row type.
+/// The script that creates the user-defined types: an enum, a domain and a composite type.
 pub const OWN_TYPES: &str = "CREATE TYPE mood AS ENUM ('sad', 'ok', 'happy');
 CREATE DOMAIN few AS int4 CHECK (VALUE < 100);
 CREATE TYPE couple AS (x int4, y text);
@@ -112,7 +112,7 @@ CREATE TYPE couple AS (x int4, y text);
 type Texts = &'static [&'static str];
 
 impl Kind {
-    /// Its name, and the type that a driver declares for a parameter; `None`: the server infers it.
+    /// Returns the type's name and the type that a driver declares for a parameter (`None` if the server infers it).
     fn facts(self) -> (&'static str, Option<Type>) {
         match self {
             Kind::Bool => ("bool", Some(Type::BOOL)),
@@ -161,7 +161,7 @@ impl Kind {
         }
     }
 
-    /// As in a column's definition.
+    /// Returns the type as written in a column definition.
     pub fn column_type(self) -> &'static str {
         match self {
             Kind::Numeric => "numeric(8,2)",
@@ -170,17 +170,17 @@ impl Kind {
         }
     }
 
-    /// As in a cast.
+    /// Returns the type's name as written in a cast.
     pub fn name(self) -> &'static str {
         self.facts().0
     }
 
-    /// What a driver declares for a parameter; `None`: the server infers it.
+    /// Returns the type that a driver declares for a parameter, or `None` if the server infers it.
     pub fn wire_type(self) -> Option<Type> {
         self.facts().1
     }
 
-    /// Values as their text, some of them seldom equal to others.
+    /// Returns the type's pool of values in text form, from `values.txt`.
     pub fn values(self) -> Texts {
         static VALUES: LazyLock<HashMap<&str, Vec<&str>>> = LazyLock::new(|| {
             let lines = include_str!("values.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
@@ -190,7 +190,7 @@ impl Kind {
         VALUES.get(self.name()).unwrap_or_else(|| panic!("values.txt has none of {self}"))
     }
 
-    /// Values that a literal without quotes may have; for the other types none.
+    /// Returns the values that can be written without quotes. Empty for types without such literals.
     pub fn plain(self) -> Texts {
         match self {
             Kind::Bool | Kind::Int2 | Kind::Int4 | Kind::Int8 => self.values(),
@@ -199,12 +199,12 @@ impl Kind {
         }
     }
 
-    /// Whether two values can be compared with `=` and `<`.
+    /// Returns whether values of this type can be compared with `=` and `<`.
     pub fn has_order(self) -> bool {
         !matches!(self, Kind::Json | Kind::Jsonpath)
     }
 
-    /// Whether `min` and `max` take it and give it back.
+    /// Returns whether `min` and `max` accept this type and return it.
     pub fn has_extremes(self) -> bool {
         const OTHERS: [Kind; 10] = [
             Kind::Time,

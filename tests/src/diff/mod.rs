@@ -1,4 +1,4 @@
-//! Random statements on FlareDB and on PostgreSQL, which is right: `./dev diff`.
+//! Differential testing: runs random statements on FlareDB and on PostgreSQL, the reference (`./dev diff`).
 //!
 //! ```text
 //!   seed ─► schema: tables, rows, indexes            expressions.txt: what conditions are made of
@@ -13,16 +13,18 @@
 //!              report ◄── shrink: the smallest ◄─┘
 //! ```
 //!
-//! A statement is a tree of text that knows no grammar: shrinking cuts anything out of it, and PostgreSQL says whether what is left still
-//! means something. So a new kind of expression is one line in `expressions.txt`. Strategies of property testing shrink values, not
-//! what they were made from: they could not put a part of a condition in the place of the whole.
+//! A statement is a tree of text fragments with no knowledge of SQL grammar. Shrinking cuts out any subtree, and
+//! PostgreSQL decides whether the rest is still valid. So a new kind of expression is one line in `expressions.txt`.
+//! Property-testing libraries shrink values, not structure: they could not replace a condition with one of its parts.
 //!
-//! Each statement runs three times: with its first literals, at once with others, and with the first again. The later runs find the plan
-//! of the first one. A comment that changes from case to case keeps every case from the plans of those before it.
+//! Each statement runs three times: with its first literals, with other literals, and with the first again. The later
+//! runs reuse the cached plan of the first. A unique SQL comment in each case prevents it from reusing the plans of
+//! earlier cases.
 //!
-//! Where the answers differ, PostgreSQL is asked again with other plans. An answer that one of them gives is no difference; the summary names the case.
+//! If the answers differ, PostgreSQL runs the statement again with other planner settings. If one of those plans gives
+//! FlareDB's answer, it is not counted as a difference, but the summary lists the case.
 //!
-//! Schema changes and concurrent sessions are the subject of [`program`]. Faults are the simulator's (`tests/sim`).
+//! Schema changes and concurrent sessions are tested by [`program`], faults by the simulator (`tests/sim`).
 
 mod answer;
 mod calls;

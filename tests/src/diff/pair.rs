@@ -1,4 +1,4 @@
-//! Both servers, asked the same.
+//! Runs the same statements on both servers and compares the answers.
 
 use std::fmt;
 
@@ -13,7 +13,7 @@ use super::{
     wire::Encoder,
 };
 
-/// Settings that make PostgreSQL plan otherwise. No setting may change an answer that SQL defines.
+/// Settings that make PostgreSQL choose other plans. None of them may change an answer that SQL defines.
 const OTHER_PLANS: [&[(&str, &str)]; 6] = [
     &[("enable_hashagg", "off")],
     &[("enable_sort", "off")],
@@ -25,21 +25,21 @@ const OTHER_PLANS: [&[(&str, &str)]; 6] = [
 
 /// PostgreSQL and FlareDB.
 pub struct Pair {
-    /// Which is right.
+    /// The reference server.
     pub postgres: Engine,
-    /// Which should answer the same.
+    /// The server under test.
     pub flaredb: Engine,
-    /// Binary parameters for both.
+    /// Encodes binary parameters for both servers.
     pub encoder: Encoder,
     /// Cases run so far.
     pub cases: u64,
-    /// PostgreSQL stands in FlareDB's place. Then an answer that depends on the plan is what the run looks for.
+    /// Whether this is a control run, in which a second PostgreSQL replaces FlareDB to find plan-dependent answers.
     pub is_control: bool,
 }
 
-/// What both have answered.
+/// The answers of both servers to one script.
 pub struct Judgement {
-    /// Whether and how they differ.
+    /// The class of the difference, or `None` if the answers agree.
     pub class: Option<Class>,
     /// The lines that were run.
     pub lines: Vec<Line>,
@@ -50,7 +50,7 @@ pub struct Judgement {
 }
 
 impl Pair {
-    /// Makes the tables on both, in the place of those that were there.
+    /// Creates the schema's tables on both servers, replacing any existing ones.
     pub async fn create(&mut self, schema: &Schema) -> Result<()> {
         self.execute(&(Schema::drop_script() + &schema.script())).await
     }
@@ -61,15 +61,16 @@ impl Pair {
         postgres.and(flaredb)
     }
 
-    /// Runs a case on both.
+    /// Runs a case on both servers and compares the answers.
     pub async fn judge(&mut self, case: &Case, schema: &Schema) -> Judgement {
         let lines = self.lines(case, schema);
         let judgement = self.compare(lines).await;
-        // As they are shown: without the comment.
+        // Report the lines without the unique comment.
         Judgement { lines: case.lines(schema, ""), ..judgement }
     }
 
-    /// Whether PostgreSQL gives FlareDB's answers with another plan. SQL then leaves the answer open, as in the choice among equal intervals.
+    /// Returns whether PostgreSQL gives FlareDB's answers under another plan. If so, SQL leaves the answer unspecified,
+    /// as in the choice among equal intervals.
     pub async fn depends_on_plan(&mut self, case: &Case, schema: &Schema, flaredb: &[Answer]) -> Result<bool> {
         for plan in OTHER_PLANS {
             let settings: String = plan.iter().map(|(name, value)| format!("SET {name} = {value}; ")).collect();
@@ -84,7 +85,7 @@ impl Pair {
         Ok(false)
     }
 
-    /// Runs lines on both.
+    /// Runs `lines` on both servers and compares the answers.
     pub async fn compare(&mut self, lines: Vec<Line>) -> Judgement {
         let postgres = self.postgres.run(&lines, &self.encoder);
         let flaredb = self.flaredb.run(&lines, &self.encoder);
@@ -92,7 +93,7 @@ impl Pair {
         Judgement { class: compare(&lines, &postgres, &flaredb), lines, postgres, flaredb }
     }
 
-    /// A case's lines, with a comment that no statement before has had: no plan of it is there yet.
+    /// Returns a case's lines with a unique SQL comment, so that they match no cached plan.
     pub fn lines(&mut self, case: &Case, schema: &Schema) -> Vec<Line> {
         self.cases += 1;
         case.lines(schema, &format!(" /* {} */", self.cases))

@@ -13,22 +13,22 @@ use super::{
 struct Relation {
     alias: String,
     columns: Vec<(String, Kind)>,
-    /// Whether `id` tells its rows apart.
+    /// Whether `id` is unique among its rows.
     keyed: bool,
 }
 
-/// What FROM brings.
+/// A generated FROM clause and the columns it provides.
 struct Source {
     tree: Tree,
     relations: Vec<Relation>,
-    /// How many columns a name without a table could mean.
+    /// For each unqualified column name: the number of columns it could refer to, and their type.
     bare: BTreeMap<String, (usize, Kind)>,
 }
 
 /// Joins with a condition. FULL JOIN takes equalities only.
 const JOINS: [&str; 5] = ["JOIN", "LEFT JOIN", "RIGHT JOIN", "FULL JOIN", "INNER JOIN"];
 const SETS: [&str; 6] = ["UNION", "UNION ALL", "INTERSECT", "INTERSECT ALL", "EXCEPT", "EXCEPT ALL"];
-/// Aggregates, and the types that they take (`None`: any) and give (`None`: the same).
+/// Aggregates, with their argument type (`None`: any) and result type (`None`: the argument's).
 const AGGREGATES: [(&str, Option<Kind>, Option<Kind>); 14] = [
     ("count({})", None, Some(Kind::Int8)),
     ("count(DISTINCT {})", None, Some(Kind::Int8)),
@@ -47,7 +47,7 @@ const AGGREGATES: [(&str, Option<Kind>, Option<Kind>); 14] = [
 ];
 
 impl Maker<'_> {
-    /// A query with columns of these types.
+    /// Generates a query with columns of the types `kinds`.
     pub fn query(&mut self, kinds: &[Kind], outer: &Scope, depth: usize) -> Tree {
         match self.below(if depth == 0 { 10 } else { 16 }) {
             0..9 => self.select(kinds, outer, depth),
@@ -70,7 +70,7 @@ impl Maker<'_> {
         }
     }
 
-    /// A query with one column and one row at most.
+    /// Generates a query with one column and at most one row.
     pub fn scalar_query(&mut self, kind: Kind, outer: &Scope, depth: usize) -> Tree {
         let source = self.source(outer, 1, depth);
         let scope = source.scope(outer);
@@ -131,7 +131,7 @@ impl Maker<'_> {
         )
     }
 
-    /// ORDER BY a total order, maybe with LIMIT and OFFSET.
+    /// Generates an ORDER BY over a total order, sometimes with LIMIT and OFFSET.
     fn order(&mut self, order: String) -> Tree {
         let limit = self.once_in(3).then(|| {
             let rows = self.number_of(&["1", "2", "3"]);
@@ -146,7 +146,7 @@ impl Maker<'_> {
         Tree::form(Sort::Order, &format!(" ORDER BY {order}{descending}{{}}"), [pages])
     }
 
-    /// GROUP BY some columns, or none: then there is one row.
+    /// Generates an aggregate query that groups by up to two columns.
     fn grouped(&mut self, kinds: &[Kind], outer: &Scope, depth: usize) -> Tree {
         let source = self.source(outer, 2, depth);
         let scope = source.scope(outer);
@@ -195,7 +195,7 @@ impl Maker<'_> {
         Name { tree, kind: gives.unwrap_or(takes), aggregate: true }
     }
 
-    /// The least or greatest of a type that is wanted, where that type has an order.
+    /// Generates a `min` or `max` of type `kind`, if that type has them.
     fn extreme(&mut self, kind: Kind, scope: &Scope) -> Option<Name> {
         if !kind.has_extremes() {
             return None;
@@ -238,7 +238,7 @@ impl Maker<'_> {
         }
         let at = self.below(self.schema.tables.len());
         let table = &self.schema.tables[at];
-        // The first has its own name, as in most statements.
+        // The first relation has no alias, as in most real statements.
         let (alias, text) = match self.relations {
             1 => (table.name.to_owned(), table.name.to_owned()),
             number => (format!("{}{number}", table.name), format!("{} {}{number}", table.name, table.name)),
@@ -257,7 +257,7 @@ impl Maker<'_> {
         source
     }
 
-    /// A subquery that sees what stands before it.
+    /// Joins a LATERAL subquery that can refer to the relations on its left.
     fn lateral(&mut self, mut left: Source, depth: usize) -> Source {
         self.relations += 1;
         let scope = left.scope(&Scope::new());
@@ -286,7 +286,7 @@ impl Maker<'_> {
             .collect();
         let join = self.pick(&JOINS);
         let way = self.below(8);
-        // NATURAL joins by all columns of both, and none of them may be twice on the left.
+        // NATURAL joins on all common columns, so each of them must be comparable and occur only once on the left.
         let unclear = relation
             .columns
             .iter()
@@ -324,7 +324,7 @@ impl Maker<'_> {
         left
     }
 
-    /// Between the last relation and one before.
+    /// Generates an equality between a column of the last relation and a column of an earlier one.
     fn equality(&mut self, source: &Source) -> Tree {
         let (last, before) = source.relations.split_last().expect("a join has two sides");
         let (name, kind) = self.pick(&last.columns);
@@ -345,7 +345,7 @@ impl Maker<'_> {
 }
 
 impl Source {
-    /// What expressions over it can name: its columns, and those of outer queries.
+    /// Returns the names that expressions over this source can use: its columns, and those of outer queries.
     fn scope(&self, outer: &Scope) -> Scope {
         let name = |text: String, kind| Name { tree: Tree::text(Sort::Value, text), kind, aggregate: false };
         let mut scope = Scope::new();
@@ -357,13 +357,13 @@ impl Source {
         for (column, &(_, kind)) in self.bare.iter().filter(|(_, (count, _))| *count == 1) {
             scope.push(name(column.clone(), kind));
         }
-        // A column without its table is the inner query's; aggregates are nobody else's.
+        // Skip unqualified outer columns and outer aggregates: both would bind to the inner query.
         let outside = |name: &&Name| !name.aggregate && name.tree.sql(0).contains('.');
         scope.extend(outer.iter().filter(outside).cloned());
         scope
     }
 
-    /// The columns that tell its rows apart.
+    /// Returns a column list that orders the rows uniquely, if every relation has a key.
     fn order(&self) -> Option<String> {
         let keyed = self.relations.iter().all(|relation| relation.keyed);
         let columns: Vec<String> = self.relations.iter().map(|relation| format!("{}.id", relation.alias)).collect();

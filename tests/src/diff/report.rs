@@ -1,17 +1,17 @@
-//! What a run has found, one entry for each kind.
+//! The differences that a run has found, with one entry for each kind of difference.
 
 use std::{collections::BTreeMap, fmt::Write};
 
 use super::{answer::Class, kind::OWN_TYPES, pair::Judgement, schema::Schema};
 
-/// Differences by class and the outline of their smallest statement.
+/// The differences found, grouped into kinds by their class and the outline of their shrunk statement.
 #[derive(Default)]
 pub struct Report {
     /// Statements that were compared.
     pub statements: u64,
-    /// Those that PostgreSQL has refused.
+    /// The number of compared statements that failed on PostgreSQL.
     pub refused: u64,
-    /// The cases that PostgreSQL answers like FlareDB only with another plan.
+    /// The cases in which PostgreSQL agrees with FlareDB only under another plan.
     pub open: Vec<Origin>,
     found: BTreeMap<(Class, String), Entry>,
 }
@@ -24,37 +24,37 @@ struct Entry {
 /// Where a difference was found.
 #[derive(Clone, Copy, Debug)]
 pub struct Origin {
-    /// Of the round.
+    /// The round's seed.
     pub seed: u64,
-    /// Of the statement in it.
+    /// The statement's position in the round.
     pub position: u64,
 }
 
 impl Report {
-    /// Whether a kind was found before; counts it then.
+    /// Returns whether this kind of difference was found before, and if so counts the new occurrence.
     pub fn knows(&mut self, class: &Class, outline: &str) -> bool {
         let entry = self.found.get_mut(&(class.clone(), outline.to_owned()));
         entry.map(|entry| entry.count += 1).is_some()
     }
 
-    /// How many kinds there are of a class.
+    /// Returns the number of distinct kinds found in a class.
     pub fn kinds(&self, class: &Class) -> usize {
         self.found.keys().filter(|(known, _)| known == class).count()
     }
 
-    /// Adds a kind; its text.
+    /// Counts an occurrence of a kind, adding the kind if it is new. Returns the kind's report text.
     pub fn add(&mut self, class: Class, outline: String, text: String) -> &str {
         let entry = self.found.entry((class, outline)).or_insert(Entry { count: 0, text });
         entry.count += 1;
         &entry.text
     }
 
-    /// The texts of the failures.
+    /// Returns the report texts of the failures.
     pub fn failures(&self) -> Vec<&str> {
         self.found.iter().filter(|((class, _), _)| class.is_failure()).map(|(_, entry)| entry.text.as_str()).collect()
     }
 
-    /// The texts of those where FlareDB has answered with other rows, or changed others.
+    /// Returns the report texts of the differences in returned or changed rows.
     pub fn wrong_rows(&self) -> Vec<&str> {
         self.found
             .iter()
@@ -63,7 +63,7 @@ impl Report {
             .collect()
     }
 
-    /// Counts by class, then by kind.
+    /// Formats the number of differences and of kinds in each class.
     pub fn summary(&self) -> String {
         let mut text = format!("{} statements, {} refused by PostgreSQL\n", self.statements, self.refused);
         for Origin { seed, position } in &self.open {
@@ -83,7 +83,7 @@ impl Report {
     }
 }
 
-/// A difference as it is shown: all it takes to see it again by hand, and how to replay it.
+/// Formats a difference: a script that reproduces it by hand, and the command that replays it.
 pub fn show(class: &Class, schema: &Schema, judgement: &Judgement, origin: Origin) -> String {
     let (seed, position) = (origin.seed, origin.position);
     let script = format!("{}{judgement}", schema.script());
@@ -91,7 +91,7 @@ pub fn show(class: &Class, schema: &Schema, judgement: &Judgement, origin: Origi
     format!("-- {class}\n{types}{script}-- ./dev diff --seed {seed} --position {position}\n")
 }
 
-/// Whether a script names the type that a line makes.
+/// Returns whether `script` uses the type that `line` creates.
 fn uses(script: &str, line: &str) -> bool {
     let name = line.split(' ').nth(2);
     script.split(|letter: char| !letter.is_ascii_alphanumeric()).any(|word| Some(word) == name)

@@ -1,4 +1,5 @@
-//! Rounds: a schema from a seed, and statements on it. Several workers share them out, each with servers' databases of its own.
+//! Runs rounds, each a schema generated from a seed and statements on it. Workers share out the rounds, and each worker
+//! has its own databases.
 
 use std::{
     collections::HashMap,
@@ -19,23 +20,23 @@ use super::{
     statement::{Case, cases},
 };
 
-/// Positions of a round. Making tables takes as long as some ten statements.
+/// The number of statement positions in a round. Creating the tables costs about as much as ten statements.
 const POSITIONS: u64 = 100;
-/// Kinds of one class that are shrunk; those beyond are counted.
+/// The maximum number of kinds shrunk per class. Further differences are only counted.
 const MAX_KINDS: usize = 60;
 
 /// What to run.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// One round each.
+    /// The seeds, one for each round.
     pub seeds: Range<u64>,
-    /// It ends when so many statements were compared.
+    /// The run ends after this many statements have been compared.
     pub statements: u64,
-    /// Only this position of each round.
+    /// If set, only this position of each round is run.
     pub position: Option<u64>,
 }
 
-/// What the workers share.
+/// The state that the workers share.
 pub struct Work<'a> {
     settings: &'a Settings,
     next: AtomicU64,
@@ -44,17 +45,17 @@ pub struct Work<'a> {
 }
 
 impl<'a> Work<'a> {
-    /// `found` hears each new difference at once.
+    /// Creates the shared state. `found` is called with each new difference as soon as it is found.
     pub fn new(settings: &'a Settings, found: &'a (dyn Fn(&str) + Sync)) -> Work<'a> {
         Work { settings, next: AtomicU64::new(settings.seeds.start), report: Mutex::default(), found }
     }
 
-    /// All that was found.
+    /// Returns the differences found.
     pub fn report(self) -> Report {
         self.report.into_inner()
     }
 
-    /// Rounds until there are no more seeds, or enough statements.
+    /// Runs rounds until the seeds run out or enough statements have been compared.
     pub async fn take_part(&self, pair: &mut Pair) -> Result<()> {
         loop {
             let seed = self.next.fetch_add(1, Ordering::Relaxed);
@@ -72,7 +73,7 @@ impl<'a> Work<'a> {
     async fn round(&self, pair: &mut Pair, seed: u64) -> Result<()> {
         let schema = Schema::random(&mut ChaCha8Rng::seed_from_u64(seed));
         if let Err(error) = pair.create(&schema).await {
-            // PostgreSQL takes every schema.
+            // PostgreSQL accepts every generated schema, so the error is FlareDB's.
             let class = Class::Broken(error.chain().map(ToString::to_string).last().unwrap_or_default());
             let text = format!("-- a schema {class}\n{}-- ./dev diff --seed {seed}\n", schema.script());
             let mut report = self.report.lock();
@@ -107,7 +108,7 @@ impl<'a> Work<'a> {
             report.open.extend(is_open.then_some(origin));
             let Some(class) = judgement.class.as_ref().filter(|_| !is_open) else { return Ok(()) };
             let known = class.has_message() && report.kinds(class) > 0;
-            // Of one class there are only so many kinds that somebody reads.
+            // Limit the kinds per class, since nobody would read more.
             if known || report.kinds(class) >= MAX_KINDS {
                 report.add(class.clone(), String::new(), case.tree.sql(0));
                 return Ok(());
@@ -128,8 +129,8 @@ impl<'a> Work<'a> {
     }
 }
 
-/// A statement with types in the place of columns: those with the same one have the same cause, as a rule. So have SELECT, DELETE and
-/// UPDATE with the same condition.
+/// Returns the statement's condition with columns replaced by their types. Differences with the same outline usually
+/// have the same cause, even across SELECT, DELETE and UPDATE.
 fn outline(case: &Case, schema: &Schema) -> String {
     let columns = schema.tables.iter().flat_map(|table| &table.columns);
     let kinds: HashMap<&str, &str> = columns.map(|column| (column.name, column.kind.name())).collect();

@@ -11,7 +11,7 @@ use super::kind::{KINDS, Kind};
 const COLUMNS: [&str; 9] = ["a", "b", "c", "d", "e", "f", "g", "h", "k"];
 /// Tables: the first two have a primary key, the third has none.
 const TABLES: [&str; 3] = ["t", "u", "v"];
-/// Few rows: what differs shows on them, and joins of three tables stay small.
+/// A few rows are enough to show differences, and keep joins of three tables small.
 const MAX_ROWS: usize = 7;
 
 /// A column.
@@ -23,16 +23,16 @@ pub struct Column {
     pub kind: Kind,
 }
 
-/// A table and what it holds. Its first column is `id`, which is never NULL and differs between rows.
+/// A table with its rows. Its first column is `id`, which is unique and never NULL.
 #[derive(Clone, Debug)]
 pub struct Table {
     /// Its name.
     pub name: &'static str,
-    /// `id` first.
+    /// The columns, with `id` first.
     pub columns: Vec<Column>,
     /// The values' texts; `None` is NULL.
     pub rows: Vec<Vec<Option<String>>>,
-    /// Columns that a secondary index begins with.
+    /// The columns that have a secondary index.
     pub indexed: Vec<&'static str>,
     /// Whether `id` is the primary key.
     pub keyed: bool,
@@ -41,14 +41,14 @@ pub struct Table {
 /// The tables of a round.
 #[derive(Clone, Debug)]
 pub struct Schema {
-    /// In the order in which they are made.
+    /// The tables, in creation order.
     pub tables: Vec<Table>,
 }
 
 impl Schema {
-    /// Two or three tables. Every type comes up once in two or three schemas.
+    /// Generates two or three tables with random column types.
     pub fn random(rng: &mut ChaCha8Rng) -> Schema {
-        // Some kinds of conditions want booleans and integers, so two columns always have these types.
+        // Some conditions need booleans and integers, so two columns always have these types.
         let kinds: Vec<Kind> = (0..COLUMNS.len())
             .map(|at| match at {
                 0 => Kind::Int4,
@@ -61,12 +61,12 @@ impl Schema {
         Schema { tables }
     }
 
-    /// Statements that make the tables and fill them.
+    /// Returns the statements that create and fill the tables.
     pub fn script(&self) -> String {
         self.tables.iter().map(Table::script).collect()
     }
 
-    /// Statements that drop the tables of any schema.
+    /// Returns the statements that drop the tables of any schema.
     pub fn drop_script() -> String {
         TABLES.map(|table| format!("DROP TABLE IF EXISTS {table};\n")).concat()
     }
@@ -99,7 +99,7 @@ fn random_table(name: &'static str, kinds: &[Kind], rng: &mut ChaCha8Rng) -> Tab
 }
 
 impl Table {
-    /// Statements that make the table and fill it.
+    /// Returns the statements that create and fill the table.
     pub fn script(&self) -> String {
         let mut columns = Vec::new();
         for column in &self.columns {
@@ -114,14 +114,14 @@ impl Table {
         script
     }
 
-    /// Takes a column away, with its index.
+    /// Removes a column and its index.
     pub fn remove_column(&mut self, at: usize) {
         let column = self.columns.remove(at);
         self.rows.iter_mut().for_each(|row| drop(row.remove(at)));
         self.indexed.retain(|name| *name != column.name);
     }
 
-    /// The statement that fills the table; none where it has no rows.
+    /// Returns the INSERT that fills the table, or an empty string if it has no rows.
     pub fn insert(&self) -> String {
         let tuple = |row: &Vec<Option<String>>| {
             let values: Vec<String> =
@@ -137,12 +137,12 @@ impl Table {
         }
     }
 
-    /// Puts the rows back that the table had.
+    /// Returns the statements that restore the table's original rows.
     pub fn restore(&self) -> String {
         format!("DELETE FROM {}; {}", self.name, self.insert().trim_end_matches(";\n"))
     }
 
-    /// The statement that shows all of it.
+    /// Returns the query that reads the whole table.
     pub fn select(&self) -> String {
         format!("SELECT * FROM {} ORDER BY id", self.name)
     }

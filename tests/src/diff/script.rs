@@ -1,4 +1,4 @@
-//! What is run on both servers, as lines that can be read, kept in a file, and run again.
+//! The script format: the lines that run on both servers, which can be saved to a file and replayed.
 //!
 //! ```text
 //! CREATE TABLE t (id int4 PRIMARY KEY, a int4);
@@ -8,8 +8,9 @@
 //! ROLLBACK;
 //! ```
 //!
-//! A line is one message. One with parameters is prepared once and says how they are bound: in text or in binary format, each with its type
-//! unless the server has to infer it. Lines that begin with `--` are prose.
+//! Each line is one message. A line with parameters is prepared once, and its trailing comment gives the binding: text
+//! or binary format, then each value with its type unless the server must infer it. Lines that begin with `--` are
+//! comments.
 
 use std::fmt;
 
@@ -30,9 +31,9 @@ pub struct Line {
 /// Parameters and the format in which they are sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bound {
-    /// In binary format, else in text.
+    /// Whether the parameters are sent in binary format rather than text.
     pub binary: bool,
-    /// In the order of their numbers. Those with a type come first.
+    /// The parameters in number order. Those with a declared type come first.
     pub parameters: Vec<Parameter>,
 }
 
@@ -42,13 +43,14 @@ impl Line {
         Line { sql: sql.into(), bound: None }
     }
 
-    /// Whether the order of its rows counts: it has an ORDER BY outside of parentheses. The generator writes none that leaves rows in doubt.
+    /// Returns whether row order matters, that is, the statement has a top-level ORDER BY. The generator writes only
+    /// total orders.
     pub fn is_ordered(&self) -> bool {
         is_ordered(&self.sql)
     }
 }
 
-/// Whether a statement has an ORDER BY outside of parentheses and strings.
+/// Returns whether a statement has an ORDER BY outside of parentheses and strings.
 pub fn is_ordered(sql: &str) -> bool {
     let (mut depth, mut quoted) = (0_usize, false);
     sql.char_indices().any(|(at, letter)| {
@@ -62,7 +64,7 @@ pub fn is_ordered(sql: &str) -> bool {
     })
 }
 
-/// The lines of a file. Errors name the line.
+/// Parses a script. The error quotes the invalid line.
 pub fn parse(text: &str) -> Result<Vec<Line>, String> {
     let lines = text.lines().filter(|line| !line.trim().is_empty() && !line.starts_with("--"));
     lines.map(|line| parse_line(line).ok_or_else(|| format!("not a line of a script: {line}"))).collect()
@@ -87,7 +89,7 @@ fn parse_line(line: &str) -> Option<Line> {
     Some(Line { sql: sql.to_owned(), bound: Some(Bound { binary, parameters }) })
 }
 
-/// `int4 '1'`, `'a'`, `date NULL`; and what follows.
+/// Parses one parameter, such as `int4 '1'`, `'a'` or `date NULL`. Also returns the remaining text.
 fn parse_parameter(text: &str) -> Option<(Parameter, &str)> {
     let known = KINDS.into_iter().find_map(|kind| Some((kind, text.strip_prefix(kind.name())?.strip_prefix(' ')?)));
     let (kind, text) = known.map_or((None, text), |(kind, rest)| (Some(kind), rest));

@@ -1,4 +1,4 @@
-//! Starts the servers: one PostgreSQL, and a FlareDB of one node for each worker.
+//! Starts the servers: one PostgreSQL, and a single-node FlareDB for each worker.
 
 use anyhow::{Context as _, Result};
 use futures::future::try_join_all;
@@ -15,21 +15,22 @@ use super::{
 };
 use crate::{cluster::Cluster, postgres::Postgres};
 
-/// What is compared with PostgreSQL.
+/// The server that is compared with PostgreSQL.
 #[derive(Clone, Copy, Debug)]
 pub enum Subject {
     /// The binary under test, with this value of `flaredb.columnar`.
     FlareDb(&'static str),
-    /// PostgreSQL itself, made to plan otherwise. What differs then is the generator's fault: a statement whose answer is not certain.
+    /// PostgreSQL itself, with other planner settings. Any difference is then a generator bug: a statement whose answer
+    /// is not deterministic.
     Control,
 }
 
-/// Plans that the control doesn't use; PostgreSQL takes them where there is no other way.
+/// The control's planner settings. PostgreSQL uses a disabled method only if there is no alternative.
 const OTHER_PLANS: &str = "-c enable_hashjoin=off -c enable_hashagg=off -c enable_indexscan=off -c enable_bitmapscan=off \
                            -c enable_mergejoin=off -c enable_material=off -c jit=off \
                            -c plan_cache_mode=force_generic_plan";
 
-/// A server goes on with a statement that a client does not wait for any more, so it has to end by itself.
+/// A server keeps running a statement after the client has given up on it, so it needs its own timeout.
 const LIMIT: &str = "-c statement_timeout=20s";
 
 struct Servers {
@@ -73,7 +74,7 @@ impl Servers {
     }
 }
 
-/// Random statements; `found` hears each new difference at once.
+/// Compares random statements. Calls `found` with each new difference as soon as it is found.
 pub async fn compare_random(
     settings: &Settings,
     subject: Subject,
@@ -93,7 +94,7 @@ pub async fn compare_random(
     Ok(work.report())
 }
 
-/// The scripts of a text, one a paragraph; those that differ in any way, with both answers.
+/// Runs the scripts in `text`, one per paragraph. Returns those that differ in any way, with both answers.
 pub async fn compare_scripts(text: &str, subject: Subject) -> Result<Vec<String>> {
     let servers = Servers::start(subject, 1).await;
     let mut pair = servers.pair(subject, 0).await?;

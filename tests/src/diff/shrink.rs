@@ -1,4 +1,4 @@
-//! Makes a case that differs as small as it gets while it goes on to differ in the same way.
+//! Shrinks a case as far as possible while it still shows the same class of difference.
 
 use std::collections::HashSet;
 
@@ -11,18 +11,18 @@ use super::{
     statement::{Case, Place, Protocol},
 };
 
-/// Statements that are tried for one difference. Most are refused by PostgreSQL at once.
+/// The maximum number of smaller statements tried for one difference. PostgreSQL rejects most of them at once.
 const MAX_TRIES: usize = 600;
 
 impl Pair {
-    /// Whether a case differs in this way. FlareDB is only asked where PostgreSQL's answer leaves it open.
+    /// Returns whether a case still shows a difference of `class`. Skips FlareDB if PostgreSQL's answer rules that out.
     async fn still(&mut self, case: &Case, schema: &Schema, class: &Class) -> bool {
         let lines = self.lines(case, schema);
         let postgres = self.postgres.run(&lines, &self.encoder).await;
         let refused = postgres.iter().any(|answer| matches!(answer, Answer::Refused(..)));
         let excluded = match class {
             Class::Taken(_) | Class::State(..) => !refused,
-            // FlareDB may fail where PostgreSQL answers, and where it refuses for a reason.
+            // `Broken` is possible both when PostgreSQL succeeds and when it fails with an ordinary error.
             Class::Broken(_) => false,
             _ => refused,
         };
@@ -33,15 +33,15 @@ impl Pair {
         compare(&lines, &postgres, &flaredb).as_ref() == Some(class)
     }
 
-    /// The smallest case found.
+    /// Returns the smallest case found that still shows the difference.
     pub async fn shrink(&mut self, case: Case, schema: &Schema, class: &Class) -> Case {
         let case = self.simplify(case, schema, class).await;
         let case = self.shrink_tree(case, schema, class).await;
-        // What had to be there for the large statement may be superfluous for the small one.
+        // Runs, protocol or block that the large statement needed may be unnecessary for the small one.
         self.simplify(case, schema, class).await
     }
 
-    /// Fewer runs, the simple protocol, no block.
+    /// Tries fewer runs, a simpler protocol, and a smaller transaction block or none.
     async fn simplify(&mut self, mut case: Case, schema: &Schema, class: &Class) -> Case {
         for runs in [vec![0], vec![1], vec![0, 1], vec![1, 0]] {
             if runs.len() < case.runs.len() {
@@ -98,7 +98,7 @@ impl Pair {
         }
     }
 
-    /// The smallest tables on which a case differs. They are left on both servers.
+    /// Returns the smallest tables on which the case still differs, and leaves them created on both servers.
     pub async fn shrink_tables(&mut self, case: &Case, schema: &Schema, class: &Class) -> Result<Schema> {
         let sql: String = case.lines(schema, "").into_iter().map(|line| line.sql).collect();
         let named = |name: &str| sql.split(|letter: char| !letter.is_ascii_alphanumeric()).any(|word| word == name);

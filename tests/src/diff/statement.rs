@@ -11,7 +11,7 @@ use super::{
     tree::{Sort, Tree},
 };
 
-/// How deep conditions are nested, at most.
+/// The maximum nesting depth of conditions.
 const MAX_DEPTH: usize = 4;
 
 /// How literals reach the server.
@@ -21,20 +21,20 @@ pub enum Protocol {
     Simple,
     /// As parameters of a prepared statement, in text format.
     Text,
-    /// The same in binary format.
+    /// As parameters of a prepared statement, in binary format.
     Binary,
 }
 
 /// Where a statement runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// Outside of a block. What it has changed is put back afterwards.
+    /// Outside a transaction block. The changed table is restored afterwards.
     Autocommit,
-    /// In a block that has done these changes before, and is rolled back.
+    /// In a transaction block that first runs these statements, and is rolled back afterwards.
     Block(Vec<String>),
 }
 
-/// A statement with all that decides its answers besides the tables.
+/// A statement with everything that determines its answers, except the tables.
 #[derive(Clone, Debug)]
 pub struct Case {
     /// The statement.
@@ -43,16 +43,16 @@ pub struct Case {
     pub writes: Option<&'static str>,
     /// How literals are sent.
     pub protocol: Protocol,
-    /// In a block or not.
+    /// Whether the statement runs in a transaction block.
     pub place: Place,
-    /// Which values its literals have, run by run: later runs use the first one's plan.
+    /// For each run, the index of the literal values to use. Later runs reuse the first run's plan.
     pub runs: Vec<usize>,
-    /// For COPY … FROM: the COPY … TO whose data it takes.
+    /// For COPY … FROM: the COPY … TO that supplies its data.
     pub source: Option<String>,
 }
 
 impl Case {
-    /// What is sent to both servers. `tag` is a comment that no statement before has had, so that no plan is there yet.
+    /// Returns the lines to send to both servers. `tag` is a unique SQL comment, so that no cached plan matches.
     pub fn lines(&self, schema: &Schema, tag: &str) -> Vec<Line> {
         let mut lines = Vec::new();
         let table = self.writes.and_then(|name| schema.tables.iter().find(|table| table.name == name));
@@ -83,8 +83,8 @@ impl Case {
     }
 }
 
-/// The cases of one position in a round: one condition as SELECT, DELETE and UPDATE, or a single statement. What they are follows from
-/// seed and position alone, so one can be run again without those before it.
+/// Generates the cases at one position of a round: one condition used in SELECT, DELETE and UPDATE, or a single
+/// statement. They depend only on the seed and position, so they can be replayed without the earlier ones.
 pub fn cases(schema: &Schema, seed: u64, position: u64) -> Vec<Case> {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     rng.set_stream(position + 1);
@@ -105,7 +105,7 @@ pub fn cases(schema: &Schema, seed: u64, position: u64) -> Vec<Case> {
     for (tree, writes) in statements {
         let place = match maker.below(10) {
             0..3 => Place::Block(changes.clone()),
-            // Putting rows back takes longer than ROLLBACK.
+            // Restoring the rows takes longer than ROLLBACK.
             3..9 if writes.is_some() => Place::Block(vec![]),
             _ => Place::Autocommit,
         };
@@ -120,7 +120,7 @@ impl<'a> Maker<'a> {
         &tables[self.below(tables.len())]
     }
 
-    /// A table with its columns' names, as the only relation of a statement.
+    /// Picks a table as the statement's only relation. Returns its name and its columns.
     fn target(&mut self) -> (&'static str, Scope) {
         self.relations = 1;
         let table = self.table();
@@ -154,13 +154,13 @@ impl<'a> Maker<'a> {
         Tree::form(Sort::Query, &format!("SELECT {list} FROM {} WHERE {{}}{order}{pages}", table.name), [keys])
     }
 
-    /// One condition in three statements: they must find the same rows.
+    /// Uses one condition in a SELECT, a DELETE and an UPDATE, which must all find the same rows.
     fn filtered(&mut self) -> Vec<(Tree, Option<&'static str>)> {
         let (table, scope) = self.target();
         let depth = 1 + self.below(MAX_DEPTH);
         let mut condition = self.condition(&scope, depth);
         if self.once_in(5) {
-            // By key, or by a range of keys.
+            // Restrict the condition to a key or a range of keys.
             let operator = self.pick(&["=", "=", "<=", ">"]);
             let key = self.number_of(&["1", "2", "3", "4"]);
             condition = Tree::form(Sort::Value, &format!("{{}} AND id {operator} {{}}"), [condition, key]);
@@ -187,7 +187,7 @@ impl<'a> Maker<'a> {
         Tree::form(Sort::Part, &format!("{name} = {{}}"), [value])
     }
 
-    /// All but `id`.
+    /// Returns the table's columns other than `id`.
     fn columns(&self, table: &str) -> Vec<(&'static str, Kind)> {
         let table = self.schema.tables.iter().find(|known| known.name == table).expect("a table of the schema");
         table.columns[1..].iter().map(|column| (column.name, column.kind)).collect()
@@ -216,7 +216,7 @@ impl<'a> Maker<'a> {
         }));
         let depth = self.below(3);
         let condition = self.condition(&scope, depth);
-        // One partner for each row at most: which of several PostgreSQL takes is not said.
+        // Each row has at most one join partner, because it is unspecified which of several PostgreSQL would use.
         let filter = Tree::form(Sort::Part, &format!(" WHERE {key} = {table}.id AND ({{}})"), [condition]);
         let tree = match self.once_in(2) {
             true => Tree::form(Sort::Part, &format!("DELETE FROM {table} USING {other_name} o{{}}"), [filter]),
@@ -263,7 +263,7 @@ impl<'a> Maker<'a> {
         (Tree::form(Sort::Part, &template, [key, value, set, Tree::list("", 0, filter)]), Some(table))
     }
 
-    /// MERGE, with one partner for each row at most.
+    /// Generates a MERGE in which each row has at most one join partner.
     fn merge(&mut self) -> (Tree, Option<&'static str>) {
         let (table, own) = self.target();
         let other = self.table();
@@ -291,7 +291,7 @@ impl<'a> Maker<'a> {
         (Tree::form(Sort::Part, &template, [Tree::list("", 1, clauses)]), Some(table))
     }
 
-    /// What COPY has read from a table, put back into it; or the result of a query.
+    /// Generates a COPY of a query's result, or a COPY of a table out and back in.
     fn copy(&mut self) -> Case {
         const OPTIONS: [&str; 6] = [
             "(FORMAT text)",
@@ -315,7 +315,7 @@ impl<'a> Maker<'a> {
         Case { tree, writes: Some(table), protocol, place, runs, source }
     }
 
-    /// What a transaction has done before the statement.
+    /// Generates the writes that a transaction block makes before the statement.
     fn changes(&mut self) -> Vec<String> {
         let mut changes = Vec::new();
         let schema = self.schema;

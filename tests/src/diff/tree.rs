@@ -1,52 +1,52 @@
-//! Statements as trees of text: all that writing and shrinking need to know of SQL.
+//! Statements as trees of text fragments. This is all the SQL structure that generation and shrinking need.
 //!
-//! A tree is a text with holes for other trees, a list whose items may go, or a literal. Whether a tree that was made smaller
-//! still means something PostgreSQL decides: it refuses what does not.
+//! A tree is a template with holes for other trees, a list with removable items, or a literal. Shrinking may produce
+//! invalid SQL; PostgreSQL rejects such statements, so no validation is needed here.
 
 use super::{kind::Kind, program::Fact};
 
-/// What a tree can be replaced by: another one of its sort.
+/// The syntactic category of a tree. Shrinking replaces a tree only with one of the same sort.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sort {
     /// An expression of any type.
     Value,
-    /// What can stand alone or in parentheses: SELECT, VALUES, a set operation.
+    /// A query: SELECT, VALUES or a set operation.
     Query,
-    /// What stands in FROM.
+    /// A FROM item.
     Source,
-    /// An ORDER BY that leaves no two rows in doubt, with its LIMIT.
+    /// An ORDER BY over a total order, with its LIMIT.
     Order,
     /// Anything else.
     Part,
 }
 
-/// How a literal stands in a statement's text.
+/// How a literal is written in a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Look {
     /// `1`, `2.5`, `true`
     Plain,
-    /// `'abc'`, whose type depends on its place; as a parameter it is bound without a type.
+    /// `'abc'`, whose type depends on the context. As a parameter it is bound without a type.
     Quoted,
     /// `'2020-01-01'::date`
     Cast,
 }
 
-/// A literal with two values: the plan of a statement with the first one is used again for the second. `None` is NULL.
+/// A literal with two values, so that the plan made for the first is reused for the second. `None` is NULL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Literal {
     /// Its type, as PostgreSQL sees it.
     pub kind: Kind,
     /// How it is written.
     pub look: Look,
-    /// Its values' text.
+    /// The text of its two values.
     pub values: [Option<String>; 2],
 }
 
 #[derive(Clone, Debug)]
 enum Body {
-    /// Texts around the holes: one more than there are holes.
+    /// A template: the text fragments around the holes (one more than there are holes), and the trees in the holes.
     Form(Vec<String>, Vec<Tree>),
-    /// Items with a text between them; so many have to stay.
+    /// A list: the separator, the minimum number of items that shrinking must keep, and the items.
     List(&'static str, usize, Vec<Tree>),
     Literal(Literal),
 }
@@ -54,10 +54,10 @@ enum Body {
 /// A statement or a part of one.
 #[derive(Clone, Debug)]
 pub struct Tree {
-    /// What it is.
+    /// The tree's syntactic category.
     pub sort: Sort,
     body: Body,
-    /// What this part does. A cut that removes the part removes its facts.
+    /// The effects of this part. A cut that removes the part removes its facts.
     facts: Vec<Fact>,
     /// A simpler text that shrinking may put in its place.
     fallback: Option<&'static str>,
@@ -83,7 +83,7 @@ impl Tree {
         Tree { sort, body, facts: Vec::new(), fallback: None }
     }
 
-    /// Records what this part does.
+    /// Attaches a fact to this part.
     pub fn with(mut self, fact: Fact) -> Tree {
         self.facts.push(fact);
         self
@@ -104,7 +104,7 @@ impl Tree {
         Tree::new(sort, Body::Form(vec![text.into()], vec![]))
     }
 
-    /// `template` has `{}` where a tree stands.
+    /// Builds a tree from `template`, filling each `{}` with one of `holes`.
     pub fn form(sort: Sort, template: &str, holes: impl IntoIterator<Item = Tree>) -> Tree {
         let texts: Vec<String> = template.split("{}").map(String::from).collect();
         let holes: Vec<Tree> = holes.into_iter().collect();
@@ -112,7 +112,7 @@ impl Tree {
         Tree::new(sort, Body::Form(texts, holes))
     }
 
-    /// Items of which shrinking leaves at least `least`.
+    /// Builds a list separated by `between`. Shrinking keeps at least `least` items.
     pub fn list(between: &'static str, least: usize, items: impl IntoIterator<Item = Tree>) -> Tree {
         Tree::new(Sort::Part, Body::List(between, least, items.into_iter().collect()))
     }
@@ -136,7 +136,7 @@ impl Tree {
         }
     }
 
-    /// Trees in it, itself included.
+    /// Returns the number of nodes in the tree, including the root.
     pub fn size(&self) -> usize {
         1 + self.children().iter().map(Tree::size).sum::<usize>()
     }
@@ -148,15 +148,15 @@ impl Tree {
         self.children().iter().for_each(|child| child.literals(found));
     }
 
-    /// Its text with the literals' first (0) or second (1) values.
+    /// Returns the SQL text with the literals' first (0) or second (1) values.
     pub fn sql(&self, values: usize) -> String {
         let mut sql = String::new();
         self.write(&mut sql, &mut |literal| literal.sql(values));
         sql
     }
 
-    /// Its text with `$1`, `$2`, … for the literals, and their values. Parameters without a type come last, since a driver declares the
-    /// types of the first ones.
+    /// Returns the SQL text with `$1`, `$2`, … for the literals, and their values. Untyped parameters are numbered
+    /// last, since a driver can declare types only for the leading ones.
     pub fn with_parameters(&self, values: usize) -> (String, Vec<Parameter>) {
         let mut literals = Vec::new();
         self.literals(&mut literals);
@@ -177,7 +177,7 @@ impl Tree {
         (sql, parameters)
     }
 
-    /// Its text with the literals' types in their places.
+    /// Returns the SQL text with each literal replaced by its type.
     pub fn outline(&self) -> String {
         let mut sql = String::new();
         self.write(&mut sql, &mut |literal| match literal.look {
@@ -234,19 +234,19 @@ impl Literal {
 /// One way to make a tree smaller.
 #[derive(Clone, Debug)]
 pub enum Cut {
-    /// The tree at a path gives its place to one inside of it.
+    /// Replaces the tree at the first path with its descendant at the second, relative path.
     Hoist(Vec<usize>, Vec<usize>),
-    /// Items `from..to` of the list at a path go.
+    /// Removes items `from..to` of the list at a path.
     Drop(Vec<usize>, usize, usize),
-    /// A value gives its place to a plain one.
+    /// Replaces the tree at a path with a fixed text.
     Leaf(Vec<usize>, &'static str),
 }
 
-/// What a value may shrink to, when nothing inside of it will do.
+/// The constants that a value may shrink to when none of its subexpressions keeps the difference.
 const LEAVES: [&str; 3] = ["true", "1", "NULL"];
 
 impl Tree {
-    /// Every cut, those that take most first.
+    /// Returns every possible cut, largest first.
     pub fn cuts(&self) -> Vec<Cut> {
         let mut found = Vec::new();
         self.collect_cuts(&mut Vec::new(), &mut found);
@@ -285,7 +285,7 @@ impl Tree {
         }
     }
 
-    /// The nearest trees of a sort below this one.
+    /// Calls `found` for each nearest descendant of the given sort.
     fn inner(&self, sort: Sort, way: &mut Vec<usize>, found: &mut dyn FnMut(&[usize], &Tree)) {
         for (at, child) in self.children().iter().enumerate() {
             way.push(at);
@@ -302,7 +302,7 @@ impl Tree {
         path.iter().fold(self, |tree, &child| &mut tree.children_mut()[child])
     }
 
-    /// The tree after a cut of [`Tree::cuts`].
+    /// Returns the tree after applying one of [`Tree::cuts`].
     pub fn cut(&self, cut: &Cut) -> Tree {
         let mut smaller = self.clone();
         match cut {

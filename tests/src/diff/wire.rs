@@ -1,4 +1,4 @@
-//! Values of all types in text and binary format, without a driver's idea of them.
+//! Sends and reads values of all types in text and binary format, bypassing the driver's type conversions.
 
 use std::{collections::HashMap, error::Error};
 
@@ -15,7 +15,7 @@ use crate::cluster::connect;
 
 type Failure = Box<dyn Error + Sync + Send>;
 
-/// A value that came in binary format: readable where that is easy, else its bytes.
+/// A value received in binary format: decoded to text for simple types, otherwise its bytes in hexadecimal.
 pub struct Cell(pub String);
 
 impl<'a> FromSql<'a> for Cell {
@@ -30,7 +30,8 @@ impl<'a> FromSql<'a> for Cell {
             Type::FLOAT8 => f64::from_sql(wire_type, raw)?.to_string(),
             Type::TEXT | Type::VARCHAR | Type::BPCHAR => String::from_utf8_lossy(raw).into_owned(),
             Type::NUMERIC => numeric(raw).ok_or("not a numeric")?,
-            // The flag "has nulls" tells how PostgreSQL happens to store the array: `findings/postgres_array_null_flag.sh`.
+            // Skip the "has nulls" flag, which reflects how PostgreSQL stores the array:
+            // `findings/postgres_array_null_flag.sh`.
             _ if matches!(wire_type.kind(), Kind::Array(_)) && raw.len() >= 8 => hex(&raw[..4]) + &hex(&raw[8..]),
             _ => hex(raw),
         }))
@@ -41,10 +42,10 @@ impl<'a> FromSql<'a> for Cell {
     }
 }
 
-/// The sign of NaN and of the infinities; PostgreSQL's `numeric_send` has no digits for them.
+/// Sign words from this value up mark NaN and the infinities, for which `numeric_send` sends no digits.
 const SPECIAL: u16 = 0xC000;
 
-/// Four words (digits, weight of the first, sign, decimals shown), then digits to the base of 10,000.
+/// Decodes a binary numeric: four words (digit count, weight, sign, display scale), then digits in base 10,000.
 fn numeric(raw: &[u8]) -> Option<String> {
     let words: Vec<u16> = raw.chunks_exact(2).map(|pair| u16::from_be_bytes([pair[0], pair[1]])).collect();
     let [_, weight, sign, decimals, digits @ ..] = &words[..] else { return None };
@@ -90,10 +91,10 @@ impl ToSql for Sent {
     to_sql_checked!();
 }
 
-/// Bytes by value and type; `None` where the type does not take the value.
+/// Binary encodings by value and type name. `None` if the value is invalid for the type.
 type Encoded = HashMap<(String, String), Option<Vec<u8>>>;
 
-/// Binary format as PostgreSQL itself writes it, so that no encoder of ours has to be right.
+/// Obtains binary encodings from PostgreSQL itself, so that the tests do not rely on an encoder of their own.
 pub struct Encoder {
     client: Client,
     known: Mutex<Encoded>,
@@ -113,12 +114,12 @@ impl<'a> FromSql<'a> for Raw {
 }
 
 impl Encoder {
-    /// Over a session of its own on PostgreSQL.
+    /// Opens the encoder's own session on PostgreSQL.
     pub async fn connect(connection: &str) -> Result<Encoder> {
         Ok(Encoder { client: connect(connection).await?, known: Mutex::default() })
     }
 
-    /// A value that its type does not take is sent as text: the server has to refuse it.
+    /// Encodes a parameter. A value that is invalid for its type is sent as text, so that the server must reject it.
     pub async fn bind(&self, parameter: &Parameter, wire_type: &Type, binary: bool) -> Sent {
         let Some(value) = &parameter.value else { return Sent { bytes: None, binary } };
         let encoded = if binary { self.encode(value, wire_type.name()).await } else { None };
@@ -130,7 +131,7 @@ impl Encoder {
         let mut known = self.known.lock().await;
         let key = (value.to_owned(), type_name.to_owned());
         if !known.contains_key(&key) {
-            // `bit` alone has one bit; both types are sent alike.
+            // A cast to `bit` would truncate to one bit. `varbit` has the same binary format.
             let type_name = if type_name == "bit" { "varbit" } else { type_name };
             let sql = format!("SELECT '{}'::{type_name}", value.replace('\'', "''"));
             let row = self.client.query_one(&sql, &[]).await;

@@ -54,7 +54,7 @@ async fn the_whole_cluster_comes_back_or_nothing_does() {
     };
     assert!(restore(from).unwrap_err().to_string().contains("restore into a new cluster"));
 
-    // The catalog's file is the largest here.
+    // Corrupt a file of table rows. The smallest file is one, since the catalog's file is the largest here.
     let of_rows = files(&place).into_iter().min_by_key(|file| fs::metadata(file).unwrap().len()).unwrap();
     fs::write(&of_rows, vec![0; fs::read(&of_rows).unwrap().len()]).unwrap();
     assert!(verify().unwrap_err().to_string().contains("checksum is wrong"));
@@ -80,7 +80,7 @@ async fn the_whole_cluster_comes_back_or_nothing_does() {
     assert_eq!(refusal(&new, "TABLE people").await, "42501");
 }
 
-/// Kills the node that the command was told to ask, as soon as the command has `begun`. The command must succeed all the same.
+/// Kills the node that `command` is connected to as soon as `begun` is true. The command must still succeed.
 async fn survives(cluster: &mut Cluster, mut command: Child, begun: impl AsyncFn() -> bool) {
     wait::until("the command has begun", READY_LIMIT, || async { begun().await.then_some(()).context("not yet") })
         .await;

@@ -1,4 +1,4 @@
-//! Ingested files and column blocks on real processes.
+//! Bulk loading (file ingestion) and column blocks on real processes.
 
 use std::time::Duration;
 
@@ -49,7 +49,7 @@ async fn a_power_cut_keeps_committed_loads_and_shows_nothing_of_open_ones() {
 async fn unordered_loads_of_several_chunks_are_merged() {
     let cluster = Cluster::start_ready(1).await;
     let client = cluster.nodes()[0].connect().await.unwrap();
-    // 14,000 keys of 1,000 bytes make two runs. The first row and the last one lie in different runs.
+    // 14,000 keys of 1,000 bytes make two sorted runs. The first and the last row fall into different runs.
     let made = "SELECT id * 7919 % 14000, lpad((id % 14000)::text, 1000, 'x') FROM generate_series";
     rows(&client, "CREATE TABLE t (id int PRIMARY KEY, s text UNIQUE)").await;
     let twice = client.batch_execute(&format!("INSERT INTO t {made}(0, 14000) AS id")).await.unwrap_err();
@@ -152,7 +152,7 @@ async fn analyze_builds_blocks_of_the_narrow_columns() {
     assert!((1e6..4e6).contains(&built), "{built}");
     assert_eq!(rows(&client, "SELECT count(*), sum(n) FROM t").await, "50000|150003.0");
     assert_eq!(block_bytes().await, built);
-    // Arrow's decimals have no NaN. A query without that column does not mind, though the block has the column.
+    // Arrow's decimals have no NaN. A query that does not read that column must still work, although the block has it.
     rows(&client, "UPDATE t SET n = 'NaN' WHERE id <= 100").await;
     assert_eq!(rows(&client, "SELECT max(id), count(s) FROM t").await, "50000|50000");
 }
@@ -166,7 +166,7 @@ async fn statistics_come_by_themselves_and_change_plans() {
     copy(&client, "big", 1..=10_000).await.unwrap();
     rows(&client, "CREATE INDEX common ON big (n); CREATE INDEX rare ON big (s); COMMIT").await;
     rows(&client, "SET flaredb.columnar = off; SELECT count(*) FROM small").await;
-    // One statement, because its planning starts the analysis.
+    // Use a single statement, because planning it triggers the automatic ANALYZE.
     let explain = "EXPLAIN SELECT * FROM big a WHERE n IN (1, 2, 3) UNION ALL SELECT * FROM big b WHERE s > '1' \
                    UNION ALL SELECT c.* FROM big c, small x, small y WHERE c.id = x.n + y.n";
     let choices = async || {
@@ -185,7 +185,8 @@ async fn statistics_come_by_themselves_and_change_plans() {
     .await;
 }
 
-/// Copies 12,000 rows into a new table `t`, and has `other` run a statement after the load has begun. Says whether the load was adopted in bulk.
+/// Copies 12,000 rows into a new table `t`, while `other` runs `meanwhile`. Returns whether the COPY was committed as a
+/// bulk load.
 async fn staged((client, other): (&Client, &Client), before: &str, meanwhile: &str) -> Result<bool, String> {
     rows(client, "DROP TABLE IF EXISTS t; CREATE TABLE t (id int PRIMARY KEY, n serial UNIQUE CHECK (n > 0))").await;
     rows(client, before).await;
@@ -269,7 +270,7 @@ async fn a_large_insert_into_a_new_or_blank_table_is_a_bulk_load() {
     assert_eq!(rows(&client, "SELECT count(*), sum(id) FROM u").await, "40000|0");
 }
 
-/// Columns have no form for this NaN. The row plan must take over before any row is written.
+/// The columnar engine cannot represent a numeric NaN. The row executor must take over before any row is written.
 #[tokio::test]
 async fn an_insert_that_columns_give_up_late_writes_no_row_twice() {
     let cluster = Cluster::start_ready(1).await;

@@ -1,4 +1,5 @@
-//! Random statements with fixed seeds, the scripts of differences that were mended, and whether the generator is certain (`tests::diff`).
+//! Differential tests (`tests::diff`): fixed seeds, regression scripts, and a check that the generator's statements
+//! have deterministic answers.
 
 use std::ops::Range;
 
@@ -12,7 +13,7 @@ async fn compare(seeds: Range<u64>, statements: u64, subject: Subject) -> Report
     compare_random(&settings, subject, 2, &|_| {}).await.expect("both servers go on")
 }
 
-/// A short run; `./dev diff` takes other seeds, and counts it as a failure, too, when a statement ends in an error that it should not.
+/// A short run that checks only for wrong rows. `./dev diff` uses other seeds, and also fails on unexpected errors.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn random_statements_touch_the_same_rows() {
     for subject in ["auto", "force"].map(Subject::FlareDb) {
@@ -34,7 +35,7 @@ async fn mended_differences_stay_mended() {
     }
 }
 
-/// What differs between two plans of PostgreSQL is a statement whose answer is not certain: the generator must not write such.
+/// If two PostgreSQL plans give different answers, the statement is not deterministic and must not be generated.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_answer_is_certain() {
     let report = compare(1..21, 5_000, Subject::Control).await;
@@ -62,7 +63,7 @@ async fn recorded_programs_agree() {
     assert!(differ.is_empty(), "{}", differ.join("\n"));
 }
 
-/// These programs differ on purpose, by the server's name.
+/// These programs differ on purpose, because their data depends on the server's name.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn programs_show_differences_in_answers_contents_and_waits() {
     let table = "a> CREATE TABLE t AS SELECT (version() LIKE '%FlareDB%')::int AS n";

@@ -1,4 +1,4 @@
-//! A disk on which nothing can be written any more costs its store, and not the cluster.
+//! Disk faults: a disk that can no longer be written takes down its store, but not the cluster.
 
 use std::{
     fs,
@@ -18,14 +18,15 @@ use tests::{
     wait::{self, Pace, Stopwatch},
 };
 
-/// A hand-over, or an election, on a busy two-core machine; `./dev faults` measures it on an idle one.
+/// The longest allowed write pause: a leader transfer or an election on a busy two-core machine. `./dev faults`
+/// measures it on an idle one.
 const PAUSE_LIMIT: Duration = Duration::from_secs(15);
-/// Until PD has heard of it and everything has moved.
+/// The time limit for PD to notice the fault and for all leaderships to move.
 const SETTLED_LIMIT: Duration = Duration::from_secs(60);
-/// Exit code of a process whose store can't go on.
+/// The exit code of a process whose disk has failed.
 const DISK_FAILED: i32 = 74;
 
-/// The victim is the node where PD is; a client of another node writes all the time.
+/// A cluster under test. The victim is the node that leads PD, and a client of another node writes continuously.
 struct Scene {
     cluster: Cluster,
     victim: usize,
@@ -33,7 +34,7 @@ struct Scene {
     writer: tokio::task::JoinHandle<Result<Duration>>,
 }
 
-/// One write after the other until it is told to stop; the longest pause between two that succeeded.
+/// Writes repeatedly until `stop` is set. Returns the longest pause between two successful writes.
 async fn write(connection: String, stop: Arc<AtomicBool>) -> Result<Duration> {
     let client = tests::cluster::connect(&connection).await?;
     let (mut pace, mut longest, mut last) = (Pace::start(), Duration::ZERO, Stopwatch::start());
@@ -57,7 +58,7 @@ impl Scene {
         Scene { cluster, victim, stop, writer }
     }
 
-    /// What another node's `ctl` says.
+    /// Runs `ctl` against a node other than the victim.
     fn ask(&self, args: &[&str]) -> Result<Value> {
         self.cluster.nodes()[(self.victim + 1) % 3].ctl(args)
     }
@@ -74,7 +75,7 @@ impl Scene {
         Ok(())
     }
 
-    /// Waits until others lead, and some more writes; then ends the writer.
+    /// Waits until `settled` succeeds, stops the writer, and checks its longest pause.
     async fn end(self, settled: impl Fn(&Scene) -> Result<()>) -> Cluster {
         wait::until("the others lead", SETTLED_LIMIT, || async { settled(&self) }).await;
         self.stop.store(true, Ordering::Relaxed);
@@ -136,11 +137,11 @@ async fn while_a_disk_hangs_others_lead() {
     .await;
 }
 
-/// A file system of a node's own, of any size.
+/// A resizable tmpfs for one node's data.
 struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    /// Takes the place of a folder. `None`: this user may not mount.
+    /// Mounts a tmpfs over `folder`, keeping its contents. Returns `None` if this user may not mount.
     fn under(folder: &Path) -> Option<SmallDisk> {
         let aside = folder.with_extension("aside");
         fs::rename(folder, &aside).and_then(|()| fs::create_dir(folder)).expect("our own folder");
@@ -162,7 +163,7 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // Lazily: the process that uses it may still be ending.
+        // Unmount lazily, because the process that uses the disk may still be exiting.
         let _ = Command::new("umount").arg("--lazy").arg(&self.0).output();
     }
 }

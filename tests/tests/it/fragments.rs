@@ -1,4 +1,4 @@
-//! Filters, top-n and partial aggregates on the stores of other nodes (`columnar::scan::fragment`).
+//! Pushdown of filters, top-n and partial aggregates to the stores of other nodes (`columnar::scan::fragment`).
 
 use tests::cluster::{Cluster, refusal, rows};
 use tokio_postgres::Client;
@@ -12,7 +12,7 @@ const SETUP: [&str; 4] = [
     "UPDATE t SET n = 9223372036854775807 WHERE id = 3500",
 ];
 
-/// Each query with what EXPLAIN says that the stores run.
+/// Each query, with the operation that EXPLAIN must show as pushed down to the stores.
 const QUERIES: [(&str, &str); 14] = [
     ("SELECT count(*), count(n), sum(n), min(word), max(day), bool_or(ok) FROM t", "aggregate"),
     ("SELECT kind, sum(price * (1 - price)), avg(price), avg(kind) FROM t GROUP BY 1 ORDER BY 1", "aggregate"),
@@ -36,7 +36,7 @@ const QUERIES: [(&str, &str); 14] = [
     ),
 ];
 
-/// The bytes of the pages that a scan of one column has got.
+/// Returns the bytes that a scan of one column receives, according to EXPLAIN ANALYZE.
 async fn bytes_read(client: &Client) -> u64 {
     let plan = rows(client, "EXPLAIN ANALYZE SELECT max(n) FROM t").await;
     let mut scan = plan.lines().skip_while(|line| !line.contains("RegionScan"));
@@ -67,13 +67,13 @@ async fn stores_send_less_and_the_answers_stay() {
             assert_eq!(rows(gateway, query).await, expected, "{query}");
         }
     }
-    // Some gateway leads at most one of the three regions.
+    // At least one gateway's node leads at most one of the three regions, so it receives mostly partial results.
     let bytes = futures::future::join_all(gateways.iter().map(bytes_read)).await;
     assert!(bytes.iter().any(|bytes| *bytes < 4000 * 8), "{bytes:?}");
     for gateway in &gateways {
         assert_eq!(refusal(gateway, "SELECT sum(n + 1) FROM t").await, "22003");
         assert_eq!(refusal(gateway, "SELECT id FROM t WHERE 1 / kind > 7").await, "22012");
-        // The ranges with the transaction's own writes come as rows, the others as states.
+        // Ranges with the transaction's own writes are read as rows, the others as partial aggregate states.
         rows(gateway, "BEGIN; DELETE FROM t WHERE id = 2; INSERT INTO t (id) VALUES (0), (-1)").await;
         assert_eq!(rows(gateway, "SELECT count(*), sum(id) FROM t").await, "4001|8001997");
         rows(gateway, "ROLLBACK").await;

@@ -1,4 +1,4 @@
-//! Old versions on real processes: readable while somebody may read them, and gone afterwards.
+//! MVCC garbage collection on real processes: old versions stay while a reader may need them, and are then removed.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use tokio_postgres::{Client, SimpleQueryMessage};
 
 use crate::metrics::{scrape, sum};
 
-/// A new PD waits out leases of 8 s, and a safe point takes some heartbeats; the machine is busy.
+/// A new PD leader waits for 8 s leases to expire, a safe point takes several heartbeats, and the machine may be busy.
 const LIMIT: Duration = Duration::from_secs(90);
 const ROWS: u64 = 200;
 
@@ -29,7 +29,7 @@ async fn sqlstate(client: &Client, sql: &str) -> String {
     error.as_db_error().expect("the server says so").code().code().to_owned()
 }
 
-/// What all nodes have collected.
+/// Returns the number of records that GC has removed on all nodes.
 async fn collected(nodes: &[Node]) -> Result<u64> {
     let mut all = 0.0;
     for node in nodes {
@@ -48,7 +48,7 @@ async fn old_versions_stay_for_their_readers_and_go() {
     run("CREATE TABLE t (k int PRIMARY KEY, v int); CREATE INDEX i ON t (v)").await;
     run(&format!("INSERT INTO t SELECT n, 1 FROM generate_series(1, {ROWS}) n")).await;
 
-    // A snapshot on another node is read again and again while everything under it is written over.
+    // A snapshot on another node is read repeatedly while all of its rows are overwritten.
     let reader = nodes[1].connect().await.expect("a session");
     reader.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ").await.expect("a transaction");
     assert_eq!(value(&reader, "SELECT sum(v) FROM t").await, ROWS.to_string());
@@ -67,7 +67,7 @@ async fn old_versions_stay_for_their_readers_and_go() {
     assert_eq!(value(&client, &past).await, ROWS.to_string());
 
     reader.batch_execute("COMMIT").await.expect("the end");
-    // Four versions of each row and of its index entry, and what deletion left of half of them.
+    // Expect four old versions of each row and of its index entry, plus the remains of the deleted half.
     wait::until("old versions are collected", LIMIT, || async {
         let collected = collected(nodes).await?;
         ensure!(collected >= 2 * 4 * ROWS, "{collected} records only");

@@ -1,4 +1,4 @@
-//! What probes, clients and the log say while nodes are cut off, die and drain.
+//! Health probes, client errors and log output while nodes are cut off, die or drain.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use tests::{
     wait,
 };
 
-/// The promised 5 s, and time for the test's own processes on a busy machine.
+/// The promised detection time of 5 s, plus slack for a busy machine.
 const NOTICED_WITHIN: Duration = Duration::from_secs(8);
 
 async fn until_readyz_says(node: &Node, wanted: &str, limit: Duration) {

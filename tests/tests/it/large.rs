@@ -1,4 +1,4 @@
-//! Large transactions, and clients that behave badly in them: memory stays bounded, and nothing is left locked.
+//! Large transactions and misbehaving clients: memory must stay bounded, and no locks may be left behind.
 
 use std::time::Duration;
 
@@ -6,11 +6,12 @@ use anyhow::{Result, ensure};
 use tests::{cluster::Cluster, wait};
 use tokio_postgres::{Client, NoTls, error::SqlState};
 
-/// For what the cluster does on its own.
+/// The time limit for the cluster's background work.
 const LIMIT: Duration = Duration::from_secs(60);
-/// Rows that take more than the memory of one transaction.
+/// Enough rows to exceed one transaction's memory budget.
 const ROWS: i64 = 200_000;
-/// Memory of a process at most, in MiB: a debug build with its caches, and far below what the rows of these transactions would take.
+/// The memory limit per process, in MiB. It fits a debug build with its caches, and is far below what these
+/// transactions' rows would need.
 const MEMORY_MIB: u64 = 900;
 
 /// The highest memory use of a process so far, in MiB.
@@ -25,7 +26,7 @@ async fn number(client: &Client, sql: &str) -> i64 {
     client.query_one(sql, &[]).await.expect("an answer").get(0)
 }
 
-/// Until nobody is in the way of changing all rows.
+/// Waits until a sample of the rows can be locked, which shows that no other transaction holds them.
 async fn free(client: &Client) {
     wait::until("no row is locked", LIMIT, || async {
         client
@@ -45,7 +46,7 @@ async fn many_rows_change_in_one_transaction() {
         format!("INSERT INTO t SELECT i, 0, 'some text that is here to take room' FROM generate_series(1, {ROWS}) i");
     client.batch_execute(&fill).await.unwrap();
     client.batch_execute("BEGIN; UPDATE t SET n = n + 1; SAVEPOINT a; UPDATE t SET n = n + 100").await.unwrap();
-    // Nobody waits for it who only reads.
+    // Readers do not wait for the open transaction.
     assert_eq!(number(&other, "SELECT sum(n) FROM t").await, 0);
     assert_eq!(number(&client, "SELECT sum(n) FROM t").await, 101 * ROWS);
     client.batch_execute("ROLLBACK TO a; DELETE FROM t WHERE id % 2 = 0").await.unwrap();
@@ -72,12 +73,12 @@ async fn ten_thousand_savepoints_and_an_idle_client() {
     let cluster = Cluster::start_ready(1).await;
     let (client, other) = (cluster.nodes()[0].connect().await.unwrap(), cluster.nodes()[0].connect().await.unwrap());
     client.batch_execute("CREATE TABLE t (id int PRIMARY KEY, n int)").await.unwrap();
-    // Nested ones, and back to the middle.
+    // Nest the savepoints, then roll back to the middle one.
     let nested: Vec<String> = (1..=10_000).map(|n| format!("SAVEPOINT s{n}; INSERT INTO t VALUES ({n}, 0)")).collect();
     client.batch_execute(&format!("BEGIN; {}", nested.join(";"))).await.unwrap();
     client.batch_execute("ROLLBACK TO s5001").await.unwrap();
     assert_eq!(number(&client, "SELECT count(*) FROM t").await, 5000);
-    // One after the other, as drivers make them.
+    // Create and release savepoints in sequence, as drivers do.
     let drivers: Vec<String> =
         (1..=10_000).map(|n| format!("SAVEPOINT d; INSERT INTO t VALUES ({}, 1); RELEASE d", n + 100_000)).collect();
     client.batch_execute(&drivers.join(";")).await.unwrap();
@@ -104,7 +105,7 @@ async fn commit_races_with_cancel() {
         client.batch_execute("BEGIN; UPDATE t SET n = n + 1").await.unwrap();
         let (committed, cancelled) = tokio::join!(client.batch_execute("COMMIT"), token.cancel_query(NoTls));
         cancelled.unwrap();
-        // The cancel may also meet what comes next.
+        // The cancel request may also hit the next statement.
         let after = wait::until("the session answers", LIMIT, || async {
             let row = client.query_one("SELECT min(n)::bigint, max(n)::bigint FROM t", &[]).await?;
             Ok((row.get::<_, i64>(0), row.get::<_, i64>(1)))

@@ -1,4 +1,5 @@
-//! Who is in the cluster: founders, newcomers, and those that only look like founders. Real processes, asked with `ctl`.
+//! Cluster membership on real processes, checked with `ctl`: founding nodes, nodes that join later, and wiped or
+//! misconfigured founders.
 
 use std::{
     collections::BTreeMap,
@@ -15,18 +16,18 @@ use tests::{
     wait,
 };
 
-/// A process beside a cluster; killed when dropped.
+/// A process that runs outside a `Cluster`. It is killed when dropped.
 struct Process(Child);
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may already have exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-/// A node with a list of its own.
+/// A node outside a `Cluster`, with its own `--join` list.
 struct Loner {
     dir: tempfile::TempDir,
     listen: Port,
@@ -55,7 +56,7 @@ impl Loner {
     }
 }
 
-/// Waits for PD and regions alone; these tests need no SQL.
+/// Waits only for PD and the regions, since these tests need no SQL.
 async fn founded(cluster: &Cluster) {
     wait::until("the cluster is founded", READY_LIMIT, || async {
         cluster.nodes()[0].ctl(&["cluster", "wait-ready", "--timeout", "1"]).map(drop)
@@ -63,7 +64,7 @@ async fn founded(cluster: &Cluster) {
     .await;
 }
 
-/// Store id → (address, state), as a node tells.
+/// Returns each store's address and state by store id, as reported by `node`.
 fn stores(node: &Node) -> Result<BTreeMap<u64, (String, String)>> {
     let list = node.ctl(&["store", "list"])?;
     let text = |row: &Value, column: &str| row[column].as_str().unwrap_or_default().to_owned();
@@ -71,7 +72,7 @@ fn stores(node: &Node) -> Result<BTreeMap<u64, (String, String)>> {
     list.as_array().context("a list")?.iter().map(|r| row(r).context("an id")).collect()
 }
 
-/// How many regions each store leads, by the regions' own list.
+/// Returns the number of regions that each store leads, according to `ctl region list`.
 fn leaders(node: &Node) -> Result<BTreeMap<u64, usize>> {
     let list = node.ctl(&["region", "list"])?;
     let mut led = BTreeMap::new();

@@ -1,8 +1,8 @@
-//! `--memory` on a real process.
+//! Tests of the `--memory` limit on a real process.
 
 use tests::cluster::{Cluster, Node, refusal, rows};
 
-/// A figure of `/proc/PID/status`, in MiB.
+/// Returns a field of `/proc/PID/status`, in MiB.
 fn mib(node: &Node, field: &str) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid().unwrap())).unwrap();
     status.lines().find_map(|line| line.strip_prefix(field)?.trim_end_matches("kB").trim().parse::<u64>().ok()).unwrap()
@@ -67,7 +67,7 @@ async fn rows_beyond_the_memory_stream_or_spill() {
             "SELECT generate_series('2000-01-01'::timestamp, '2000-08-01', '1 second') OFFSET 86400 LIMIT 1",
             "2000-01-02 00:00:00",
         ),
-        // The columnar engine's hash table does not fit, and the executor's spills.
+        // The columnar engine's hash table does not fit in memory, so the row executor runs the join and spills.
         ("SET flaredb.columnar = force; SELECT count(*) FROM wide a JOIN wide b ON a.n = b.n AND a.s <= b.s", "40000"),
     ] {
         assert_eq!(rows(&client, sql).await, expected, "{sql}");

@@ -1,4 +1,4 @@
-//! `/metrics` of a real process: the counters move.
+//! Checks that the counters at `/metrics` of a real process increase with its activity.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -12,10 +12,10 @@ use tokio::{
     net::TcpStream,
 };
 
-/// Counters are there as soon as the node serves; the machine is busy.
+/// The counters exist as soon as the node serves, but the machine may be busy.
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// Sample name with its labels → value.
+/// Fetches `/metrics`, and returns the values by sample name, including labels.
 pub async fn scrape(node: &Node) -> Result<BTreeMap<String, f64>> {
     let mut socket = TcpStream::connect(node.http_address()).await?;
     socket.write_all(b"GET /metrics HTTP/1.0\r\nHost: node\r\n\r\n").await?;
@@ -30,7 +30,7 @@ pub async fn scrape(node: &Node) -> Result<BTreeMap<String, f64>> {
     body.lines().filter(|line| !line.starts_with('#')).map(sample).collect()
 }
 
-/// The sum of all samples that begin so.
+/// Returns the sum of all samples whose name starts with `prefix`.
 pub fn sum(samples: &BTreeMap<String, f64>, prefix: &str) -> f64 {
     samples.iter().filter(|(name, _)| name.starts_with(prefix)).map(|(_, value)| value).sum()
 }

@@ -1,4 +1,5 @@
-//! What monitoring and dumping tools ask of a cluster: statistics of all nodes, shared snapshots, and the progress of a change of type.
+//! Features that monitoring and dump tools need: cluster-wide statistics, exported snapshots, and the progress of ALTER
+//! COLUMN TYPE.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use tests::{
 };
 use tokio_postgres::Client;
 
-/// For what the cluster does on its own.
+/// The time limit for the cluster's background work.
 const LIMIT: Duration = Duration::from_secs(60);
 
 async fn sessions(cluster: &Cluster) -> [Client; 3] {
@@ -78,7 +79,7 @@ async fn a_change_of_type_copies_beside_a_writer_and_keeps_its_rows() {
     .await;
     rows(&writer, "BEGIN; UPDATE t SET n = -1 WHERE id = 1; UPDATE t SET n = 1 WHERE id = 2").await;
     tokio::join!(rows(&changer, "ALTER TABLE t ALTER id TYPE bigint"), async {
-        // With the lock taken first, the open writer would keep the copy from beginning.
+        // If ALTER took its lock before copying, the open writer would prevent the copy from starting.
         wait::until("the rows are copied", LIMIT, || async {
             let copied = rows(&viewer, "SELECT command, heap_tuples_written FROM pg_stat_progress_cluster").await;
             ensure!(copied == "ALTER TABLE|100", "{copied}");

@@ -7,7 +7,7 @@ use tests::{
     wait,
 };
 
-/// Together they need about twice the node's memory.
+/// The number of concurrent large statements. Together they need about twice the node's memory.
 const LARGE_STATEMENTS: usize = 12;
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! The past is read from a node that leads nothing of it, also while its leader is gone.
+//! Stale reads from a node that holds only follower replicas, including while the leader is down.
 
 use std::time::Duration;
 
@@ -11,12 +11,12 @@ use tokio_postgres::Client;
 
 use crate::metrics::{scrape, sum};
 
-/// Replicas are readable a second or two behind; the machine is busy.
+/// Followers become readable with a lag of a second or two, and the machine may be busy.
 const LIMIT: Duration = Duration::from_secs(60);
-/// Nobody has to be elected for an answer; the machine is busy here, too. That no leader is asked the counters say.
+/// The time limit for a stale read, which needs no election. The metrics prove that no leader was asked.
 const ANSWER_LIMIT: Duration = Duration::from_secs(3);
 
-/// Requests that the replicas of a node have answered, and those that were left to leaders.
+/// Returns the number of stale reads that a node's replicas served, and the number that were left to leaders.
 async fn past_reads(node: &Node) -> Result<(f64, f64)> {
     let samples = scrape(node).await?;
     let of = |outcome: &str| sum(&samples, &format!("flaredb_past_reads_total{{outcome=\"{outcome}\""));
@@ -33,7 +33,8 @@ fn pd_leader(cluster: &Cluster) -> Result<usize> {
     cluster.nodes().iter().position(|n| n.address() == address).context("PD's leader is a node")
 }
 
-/// Has a node that is not PD lead the regions of a table and of the catalog; (that node, the third one).
+/// Moves the leadership of all regions except PD's to one node that does not lead PD. Returns that node and the third
+/// one.
 async fn lead_elsewhere(cluster: &Cluster) -> Result<(usize, usize)> {
     let pd = pd_leader(cluster)?;
     let (leader, reader) = ((pd + 1) % 3, (pd + 2) % 3);
@@ -76,7 +77,7 @@ async fn the_past_is_read_while_its_leader_is_gone() {
     client.batch_execute("SET flaredb.read_from = 'nearest'").await.expect("a setting");
     let now = "SELECT count(*) FROM past";
     wait::until("what is some seconds old is seen nearby", LIMIT, || async {
-        // Used by its writers, too.
+        // The same session also writes to the table.
         client.batch_execute("UPDATE past SET id = id WHERE id = 1").await?;
         let before = past_reads(node).await?;
         ensure!(count(&client, now).await? == 2, "not yet");
@@ -97,7 +98,7 @@ async fn the_past_is_read_while_its_leader_is_gone() {
     println!("two answers {took:?} after the kill; served, left to leaders: {before:?}, {after:?}");
     assert!(took < ANSWER_LIMIT, "{took:?}");
     assert!(after.0 > before.0 && after.1 == before.1, "served, left to leaders: {before:?}, {after:?}");
-    // And as it is now, once another one leads.
+    // Current data can be read again once a new leader is elected.
     client.batch_execute("SET flaredb.read_from = 'leader'").await.expect("a setting");
     wait::until("the present is read again", LIMIT, || async {
         ensure!(count(&client, now).await? == 2, "rows are missing");

@@ -1,4 +1,4 @@
-//! Regions that live, on real processes: by hand with `ctl`, and by PD itself.
+//! Region splits, merges and moves on real processes, both manual (`ctl`) and scheduled by PD.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,18 +16,18 @@ use tests::{
     wait,
 };
 
-/// A step is a Raft round or two; the machine is busy.
+/// The time limit for one change. It takes a Raft round or two, but the machine may be busy.
 const CHANGE_LIMIT: Duration = Duration::from_secs(60);
-/// Every region needs a snapshot and four steps.
+/// The time limit for moving replicas. Every region needs a snapshot and four operator steps.
 const MOVE_LIMIT: Duration = Duration::from_secs(120);
-/// The shortest there is.
+/// The shortest allowed `--down-after`.
 const DOWN_AFTER: &[&str] = &["--down-after", "10"];
 
 fn regions(node: &Node) -> Result<Vec<Value>> {
     node.ctl(&["region", "list"])?.as_array().cloned().context("a list")
 }
 
-/// Regions each store leads.
+/// Returns the number of regions that each store leads.
 fn leaders(node: &Node) -> Result<BTreeMap<u64, usize>> {
     let mut led = BTreeMap::new();
     for region in regions(node)? {
@@ -45,7 +45,7 @@ pub(super) fn store_of(asked: &Node, node: &Node) -> Result<u64> {
     own.and_then(|row| row["id"].as_u64()).with_context(|| format!("{} is not there: {list}", node.address()))
 }
 
-/// The stores that each region has voters on; learners and members of a joint state count as none.
+/// Returns the stores of each region's voters. Learners and members of a joint configuration are not counted.
 fn voters(node: &Node) -> Result<Vec<BTreeSet<u64>>> {
     let stores = |region: &Value| -> Result<BTreeSet<u64>> {
         let peers = region["peers"].as_array().context("peers")?;
@@ -66,7 +66,7 @@ pub(super) async fn whole(node: &Node, without: Option<u64>) {
     .await;
 }
 
-/// Starts a fourth node and waits until it is a store; its index and id.
+/// Starts a fourth node and waits until its store is registered. Returns the node's index and the store id.
 async fn fourth(cluster: &mut Cluster) -> (usize, u64) {
     let index = cluster.join();
     let (first, new) = (&cluster.nodes()[0], &cluster.nodes()[index]);
@@ -74,7 +74,7 @@ async fn fourth(cluster: &mut Cluster) -> (usize, u64) {
     (index, id)
 }
 
-/// One session that inserts and wants no error.
+/// A session that inserts continuously, and must never get an error.
 struct Writer {
     stop: Arc<AtomicBool>,
     written: Arc<AtomicU64>,
@@ -99,7 +99,7 @@ impl Writer {
         Writer { stop, written, task }
     }
 
-    /// How many rows it wrote, without an error.
+    /// Stops the writer and returns the number of rows written. Panics if a statement failed.
     async fn finish(self) -> i64 {
         self.stop.store(true, Ordering::Relaxed);
         self.task.await.expect("no panic").expect("no statement failed");
@@ -123,7 +123,7 @@ pub(super) async fn rows(node: &Node) -> Result<i64> {
     Ok(node.connect().await?.query_one("SELECT count(*) FROM filled", &[]).await?.get(0))
 }
 
-/// The key (hex) of a row of `filled`, from what EXPLAIN says of a look-up.
+/// Waits until PD reports a region of over 100 kB, and returns the id of the largest.
 async fn largest_region(node: &Node) -> u64 {
     wait::until("sizes are reported", CHANGE_LIMIT, || async {
         let list = node.ctl(&["region", "list", "--size", "--limit", "1"])?;
@@ -152,7 +152,7 @@ async fn regions_are_split_and_led_by_hand() {
 
     node.ctl(&["scheduler", "disable", "balance-leader"]).expect("switches");
     for store in ["1", "2", "3"] {
-        // On a machine with much to do a peer may seem silent for a moment, and is refused then.
+        // On a busy machine a peer may briefly appear unresponsive, and the transfer is then refused.
         let shown =
             wait::until("it is moved", CHANGE_LIMIT, || async { node.ctl(&["region", "transfer-leader", &id, store]) })
                 .await;
@@ -170,7 +170,7 @@ async fn regions_are_split_and_led_by_hand() {
     .await;
 }
 
-/// The region of `rows` is cut in half; the ids of both halves.
+/// Splits region `id` in half, and returns the ids of both halves.
 async fn halves(node: &Node, id: &str) -> (String, String) {
     let known: BTreeSet<_> = regions(node).expect("a list").iter().map(|r| r["id"].to_string()).collect();
     node.ctl(&["region", "split", id, "--at-half"]).expect("splits");
@@ -191,7 +191,7 @@ async fn regions_are_merged_by_hand_under_load_and_over_a_kill() {
     let writer = Writer::start(&cluster.nodes()[1]).await;
     let id = largest_region(node).await.to_string();
     let before = regions(node).expect("a list").len();
-    // Either half takes the other one over.
+    // Merge in both directions.
     let (left, right) = halves(node, &id).await;
     let shown = node.ctl(&["region", "merge", &right, &left]).expect("merges");
     assert_eq!(shown["id"].to_string(), left);
@@ -208,7 +208,7 @@ async fn regions_are_merged_by_hand_under_load_and_over_a_kill() {
     cluster.start(2);
     let (node, back) = (&cluster.nodes()[0], &cluster.nodes()[2]);
     wait::until("it is merged all the same", MOVE_LIMIT, || async {
-        // Whatever became of the first attempt.
+        // Request the merge again, whatever became of the first attempt.
         let _ = node.ctl(&["region", "merge", &right, &left]);
         let now = regions(node)?.len();
         ensure!(now == before, "{now} regions, {before} before");
@@ -258,7 +258,7 @@ async fn stores_that_are_down_get_nothing() {
     }
     let (index, id) = fourth(&mut cluster).await;
     let dead = store_of(&cluster.nodes()[0], &cluster.nodes()[2]).expect("it is there").to_string();
-    // Nobody is to repair what stays: the fourth goes first.
+    // Kill the fourth node first, so that PD has no store to repair replicas onto.
     cluster.kill(index);
     let (node, to) = (&cluster.nodes()[0], id.to_string());
     wait::until("its silence is noticed", CHANGE_LIMIT, || async {
@@ -278,7 +278,7 @@ async fn stores_that_are_down_get_nothing() {
     })
     .await;
     refused(node, &["region", "transfer-leader", "2", &dead], "does not answer");
-    // A quorum is left, and not one voter more.
+    // Exactly a quorum of voters is left.
     refused(node, &["store", "remove", "1"], "1 stores would be left for regions of 3 replicas");
 }
 
@@ -287,7 +287,7 @@ async fn a_new_pd_is_waited_for() {
     let cluster = Cluster::start_ready(3).await;
     let node = &cluster.nodes()[0];
     node.ctl(&["scheduler", "disable", "balance-leader"]).expect("switches");
-    // Each time PD is another one, and has heard of nothing yet when the next request comes.
+    // Each round moves PD's leadership, so the next request reaches a PD leader that has had no heartbeats yet.
     for store in ["1", "2", "3", "1", "2"] {
         node.ctl(&["region", "transfer-leader", "1", store]).expect("moves");
         node.ctl(&["region", "show", "3"]).expect("is known");
@@ -305,7 +305,7 @@ async fn a_fourth_node_gets_replicas_and_leaderships() {
     wait::until("it has its share", MOVE_LIMIT, || async {
         let on_it = voters(first)?.iter().filter(|on| on.contains(&id)).count();
         let led = leaders(first)?.get(&id).copied().unwrap_or(0);
-        // PD's region stays where it is: nine replicas over four stores.
+        // PD's own region does not move, which leaves nine replicas to spread over four stores.
         ensure!(on_it >= 2 && led >= 1, "{on_it} replicas, {led} leaderships");
         Ok(())
     })
@@ -329,7 +329,7 @@ async fn a_node_that_is_gone_for_good_is_replaced() {
     let first = &cluster.nodes()[0];
     whole(first, Some(lost)).await;
     assert_eq!(rows(first).await.expect("reads"), 500);
-    // It can be taken off the list, twice.
+    // Removing the lost store succeeds, and is idempotent.
     for _ in 0..2 {
         let gone = first.ctl(&["store", "remove", &lost.to_string()]).expect("nothing is left on it");
         assert_eq!(gone["state"], "removed");
@@ -349,7 +349,7 @@ async fn a_store_is_drained_and_removed_under_load() {
     let all = voters(first).expect("a list");
     assert!(all.iter().all(|on| on.len() == 3 && !on.contains(&id)), "{all:?}");
     let written = writer.finish().await;
-    // Its process ends by itself, and says why; started again it does the same.
+    // The removed store's process exits on its own and logs why. After a restart it does the same.
     for start_again in [true, false] {
         let status = wait::until("the removed node ends", CHANGE_LIMIT, || {
             let ended = cluster.ended(2);
@@ -378,7 +378,7 @@ async fn the_cluster_is_seen_as_tables() {
     let cluster = Cluster::start_ready(3).await;
     let client = cluster.nodes()[0].connect().await.expect("the cluster is ready");
     for _ in 0..2 {
-        // The second time the plan is in the cache; its rows are not.
+        // The second run uses the cached plan, which must read the rows afresh.
         let sql = "SELECT count(*), count(DISTINCT leader_store) FROM flaredb.regions";
         let row = client.query_one(sql, &[]).await.expect("reads");
         assert_eq!(row.get::<_, i64>(0), 4);
@@ -401,7 +401,7 @@ async fn leaders_follow_the_gateway_that_uses_them_and_spare_row_locks() {
     let is_follower = |node: &&Node| region().unwrap()["leader_store"] != store_of(first, node).unwrap();
     let node = cluster.nodes().iter().find(is_follower).unwrap();
     let (client, store) = (node.connect().await.unwrap(), store_of(first, node).unwrap());
-    // Each of these transactions has nothing but a lock, so it fails if the lock is lost.
+    // Each of these transactions holds only a row lock, so it fails if the lock is lost.
     let load = async || {
         for id in 2..100 {
             let lock = format!("BEGIN; SELECT id FROM filled WHERE id = {id} FOR UPDATE");

@@ -1,4 +1,4 @@
-//! Placement in SQL, on real processes.
+//! Placement policies set through SQL, on real processes.
 
 use std::time::Duration;
 
@@ -9,9 +9,10 @@ use tests::{
 };
 use tokio_postgres::Client;
 
-/// Every region needs snapshots and some steps; the machine is busy.
+/// Every region needs snapshots and several operator steps, and the machine may be busy.
 const MOVE_LIMIT: Duration = Duration::from_secs(120);
-/// The zones of a table's replicas, and the zone of its leaders, once no region breaks a rule.
+/// The start of a query for the zones of regions' replicas and leaders. It returns rows only once no region violates a
+/// rule.
 const PLACES: &str = "SELECT DISTINCT string_agg(substr(s.labels, 6), '' ORDER BY s.labels),
         max(substr(s.labels, 6)) FILTER (WHERE p.is_leader AND r.leader_preference IS NOT NULL)
     FROM flaredb.regions r JOIN flaredb.region_peers p USING (region_id) JOIN flaredb.stores s USING (store_id)
@@ -24,7 +25,7 @@ async fn start(zones: &[&str]) -> (Cluster, Client) {
     (cluster, client)
 }
 
-/// Waits until no region breaks a rule and the regions that meet `condition` are in these places.
+/// Waits until no region violates a rule and the regions that match `condition` are in the `expected` zones.
 async fn placed(client: &Client, condition: &str, expected: &str) {
     let sql = format!("{PLACES} {condition} GROUP BY r.region_id");
     wait::until(&format!("{condition} is in {expected}"), MOVE_LIMIT, || async {
@@ -49,7 +50,7 @@ async fn five_replicas_outlive_two_nodes() {
     placed(&client, "(r.table_names = 't' OR r.region_id = 1)", "aabbc|").await;
     rows(&client, "INSERT INTO t (v) SELECT generate_series(1, 500)").await;
 
-    // The node of PD and that of the table's leader, or else their neighbours.
+    // Kill two nodes: PD's leader and the table's leader, or another node if those are the same.
     let leaders = "SELECT s.address FROM flaredb.regions JOIN flaredb.stores s ON store_id = leader_store
         WHERE region_id = 1 OR table_names = 't'";
     let leaders = rows(&client, leaders).await;
@@ -127,7 +128,7 @@ async fn rules_follow_their_tables() {
     impossible_rules_are_refused(&client).await;
 }
 
-/// Of the zones a, a, b and c, with the table `p` in a and c, and its partition `low`.
+/// Expects stores in the zones a, a, b and c, and a table `p` constrained to a and c with a partition `low`.
 async fn impossible_rules_are_refused(client: &Client) {
     rows(client, "ALTER TABLE low SET (leader_preference = 'zone=c')").await;
     for (sql, expected) in [

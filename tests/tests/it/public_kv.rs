@@ -22,7 +22,7 @@ use tonic_reflection::pb::v1::{
 
 use super::placement::store_of;
 
-/// Elections on a busy machine.
+/// The time limit for an election on a busy machine.
 const CHANGE_LIMIT: Duration = Duration::from_secs(60);
 /// Increments of each client before the split, before the kill, and after it.
 const INCREMENTS: usize = 20;
@@ -56,14 +56,14 @@ fn owned(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
-/// How increments ended; one whose answer was lost may have been made.
+/// The outcomes of increments. One whose response was lost is `unknown`: it may have been applied.
 #[derive(Default)]
 struct Counted {
     made: u64,
     unknown: u64,
 }
 
-/// Adds one to the counter until it has done so often enough.
+/// Increments the counter by compare-and-swap until `times` increments have succeeded.
 async fn increment(mut client: Client, times: usize) -> Result<Counted> {
     let mut counted = Counted::default();
     let mut there: Option<Bytes> = None;
@@ -133,7 +133,7 @@ async fn swaps_count_exactly_and_scans_go_on_through_a_split_and_a_kill() {
     let clients = [first.clone(), second.clone(), first.clone(), second.clone()];
     let mut total = Counted::default();
 
-    // The first page is of before the split, the others are of after it.
+    // The first page is read before the split, the others after it.
     let mut seen = BTreeSet::new();
     let mut list = first.list(page(Bytes::new())).await.expect("a page").into_inner();
     let id = wait::until("sizes are reported", CHANGE_LIMIT, || async {
@@ -154,7 +154,7 @@ async fn swaps_count_exactly_and_scans_go_on_through_a_split_and_a_kill() {
     }
     assert_eq!(seen.len(), ROWS);
 
-    // The counter lies in the left half, which kept its id; its leader dies.
+    // The counter is in the left half, which kept the region id. Kill that region's leader.
     let victim = store_of(node, &cluster.nodes()[2]).expect("it is there").to_string();
     node.ctl(&["scheduler", "disable", "balance-leader"]).expect("switches");
     node.ctl(&["region", "transfer-leader", &id, &victim]).expect("moves");
@@ -192,7 +192,7 @@ async fn eventual_writes_need_no_other_node_and_arrive() {
     write(&mut client, "events", &[("a", Some("2")), ("b", None)]).await.expect("is accepted alone");
     assert_eq!(read(&mut client, "events", "a").await.expect("reads"), Some("2".into()));
     assert_eq!(read(&mut client, "events", "b").await.expect("reads"), None);
-    // What was accepted outlives the process.
+    // Accepted writes survive a kill of the process.
     cluster.kill(0);
     (0..3).for_each(|n| cluster.start(n));
     for node in cluster.nodes() {

@@ -1,4 +1,4 @@
-//! Quorum lost for good, on real processes: two of three machines burn down, the third goes on by hand.
+//! Unsafe recovery on real processes: two of three nodes are lost for good, and the operator revives the third.
 
 use std::{fs, path::Path, time::Duration};
 
@@ -10,7 +10,7 @@ use tests::{
 
 use super::placement::{fill, rows, store_of, whole};
 
-/// One node elects itself, region by region.
+/// The time limit for the surviving node to elect itself in every region.
 const ALONE_LIMIT: Duration = Duration::from_secs(60);
 
 fn refused(node: &Node, args: &[&str], reason: &str) {
@@ -22,7 +22,7 @@ fn text(path: &Path) -> &str {
     path.to_str().expect("UTF-8")
 }
 
-/// Surveys, plans and applies on node 0, whose companions are lost; looks at what is refused on the way.
+/// Runs survey, plan and apply on node 0, whose peers are lost. Also checks that invalid commands are refused.
 fn recover(cluster: &mut Cluster, lost: &str, one_of_them: &str) {
     let dir = cluster.dir().to_owned();
     let (survey, plan) = (dir.join("survey"), dir.join("plan"));
@@ -48,7 +48,7 @@ fn recover(cluster: &mut Cluster, lost: &str, one_of_them: &str) {
     assert!(!node.data_dir().join("UNSAFE-RECOVERY.txt").exists(), "nothing was changed");
     let yes = [&apply[..], &["--yes"]].concat();
     let done = node.ctl(&yes).expect("is carried out");
-    // The survivor may not have applied the split; then the plan does not know what comes out of it.
+    // The survivor may not have applied the split yet, in which case the plan does not know the resulting region.
     assert!(done.as_array().is_some_and(|l| l.len() == 5), "{done}");
     node.ctl(&yes).expect("and again");
     let note = fs::read_to_string(node.data_dir().join("UNSAFE-RECOVERY.txt")).expect("a note");
@@ -62,7 +62,8 @@ async fn a_cluster_that_lost_its_quorum_goes_on_with_one_store() {
     let node = &cluster.nodes()[0];
     node.ctl(&["region", "split", "2", "--at-half"]).expect("splits");
     let ids = [1, 2].map(|n| store_of(node, &cluster.nodes()[n]).expect("it is there"));
-    // What was acknowledged with a quorum elsewhere may be lost; this was read here, so it is not.
+    // Recovery may lose writes that only the other nodes had. These rows are read through the survivor, so they must
+    // remain.
     assert_eq!(rows(node).await.expect("reads"), 2_000);
     cluster.kill_all(&[1, 2]);
     for n in [1, 2] {

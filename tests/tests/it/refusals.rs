@@ -1,5 +1,5 @@
-//! What a node refuses: directories that are not its own, ports that are taken, bytes that make no sense. Always
-//! with one clear line and an exit code, and never at the cost of somebody else.
+//! Invalid input to a node: foreign data directories, ports in use, garbage bytes. A refused start must print one clear
+//! line and exit with an error, and other nodes and sessions must be unaffected.
 
 use std::{
     io::Write,
@@ -15,7 +15,7 @@ use tests::{
     wait,
 };
 
-/// Runs `flaredb start` to its end, which must not be a good one; what it said last.
+/// Runs `flaredb start`, which must fail. Returns the last line of its stderr.
 fn refused(data_dir: &Path, listen: &str, join: &str, more: &[&str]) -> String {
     let (sql, http) = (Port::reserve(), Port::reserve());
     let Output { status, stderr, .. } = Command::new(binary())
@@ -104,7 +104,7 @@ async fn noise_on_every_port() {
     for port in [node.address(), node.http_address(), sql] {
         for bytes in [&noise[..1], &noise[..100], &noise[..], &http2, b"GET / HTTP/1.1\r\n\r\n"] {
             let mut socket = TcpStream::connect(&port).expect("the port is open");
-            // The node may hang up in the middle of it.
+            // The node may close the connection during the write.
             let _ = socket.write_all(bytes);
         }
     }

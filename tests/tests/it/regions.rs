@@ -1,4 +1,4 @@
-//! Regions cut by SQL, on a real process, as `flaredb.regions` and EXPLAIN show them afterwards.
+//! Region splits through SQL on a real process, checked with `flaredb.regions` and EXPLAIN.
 
 use tests::cluster::{Cluster, rows};
 use tokio_postgres::{Client, SimpleQueryMessage};
@@ -37,7 +37,7 @@ async fn refused(client: &Client, sql: &str, sqlstate: &str) {
     assert_eq!(error.code().code(), sqlstate, "{sql}: {}", error.message());
 }
 
-/// The first values of the key columns at which a table's regions begin, in order.
+/// Returns the readable start keys of a table's regions, in order.
 async fn borders(client: &Client, table: &str) -> Vec<String> {
     let sql = "SELECT start_pretty FROM flaredb.regions WHERE table_name = $1 ORDER BY start_key";
     let rows = client.query(sql, &[&table]).await.expect("regions");
@@ -81,7 +81,7 @@ async fn tables_are_cut_by_sql() {
 
     run("CREATE TABLE pair (a text, b bigint, PRIMARY KEY (a, b)) SPLIT AT VALUES ('k'), ('m', -5)").await;
     let pair = borders(&client, "pair").await;
-    // The first one begins where `spread` ends.
+    // The first region begins where `spread` ends.
     assert!(pair.len() == 3 && pair[1].contains('k') && pair[2].contains("-5"), "{pair:?}");
     run("CREATE TABLE IF NOT EXISTS pair (a int PRIMARY KEY) SPLIT AT VALUES (1)").await;
     run("ALTER TABLE IF EXISTS missing SPLIT AT VALUES (1)").await;

@@ -1,4 +1,4 @@
-//! Every refusal of a cluster with TLS and logins, on real processes.
+//! TLS, authentication and authorisation on real processes, covering each way in which access is refused.
 
 use std::{process::Command, sync::Arc};
 
@@ -92,7 +92,7 @@ fn login_rules_choose_the_method() {
     psql(&cluster, POSTGRES, "SELECT 1").unwrap();
 }
 
-/// The services that answer a caller with these files.
+/// Returns the gRPC services that accept a caller with these TLS files.
 async fn served(address: &str, files: Option<TlsFiles>) -> String {
     let channel = Channels::new(files.map(|files| Tls::open(files).unwrap())).open(address, None).unwrap();
     let to = || channel.clone();
@@ -216,7 +216,7 @@ fn a_node_keeps_its_certificate_when_the_new_one_names_another_host() {
     psql(&cluster, POSTGRES, "SELECT 1").unwrap();
 }
 
-/// tokio-postgres with SCRAM, on a connection that begins with TLS.
+/// Opens a tokio-postgres session with SCRAM over direct TLS, without an SSLRequest.
 async fn direct_session(cluster: &Cluster) -> tokio_postgres::Client {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(format!("{}/ca.crt", cluster.certs())).unwrap()).unwrap();
@@ -241,7 +241,7 @@ async fn ten_thousand_silent_connections_keep_no_client_out() {
     let (node, session) = (&cluster.nodes()[0], direct_session(&cluster).await);
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }).unwrap();
-    // With a low limit of files the oldest are closed here; the node has closed them long before.
+    // Under a low open-file limit, close the oldest connections here. The node has long since closed them.
     let kept = files.maximum.map_or(usize::MAX, |most| most as usize - 100);
     for (address, count) in
         [(format!("127.0.0.1:{}", node.sql_port()), 10_000), (node.address(), 2_000), (node.http_address(), 1_000)]

@@ -1,4 +1,4 @@
-//! Sessions of several nodes, as one cluster's: who sees whom, who cancels and ends whom, who keeps whom off.
+//! Sessions across nodes: visibility, cancellation and termination, advisory locks, deadlocks and notifications.
 
 use std::{
     future::poll_fn,
@@ -12,10 +12,10 @@ use tests::{cluster::Cluster, wait};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio_postgres::{AsyncMessage, Client, NoTls, error::SqlState};
 
-/// For what the cluster does on its own.
+/// The time limit for the cluster's background work.
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// The session's process id, and what others see of it from `viewer`, once it waits for a lock.
+/// Waits until `viewer` sees the session named `application` waiting for a lock. Returns its process id.
 async fn waiting(viewer: &Client, application: &str) -> i32 {
     wait::until(&format!("{application} waits for a lock"), LIMIT, || async {
         let of = "SELECT pid FROM pg_stat_activity WHERE application_name = $1 AND wait_event_type = 'Lock' AND state = 'active'";
@@ -64,7 +64,7 @@ async fn sessions_are_seen_cancelled_and_ended_from_other_nodes() {
         viewer.query_one("SELECT pg_terminate_backend($1)", &[&pid]).await.unwrap();
     });
     assert_eq!(update.unwrap_err().code(), Some(&SqlState::ADMIN_SHUTDOWN));
-    // One that is idle ends as well, and what it had locked is free.
+    // An idle session can be terminated too, which releases its locks.
     let end = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'holder'";
     viewer.query_one(end, &[]).await.unwrap();
     viewer.batch_execute("UPDATE t SET n = 3 WHERE id = 1").await.unwrap();
@@ -77,7 +77,8 @@ async fn sessions_are_seen_cancelled_and_ended_from_other_nodes() {
     .await;
 }
 
-/// A bare connection that has been greeted: its socket, process id and secret.
+/// Opens a raw connection and reads up to BackendKeyData. Returns the socket and the cancel key (process id and
+/// secret).
 fn greeted(port: u16) -> Result<(TcpStream, [u8; 8])> {
     let mut socket = TcpStream::connect(("127.0.0.1", port))?;
     let body = b"\x00\x03\x00\x00user\0postgres\0database\0postgres\0\0";
@@ -119,7 +120,7 @@ async fn a_cancel_request_may_come_in_at_another_node() {
         socket.write_all(&[0, 0, 0, 16, 0x04, 0xd2, 0x16, 0x2e]).unwrap();
         socket.write_all(key).unwrap();
         let mut rest = Vec::new();
-        // Answered by the end of the connection, when it has been passed on.
+        // The node closes the connection once it has forwarded the cancel request.
         socket.read_to_end(&mut rest).unwrap();
     };
     let mut wrong = key;
@@ -136,12 +137,12 @@ async fn a_cancel_request_may_come_in_at_another_node() {
     assert!(error.contains("57014"), "{error}");
 }
 
-/// What a statement of one boolean says.
+/// Runs a query that returns one boolean.
 async fn says(client: &Client, statement: &str) -> bool {
     client.query_one(statement, &[]).await.unwrap_or_else(|error| panic!("{statement}: {error}")).get(0)
 }
 
-/// Until somebody waits for the advisory lock of this number.
+/// Waits until a session is waiting for the advisory lock `objid`.
 async fn wanted(viewer: &Client, objid: u32) {
     wait::until("somebody waits for the lock", LIMIT, || async {
         let waits = "SELECT pid FROM pg_locks WHERE locktype = 'advisory' AND objid = $1 AND NOT granted";
@@ -157,7 +158,7 @@ async fn advisory_locks_hold_between_nodes() {
     let cluster = Cluster::start_ready(3).await;
     let (a, b, c) = (named(&cluster, 0, "a").await, named(&cluster, 1, "b").await, named(&cluster, 2, "c").await);
 
-    // A session's, counted; two integers are another lock than one bigint.
+    // Session-level locks are counted. A pair of integers names a different lock than one bigint.
     a.batch_execute("SELECT pg_advisory_lock(7), pg_advisory_lock(7)").await.unwrap();
     assert!(!says(&b, "SELECT pg_try_advisory_lock(7)").await);
     assert!(!says(&b, "SELECT pg_try_advisory_lock_shared(7)").await);
@@ -172,7 +173,7 @@ async fn advisory_locks_hold_between_nodes() {
     b.batch_execute("SELECT pg_advisory_unlock_all()").await.unwrap();
     assert!(says(&a, "SELECT pg_try_advisory_lock(7) AND pg_try_advisory_lock(0, 7)").await);
 
-    // Shared; and a wait that ends by itself or is cancelled leaves nothing behind.
+    // Shared locks. A wait that times out or is cancelled leaves no request behind.
     assert!(
         says(&b, "SELECT pg_try_advisory_lock_shared(8)").await
             && says(&c, "SELECT pg_try_advisory_lock_shared(8)").await
@@ -187,7 +188,7 @@ async fn advisory_locks_hold_between_nodes() {
     c.batch_execute("DISCARD ALL").await.unwrap();
     assert!(says(&b, "SELECT pg_try_advisory_lock(8)").await);
 
-    // A transaction's: gone with COMMIT, ROLLBACK, ROLLBACK TO, an error.
+    // Transaction-level locks are released by COMMIT, ROLLBACK, ROLLBACK TO and errors.
     for end in ["COMMIT", "ROLLBACK", "SELECT 1 / 0"] {
         a.batch_execute("BEGIN; SELECT pg_advisory_xact_lock(9)").await.unwrap();
         assert!(!says(&b, "SELECT pg_try_advisory_xact_lock(9)").await);
@@ -202,12 +203,12 @@ async fn advisory_locks_hold_between_nodes() {
     })
     .await;
 
-    // Two that wait for each other.
+    // A deadlock between two sessions.
     a.batch_execute("COMMIT; SELECT pg_advisory_unlock_all(); SELECT pg_advisory_lock(1)").await.unwrap();
     b.batch_execute("SELECT pg_advisory_lock(2)").await.unwrap();
     let ask = async |client: &Client, lock: &str| {
         let asked = client.batch_execute(lock).await;
-        // The statement failed; what the session had locked before is still its own.
+        // Even if the statement failed, the session still holds its earlier locks.
         client.batch_execute("SELECT pg_advisory_unlock_all()").await.unwrap();
         asked
     };
@@ -217,7 +218,8 @@ async fn advisory_locks_hold_between_nodes() {
     assert_eq!(deadlock[0].code(), Some(&SqlState::T_R_DEADLOCK_DETECTED));
 }
 
-/// Each session takes one lock of a pair and then asks for the other; how long after the last word one of them is told.
+/// Creates a deadlock: each session takes one lock of the pair, then requests the other. Returns the time from the last
+/// request to the deadlock error.
 async fn crosswise((a, b, viewer): (&Client, &Client, &Client), [first, second]: [&str; 2]) -> Duration {
     a.batch_execute(&format!("BEGIN; {first}")).await.unwrap();
     b.batch_execute(&format!("BEGIN; {second}")).await.unwrap();
@@ -269,7 +271,7 @@ async fn deadlocks_over_locks_of_any_kinds_are_found_soon() {
         }
         times.sort_unstable();
         println!("{pair:?}: {times:?}");
-        // The machine may be busy: the best of five.
+        // Use the best of five, because the machine may be busy.
         assert!(times[0] <= Duration::from_millis(200), "{pair:?}: {times:?}");
     }
 }
@@ -279,7 +281,7 @@ async fn an_advisory_lock_outlives_its_queues_leader_and_not_its_node() {
     let mut cluster = Cluster::start_ready(3).await;
     let holder = named(&cluster, 0, "holder").await;
     holder.batch_execute("SELECT pg_advisory_lock(7)").await.unwrap();
-    // Whichever node has the queue in memory: neither of the others takes the lock with it when it dies.
+    // Kill each of the other nodes in turn. The lock must survive, whichever of them has its queue in memory.
     for node in [1, 2] {
         cluster.kill(node);
         let other = &cluster.nodes()[3 - node];
@@ -304,7 +306,7 @@ async fn an_advisory_lock_outlives_its_queues_leader_and_not_its_node() {
     .await;
 }
 
-/// A session and what it is told.
+/// Opens a session, and returns it with a channel of its notifications.
 async fn listener(cluster: &Cluster, node: usize) -> (Client, UnboundedReceiver<(String, String)>) {
     let connection = cluster.nodes()[node].connection();
     let (client, mut connection) = tokio_postgres::connect(&connection, NoTls).await.expect("the node serves");
@@ -319,7 +321,7 @@ async fn listener(cluster: &Cluster, node: usize) -> (Client, UnboundedReceiver<
     (client, told)
 }
 
-/// The next thing a listener is told.
+/// Returns a listener's next notification.
 async fn next(told: &mut UnboundedReceiver<(String, String)>) -> (String, String) {
     let next = tokio::time::timeout(LIMIT, told.recv()).await.expect("a notification comes in time");
     next.expect("the session goes on")
@@ -346,7 +348,7 @@ async fn notifications_come_with_their_commit_and_in_its_order() {
             assert_eq!(next(told).await, say(text));
         }
     }
-    // Those of several sessions come to everybody in one order.
+    // Notifications from several sessions reach all listeners in the same order.
     let senders = [&sender, &near, &far];
     let send = async |at: usize| {
         for n in 0..20 {
@@ -361,7 +363,7 @@ async fn notifications_come_with_their_commit_and_in_its_order() {
     }
     assert_eq!(near_saw, far_saw);
 
-    // Who is in a transaction is told when it is over; who listens to itself has its own with its COMMIT.
+    // A listener in a transaction gets notifications when it ends. A session gets its own notifications at its COMMIT.
     near.batch_execute("BEGIN; SELECT 1").await.unwrap();
     sender.batch_execute("NOTIFY jobs, 'late'").await.unwrap();
     assert_eq!(next(&mut far_told).await, say("late"));

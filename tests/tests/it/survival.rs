@@ -1,4 +1,5 @@
-//! Three processes, one load, and what befalls them: nothing acknowledged may be lost, and writes go on.
+//! Kills, pauses and power failures in a three-node cluster under load. No acknowledged write may be lost, and writes
+//! must resume.
 
 use std::{
     collections::BTreeSet,
@@ -16,15 +17,15 @@ use tests::{
 };
 use tokio_postgres::Client;
 
-/// Election, expired locks and reconnecting sessions on a busy two-core machine. The aim on an idle one is 3 s; `bench/` and the
-/// acceptance runs measure that.
+/// The time limit for an election, lock expiry and reconnection on a busy two-core machine. The target on an idle one
+/// is 3 s, which `bench/` and the acceptance runs measure.
 const FAIL_OVER_LIMIT: Duration = Duration::from_secs(20);
-/// From the start of dead processes to the first answer; the aim on an idle machine is 10 s.
+/// The time limit from restarting killed processes to the first answer. The target on an idle machine is 10 s.
 const RESTART_LIMIT: Duration = Duration::from_secs(60);
 /// Writers on each node that takes part in the load.
 const WRITERS: usize = 2;
 
-/// What the writers were told.
+/// The writers' shared state, including the ids of acknowledged writes.
 #[derive(Default)]
 struct Load {
     next: AtomicU64,
@@ -37,11 +38,11 @@ impl Load {
         self.acknowledged.lock().expect("no writer panicked").len()
     }
 
-    /// Inserts numbers until it is told to stop; connects again when the session breaks.
+    /// Inserts numbers until `stop` is set. Reconnects when the session breaks.
     async fn write(self: Arc<Self>, connection: String) {
         let mut pace = Pace::start();
         while !self.stop.load(Ordering::Relaxed) {
-            // A node that is down refuses at once: the deadline of whoever waits for progress bounds this.
+            // Ignore errors, such as a refused connection. The caller that waits for progress has the deadline.
             let _ = self.session(&connection).await;
             pace.next().await;
         }
@@ -72,7 +73,7 @@ impl Running {
         Running { load, writers }
     }
 
-    /// Waits for so many more acknowledged writes; how long that took.
+    /// Waits for `more` further acknowledged writes. Returns how long that took.
     async fn progress(&self, what: &str, more: usize, limit: Duration) -> Duration {
         let (watch, before) = (Stopwatch::start(), self.load.acknowledged());
         wait::until(what, limit, || async {
@@ -102,7 +103,7 @@ async fn rows(client: &Client) -> Result<BTreeSet<i64>> {
     Ok(client.query("SELECT id FROM survival", &[]).await?.iter().map(|row| row.get(0)).collect())
 }
 
-/// Every acknowledged write is seen through every node that runs.
+/// Asserts that every acknowledged write is visible through every node.
 async fn nothing_is_lost(cluster: &Cluster, acknowledged: &BTreeSet<i64>) {
     for node in cluster.nodes() {
         let found =
@@ -179,7 +180,7 @@ async fn a_power_failure_of_all_loses_nothing_acknowledged() {
     nothing_is_lost(&cluster, &acknowledged).await;
 }
 
-/// SIGSTOP for longer than a lease: what the others wrote meanwhile is what the stopped node reads first.
+/// After a SIGSTOP longer than its lease, a node's first read must see what the others wrote meanwhile.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_paused_leader_reads_fresh_when_it_goes_on() {
     let cluster = Cluster::start_ready(3).await;
@@ -189,7 +190,7 @@ async fn a_paused_leader_reads_fresh_when_it_goes_on() {
     let read = paused.prepare("SELECT count(*) FROM survival").await.expect("a statement");
     paused.query_one(&read, &[]).await.expect("a read before the pause");
     cluster.pause(victim);
-    // The write needs another leader, which takes longer than the lease of the paused one.
+    // The write needs a new leader, whose election takes longer than the paused leader's lease.
     wait::until("a write through the others", FAIL_OVER_LIMIT, || async {
         let client = cluster.nodes()[other].connect().await?;
         client.execute("INSERT INTO survival VALUES (1)", &[]).await.map(|_| ()).or_else(|e| {

@@ -14,7 +14,7 @@ use tests::{
 };
 use tokio_postgres::Client;
 
-/// For a few orders, with an election before them, on a busy machine.
+/// The time limit for an election and a few orders on a busy machine.
 const PROGRESS_LIMIT: Duration = Duration::from_secs(90);
 const SMALL: [&str; 4] = ["--items", "100", "--customers", "10"];
 
@@ -38,7 +38,7 @@ const DAMAGES: [(&str, &str); 13] = [
     ("cardinalities:", "INSERT INTO tpcc_item VALUES (0, 1, 'a', 1, 'b')"),
 ];
 
-/// Takes every new order back while it commits.
+/// A trigger that undoes every new order at commit, to simulate lost writes.
 const LOSE_ORDERS: &str = "
     CREATE FUNCTION lose_order() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
         DELETE FROM tpcc_order_line WHERE (ol_w_id, ol_d_id, ol_o_id) = (NEW.o_w_id, NEW.o_d_id, NEW.o_id);
@@ -65,14 +65,15 @@ impl Drop for BackgroundRun {
     }
 }
 
-/// The transactions that have written, for the warehouse that has the fewest.
+/// Returns a progress count (orders plus payments) of the warehouse that has the lowest.
 async fn least_progress(client: &Client) -> anyhow::Result<i64> {
     let query = "SELECT min(n) FROM (SELECT (SELECT sum(d_next_o_id) FROM tpcc_district WHERE d_w_id = w_id) \
         + (SELECT count(*) FROM tpcc_history WHERE h_w_id = w_id) AS n FROM tpcc_warehouse) w";
     Ok(client.query_one(query, &[]).await?.try_get(0)?)
 }
 
-/// A transaction in flight may commit after its node has died, so one more would prove nothing.
+/// Waits for five more writes in every warehouse. One would prove nothing, since a transaction in flight may commit
+/// after its node has died.
 async fn all_terminals_progress(what: &str, client: &Client) {
     let before = wait::until(what, PROGRESS_LIMIT, || least_progress(client)).await;
     wait::until(what, PROGRESS_LIMIT, || async {

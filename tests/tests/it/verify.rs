@@ -1,4 +1,4 @@
-//! `ctl region verify` and the slow pass, on real processes and a disk that rots.
+//! `ctl region verify` and the background replica check, on real processes with a corrupted record.
 
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use raftstore::engine::{
 };
 use tests::{cluster::Cluster, wait};
 
-/// A replica that was away catches up, and the slow pass comes around; the machine is busy.
+/// The time limit for a restarted replica to catch up and for the background check to run, on a busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Changes the last record of a user's table in a data directory that no process has open; its key, in hex.
+/// Corrupts the last user table record in a data directory that no process has open. Returns its key in hex.
 fn rot(data_dir: &std::path::Path) -> String {
     let options = RocksOptions { block_cache_bytes: 1 << 20, memtable_bytes: 1 << 20, background_jobs: 1 };
     let engine = RocksEngine::open(&data_dir.join("state"), options).expect("the process is gone");
@@ -44,7 +44,7 @@ async fn a_record_that_rots_on_one_disk_is_named() {
     let records = wait::until("all regions are equal", LIMIT, || async { equal(1) }).await;
     assert!(records >= 2000, "{records}");
 
-    // A clean end: the state is synced, and what rots is not replayed from the log.
+    // Shut down cleanly, so that the state is synced and log replay does not overwrite the corruption.
     assert!(cluster.terminate(2).success());
     let said = wait::until("the one that is away is named", LIMIT, || async {
         let said = format!("{:#}", cluster.nodes()[0].ctl(&["region", "verify", "2", "--timeout", "1"]).unwrap_err());

@@ -1,4 +1,4 @@
-//! `flaredb workload`: histories of real processes, one of which dies, and of PostgreSQL, which says whether the checkers are right.
+//! Runs `flaredb workload` on a real cluster that loses a node, and on PostgreSQL to validate the history checkers.
 
 use std::{
     fs,
@@ -14,9 +14,9 @@ use tests::{
     wait,
 };
 
-/// Until all loads have made their tables and begun, on a busy machine.
+/// The time limit for all workloads to create their tables and start, on a busy machine.
 const BEGIN_LIMIT: Duration = Duration::from_secs(60);
-/// Of a history: some transactions of every session.
+/// The history size at which a workload counts as started: a few transactions from every session.
 const BEGUN_BYTES: u64 = 3_000;
 
 const WORKLOADS: [&str; 7] = ["bank", "register", "append", "glance", "write-skew", "unique", "sequence"];

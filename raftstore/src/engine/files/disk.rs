@@ -1,4 +1,4 @@
-//! Folders on the disk.
+//! The on-disk implementation of `Files`.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -26,7 +26,7 @@ impl DiskFiles {
         Ok(DiskFiles { root: root.to_path_buf() })
     }
 
-    /// Where a folder is. Its name is never a peer's.
+    /// Returns a folder's path. Folder names never come from another store, so they need no sanitizing.
     pub(in crate::engine) fn path(&self, folder: &str) -> PathBuf {
         self.root.join(folder)
     }

@@ -1,4 +1,4 @@
-//! Folders in memory. A crash takes half of every file that was not synced.
+//! The in-memory implementation of `Files`. A simulated crash truncates every unsynced file to half its length.
 
 use std::collections::BTreeMap;
 
@@ -13,12 +13,12 @@ struct Folder {
     durable: bool,
 }
 
-/// Folders without a disk.
+/// Snapshot folders kept in memory.
 #[derive(Default)]
 pub struct MemoryFiles(Mutex<BTreeMap<String, Folder>>);
 
 impl MemoryFiles {
-    /// What a restart finds: what was not synced is torn.
+    /// Returns the folders as a restart would find them, with unsynced files torn.
     pub(in crate::engine) fn after_crash(&self) -> Self {
         let mut folders = self.0.lock().clone();
         for folder in folders.values_mut() {

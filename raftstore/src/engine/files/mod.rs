@@ -1,7 +1,7 @@
-//! Folders of files beside the state: where snapshots lie between making and sending, between arrival and ingestion.
+//! Folders beside the state engine, which hold snapshots until they are sent or ingested.
 //!
-//! Not a file system: folders and files have names of this crate's choosing, files only grow, and a folder is durable
-//! from [`Files::sync`] on and not before. Whoever finds a folder at boot that nothing refers to removes it.
+//! This is not a general file system: this crate chooses all names, files are append-only, and a folder is durable only
+//! after [`Files::sync`]. At startup, folders that nothing refers to are removed.
 
 mod disk;
 mod memory;
@@ -15,17 +15,17 @@ use super::EngineError;
 
 /// The folders of a store. Implemented by files and by memory (the simulator); both pass one contract suite.
 pub trait Files: Send + Sync + 'static {
-    /// Makes a folder, if it is not there.
+    /// Creates a folder unless it exists.
     fn create(&self, folder: &str) -> Result<(), EngineError>;
-    /// Adds to the end of a file of a folder that is there; the file is made when missing.
+    /// Appends to a file in an existing folder, creating the file if it is missing.
     fn append(&self, folder: &str, file: &str, bytes: &[u8]) -> Result<(), EngineError>;
-    /// Up to `most` bytes from `offset` on; fewer only at the file's end. A missing file is an error.
+    /// Reads up to `most` bytes at `offset`; fewer only at the end of the file. A missing file is an error.
     fn read(&self, folder: &str, file: &str, offset: u64, most: usize) -> Result<Bytes, EngineError>;
-    /// Makes the folder and all in it durable.
+    /// Makes the folder and its files durable.
     fn sync(&self, folder: &str) -> Result<(), EngineError>;
-    /// Removes the folder with all in it; one that is not there stays so. After a crash it may be back, in part.
+    /// Removes the folder and its files, if it exists. Not durable: after a crash, some files may be back.
     fn remove(&self, folder: &str) -> Result<(), EngineError>;
-    /// All folders, in no order.
+    /// Lists all folders, in no particular order.
     fn folders(&self) -> Result<Vec<String>, EngineError>;
 }
 

@@ -1,4 +1,4 @@
-//! Marks in scripts: hashed where they are applied, compared when a script asks.
+//! Golden-script commands for marks, at which replicas are hashed and compared.
 
 use std::{error::Error, fmt::Write};
 
@@ -14,7 +14,7 @@ use crate::{
 };
 
 impl Script {
-    /// `mark s1 r1 id=7`.
+    /// `mark s1 r1 id=7` proposes a mark.
     pub(super) fn mark(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome {
         let (id, region) = replica(args)?;
         let mut target = self.target(region)?;
@@ -25,7 +25,7 @@ impl Script {
         self.turn(id, vec![Event::Propose(ProposeRequest { ticket, target, ops: batch.ops, bytes: 10 })])
     }
 
-    /// A store hashes what it came to.
+    /// Hashes the regions at the marks that store `id` has applied.
     pub(super) fn hash_marked(&mut self, id: u64) {
         let Some(life) = self.nodes.get(&id).and_then(|n| n.life.as_ref()) else { return };
         for marked in life.applier.take_marked() {
@@ -33,7 +33,7 @@ impl Script {
         }
     }
 
-    /// `marks r1 id=7`: what every store says to it, and where two differ.
+    /// `marks r1 id=7` prints every store's hash at the mark, and the ranges in which two differ.
     pub(super) fn marks(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome {
         let region = args.next_pos().and_then(|r| r.strip_prefix('r')).ok_or("a region is r1, r2, …")?.parse()?;
         let mark = args.take_key("id").ok_or("id=")?.parse()?;
@@ -59,7 +59,7 @@ impl Script {
         Ok(())
     }
 
-    /// `spoil s2 b`: a key changes on one store's disk, by no entry.
+    /// `spoil s2 b` corrupts a key on one store, bypassing the log.
     pub(super) fn spoil(&mut self, args: &mut ArgumentConsumer<'_>) -> Result<(), Box<dyn Error>> {
         let id = super::store(args.next_pos().ok_or("a store")?)?;
         let key = args.next_pos().ok_or("a key")?.to_string();

@@ -1,4 +1,4 @@
-//! Reading the past from any replica.
+//! Golden-script commands for follower reads.
 
 use std::fmt::Write;
 
@@ -9,7 +9,7 @@ use super::{Outcome, Script, replica, store};
 use crate::Event;
 
 impl Script {
-    /// `resolve s1 100`: everything led there that does not sleep, as its user would have it.
+    /// `resolve s1 100` sets the resolved timestamp of all awake regions that s1 leads, as `kv` would.
     pub(super) fn resolve(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome {
         let id = store(args.next_pos().ok_or("a store")?)?;
         let ts = Timestamp(args.next_pos().ok_or("a timestamp")?.parse()?);
@@ -20,7 +20,7 @@ impl Script {
         self.turn(id, vec![Event::Resolve(ts, regions)])
     }
 
-    /// `past s2 r2`: up to when the replica there can be read by who knows the region as it is now.
+    /// `past s2 r2` prints the highest timestamp at which that replica serves a follower read in the current epoch.
     pub(super) fn past(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome {
         let (id, region) = replica(args)?;
         let target = self.target(region)?;

@@ -1,4 +1,4 @@
-//! Snapshots in scripts: made, carried and taken when a script settles.
+//! Snapshots in golden scripts, which are built, sent and installed during `settle`.
 
 use std::{
     collections::VecDeque,
@@ -18,7 +18,7 @@ use crate::{
     snapshot::Outgoing,
 };
 
-/// Puts snapshots on their way.
+/// A transport that queues outgoing snapshots for the script to deliver.
 struct Couriers(Sender<Outgoing>);
 
 impl Transport for Couriers {
@@ -28,7 +28,7 @@ impl Transport for Couriers {
     }
 }
 
-/// What one life of a store has to do about snapshots.
+/// A running store's pending snapshot tasks and transfers.
 pub(super) struct Snapshots {
     driver: SnapshotDriver,
     on_their_way: Receiver<Outgoing>,
@@ -44,7 +44,7 @@ impl Snapshots {
 }
 
 impl Script {
-    /// Does one thing about snapshots on a store; whether there was any.
+    /// Runs one snapshot task or transfer of a store. Returns whether there was one.
     pub(super) fn complete_snapshots(&mut self, id: u64) -> Result<bool, Box<dyn Error>> {
         let Some(node) = self.nodes.get_mut(&id) else { return Ok(false) };
         let Some(life) = &mut node.life else { return Ok(false) };
@@ -76,7 +76,7 @@ impl Script {
         Ok(true)
     }
 
-    /// A store hears what was done.
+    /// Prints a store's queued snapshot events, and passes them to its core.
     fn hear(&mut self, id: u64) -> Result<(), Box<dyn Error>> {
         let Some(life) = self.nodes.get(&id).and_then(|n| n.life.as_ref()) else { return Ok(()) };
         let events = life.handle.take_events();

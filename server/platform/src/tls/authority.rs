@@ -10,7 +10,7 @@ use time::{Duration, OffsetDateTime};
 use super::certificate::CertificateRole;
 use crate::clock::SystemClock;
 
-/// A new certificate is valid from so long ago, for machines whose clocks are behind.
+/// How far a new certificate's validity is backdated, for machines whose clocks are behind.
 const BACKDATED: Duration = Duration::hours(1);
 
 /// A certificate and its private key, as PEM.
@@ -34,7 +34,7 @@ fn params(name: &str, hosts: &[String], days: u16) -> anyhow::Result<Certificate
 impl Pair {
     /// A new certificate authority.
     pub fn authority(days: u16) -> anyhow::Result<Pair> {
-        // The old and the new CA of a rotation stand in one file, so their names have to differ.
+        // During a rotation the old and the new CA are in one file, so their names have to differ.
         let mut params = params(&format!("FlareDB CA {:08x}", uuid::Uuid::new_v4().as_fields().0), &[], days)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -42,7 +42,7 @@ impl Pair {
         Ok(Pair { certificate: params.self_signed(&key)?.pem(), key: key.serialize_pem() })
     }
 
-    /// A certificate that this authority signs. Only a node certificate can serve, and only for `hosts`.
+    /// Issues a certificate signed by this CA. Only a node certificate can authenticate a server, and only for `hosts`.
     pub fn issue(&self, role: CertificateRole, name: &str, hosts: &[String], days: u16) -> anyhow::Result<Pair> {
         let signer = KeyPair::from_pem(&self.key)?;
         let (_, own) = x509_parser::pem::parse_x509_pem(self.certificate.as_bytes())?;

@@ -1,4 +1,4 @@
-//! What the certificates of a cluster say (RFC 5280).
+//! Reads the name and role from a cluster's certificates (RFC 5280).
 //!
 //! The subject's organizational unit (OU) is the certificate role. The common name (CN) is a SQL role's name.
 
@@ -7,11 +7,11 @@ use std::{fmt, io};
 /// What a certificate allows on the gRPC and HTTP ports. Each role includes the roles before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CertificateRole {
-    /// The public KV service. Any certificate without another role has this one.
+    /// May use the public KV service. This is the role of any certificate that names no other.
     Client,
-    /// `ctl`, backup and restore, the HTTP pages.
+    /// May also use `ctl`, backup and restore, and the HTTP pages.
     Admin,
-    /// Raft, PD, the stores, founding.
+    /// May also use the internal services: Raft, PD, the stores' KV and founding.
     Node,
 }
 
@@ -25,7 +25,7 @@ impl fmt::Display for CertificateRole {
     }
 }
 
-/// What a certificate says of its holder.
+/// The identity in a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subject {
     /// The common name; empty without one.

@@ -1,7 +1,7 @@
-//! TLS for all ports and for calls to other nodes: a certificate's files, and handshakes with what the files hold.
+//! TLS for all ports and for calls to other nodes: loads certificate files and performs handshakes.
 //!
-//! The files are checked before every handshake, and read again when one has changed. So a renewed certificate needs no restart.
-//! While the new files do not fit each other, the last good ones are used. Open connections keep the certificates of their handshake.
+//! The files are checked before every handshake and reloaded when one has changed, so a renewed certificate needs no
+//! restart. While the new files are inconsistent, the last good ones stay in use. Open connections are not affected.
 
 pub mod authority;
 pub mod certificate;
@@ -37,7 +37,7 @@ pub const HANDSHAKE: u8 = 0x16;
 /// The ALPN name of gRPC's HTTP/2.
 pub const GRPC: &[u8] = b"h2";
 
-/// PEM files.
+/// The paths of the PEM files of one TLS identity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsFiles {
     /// The certificate and those that lead to its root.
@@ -65,13 +65,13 @@ impl TlsFiles {
     }
 }
 
-/// One certificate, for both sides of connections.
+/// One certificate and key, used for both accepted and outgoing connections.
 #[derive(Debug)]
 pub struct Tls {
     files: TlsFiles,
-    /// The advertised address, for the certificate of a node.
+    /// The node's advertised address, which a renewed certificate must cover. Unset for clients.
     node_address: OnceLock<String>,
-    /// The versions that were read last, and the last good content.
+    /// The file versions last read, and the last content that loaded successfully.
     current: Mutex<(Vec<Option<Version>>, Arc<Loaded>)>,
 }
 
@@ -91,28 +91,28 @@ type Version = (u64, u64, i64, i64);
 pub struct Accepted<S> {
     /// The connection.
     pub stream: server::TlsStream<S>,
-    /// Of the client's verified certificate, if the client has shown one.
+    /// The subject of the client's verified certificate, if it presented one.
     pub subject: Option<Subject>,
-    /// Binds the proof of a password to the server's certificate.
+    /// The SCRAM channel binding to the server's certificate.
     pub binding: ScramServerAuth,
 }
 
-/// Files that can't be used.
+/// An error in the certificate files.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// One can't be read.
+    /// A file cannot be read.
     #[error("{0}: {1}")]
     File(PathBuf, io::Error),
-    /// There is no certificate in it, or no key.
+    /// A file contains no certificate, or no key.
     #[error("{0}: there is no {1} in it that can be read (PEM is expected)")]
     Pem(PathBuf, &'static str),
-    /// They don't belong together, or are of a kind that is not known.
+    /// The certificate and key do not match, or are of an unsupported kind.
     #[error("certificate {0} and key {1}: {2}")]
     Pair(PathBuf, PathBuf, rustls::Error),
 }
 
 impl Tls {
-    /// Reads the files, which must be good now.
+    /// Loads the files. Unlike a later reload, this fails if they are invalid.
     pub fn open(files: TlsFiles) -> Result<Arc<Tls>, TlsError> {
         let current = Mutex::new((files.versions(), Arc::new(load(&files)?)));
         Ok(Arc::new(Tls { files, node_address: OnceLock::new(), current }))
@@ -139,12 +139,12 @@ impl Tls {
         Ok(stream)
     }
 
-    /// Checks the own certificate as other nodes will when they call `address`. Every renewed certificate must pass the same check.
+    /// Verifies this certificate as other nodes will when they call `address`. Renewed certificates must pass this too.
     pub fn serve_as_node(&self, address: &str) -> io::Result<()> {
         self.current().check_node(self.node_address.get_or_init(|| address.to_owned()))
     }
 
-    /// The subject of the own certificate.
+    /// The subject of this side's current certificate.
     pub fn subject(&self) -> Option<Subject> {
         Subject::of(&self.current().chain[0])
     }
@@ -155,7 +155,8 @@ impl Tls {
         Ok(loaded)
     }
 
-    /// Three looks at the file system are little beside a handshake's arithmetic.
+    /// Returns the current configuration, reloading changed files. Three `stat` calls are cheap compared with a
+    /// handshake.
     fn current(&self) -> Arc<Loaded> {
         let (mut current, versions) = (self.current.lock(), self.files.versions());
         if current.0 != versions {
@@ -195,7 +196,7 @@ fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     fs::read(path).map_err(|error| TlsError::File(path.to_owned(), error))
 }
 
-/// One certificate or more.
+/// Parses the certificates of a PEM file, which must have at least one.
 fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     all.ok().filter(|all| !all.is_empty()).ok_or_else(|| TlsError::Pem(path.to_owned(), "certificate"))

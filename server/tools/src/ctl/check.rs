@@ -13,10 +13,10 @@ use crate::{
 
 #[derive(Args, Debug)]
 pub(super) struct CheckOptions {
-    /// Only this database [default: all databases, or postgres with --table]
+    /// Checks only this database [default: all databases, or postgres with --table]
     #[arg(long, value_name = "NAME")]
     database: Option<String>,
-    /// Only this table and its partitions, as SQL writes its name.
+    /// Checks only this table and its partitions. The name is written as in SQL.
     #[arg(long, value_name = "[SCHEMA.]NAME")]
     table: Option<String>,
 }

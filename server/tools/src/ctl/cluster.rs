@@ -1,4 +1,4 @@
-//! `ctl cluster`, `ctl pd`.
+//! The subcommands `ctl cluster` and `ctl pd`.
 
 use std::time::Duration;
 
@@ -15,11 +15,11 @@ use crate::output::{Output, Table};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ClusterVerb {
-    /// Who is there, who leads, is everything served.
+    /// Shows whether the cluster is ready, its numbers of stores and regions, and the PD leader.
     Status,
-    /// Returns when every region has a leader, and the node asked serves SQL.
+    /// Waits until every region has a leader and the node at --endpoint serves SQL.
     WaitReady {
-        /// Gives up after so many seconds.
+        /// The maximum time to wait, in seconds.
         #[arg(long, default_value_t = 60)]
         timeout: u64,
     },
@@ -27,7 +27,7 @@ pub(super) enum ClusterVerb {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum PdVerb {
-    /// Who is PD.
+    /// Shows the current PD leader.
     Leader,
 }
 

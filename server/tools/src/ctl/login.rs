@@ -1,4 +1,4 @@
-//! `ctl login`: the way in when no SQL login works.
+//! `ctl login`: restores access when no SQL login works.
 
 use std::io::IsTerminal;
 
@@ -12,12 +12,12 @@ use crate::output::{Output, Table};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum LoginVerb {
-    /// Gives a role LOGIN and a password without expiry. Asks for the password, or reads one line of standard input.
+    /// Gives a role LOGIN and a password without expiry. Prompts for the password, or reads it from standard input.
     SetPassword {
         /// An existing role, such as postgres.
         role: String,
     },
-    /// Brings the default login rules back, as ALTER SYSTEM RESET hba does.
+    /// Restores the default login rules, as ALTER SYSTEM RESET hba does.
     ResetRules,
 }
 

@@ -1,6 +1,7 @@
-//! `flaredb ctl`: asks any node about the cluster, and PD, through that node, to change it.
+//! `flaredb ctl`: inspects and changes the cluster through any node, which forwards changes to PD.
 //!
-//! What changes something waits for the outcome (`--no-wait` prints the operators instead), and may be said twice.
+//! A subcommand that changes the cluster waits for the outcome (`--no-wait` prints the planned operators instead), and
+//! can be repeated.
 
 mod check;
 mod cluster;
@@ -27,20 +28,21 @@ use super::{
     remote::{Remote, said},
 };
 
-/// A node that does not answer in this time is reported as such.
+/// The timeout of one call to a node.
 const CALL_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// Between looks at what is waited for.
+/// The polling interval while waiting for a change to complete.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(100);
-/// Before the first look at an operator: about what a split or a hand-over takes. Then twice as long each time.
+/// The first polling interval for an operator, about the duration of a split or a leader transfer. It doubles with each
+/// poll, up to `LOOK_AGAIN_AFTER`.
 const LOOK_FIRST_AFTER: Duration = Duration::from_millis(10);
 
-/// Flags and verbs of `flaredb ctl`.
+/// Flags and subcommands of `flaredb ctl`.
 #[derive(Args, Debug)]
 pub struct CtlOptions {
     #[command(flatten)]
     remote: Remote,
-    /// For people or for programs.
+    /// The output format.
     #[arg(long, value_enum, default_value_t, global = true)]
     output: Output,
     #[command(subcommand)]
@@ -49,41 +51,41 @@ pub struct CtlOptions {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// The cluster as a whole.
+    /// Shows the status of the cluster, or waits until it is ready.
     #[command(subcommand)]
     Cluster(cluster::ClusterVerb),
-    /// Ranges of keys and who replicates them.
+    /// Inspects and changes regions (key ranges) and their replicas.
     #[command(subcommand)]
     Region(region::RegionVerb),
-    /// Nodes' stores.
+    /// Inspects, drains and removes stores.
     #[command(subcommand)]
     Store(store::StoreVerb),
-    /// What PD is doing to regions.
+    /// Lists and cancels operators, the changes that PD is making to regions.
     #[command(subcommand)]
     Operator(operator::OperatorVerb),
-    /// What PD does by itself to improve the cluster.
+    /// Lists, enables and disables PD's automatic schedulers.
     #[command(subcommand)]
     Scheduler(operator::SchedulerVerb),
-    /// The placement driver.
+    /// Inspects the placement driver (PD).
     #[command(subcommand)]
     Pd(cluster::PdVerb),
     /// Checks the rows of tables against their indexes and constraints, while they are in use.
     Check(check::CheckOptions),
-    /// The first SQL password, and the way back in after a lock-out.
+    /// Sets the first SQL password, or restores access after a lock-out.
     #[command(subcommand)]
     Login(login::LoginVerb),
-    /// Regions that lost their quorum for good go on with what is left. Offline; loses data.
+    /// Restarts regions that have permanently lost their quorum from a surviving replica. Offline; can lose data.
     #[command(subcommand)]
     UnsafeRecover(unsafe_recover::UnsafeRecoverVerb),
 }
 
-/// How long a change is waited for.
+/// Flags that control how long a command waits for its change.
 #[derive(Args, Clone, Copy, Debug)]
 struct Patience {
-    /// Return when the change is planned.
+    /// Returns as soon as the change is planned, without waiting for it.
     #[arg(long)]
     no_wait: bool,
-    /// Gives up after so many seconds; the change goes on.
+    /// The maximum time to wait. The change continues after the timeout.
     #[arg(long, value_name = "SECONDS", default_value_t = 300)]
     timeout: u64,
 }
@@ -96,7 +98,7 @@ impl Patience {
 
 type Client = AdminClient<Channel>;
 
-/// Runs a verb.
+/// Runs a `ctl` subcommand and returns the text to print.
 pub async fn answer(options: &CtlOptions) -> anyhow::Result<String> {
     let remote = &options.remote;
     let channel = remote.channels()?.open(&remote.endpoint, Some(CALL_TIMEOUT));
@@ -112,7 +114,7 @@ pub async fn answer(options: &CtlOptions) -> anyhow::Result<String> {
         Verb::Pd(verb) => cluster::run_pd(&mut client, verb, output).await,
         Verb::Check(check) => check::run(remote, check, output).await,
         Verb::Login(verb) => login::run(&mut client, verb, output).await,
-        // Asks nobody.
+        // Unsafe recovery works offline and calls no node.
         Verb::UnsafeRecover(verb) => return unsafe_recover::run(verb, output),
     };
     match result {
@@ -121,8 +123,8 @@ pub async fn answer(options: &CtlOptions) -> anyhow::Result<String> {
     }
 }
 
-/// Waits until the operators have ended; an error when one did not succeed. `None`: PD has changed, and the new one does
-/// not know them.
+/// Waits until the operators have finished, and fails if one did not succeed. Returns `None` if the PD leader has
+/// changed, because the new leader does not know the operators.
 async fn ended(client: &mut Client, ids: &[u64], patience: Patience) -> anyhow::Result<Option<Vec<OperatorStatus>>> {
     let started = SystemClock.now();
     let mut done = Vec::new();
@@ -144,7 +146,7 @@ async fn one_ended(
     let mut pause = LOOK_FIRST_AFTER;
     loop {
         let request = OperatorsRequest { id, finished: true, region_id: 0 };
-        // PD may be elsewhere from one call to the next: the next one finds it.
+        // A call can fail while PD's leadership moves; the next call reaches the new leader.
         let asked = client.list_operators(request).await.map(|r| r.into_inner().operators.into_iter().next());
         let state = |s: &OperatorStatus| OperatorState::try_from(s.state).unwrap_or(OperatorState::Running);
         let trouble = match asked {
@@ -158,7 +160,7 @@ async fn one_ended(
                 let why = if status.outcome.is_empty() { String::new() } else { format!(" ({})", status.outcome) };
                 format!("it is at: {next}{why}")
             }
-            // Operators are the memory of one PD.
+            // Operators exist only in the memory of the PD leader that created them.
             Ok(None) => return Ok(None),
             Err(status) => said(status).to_string(),
         };

@@ -1,4 +1,4 @@
-//! `ctl operator`, `ctl scheduler`.
+//! The subcommands `ctl operator` and `ctl scheduler`.
 
 use anyhow::Context;
 use clap::Subcommand;
@@ -10,39 +10,39 @@ use crate::output::{Output, Table};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum OperatorVerb {
-    /// What PD is doing.
+    /// Lists the running operators.
     List {
-        /// Also what it has done lately, the latest first.
+        /// Also lists recently finished operators, the latest first.
         #[arg(long)]
         all: bool,
-        /// Only with this region.
+        /// Lists only the operators of this region.
         #[arg(long, value_name = "ID")]
         region: Option<u64>,
     },
-    /// One operator, running or ended.
+    /// Shows one operator, running or finished.
     Show {
-        /// Its id.
+        /// The operator's id.
         id: u64,
     },
-    /// Ends an operator; what its steps have done stays done.
+    /// Cancels an operator. Its completed steps are not undone.
     Cancel {
-        /// Its id.
+        /// The operator's id.
         id: u64,
     },
 }
 
 #[derive(Debug, Subcommand)]
 pub(super) enum SchedulerVerb {
-    /// All of them.
+    /// Lists all schedulers.
     List,
-    /// Switches one on.
+    /// Enables a scheduler.
     Enable {
-        /// Its name.
+        /// The scheduler's name.
         name: String,
     },
-    /// Switches one off, also for later PDs.
+    /// Disables a scheduler. The setting survives a change of the PD leader.
     Disable {
-        /// Its name.
+        /// The scheduler's name.
         name: String,
     },
 }
@@ -72,7 +72,7 @@ async fn find(client: &mut Client, id: u64) -> anyhow::Result<OperatorStatus> {
     found.into_iter().next().with_context(|| format!("no operator {id}"))
 }
 
-/// Operators just planned.
+/// Fetches the operators with these ids and renders them as a table.
 pub(super) async fn show_ids(client: &mut Client, ids: &[u64], output: Output) -> anyhow::Result<String> {
     let mut found = Vec::new();
     for id in ids {

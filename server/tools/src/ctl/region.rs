@@ -1,4 +1,4 @@
-//! `ctl region`.
+//! The subcommand `ctl region`.
 
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
@@ -18,39 +18,39 @@ use serde_json::{Value, json};
 use super::{Client, Patience, ended, hex, leader, operator, said, verify};
 use crate::output::{Output, Table};
 
-/// Regions of one answer; the list is fetched page by page.
+/// The page size for fetching the list of regions.
 const REGIONS_PAGE: u32 = 1000;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum RegionVerb {
-    /// Regions, in key order.
+    /// Lists regions in key order.
     List(Filter),
-    /// One region: who replicates it, how far they are, what it has to do, what PD does with it.
+    /// Shows one region: its replicas, their progress, its load, and its running operator.
     Show {
-        /// Its id.
+        /// The region's id.
         id: Option<u64>,
-        /// The region that holds this key (hex) instead.
+        /// Shows the region that contains this key (hex), instead of a region by id.
         #[arg(long, value_name = "HEX", conflicts_with = "id", required_unless_present = "id")]
         key: Option<String>,
     },
-    /// Cuts a region, at keys or at half of its size.
+    /// Splits a region at the given keys, or into two halves of equal size.
     Split {
-        /// Its id; with --key it may be left out.
+        /// The region's id; optional with --key.
         id: Option<u64>,
-        /// Where (hex); several times for several new regions.
+        /// A split key (hex). Repeat the flag to create several regions.
         #[arg(long, value_name = "HEX", conflicts_with = "at_half")]
         key: Vec<String>,
-        /// Where its data halves.
+        /// Splits at the middle of the region's data.
         #[arg(long, requires = "id")]
         at_half: bool,
         #[command(flatten)]
         change: Change,
     },
-    /// Merges a region into a neighbour, whose id stays.
+    /// Merges a region into an adjacent region, which keeps its id.
     Merge {
-        /// The region that ends.
+        /// The source region, which ceases to exist.
         id: u64,
-        /// The one that gets its range.
+        /// The target region, which takes over the source's range.
         into: u64,
         #[command(flatten)]
         change: Change,
@@ -62,17 +62,17 @@ pub(super) enum RegionVerb {
         /// The store that has the replica.
         #[arg(long, value_name = "STORE")]
         from: u64,
-        /// The store that gets it.
+        /// The store that receives the replica.
         #[arg(long, value_name = "STORE")]
         to: u64,
         #[command(flatten)]
         change: Change,
     },
-    /// Compares what the replicas of a region hold, at one entry of its log; fails when they differ.
+    /// Compares the data of a region's replicas at the same Raft log index; fails if they differ.
     Verify {
-        /// Its id.
+        /// The region's id.
         id: Option<u64>,
-        /// Every region, one after another.
+        /// Verifies every region, one after another.
         #[arg(long, conflicts_with = "id", required_unless_present = "id")]
         all: bool,
         #[command(flatten)]
@@ -82,40 +82,40 @@ pub(super) enum RegionVerb {
     TransferLeader {
         /// The region's id.
         id: u64,
-        /// The store that shall lead it.
+        /// The store that becomes the leader.
         store: u64,
         #[command(flatten)]
         change: Change,
     },
 }
 
-/// Which regions.
+/// Filter and sort flags of `region list`.
 #[derive(Args, Debug)]
 pub(super) struct Filter {
-    /// Of this SQL table: NAME or SCHEMA.NAME, or the number it has in keys.
+    /// Only regions of this SQL table: NAME, SCHEMA.NAME, or the table id used in keys.
     #[arg(long, value_name = "NAME", conflicts_with = "key")]
     table: Option<String>,
-    /// The one that holds this key (hex).
+    /// Only the region that contains this key (hex).
     #[arg(long, value_name = "HEX")]
     key: Option<String>,
-    /// With a replica on this store.
+    /// Only regions with a replica on this store.
     #[arg(long, value_name = "ID")]
     store: Option<u64>,
-    /// The busiest first.
+    /// Sorts by load, the busiest first.
     #[arg(long, conflicts_with = "size")]
     hot: bool,
-    /// The largest first.
+    /// Sorts by size, the largest first.
     #[arg(long)]
     size: bool,
-    /// So many at most.
+    /// The maximum number of regions to list.
     #[arg(long, value_name = "N")]
     limit: Option<usize>,
 }
 
-/// How a change is made.
+/// Flags of all subcommands that change a region.
 #[derive(Args, Clone, Debug)]
 pub(super) struct Change {
-    /// Only if the region has this epoch (as `region show` prints it).
+    /// Makes the change only if the region has this epoch (as `region show` prints it).
     #[arg(long, value_name = "CONF/VERSION")]
     epoch: Option<String>,
     #[command(flatten)]
@@ -160,15 +160,15 @@ pub(super) async fn run(client: &mut Client, verb: &RegionVerb, output: Output) 
     }
 }
 
-/// Has PD make a change and waits for it. Operators are the memory of one PD: the next one is asked again, where that does
-/// no harm.
+/// Asks PD for a change and waits for it. Operators are lost when the PD leader changes, so the request is then sent
+/// again, if repeating it is safe.
 async fn carried_out(
     client: &mut Client,
     kind: Kind,
     mut epoch: Option<RegionEpoch>,
     patience: Patience,
 ) -> anyhow::Result<Vec<OperatorStatus>> {
-    // In half again, or a region that is no more: not the same as before.
+    // Not safe to repeat: a split in half would split again, and a merge's source region may be gone.
     let once = match &kind {
         Kind::Split(split) => split.keys.is_empty(),
         Kind::Merge(_) => true,
@@ -184,7 +184,7 @@ async fn carried_out(
         if once || SystemClock.now().since(started) >= patience.limit() {
             bail!("PD has changed, and the new one does not know the operator: look at the region");
         }
-        // It may have done its part, and the epoch with it.
+        // The lost operator may have completed some steps and so changed the epoch.
         epoch = None;
     }
 }
@@ -350,7 +350,7 @@ fn parse_epoch(text: &str) -> anyhow::Result<RegionEpoch> {
 fn unhex(text: &str) -> anyhow::Result<Bytes> {
     let digits = text.as_bytes();
     let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
-    // The parser of numbers would take a sign too.
+    // `from_str_radix` alone would also accept a leading sign.
     let is_byte = |pair: &[u8]| pair.len() == 2 && pair.iter().all(u8::is_ascii_hexdigit);
     let bytes: Option<Vec<u8>> = digits.chunks(2).map(|pair| byte(pair).filter(|_| is_byte(pair))).collect();
     Ok(bytes.with_context(|| format!("key {text:?} is not hexadecimal, two digits a byte"))?.into())

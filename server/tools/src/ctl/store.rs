@@ -1,4 +1,4 @@
-//! `ctl store`.
+//! The subcommand `ctl store`.
 
 use anyhow::{bail, ensure};
 use clap::Subcommand;
@@ -13,28 +13,28 @@ use crate::output::{Output, Table};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum StoreVerb {
-    /// All stores.
+    /// Lists all stores.
     List,
-    /// One store.
+    /// Shows one store.
     Show {
-        /// Its id.
+        /// The store's id.
         id: u64,
     },
     /// Moves all leaderships and replicas off a store; it stays a member, and can be used again with `up`.
     Drain {
-        /// Its id.
+        /// The store's id.
         id: u64,
         #[command(flatten)]
         patience: Patience,
     },
-    /// Takes a drain back.
+    /// Cancels a drain, so that the store can receive replicas again.
     Up {
-        /// Its id.
+        /// The store's id.
         id: u64,
     },
-    /// Drains a store and takes it out of the cluster for good. Its node can be stopped afterwards.
+    /// Drains a store and removes it from the cluster permanently. Its node can be stopped afterwards.
     Remove {
-        /// Its id.
+        /// The store's id.
         id: u64,
         #[command(flatten)]
         patience: Patience,
@@ -84,7 +84,7 @@ async fn state_of(client: &mut Client, id: u64) -> anyhow::Result<StoreState> {
 
 async fn drain(client: &mut Client, id: u64, patience: Patience) -> anyhow::Result<StoreChangeResponse> {
     let started = SystemClock.now();
-    // What PD refuses it refuses at once; later it may only be elsewhere.
+    // PD refuses a drain on the first call. Later errors can come from a change of the PD leader, and are retried.
     let mut now = Ok(change(client, id, StoreChange::Drain).await?);
     loop {
         let left = match now {

@@ -1,5 +1,5 @@
-//! `ctl unsafe-recover`: regions whose quorum is lost for good go on with what is left. Works on stopped nodes' data
-//! directories; asks no node.
+//! `ctl unsafe-recover`: restarts regions that have permanently lost their quorum from a surviving replica. It works on
+//! the data directories of stopped nodes and calls no node.
 
 use std::{
     fs::{self, OpenOptions},
@@ -29,11 +29,11 @@ use uuid::Uuid;
 use super::hex;
 use crate::output::{Output, Table};
 
-/// First line of a survey's file.
+/// The first line of a survey file.
 const SURVEY_HEAD: &[u8] = b"flaredb survey\n";
-/// First line of a plan's file.
+/// The first line of a plan file.
 const PLAN_HEAD: &[u8] = b"flaredb recovery plan\n";
-/// For people who look into the data directory.
+/// A human-readable record of each recovery, written into the data directory.
 const NOTE_FILE: &str = "UNSAFE-RECOVERY.txt";
 
 const WARNING: &str = "\
@@ -46,39 +46,39 @@ WARNING: unsafe recovery gives up what only the lost stores had.
 
 #[derive(Debug, Subcommand)]
 pub(super) enum UnsafeRecoverVerb {
-    /// Writes down what a stopped node's store holds. Changes nothing.
+    /// Writes a survey file that lists the replicas of a stopped node's store. Changes nothing.
     Survey {
         /// The stopped node's data directory.
         #[arg(long, value_name = "DIR")]
         data_dir: PathBuf,
-        /// Where to.
+        /// The survey file to write.
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
     },
     /// Makes a plan from the surveys of all surviving stores, and shows it. Changes nothing.
     Plan {
-        /// Stores that never come back.
+        /// The stores that are permanently lost.
         #[arg(long, value_name = "ID,ID", value_delimiter = ',', required = true)]
         lost: Vec<u64>,
         /// Regions to leave as they are.
         #[arg(long, value_name = "ID,ID", value_delimiter = ',')]
         leave: Vec<u64>,
-        /// Where to.
+        /// The plan file to write.
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
-        /// Of every surviving store.
+        /// The survey files of all surviving stores.
         #[arg(value_name = "SURVEY", required = true)]
         surveys: Vec<PathBuf>,
     },
-    /// Carries a plan out on a stopped node's store; without --yes only shows what it would do. There is no way back.
+    /// Applies a plan to a stopped node's store; without --yes only shows what it would do. This cannot be undone.
     Apply {
         /// The stopped node's data directory.
         #[arg(long, value_name = "DIR")]
         data_dir: PathBuf,
-        /// The plan.
+        /// The plan file.
         #[arg(long, value_name = "FILE")]
         plan: PathBuf,
-        /// Yes: give up what only the lost stores had.
+        /// Confirms that data held only by the lost stores is given up.
         #[arg(long)]
         yes: bool,
     },
@@ -92,14 +92,14 @@ pub(super) fn run(verb: &UnsafeRecoverVerb, output: Output) -> anyhow::Result<St
     }
 }
 
-/// A data directory that no process uses, locked while this lives.
+/// The store of a stopped node, and the lock on its data directory.
 struct Opened {
     store: Stopped,
     _lock: DataDir,
 }
 
 fn open(path: &Path) -> anyhow::Result<Opened> {
-    // The lock would make the directory.
+    // Checked first, because `DataDir::open` would create a missing directory.
     ensure!(path.join("state").is_dir(), "{} is no data directory of a node", path.display());
     let lock = DataDir::open(path).context("stop the node first")?;
     let engine = Arc::new(RocksEngine::open(&lock.state(), RocksOptions::default())?);
@@ -227,7 +227,7 @@ fn show(plan: &RecoveryPlan, which: impl Fn(&Rescue) -> bool, output: Output) ->
     table.render(output)
 }
 
-/// Beside the data, for whoever wonders later. The data directory's own record is what nodes read.
+/// Appends a record of the recovery to `NOTE_FILE`, for administrators. Nodes do not read this file.
 fn note(data_dir: &Path, plan: &RecoveryPlan, regions: &[Region], wall_ms: u64) -> anyhow::Result<()> {
     let path = data_dir.join(NOTE_FILE);
     let mut file = OpenOptions::new().create(true).append(true).open(&path)?;

@@ -1,4 +1,4 @@
-//! `ctl region verify`.
+//! The subcommand `ctl region verify`.
 
 use anyhow::{bail, ensure};
 use kv::Clock;
@@ -13,10 +13,10 @@ use serde_json::{Value, json};
 use super::{Client, LOOK_AGAIN_AFTER, Patience, hex, region, said};
 use crate::output::{Output, Table};
 
-/// How long one answer may wait.
+/// The maximum time that the server waits for the comparison before it answers one call.
 const WAIT_MS: u64 = 2_000;
 
-/// Compares the replicas of one region or of all; an error when any differ, or not all have answered.
+/// Compares the replicas of one region or of all regions. Fails if any differ or have not answered.
 pub(super) async fn run(
     client: &mut Client,
     id: Option<u64>,
@@ -37,7 +37,7 @@ pub(super) async fn run(
         table.row(row(*id, &answer));
     }
     let text = table.render(output);
-    // Programs and people get the answer; the shell gets the failure.
+    // Print the report first, then fail so that the exit status is non-zero.
     if bad > 0 {
         print!("{text}");
         bail!("{bad} of {} regions are not known to be equal on all their stores", ids.len());
@@ -83,7 +83,7 @@ fn difference(found: &ReplicaDifference) -> Vec<String> {
     of_region.into_iter().chain(ranges).collect()
 }
 
-/// A border with the table and index it lies in (0: the table's rows), as far as it says so.
+/// Formats a range boundary in hex, with its table and index id (0: the table's rows) if the key contains them.
 fn place(key: &[u8]) -> String {
     match keyspace::split_prefix(key) {
         Some((keyspace::SQL_KEYSPACE, table, index, rest)) => {

@@ -1,4 +1,4 @@
-//! Sessions that go on, with one server or another, until time is up; then a last look.
+//! Runs a workload's sessions until the time is up, failing over between servers, and then reads the final state.
 
 use std::time::Duration;
 
@@ -18,34 +18,34 @@ use super::{
     session::{Attempt, Session, parse_dsn},
 };
 
-/// Between two tries to connect, when no server answers.
+/// The delay between connection attempts when no server answers.
 pub(super) const CONNECT_AGAIN_AFTER: Duration = Duration::from_millis(50);
-/// Servers that are all away may take so long to come back, before and after the load.
+/// How long to wait for any server to become available, before and after the run.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// How much load, for how long.
+/// The concurrency, duration, rate and random seed of a run.
 pub(super) struct Pace {
     pub(super) sessions: u64,
     pub(super) seconds: u64,
-    /// Transactions a second; 0: no limit.
+    /// Transactions per second; 0 means no limit.
     pub(super) rate: u64,
     pub(super) seed: u64,
 }
 
-/// The servers.
+/// The workload driver: the servers to connect to, and the clock of the run.
 pub(super) struct Drive {
     servers: Vec<Config>,
-    /// What a transaction may take.
+    /// The timeout of one transaction.
     pub(super) timeout: Duration,
     started: Instant,
     tasks: Tasks,
 }
 
-/// How a step ended.
+/// The outcome of one transaction, and the state of its connection afterwards.
 enum End {
-    /// With this outcome.
+    /// The connection can be used again.
     Answered(Outcome),
-    /// With this outcome, and the connection is of no use any more.
+    /// The connection is unusable.
     Broken(Outcome),
 }
 
@@ -55,12 +55,12 @@ impl Drive {
         Ok(Drive { servers, timeout, started: SystemClock.now(), tasks: Tasks::default() })
     }
 
-    /// The servers in turn: any number names one.
+    /// Returns server `number`, modulo the number of servers.
     pub(super) fn server(&self, number: usize) -> &Config {
         &self.servers[number % self.servers.len()]
     }
 
-    /// The time since the drive was made.
+    /// Returns the time since this `Drive` was created.
     pub(super) fn now(&self) -> Duration {
         SystemClock.now().since(self.started)
     }
@@ -70,7 +70,7 @@ impl Drive {
         self.now().as_nanos() as u64
     }
 
-    /// Makes the load's tables anew.
+    /// Drops and recreates the workload's tables, and on FlareDB splits them into regions.
     pub(super) async fn init(&self, load: &dyn Load) -> anyhow::Result<()> {
         let session = self.connected().await?;
         for statement in load.tables() {
@@ -84,7 +84,7 @@ impl Drive {
         Ok(())
     }
 
-    /// A connection to any server, as soon as one answers.
+    /// Connects to the first server that answers, retrying for up to `PATIENCE`.
     pub(super) async fn connected(&self) -> anyhow::Result<Session> {
         let since = self.now();
         loop {
@@ -103,7 +103,7 @@ impl Drive {
         }
     }
 
-    /// The one row of a query, as soon as any server gives it.
+    /// Runs a single-row query on any server, retrying for up to `PATIENCE`.
     pub(super) async fn ask_any(&self, sql: &str) -> anyhow::Result<Row> {
         let since = self.now();
         loop {
@@ -120,7 +120,7 @@ impl Drive {
         }
     }
 
-    /// A connection to one server. One that is paused takes connections and says nothing.
+    /// Connects to one server, with a timeout because a paused server accepts TCP connections but never answers.
     async fn open(&self, server: &Config) -> Result<Session, String> {
         let opened = tokio::time::timeout(self.timeout, Session::connect(server, &self.tasks)).await;
         opened.map_err(|_| "no answer in time".to_owned())?.map_err(|error| said(&error))
@@ -133,7 +133,7 @@ impl Drive {
         Ok(session)
     }
 
-    /// All sessions to their end, and the last look.
+    /// Runs all sessions until the time is up, and then reads the final state.
     pub(super) async fn run(&self, load: &dyn Load, level: Level, pace: &Pace, notes: &Notes) -> anyhow::Result<()> {
         let until = self.now() + Duration::from_secs(pace.seconds);
         let sessions = (0..pace.sessions).map(|seat| self.session(load, level, pace, seat, until, notes));
@@ -145,7 +145,8 @@ impl Drive {
         self.look(load, number, notes).await
     }
 
-    /// One session after the other in one seat; the number of the last.
+    /// Runs the client with index `seat`, which opens a new session after each broken connection or unknown outcome.
+    /// Returns the number of its last session.
     async fn session(
         &self,
         load: &dyn Load,
@@ -209,7 +210,7 @@ impl Drive {
         };
         notes.error(&said(&error));
         let outcome = attempt.outcome(Some(&error));
-        // A transaction that failed is still open.
+        // A failed transaction stays open until it is rolled back.
         let cleared = tokio::time::timeout(self.timeout, session.batch("ROLLBACK")).await;
         match cleared {
             Ok(Ok(())) if !session.is_closed() => End::Answered(outcome),
@@ -224,7 +225,7 @@ impl Drive {
         }
     }
 
-    /// What is there in the end, as soon as somebody tells.
+    /// Reads the final state of the tables and records it as a transaction, retrying for up to `PATIENCE`.
     async fn look(&self, load: &dyn Load, number: u64, notes: &Notes) -> anyhow::Result<()> {
         let since = self.now();
         loop {
@@ -251,13 +252,13 @@ impl Drive {
     }
 }
 
-/// Seats of neighbouring seeds make other choices.
+/// Spreads the seeds apart, so that the clients of runs with consecutive seeds get different random streams.
 const SEATS_APART: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// An error in a few words: many of one kind are counted together.
+/// Returns a short description of an error, under which errors of the same kind are counted together.
 pub(super) fn said(error: &Error) -> String {
     match error.as_db_error() {
-        // Numbers of rows and transactions differ from one to the next.
+        // Digits are removed, because row and transaction numbers differ between errors of the same kind.
         Some(error) => format!("{} {}", error.code().code(), error.message().replace(|c: char| c.is_ascii_digit(), "")),
         None => error.to_string(),
     }

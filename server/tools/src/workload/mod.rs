@@ -1,14 +1,14 @@
-//! `flaredb workload`: makes load, writes down what its sessions saw, and says whether it can have been.
+//! `flaredb workload`: generates load, records what its sessions observed, and checks that history for anomalies.
 //!
 //! ```text
 //!   run ──► sessions ──► any of the servers of --dsn ──► notes ──► --history FILE ──► check
 //!           loads::*     PostgreSQL as well               history::Transaction        history::check
 //! ```
 //!
-//! A load decides what a transaction does (`loads`), a session how it ended (`session`), the drive goes on with another
-//! server when one dies (`drive`). An outcome is a failure only when the server said so, or when nothing that could commit
-//! had been sent; whatever else went wrong is unknown. TPC-C (`tpcc`) uses the same sessions, records no history, and checks
-//! its tables instead.
+//! `loads` defines the transactions, `session` determines their outcomes, and `drive` fails over to another server when
+//! one dies. A transaction counts as failed only if the server said so, or if nothing that could commit had been sent;
+//! after any other error its outcome is unknown. TPC-C (`tpcc`) uses the same sessions, but records no history and
+//! checks its tables instead.
 
 mod drive;
 mod loads;
@@ -24,7 +24,7 @@ use history::{History, Level, Promise, Verdict, Workload};
 
 use self::{drive::Drive, notes::Notes};
 
-/// Flags and verbs of `flaredb workload`.
+/// Flags and subcommands of `flaredb workload`.
 #[derive(Args, Debug)]
 pub struct WorkloadOptions {
     #[command(subcommand)]
@@ -33,9 +33,9 @@ pub struct WorkloadOptions {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Makes a workload's tables anew.
+    /// Drops and recreates a workload's tables.
     Init(InitOptions),
-    /// Makes the tables anew, runs a workload on them, and checks what its sessions saw.
+    /// Recreates the tables, runs a workload on them, and checks the recorded history.
     Run(RunOptions),
     /// Checks a recorded history.
     Check(CheckOptions),
@@ -46,19 +46,19 @@ enum Verb {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Name {
-    /// Transfers between accounts: sums stay, nothing acknowledged is lost.
+    /// Transfers between accounts: the total must not change, and no acknowledged transfer may be lost.
     Bank,
-    /// Single rows written and read: each is linearizable.
+    /// Writes and reads of single rows: each row must be linearizable.
     Register,
-    /// Lists read and appended to: no forbidden cycles between transactions.
+    /// Reads of and appends to lists: there must be no forbidden dependency cycles between transactions.
     Append,
-    /// Lists again, beside single SELECTs by key outside of a block: these have their place in the order, too.
+    /// Like append, with single SELECTs by key outside a transaction block, which must also fit the serial order.
     Glance,
-    /// Pairs of which one must stay on call: needs SERIALIZABLE.
+    /// Pairs in which one member must stay on call: requires SERIALIZABLE.
     WriteSkew,
-    /// Values raced for: none is taken twice.
+    /// Concurrent inserts of the same values into a unique column: no value may be inserted twice.
     Unique,
-    /// A sequence: no value is drawn twice.
+    /// Calls of nextval: no value may be returned twice.
     Sequence,
 }
 
@@ -99,25 +99,25 @@ impl Isolation {
     }
 }
 
-/// More sessions than a server takes connections prove nothing more.
+/// The upper limit of `--sessions`. More sessions than a server accepts would test nothing more.
 const SESSIONS_MAX: u64 = 1_000;
-/// A week: a longer history is too long to keep.
+/// The upper limit of durations: one week. A longer history would be too large to store.
 const SECONDS_MAX: u64 = 7 * 24 * 3_600;
 
-/// Where the servers are.
+/// The connection flags of a workload.
 #[derive(Args, Debug)]
 struct Servers {
-    /// Servers of one database, repeated or separated by commas: HOST:PORT, or a connection string of libpq (without TLS).
+    /// The servers of one database, repeated or separated by commas: HOST:PORT or a libpq connection string (no TLS).
     #[arg(long = "dsn", value_name = "DSN", value_delimiter = ',', default_value = "127.0.0.1:5433")]
     dsns: Vec<String>,
-    /// What a transaction may take, in seconds; then its connection is given up.
+    /// The timeout of one transaction, in seconds. After it the connection is closed.
     #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=SECONDS_MAX))]
     timeout: u64,
 }
 
 #[derive(Args, Debug)]
 struct InitOptions {
-    /// Which workload.
+    /// The workload whose tables to create.
     name: Name,
     #[command(flatten)]
     servers: Servers,
@@ -125,49 +125,49 @@ struct InitOptions {
 
 #[derive(Args, Debug)]
 struct RunOptions {
-    /// Which workload.
+    /// The workload to run.
     name: Name,
     #[command(flatten)]
     servers: Servers,
-    /// Sessions at one time.
+    /// The number of concurrent sessions.
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u64).range(1..=SESSIONS_MAX))]
     sessions: u64,
-    /// For how long.
+    /// The duration of the run, in seconds.
     #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u64).range(..=SECONDS_MAX))]
     seconds: u64,
-    /// The level of the transactions; append, glance and write-skew run at serializable unless told otherwise, the others at
-    /// read-committed.
+    /// The isolation level. The default is serializable for append, glance and write-skew, and read-committed for the
+    /// others.
     #[arg(long)]
     isolation: Option<Isolation>,
-    /// Transactions a second of all sessions together; 0: as many as there can be.
+    /// Transactions per second of all sessions together; 0 means no limit.
     #[arg(long, default_value_t = 0)]
     rate: u64,
-    /// Of the choices that the sessions make.
+    /// The seed of the sessions' random choices.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Writes the history there.
+    /// Writes the history to this file.
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
-    /// Goes on with the tables that `init` has just made, instead of making them anew.
+    /// Uses the tables that `init` has just created, instead of recreating them.
     #[arg(long)]
     prepared: bool,
-    /// Only records (with --history): the history is not kept in memory.
+    /// Only records the history (requires --history), without keeping it in memory or checking it.
     #[arg(long, requires = "history")]
     no_check: bool,
 }
 
 #[derive(Args, Debug)]
 struct CheckOptions {
-    /// The history, and before it, if you like, the workload's name.
+    /// The history file, optionally preceded by the workload's name.
     #[arg(value_name = "[NAME] FILE", num_args = 1..=2, required = true)]
     file: Vec<PathBuf>,
-    /// read-committed, repeatable-read, serializable or strict. Without it what `run` asks for: the level that the history
-    /// was recorded at, in the order of real time.
+    /// The level to check: read-committed, repeatable-read, serializable or strict. The default is the same as for
+    /// `run`: the level that the history was recorded at, plus real-time order.
     #[arg(long)]
     level: Option<Level>,
 }
 
-/// Runs a verb. An anomaly is an error.
+/// Runs a `workload` subcommand. Fails if the checker finds an anomaly.
 pub fn run(options: WorkloadOptions) -> anyhow::Result<()> {
     match options.verb {
         Verb::Check(options) => check_file(&options),
@@ -211,7 +211,7 @@ async fn run_load(options: &RunOptions) -> anyhow::Result<()> {
     }
 }
 
-/// SERIALIZABLE is strict here, and the levels below it follow real time too: PostgreSQL's do, and FlareDB's.
+/// Returns the default guarantee to check: `level` plus real-time order, which PostgreSQL and FlareDB both provide.
 fn usual_promise(level: Level) -> Promise {
     Promise::in_real_time(if level == Level::Serializable { Level::Strict } else { level })
 }

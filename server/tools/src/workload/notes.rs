@@ -1,4 +1,4 @@
-//! What sessions saw, as it comes: into the file, into memory, and counted.
+//! Records the sessions' transactions as they finish: in the history file, in memory, and in counters.
 
 use std::{
     collections::BTreeMap,
@@ -13,13 +13,13 @@ use anyhow::Context;
 use history::{Header, History, Outcome, Transaction};
 use parking_lot::Mutex;
 
-/// Counted as they come.
+/// Running counts of a workload's outcomes and errors.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Tally {
     pub(super) committed: u64,
     failed: u64,
     unknown: u64,
-    /// SQLSTATEs, and ways in which connections broke.
+    /// Error counts by description: a SQLSTATE with its message, or a connection failure.
     errors: BTreeMap<String, u64>,
     first_ns: Option<u64>,
     last_ns: u64,
@@ -66,14 +66,14 @@ struct Open {
     tally: Tally,
 }
 
-/// A history in the making.
+/// The history of a run while it is being recorded.
 pub(super) struct Notes {
     header: Header,
     open: Mutex<Open>,
 }
 
 impl Notes {
-    /// The file is made at once, so that a path that can't be written is known before the load.
+    /// Starts recording. The file is created immediately, so that an unwritable path fails before the run starts.
     pub(super) fn start(header: Header, path: Option<&Path>, keep: bool) -> anyhow::Result<Notes> {
         let create = |path: &Path| -> anyhow::Result<LineWriter<File>> {
             let mut file = LineWriter::new(File::create(path)?);
@@ -85,7 +85,7 @@ impl Notes {
         Ok(Notes { header, open: Mutex::new(open) })
     }
 
-    /// Takes a transaction down.
+    /// Records a finished transaction.
     pub(super) fn add(&self, transaction: Transaction) {
         let open = &mut *self.open.lock();
         open.tally.add(&transaction);
@@ -106,12 +106,12 @@ impl Notes {
         }
     }
 
-    /// What was counted so far.
+    /// Returns the counts so far.
     pub(super) fn tally(&self) -> Tally {
         self.open.lock().tally.clone()
     }
 
-    /// Writes what is left; the history, if it was to be kept.
+    /// Flushes the file, and returns the history if it was kept in memory.
     pub(super) fn finish(self) -> anyhow::Result<Option<History>> {
         let open = self.open.into_inner();
         if let Some(mut file) = open.file {

@@ -1,4 +1,4 @@
-//! One connection, one transaction at a time, and how each ended.
+//! A workload's connection, which runs one transaction at a time and determines its outcome.
 
 use std::{collections::HashMap, pin::pin};
 
@@ -10,14 +10,14 @@ use parking_lot::Mutex;
 use platform::clock::Tasks;
 use tokio_postgres::{Client, Config, Error, NoTls, Row, Statement, types::ToSql};
 
-/// A server that does not take a connection in this time is passed over.
+/// A server that does not accept a connection within this time is skipped.
 const CONNECT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 
-/// Errors of a commit, or of a statement that is a transaction by itself, after which certainly nothing was committed. All
-/// others may have come too late. By their beginnings: a class is two characters.
+/// SQLSTATE prefixes (two characters are a class) that prove that a COMMIT or an autocommit statement committed
+/// nothing. Any other error may have occurred after the commit took effect.
 const CERTAIN: &[&str] = &["0A", "22", "23", "25", "40001", "40P01", "42", "55"];
 
-/// `HOST:PORT`, or anything that libpq takes.
+/// Parses `HOST:PORT` or a libpq connection string. The user and the database default to `postgres`.
 pub(super) fn parse_dsn(dsn: &str) -> anyhow::Result<Config> {
     let mut config: Config = match dsn.rsplit_once(':') {
         Some((host, port)) if !dsn.contains("://") && !dsn.contains('=') => {
@@ -52,13 +52,13 @@ impl Session {
     pub(super) async fn connect(config: &Config, tasks: &Tasks) -> Result<Session, Error> {
         let (client, connection) = config.connect(NoTls).await?;
         tasks.run("connection of the workload", async move {
-            // How it ended is told to whoever waits for an answer.
+            // A connection error also fails the pending query, so it can be ignored here.
             let _ = connection.await;
         });
         Ok(Session { client, statements: Mutex::default() })
     }
 
-    /// Statements that are transactions by themselves run at this level too.
+    /// Sets the session's default isolation level, which also applies to autocommit statements.
     pub(super) async fn usual_level(&self, level: Level) -> Result<(), Error> {
         let name = match level {
             Level::ReadCommitted => "READ COMMITTED",
@@ -85,17 +85,17 @@ impl Session {
         self.client.query(&statement, values).await
     }
 
-    /// The one row of a query that is not kept as a prepared statement.
+    /// Runs a single-row query without caching its prepared statement.
     pub(super) async fn ask_once(&self, sql: &str) -> Result<Row, Error> {
         self.client.query_one(sql, &[]).await
     }
 
-    /// Whether the server takes FlareDB's own statements.
+    /// Returns whether the server is FlareDB, and so accepts FlareDB-specific statements.
     pub(super) async fn is_flaredb(&self) -> Result<bool, Error> {
         Ok(self.ask_once("SELECT version()").await?.try_get::<_, &str>(0)?.contains("FlareDB"))
     }
 
-    /// Loads lines of COPY's text format, given without their ends, in one statement. Returns how many rows the server has taken.
+    /// Loads lines in COPY text format (without newlines) in one statement. Returns the number of rows copied.
     pub(super) async fn copy(&self, table: &str, lines: impl Iterator<Item = String>) -> Result<u64, Error> {
         let mut sink = pin!(self.client.copy_in(&format!("COPY {table} FROM STDIN")).await?);
         for line in lines {
@@ -109,14 +109,14 @@ impl Session {
     }
 }
 
-/// How far a transaction has come.
+/// The progress of a transaction, which determines its outcome after an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     /// Nothing was sent that could commit.
     Open,
-    /// The answer decides.
+    /// A COMMIT or an autocommit statement was sent, and has not succeeded yet.
     Deciding,
-    /// The answer was there.
+    /// The server confirmed the commit.
     Committed,
     /// Rolled back on purpose.
     GivenUp,
@@ -134,23 +134,23 @@ impl<'a> Attempt<'a> {
         Attempt { session, phase: Phase::Open, operations: Vec::new() }
     }
 
-    /// Begins at the session's level.
+    /// Begins a transaction block at the session's isolation level.
     pub(super) async fn begin(&mut self, read_only: bool) -> Result<(), Error> {
         let sql = if read_only { "BEGIN READ ONLY" } else { "BEGIN" };
         self.session.batch(sql).await
     }
 
-    /// Begins so that all of it is one snapshot.
+    /// Begins a read-only transaction block that reads from a single snapshot.
     pub(super) async fn begin_snapshot(&mut self) -> Result<(), Error> {
         self.session.batch("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await
     }
 
-    /// A statement inside.
+    /// Runs a statement inside the open transaction block.
     pub(super) async fn ask(&self, sql: &'static str, values: &[&(dyn ToSql + Sync)]) -> Result<Vec<Row>, Error> {
         self.session.ask(sql, values).await
     }
 
-    /// A statement that is the whole transaction.
+    /// Runs a statement in autocommit mode, as the whole transaction.
     pub(super) async fn alone(&mut self, sql: &'static str, values: &[&(dyn ToSql + Sync)]) -> Result<Vec<Row>, Error> {
         self.phase = Phase::Deciding;
         let rows = self.session.ask(sql, values).await?;
@@ -170,7 +170,7 @@ impl<'a> Attempt<'a> {
         self.session.batch("ROLLBACK").await
     }
 
-    /// How it ended, by the error it ended with; `None` for an error: no answer in time.
+    /// Returns the transaction's outcome, given the error that ended it. `error` is `None` after success or a timeout.
     pub(super) fn outcome(&self, error: Option<&Error>) -> Outcome {
         let certain = || {
             let code = error.and_then(Error::code).map_or("", |code| code.code());

@@ -1,4 +1,4 @@
-//! The catalog's answers to the crate `pg`.
+//! Implements the `Authority` trait, through which the crate `pg` asks the catalog for privilege checks.
 
 use std::collections::BTreeSet;
 
@@ -17,20 +17,21 @@ use crate::{
 };
 
 impl CatalogSnapshot {
-    /// The role whose privileges count: the owner of the view through which a relation is read, or else the user.
+    /// Returns the role whose privileges are checked: the owner of the view `through`, or else the current user.
     pub fn reader(&self, through: Option<u32>) -> u32 {
         let Some(view) = through else { return self.user() };
         let view = self.securable(view).or_else(|| self.materialized_view_of(view));
         view.map_or(PUBLIC, |view| self.protection(&view).owner)
     }
 
-    /// The materialized view whose query this hidden view holds. Only its owner reads that.
+    /// Returns the materialized view whose query is stored in the hidden view `view`. Only its owner may read that
+    /// view.
     fn materialized_view_of(&self, view: u32) -> Option<Securable> {
         let query = self.object(pg::oids::object_of(view)?).filter(|own| own.kind == pg::ObjectKind::Query)?;
         Some(Securable::table(self.by_id(query.rule_of?)?))
     }
 
-    /// Privileges on columns stand in for those that `role` lacks on the whole relation.
+    /// Returns true if column privileges make up for the privileges that `role` lacks on the whole relation.
     fn has_columns(&self, role: u32, relation: &Securable, used: &RelationUse<'_>, lacking: Privileges) -> bool {
         if lacking & !acl::OF_COLUMNS != 0 || self.protection(relation).columns.is_empty() {
             return false;
@@ -75,7 +76,7 @@ impl Authority for CatalogSnapshot {
 
     fn check_relation(&self, used: &RelationUse<'_>) -> pg::Result<()> {
         let role = self.reader(used.through);
-        // The views of the schema `flaredb` show keys and statements of all databases.
+        // The views of the schema `flaredb` (oid 0) are restricted: they show keys and statements of all databases.
         if self.roles().is_superuser(role) || (used.relation == 0 && self.acts_as(role, READ_ALL_STATS)) {
             return Ok(());
         }
@@ -105,7 +106,7 @@ impl Authority for CatalogSnapshot {
         if self.is_superuser() {
             return Ok(());
         }
-        // The constructors of a range belong to the type, and the function of a DO block belongs to no object.
+        // Range constructors belong to their type and a DO block has no catalog object, so neither needs EXECUTE.
         let known = self.securable(function).filter(|known| super::all_privileges(known.class) == acl::EXECUTE);
         known.map_or(Ok(()), |function| self.check(&function, acl::EXECUTE).map_err(outside))
     }

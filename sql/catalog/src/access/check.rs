@@ -1,4 +1,4 @@
-//! The checks of privileges and of ownership. Every refusal is 42501, in PostgreSQL's words.
+//! Privilege and ownership checks. A failed check returns SQLSTATE 42501 with PostgreSQL's message.
 
 use super::{Class, Securable, all_privileges, default_acl};
 use crate::{
@@ -11,7 +11,7 @@ use crate::{
     role::{DATABASE_OWNER, POSTGRES_OID, READ_ALL_DATA, WRITE_ALL_DATA},
 };
 
-/// 42501.
+/// Builds an `insufficient_privilege` error (42501).
 pub fn denied(message: impl Into<String>) -> SqlError {
     SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
 }
@@ -40,12 +40,13 @@ impl CatalogSnapshot {
         self.searched().actor.user
     }
 
-    /// The current user is a superuser.
+    /// Returns true if the current user is a superuser.
     pub fn is_superuser(&self) -> bool {
         self.roles().is_superuser(self.user())
     }
 
-    /// `role` and the roles that it is a member of, at any depth. `inheriting`: only those whose privileges it has without SET ROLE.
+    /// Returns `role` and the roles that it is a direct or indirect member of. With `inheriting`, returns only those
+    /// whose privileges it has without SET ROLE.
     pub fn roles_of(&self, role: u32, inheriting: bool) -> Vec<u32> {
         let database = self.protections().get(&(SHARED, oids::database(self.searched().database)));
         let owner = database.map_or(POSTGRES_OID, |database| database.owner);
@@ -56,17 +57,17 @@ impl CatalogSnapshot {
         found
     }
 
-    /// `member` has the privileges of `role`.
+    /// Returns true if `member` has the privileges of `role`.
     pub fn acts_as(&self, member: u32, role: u32) -> bool {
         member == role || self.roles().is_superuser(member) || self.roles_of(member, true).contains(&role)
     }
 
-    /// `member` may say SET ROLE to `role`.
+    /// Returns true if `member` may SET ROLE to `role`.
     pub fn is_member(&self, member: u32, role: u32) -> bool {
         self.roles().is_superuser(member) || self.roles_of(member, false).contains(&role)
     }
 
-    /// The current user must be a member of `role`.
+    /// Fails with 42501 unless the current user is a member of `role`.
     pub fn check_member(&self, role: u32) -> SqlResult<()> {
         match self.is_member(self.user(), role) {
             true => Ok(()),
@@ -74,7 +75,7 @@ impl CatalogSnapshot {
         }
     }
 
-    /// What a role, or PUBLIC, holds on an object as a whole.
+    /// Returns the privileges and grant options that a role, or PUBLIC, has on a whole object.
     pub fn held(&self, role: u32, object: &Securable) -> Held {
         let all = all_privileges(object.class);
         if self.roles().is_superuser(role) {
@@ -98,7 +99,7 @@ impl CatalogSnapshot {
         Held { privileges: held.privileges & all, options: held.options & all }
     }
 
-    /// What a role holds on the column with this `attnum`, by the column's list or by the relation's list.
+    /// Returns a role's privileges on the column with this `attnum`, from the column's ACL and the relation's ACL.
     pub fn held_on_column(&self, role: u32, relation: &Securable, column: u32) -> Held {
         let (whole, protection) = (self.held(role, relation), self.protection(relation));
         let own = protection.columns.get(&column).map(|acl| acl.held(&self.roles_of(role, true), protection.owner));
@@ -106,12 +107,12 @@ impl CatalogSnapshot {
         Held { privileges: whole.privileges | own.privileges, options: whole.options | own.options }
     }
 
-    /// The current user must have one of these privileges.
+    /// Fails with 42501 unless the current user has at least one of the privileges in `any`.
     pub fn check(&self, object: &Securable, any: Privileges) -> SqlResult<()> {
         if self.held(self.user(), object).privileges & any != 0 { Ok(()) } else { Err(object.refusal()) }
     }
 
-    /// The current user must have a privilege on the columns at these positions, and USAGE on the table's schema.
+    /// Checks that the current user has `privilege` on the columns at `positions`, and USAGE on the table's schema.
     pub fn check_columns(&self, table: &TableDescriptor, positions: &[usize], privilege: Privileges) -> SqlResult<()> {
         let object = Securable::table(table);
         self.check_schema_usage(&object)?;
@@ -120,12 +121,12 @@ impl CatalogSnapshot {
         if !positions.is_empty() && positions.iter().all(has) { Ok(()) } else { self.check(&object, privilege) }
     }
 
-    /// The current user must have USAGE on the object's schema.
+    /// Checks that the current user has USAGE on the object's schema.
     pub fn check_schema_usage(&self, object: &Securable) -> SqlResult<()> {
         object.schema.iter().try_for_each(|schema| self.check(&self.securable_schema(schema)?, acl::USAGE))
     }
 
-    /// The current user must own the object, or have the privileges of its owner.
+    /// Checks that the current user owns the object, or has the privileges of its owner.
     pub fn check_owner(&self, object: &Securable) -> SqlResult<()> {
         self.check_schema_usage(object)?;
         match self.acts_as(self.user(), self.protection(object).owner) {
@@ -134,13 +135,13 @@ impl CatalogSnapshot {
         }
     }
 
-    /// The current user must own the object or its schema.
+    /// Checks that the current user may drop the object, as the owner of the object or of its schema.
     pub fn check_drop(&self, object: &Securable) -> SqlResult<()> {
         let schema = object.schema.as_ref().and_then(|schema| self.securable_schema(schema).ok());
         if schema.is_some_and(|schema| self.check_owner(&schema).is_ok()) { Ok(()) } else { self.check_owner(object) }
     }
 
-    /// The current user must be allowed to use a sequence in this way.
+    /// Checks that the current user has the privilege for this use of a sequence.
     pub fn check_sequence(&self, sequence: &SequenceDescriptor, used: SequenceUse<'_>) -> SqlResult<()> {
         let is_identity = |table: u32| {
             let mut columns = self.by_id(table).into_iter().flat_map(|table| &table.columns);
@@ -156,7 +157,7 @@ impl CatalogSnapshot {
         self.check(&Securable::sequence(sequence), any)
     }
 
-    /// A table's policies bind this role.
+    /// Returns true if the table's row security policies apply to `role`.
     pub fn has_row_security(&self, table: &TableDescriptor, role: u32) -> bool {
         if !table.family.row_security || self.roles().by_oid(role).is_some_and(|role| role.superuser || role.bypass_rls)
         {
@@ -166,7 +167,8 @@ impl CatalogSnapshot {
         protection.binds_owner || !self.acts_as(role, protection.owner)
     }
 
-    /// The policies for a role; `None` where row security does not bind the role. 42501 under `row_security = off`.
+    /// Returns the table's policies for `role`, or `None` if row security does not apply to the role. Fails with 42501
+    /// if it applies and `row_security = off`.
     pub fn policies_for(&self, table: &TableDescriptor, role: u32) -> SqlResult<Option<Vec<Policy>>> {
         if !self.has_row_security(table, role) {
             return Ok(None);
@@ -182,7 +184,7 @@ impl CatalogSnapshot {
         Ok(Some(protection.policies.iter().filter(binds).cloned().collect()))
     }
 
-    /// The current user has all of these privileges on every row and every column of a table.
+    /// Returns true if the current user has all of `privileges` on every row and every column of the table.
     pub fn has_whole(&self, table: &TableDescriptor, privileges: Privileges) -> bool {
         let object = Securable::table(table);
         self.held(self.user(), &object).privileges & privileges == privileges
@@ -205,7 +207,7 @@ impl CatalogSnapshot {
             .zip(error.object.table.as_ref())
             .and_then(|(schema, name)| self.table(schema, name));
         let detail = error.detail.as_deref().unwrap_or_default();
-        // Such an error names the child, and shows the parent's key.
+        // A violation on the referenced side names the referencing table, but shows the referenced table's key.
         let source = match table
             .and_then(|table| table.foreign_keys.iter().find(|key| Some(&key.name) == error.object.constraint.as_ref()))
         {

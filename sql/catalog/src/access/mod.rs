@@ -3,15 +3,17 @@
 //! ```text
 //!   session ── Actor ──► CatalogSnapshot as this user sees it ──► check(Securable, privileges)
 //!                             │                                        ▲
-//!                             ├─ key plans: admitted with privileges on the whole table, and without policies
-//!                             ├─ other statements on rows: `pg` lists their needs, [`pg::authority::Authority`] decides
-//!                             └─ DDL: `ddl::authorize` before the locks, `ddl::owner` for what the statement has made
+//!                             ├─ key plans: allowed only with privileges on the whole table, and without policies
+//!                             ├─ other DML: `pg` lists the privileges, [`pg::authority::Authority`] checks them
+//!                             └─ DDL: `ddl::authorize` before locking, `ddl::owner` for the created objects
 //! ```
 //!
-//! A snapshot carries its user, and a plan belongs to one snapshot. So a plan is checked once, and a run of it checks nothing.
-//! GRANT, REVOKE and policies change the catalog's version: every node follows before the statement returns.
+//! A snapshot includes its user, and a plan belongs to one snapshot. So privileges are checked once per plan, not per
+//! execution. GRANT, REVOKE and policy changes raise the catalog version, which every node adopts before the statement
+//! returns.
 //!
-//! The crates behind `pg` have checks of their own, which FlareDB does not use. They lack database owners, USAGE on schemas and row security.
+//! FlareDB does not use the checks of the `rupg-*` crates, because they lack database owners, USAGE on schemas and row
+//! security.
 
 mod authority;
 mod check;

@@ -1,4 +1,4 @@
-//! The roles that statements name.
+//! Resolves the role names in statements to oids.
 
 use pg::RoleName;
 
@@ -9,7 +9,7 @@ use crate::{
     snapshot::Actor,
 };
 
-/// The oid of a role that `actor` names. 42704.
+/// Resolves a role name to its oid; `actor` supplies CURRENT_USER and SESSION_USER. 42704 for an unknown role.
 pub fn oid_of(roles: &Roles, actor: Actor, name: &RoleName) -> SqlResult<u32> {
     match name {
         RoleName::Named(name) => roles.named(name).map(|role| role.oid).ok_or_else(|| missing(name)),
@@ -18,17 +18,17 @@ pub fn oid_of(roles: &Roles, actor: Actor, name: &RoleName) -> SqlResult<u32> {
     }
 }
 
-/// The same for the user of a catalog.
+/// Resolves a role name to its oid, for the user of `catalog`.
 pub fn resolve(catalog: &CatalogSnapshot, name: &RoleName) -> SqlResult<u32> {
     oid_of(catalog.roles(), catalog.searched().actor, name)
 }
 
-/// The same where PUBLIC may stand.
+/// Resolves a grantee, which is a role name or PUBLIC.
 pub fn resolve_grantee(catalog: &CatalogSnapshot, name: &RoleName) -> SqlResult<u32> {
     if matches!(name, RoleName::Named(name) if name == "public") { Ok(PUBLIC) } else { resolve(catalog, name) }
 }
 
-/// 42704.
+/// Builds the error for a role that does not exist (42704).
 pub fn missing(name: &str) -> SqlError {
     SqlError::new(SqlState::UNDEFINED_OBJECT, format!("role \"{name}\" does not exist"))
 }

@@ -1,4 +1,4 @@
-//! Securables: every kind of object that has an owner, behind one type.
+//! `Securable`: one type for every kind of object that has an owner.
 
 use std::sync::Arc;
 
@@ -35,15 +35,15 @@ const PRIVATE_RELATIONS: [&str; 13] = [
     "pg_statistic_ext_data",
     "pg_user_mapping",
 ];
-/// `pg_language`.
+/// The oids and names of the rows of `pg_language`.
 const LANGUAGES: [(u32, &str); 4] = [(12, "internal"), (13, "c"), (14, "sql"), (13_708, "plpgsql")];
 
 /// An object that has an owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Securable {
-    /// The class.
+    /// The kind of object.
     pub class: Class,
-    /// The oid. For a user's type, the first oid of its object.
+    /// The oid. For a user-defined type, the first of the oids reserved for its descriptor.
     pub oid: u32,
     /// The schema; `None` for a schema, a database, a language and an extension.
     pub schema: Option<String>,
@@ -51,7 +51,7 @@ pub struct Securable {
     pub name: String,
 }
 
-/// The privileges that objects of a class have.
+/// Returns all privileges that can be granted on objects of a class.
 pub fn all_privileges(class: Class) -> Privileges {
     match class {
         Class::Table | Class::View | Class::MaterializedView | Class::Index => {
@@ -66,7 +66,7 @@ pub fn all_privileges(class: Class) -> Privileges {
     }
 }
 
-/// The list of an object on which nothing was granted or revoked (manual, table 5.2).
+/// Returns the ACL of an object on which nothing was granted or revoked (PostgreSQL manual, table 5.2).
 pub fn default_acl(class: Class, owner: u32) -> Acl {
     let all = all_privileges(class);
     let public = if matches!(class, Class::Sequence | Class::Schema) {
@@ -88,7 +88,7 @@ impl Securable {
         Securable::new(class, oids::of(table.id), Some(&table.schema), &table.name)
     }
 
-    /// An index. It shares the protection and the oid of its table.
+    /// An index. It shares the owner, the privileges and the oid of its table.
     pub fn index(table: &TableDescriptor, name: &str) -> Self {
         Securable::new(Class::Index, oids::of(table.id), Some(&table.schema), name)
     }
@@ -103,14 +103,14 @@ impl Securable {
         Securable::new(Class::Database, oids::database(database.id), None, &database.name)
     }
 
-    /// A language. 42704.
+    /// Looks up a language by name. 42704 if it does not exist.
     pub fn language(name: &str) -> SqlResult<Self> {
         let known = LANGUAGES.iter().find(|(_, known)| *known == name);
         let missing = || SqlError::new(SqlState::UNDEFINED_OBJECT, format!("language \"{name}\" does not exist"));
         known.map(|(oid, name)| Securable::new(Class::Language, *oid, None, name)).ok_or_else(missing)
     }
 
-    /// `None` for a part of another object, such as a trigger.
+    /// Returns the securable for an object descriptor, or `None` for a part of another object, such as a trigger.
     pub fn object(object: &ObjectDescriptor) -> Option<Self> {
         let says = |word: &str| {
             object
@@ -142,12 +142,12 @@ impl Securable {
         Securable::new(class, relation.oid, Some(relation.schema), relation.name)
     }
 
-    /// The object is in every database, or is a database that every cluster has.
+    /// Returns true for a built-in object, including the databases that every cluster has.
     pub fn is_builtin(&self) -> bool {
         self.oid < oids::of(0)
     }
 
-    /// The protection of the object while it has no record.
+    /// Returns the owner and ACL that apply while the object has no stored `Protection` record.
     pub fn initial_protection(&self) -> Protection {
         let owner = if self.oid == oids::PUBLIC_NAMESPACE { DATABASE_OWNER } else { POSTGRES_OID };
         let own = (owner, all_privileges(self.class));
@@ -168,18 +168,18 @@ impl Securable {
 }
 
 impl CatalogSnapshot {
-    /// The key of an object's record.
+    /// Returns the key of the object's `Protection` record.
     pub fn protection_key(&self, object: &Securable) -> ProtectionKey {
         (if object.class == Class::Database { SHARED } else { self.searched().database }, object.oid)
     }
 
-    /// An object's protection.
+    /// Returns the object's owner, ACLs and policies: the stored record, or else the initial values.
     pub fn protection(&self, object: &Securable) -> Arc<Protection> {
         let stored = self.protections().get(&self.protection_key(object));
         stored.cloned().unwrap_or_else(|| Arc::new(object.initial_protection()))
     }
 
-    /// The objects of this database that have a record, and the databases that have one.
+    /// Returns all databases, and all objects of this database, that have a stored `Protection` record.
     pub fn protected(&self) -> Vec<(Securable, Arc<Protection>)> {
         let object = |(scope, oid): ProtectionKey| match scope {
             SHARED => self.databases().map(|database| Securable::database(&database)).find(|known| known.oid == oid),
@@ -195,7 +195,8 @@ impl CatalogSnapshot {
         Securable::new(Class::Database, oids::database(id), None, &name.unwrap_or_default())
     }
 
-    /// The object that an oid means or belongs to. The oids of built-in databases are not found: other objects have the same.
+    /// Returns the object that an oid identifies or is part of. Does not find the built-in databases, because other
+    /// objects have the same oids.
     pub fn securable(&self, oid: u32) -> Option<Securable> {
         if let Some(id) = object_of(oid) {
             return Securable::object(self.object(id)?);
@@ -221,7 +222,7 @@ impl CatalogSnapshot {
             .or_else(|| pg::types::row(oid).map(|row| builtin(Class::Type, row.name)))
     }
 
-    /// A schema by name. 3F000.
+    /// Looks up a schema by name. 3F000 if it does not exist.
     pub fn securable_schema(&self, name: &str) -> SqlResult<Securable> {
         if !self.has_schema(name) && !name.starts_with(TEMPORARY) {
             oids::namespace(name)?;
@@ -229,7 +230,7 @@ impl CatalogSnapshot {
         Ok(Securable::new(Class::Schema, oids::schema_of(self, name), None, name))
     }
 
-    /// A relation of any kind by name. 42P01; 42501 without USAGE on its schema.
+    /// Looks up a relation of any kind by name. 42P01 if it does not exist; 42501 without USAGE on its schema.
     pub fn securable_relation(&self, (schema, name): &TableName) -> SqlResult<Securable> {
         let inside = |schema: &str| {
             let system = pg::relations::named(schema, name).map(Securable::system_relation);

@@ -1,4 +1,4 @@
-//! All that a DROP takes with it, and what the client hears of that. PURE.
+//! Finds everything that a DROP removes, and builds its CASCADE notice or RESTRICT error. PURE.
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
@@ -13,29 +13,30 @@ use crate::{
     error::{Severity, SqlError, SqlResult, SqlState},
 };
 
-/// A message lists at most so many dependents, as in PostgreSQL.
+/// The maximum number of dependents listed in a message, as in PostgreSQL.
 const MAX_LISTED: usize = 100;
 
-/// How the search has reached an entity, on all ways together.
+/// How the search reached an entity, combined over all paths.
 #[derive(Clone, Copy, Default)]
 struct Reached {
-    /// The entity was named, or goes without CASCADE.
+    /// The entity is named in the DROP or is dropped even without CASCADE, so messages do not list it.
     is_silent: bool,
-    /// The search came from the partition, or from the member above.
+    /// The entity was reached through a partition dependency: from its partition, or from the parent's index,
+    /// constraint or trigger.
     with_partition: bool,
 }
 
-/// Some entities and all that depends on them.
+/// The entities named in a DROP, and everything that depends on them.
 pub struct Closure<'a> {
     graph: Graph<'a>,
     named: Vec<Address>,
     reached: BTreeMap<Address, Reached>,
-    /// Each entity behind its dependents, with the entity that has led to it.
+    /// The entities in drop order (dependents first), each with the entity through which it was reached.
     order: Vec<(Address, Option<Address>)>,
 }
 
 impl<'a> Closure<'a> {
-    /// 2BP01 for a named entity that is a part of another one, such as the index of a constraint.
+    /// Computes the closure of `named`. 2BP01 if a named entity is part of another one, such as a constraint's index.
     pub fn of(catalog: &'a CatalogSnapshot, named: &[Address]) -> SqlResult<Self> {
         let mut closure =
             Closure { graph: Graph::new(catalog), named: named.to_vec(), reached: BTreeMap::new(), order: Vec::new() };
@@ -52,17 +53,17 @@ impl<'a> Closure<'a> {
         Ok(closure)
     }
 
-    /// The entity goes, by itself or with its relation.
+    /// Returns true if the entity is dropped, either itself or with its relation.
     pub fn has(&self, address: Address) -> bool {
         self.reached.contains_key(&address) || self.reached.contains_key(&address.whole())
     }
 
-    /// The entity is a partition's copy of an index, a constraint or a trigger.
+    /// Returns true if the entity is a partition's copy of an index, a constraint or a trigger.
     pub fn is_partition_member(&self, address: Address) -> bool {
         self.reached.get(&address).is_some_and(|reached| reached.with_partition)
     }
 
-    /// All entities, each behind its dependents.
+    /// Returns all entities in drop order: dependents first.
     pub fn addresses(&self) -> impl DoubleEndedIterator<Item = Address> {
         self.order.iter().map(|(address, _)| *address)
     }
@@ -87,7 +88,7 @@ impl<'a> Closure<'a> {
             None => self.reached.insert(address, how),
         };
         let mut dependents = self.graph.dependents(address);
-        // The newest entity goes first.
+        // Visit the newest dependent first.
         dependents
             .sort_by_cached_key(|row| (Reverse((self.age(row.dependent), row.dependent.oid)), row.dependent.column));
         for row in dependents {
@@ -102,7 +103,7 @@ impl<'a> Closure<'a> {
         Ok(())
     }
 
-    /// Ids count up in the order of creation.
+    /// Returns the id of the entity's descriptor as a sort key: ids increase in creation order.
     fn age(&self, address: Address) -> Option<u32> {
         let holder = || self.graph.catalog.entity(address).and_then(Entity::table).map(|table| table.id);
         object_of(address.oid).or(table_of(address.oid)).or_else(holder)
@@ -117,7 +118,8 @@ impl<'a> Closure<'a> {
         .with_hint(format!("You can drop {owner} instead."))
     }
 
-    /// The notice of CASCADE. Without `cascade`, 2BP01 when more would go than the named entities and their parts.
+    /// Returns the "drop cascades to" notice, if any. Without `cascade`, fails with 2BP01 if the DROP would remove more
+    /// than the named entities and their parts.
     pub fn report(&self, cascade: bool) -> SqlResult<Option<SqlError>> {
         let described = |address| self.graph.catalog.described(address);
         let is_listed =

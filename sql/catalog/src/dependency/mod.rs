@@ -1,11 +1,11 @@
-//! Dependencies among [entities](crate::entity): the rows of `pg_depend`, and all that a DROP takes with it (manual, 5.14 and 53.18).
+//! Dependencies among [entities](crate::entity), for `pg_depend` and for DROP (PostgreSQL manual, 5.14 and 53.18).
 //!
 //! ```text
 //!   descriptor ── of_table, of_object ──▶ dependencies ──▶ pg_depend
-//!                                              └── Graph ──▶ Closure: what goes, in which order, and what RESTRICT refuses
+//!                                              └── Graph ──▶ Closure: objects to drop, their order, RESTRICT errors
 //! ```
 //!
-//! No record stores these rows. They follow from the descriptors, so no statement has to maintain them.
+//! Dependencies are not stored. They are derived from the descriptors, so no statement has to maintain them.
 
 mod closure;
 mod of_object;
@@ -58,7 +58,7 @@ fn schema_address(catalog: &CatalogSnapshot, name: &str) -> Address {
     Address::new(PG_NAMESPACE, oids::schema_of(catalog, name))
 }
 
-/// Nothing depends on a built-in object, because it cannot be dropped.
+/// Returns false for a built-in object: it cannot be dropped, so dependencies on it are not recorded.
 fn is_droppable(catalog: &CatalogSnapshot, address: Address) -> bool {
     catalog.entity(address).is_some()
 }
@@ -75,16 +75,16 @@ fn add_sequence(rows: &mut Rows, catalog: &CatalogSnapshot, sequence: &Sequence)
     rows.add(own, kind, [Address { column: owner.column, ..table.address() }]);
 }
 
-/// The dependencies around some entities. The graph reads a descriptor when a question needs it.
+/// A partial dependency graph, which loads the dependencies of a descriptor on demand.
 struct Graph<'a> {
     catalog: &'a CatalogSnapshot,
-    /// Ids of the descriptors whose dependencies are here.
+    /// The ids of the descriptors whose dependencies are loaded.
     read: BTreeSet<u32>,
-    /// Ids of the descriptors whose possible dependents were read too.
+    /// The ids of the descriptors whose possible dependents are loaded too.
     searched: BTreeSet<u32>,
-    /// By the whole object that is referenced.
+    /// The dependencies, keyed by the referenced object (without the column).
     incoming: BTreeMap<Address, Vec<Dependency>>,
-    /// By the dependent.
+    /// The dependencies, keyed by the dependent.
     outgoing: BTreeMap<Address, Vec<Dependency>>,
 }
 
@@ -105,7 +105,7 @@ impl<'a> Graph<'a> {
         self.outgoing.get(&address).cloned().unwrap_or_default()
     }
 
-    /// Reads the descriptor of an entity, and all descriptors that may depend on it.
+    /// Loads the dependencies of an entity's descriptor, and of all descriptors that may depend on it.
     fn search(&mut self, address: Address) {
         let catalog = self.catalog;
         let mut ids = match catalog.entity(address) {
@@ -126,7 +126,7 @@ impl<'a> Graph<'a> {
         }
     }
 
-    /// A descriptor's id, and the ids of those that may depend on it. Empty after the first call.
+    /// Returns `id` and the ids of the descriptors that may depend on it. Empty if already called for this id.
     fn around(&mut self, id: u32) -> Vec<u32> {
         if !self.searched.insert(id) {
             return Vec::new();

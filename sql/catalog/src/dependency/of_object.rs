@@ -1,4 +1,5 @@
-//! The dependencies of views, types, functions, operators, triggers and extensions. The crate `pg` finds them when it makes an object. PURE.
+//! The dependencies of views, types, functions, operators, triggers and extensions. The crate `pg` finds them when it
+//! builds an object from its stored statements. PURE.
 
 use pg::{
     Dependency,
@@ -38,13 +39,14 @@ pub(super) fn add<'a>(rows: &mut Rows, catalog: &CatalogSnapshot, objects: impl 
     }
 }
 
-/// An object that cannot be made any more still goes with its schema and its tables. So CASCADE can remove it.
+/// Makes an object whose definition no longer analyses depend on its schema and tables, so that CASCADE can drop it.
 fn add_broken(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object) {
     let tables = object.tables.iter().map(|id| Address::relation(oids::of(*id)));
     rows.add(Address::relation(oids::view(object.id)), Normal, tables.chain([schema_address(catalog, &object.schema)]));
 }
 
-/// What rupg records of an object, and what its statements name besides: written tables and columns, operators, types of rows.
+/// Returns the dependencies that rupg records for an object, plus those that it misses: written tables and columns,
+/// operators and row types.
 fn recorded_and_named(object: &Object, names: &Names) -> Vec<Dependency> {
     let mut rows = names.dependencies(object.id);
     let is_recorded =
@@ -59,7 +61,7 @@ fn recorded_and_named(object: &Object, names: &Names) -> Vec<Dependency> {
     else {
         return rows;
     };
-    // Columns come before their relation, which then needs no row.
+    // Columns are added before their relation, which then needs no dependency of its own.
     for referenced in bound.references.into_iter().rev() {
         if !rows.iter().any(|row| referenced.covers(row.referenced)) {
             rows.push(Dependency { dependent, referenced, kind: Normal });
@@ -72,7 +74,7 @@ fn add_made(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object, names: 
     let rule = Address::new(PG_REWRITE, oids::rule(object.id));
     for Dependency { dependent, referenced, kind } in recorded_and_named(object, names) {
         let (is_query, is_inner) = (dependent.class == PG_REWRITE, object_of(referenced.oid) == Some(object.id));
-        // The hidden view of a materialized view or of a policy counts only with its query.
+        // For the hidden view behind a materialized view or a policy, only the dependencies of its query matter.
         let dependent = match object.kind {
             ObjectKind::View if is_query => rule,
             ObjectKind::View if dependent.column != 0 => continue,
@@ -96,7 +98,7 @@ fn add_made(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object, names: 
     }
 }
 
-/// What an address of the crate `pg` means in the catalog.
+/// Translates an address reported by the crate `pg` into catalog addresses.
 fn meant(catalog: &CatalogSnapshot, user: &Object, names: &Names, referenced: Address) -> Vec<Address> {
     let table = id_of(referenced.oid).and_then(|id| catalog.by_id(id)).filter(|_| referenced.class == PG_CLASS);
     let column =
@@ -104,7 +106,7 @@ fn meant(catalog: &CatalogSnapshot, user: &Object, names: &Names, referenced: Ad
     match (referenced.class, column, object_of(referenced.oid).and_then(|id| catalog.object(id))) {
         (PG_NAMESPACE, ..) => vec![schema_address(catalog, &user.schema)],
         (_, Some((table, at)), _) => vec![table.column_address(at)],
-        // The crate `pg` has the function behind an operator in the operator's place.
+        // For a use of an operator, the crate `pg` reports the operator's function instead.
         (PG_PROC, _, Some(function)) if user.kind != ObjectKind::Operator => {
             let named = pg::aliases::ids(&user.statements.join("\n"));
             let operators = named.iter().flat_map(|id| names.addresses(*id));

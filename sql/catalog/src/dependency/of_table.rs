@@ -73,7 +73,7 @@ impl Adding<'_> {
         }
     }
 
-    /// A part goes with the columns that it has, or with the table.
+    /// Makes an index or constraint depend on the columns at `positions`, or on the table if there are none.
     fn over(&mut self, part: Address, positions: impl IntoIterator<Item = usize>) {
         let columns = columns(self.table, positions);
         self.rows.add(part, Auto, columns.is_empty().then(|| self.table.address()).into_iter().chain(columns));
@@ -125,7 +125,8 @@ impl Adding<'_> {
         }
     }
 
-    /// A part needs the objects that its expression names. Only an expression with the name of such an object is analysed.
+    /// Makes `part` depend on the objects that its expression references. Skips the analysis if the text cannot name
+    /// one.
     fn named_in(&mut self, part: Address, kind: TextKind, text: &str) {
         let (catalog, table) = (self.catalog, self.table);
         let is_type = |id: u32| catalog.object(id).is_some_and(|object| object.kind == ObjectKind::Type);
@@ -139,16 +140,16 @@ impl Adding<'_> {
     }
 }
 
-/// An index or a constraint that a partition has for one of the partitioned table.
+/// A partition's index or constraint, paired with the corresponding one of the partitioned table.
 #[derive(Clone, Copy, Debug)]
 pub struct PartitionMember {
-    /// The partition's.
+    /// The partition's index or constraint.
     pub own: Address,
-    /// The partitioned table's.
+    /// The partitioned table's index or constraint.
     pub above: Address,
 }
 
-/// Those of a partition; none for another table.
+/// Pairs a partition's indexes and constraints with those of its parent. Empty if `table` is not a partition.
 pub fn partition_members(catalog: &CatalogSnapshot, table: &TableDescriptor) -> Vec<PartitionMember> {
     let Some(parent) = catalog.partitioned(table.id) else { return Vec::new() };
     let (mut indexes, mut constraints) = (Vec::new(), Vec::new());

@@ -1,41 +1,43 @@
-//! What was said of a table and changes none of its rows. The system tables show it, so dumps and migration tools find it again. PURE.
+//! Annotations: table properties that do not affect the stored rows. The system tables show them, for dumps and
+//! migration tools. PURE.
 
 use std::collections::BTreeMap;
 
 use crate::TableDescriptor;
 
-/// What an annotation says, and of which part of a table. Records have the numbers.
+/// The kind of an annotation. The discriminants are part of the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Topic {
-    /// Of the table or of an index: the storage parameters, as `name=value` with commas between.
+    /// The storage parameters of the table or an index, as comma-separated `name=value` pairs.
     Parameters = 0,
-    /// Of an index: the operator class of each key, with commas between. The default class is empty.
+    /// The operator class of each key of an index, comma-separated. An empty item means the default class.
     OperatorClasses = 1,
-    /// Of the table: `relreplident`, or the oid of the index of REPLICA IDENTITY USING INDEX.
+    /// The table's `relreplident`, or the index oid of REPLICA IDENTITY USING INDEX.
     ReplicaIdentity = 2,
-    /// Of the table: the oid of the index of CLUSTER ON.
+    /// The oid of the table's CLUSTER ON index.
     Cluster = 3,
-    /// Of a column: `attstattarget`.
+    /// A column's `attstattarget`.
     Statistics = 4,
-    /// Of a column: `attstorage`.
+    /// A column's `attstorage`.
     Storage = 5,
-    /// Of a column: `attcollation`. All collations order texts by their bytes.
+    /// A column's `attcollation`. All collations sort text bytewise.
     Collation = 6,
-    /// Of an inherited column: the table also defines it, so it outlives the parent's column. The text is empty.
+    /// Marks an inherited column that the table also defines itself, so it outlives the parent's column. No value.
     LocalColumn = 7,
-    /// The same of an inherited check.
+    /// Marks an inherited check that the table also defines itself. No value.
     LocalCheck = 8,
-    /// Of the table: UNLOGGED. Its rows are replicated and durable all the same. The text is empty.
+    /// Marks an UNLOGGED table. Its rows are still replicated and durable. No value.
     Unlogged = 9,
-    /// Of the table: see [`TableDescriptor::origin`].
+    /// The table's original storage id; see [`TableDescriptor::origin`].
     Origin = 10,
-    /// Of a column: the storage id of the last copy that converted its values. Rows from before that copy do not fit the column.
+    /// The storage id of the last table rewrite that converted a column's values. Older rows do not match the column's
+    /// type.
     Conversion = 11,
-    /// Of the table: a placement parameter. The part is its position in [`crate::placement::PARAMETERS`].
+    /// A placement parameter of the table. `part` is its position in [`crate::placement::PARAMETERS`].
     Placement = 12,
 }
 
-/// The part that means the table itself. Any other part is the id of a column, an index or a check. Ids are never used again.
+/// The `part` of an annotation on the table itself. Other parts are column, index or check ids, which are never reused.
 pub const WHOLE: u32 = 0;
 
 /// A table's annotations, by topic and part.
@@ -56,13 +58,14 @@ impl TableDescriptor {
         self.annotation(topic, part).into_iter().flat_map(|list| list.split(','))
     }
 
-    /// Equal for two descriptors of one table if only copies lie between them that keep the rows visible to older snapshots.
-    /// It is the storage id before the first of these copies.
+    /// Returns the storage id from before the latest run of table rewrites that keep the rows visible to older
+    /// snapshots. Two versions of a table have the same origin if only such rewrites lie between them.
     pub fn origin(&self) -> u32 {
         self.annotation(Topic::Origin, WHOLE).and_then(|id| id.parse().ok()).unwrap_or(self.storage_id)
     }
 
-    /// Moves the table to a storage in which older snapshots do not find their rows.
+    /// Gives the table a new storage id and resets its origin: older snapshots do not find their rows in the new
+    /// storage.
     pub fn reset_storage(&mut self, storage_id: u32) {
         self.storage_id = storage_id;
         self.annotate(Topic::Origin, WHOLE, None);

@@ -1,6 +1,7 @@
-//! Functions and operators of users that a table's expressions may call: DEFAULT, CHECK, GENERATED, the keys of indexes. PURE.
+//! The user-defined functions and operators that a table's DEFAULT, CHECK, GENERATED and index expressions may call.
+//! PURE.
 //!
-//! They are no part of the table's record. The snapshot that has the table says them, as the catalog has them then.
+//! They are not stored in the table's record. The catalog snapshot derives them from its own objects.
 
 use std::collections::BTreeSet;
 
@@ -8,23 +9,23 @@ use pg::{Names, aliases};
 
 use crate::{Sequence, error::SqlResult, name::PUBLIC_SCHEMA, object::Object};
 
-/// What some bound expressions name, beside types.
+/// The functions, operators and relations that a set of bound expressions references.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Callable {
     pub(crate) database: u32,
-    /// The ids in the expressions' alias schemas.
+    /// The object ids that the expressions reference through alias schemas (see `pg::aliases`).
     pub(crate) named: BTreeSet<u32>,
-    /// Functions and operators, each behind what it needs. Those that their bodies may call are among them.
+    /// The functions and operators in dependency order, including those that their bodies may call.
     pub(crate) objects: Vec<Object>,
     pub(crate) sequences: Vec<Sequence>,
-    /// Oid, schema and name of the tables and views of `regclass` constants.
+    /// The oid, schema and name of each table or view in a `regclass` constant.
     pub(crate) relations: Vec<(u32, String, String)>,
     /// Some expression of the table [needs a session](Self::needs_session).
     pub(crate) has_session_expression: bool,
 }
 
 impl Callable {
-    /// The ids of the functions, operators and relations that the expressions name themselves.
+    /// The ids of the functions, operators and relations that the expressions reference directly.
     pub fn named(&self) -> &BTreeSet<u32> {
         &self.named
     }
@@ -39,35 +40,36 @@ impl Callable {
         &self.sequences
     }
 
-    /// One of the expressions calls a function that a user has written, or one that only a session can answer.
+    /// Returns true if the expression `text` calls a user-written function, or a built-in one that needs a session.
     pub fn needs_session(&self, text: &str) -> bool {
         let named = aliases::ids(text);
         self.objects.iter().any(|own| own.extension.is_none() && named.contains(&own.id))
             || pg::binding::needs_session(text)
     }
 
-    /// Only a session can compute some default, check or index key of the table.
+    /// Returns true if some default, check or index key of the table can be evaluated only in a session.
     pub fn has_session_expression(&self) -> bool {
         self.has_session_expression
     }
 
-    /// The expressions name nothing.
+    /// Returns true if the expressions reference no user-defined function, operator or relation.
     pub fn is_empty(&self) -> bool {
         self.named.is_empty()
     }
 
-    /// The search path of the functions' string bodies: that of their creation. An index must not depend on the session that writes it.
+    /// Returns the search path for function bodies given as strings: the path at their creation, because index values
+    /// must not depend on the writing session.
     pub fn body_path(&self) -> Vec<String> {
         let named = self.objects.iter().filter(|object| self.named.contains(&object.id));
         let schemas = named.flat_map(|object| object.path.iter().chain([&object.schema])).cloned();
         schemas.chain([PUBLIC_SCHEMA.to_owned()]).collect()
     }
 
-    /// The types of the database, and these functions and operators.
+    /// Builds an analyser catalog with the database's types and these functions and operators.
     pub fn names(&self) -> SqlResult<Names> {
         let mut names = Names::with_types(self.database);
         for object in &self.objects {
-            // The constraint of a domain may call it too.
+            // The function may already be present, because a domain constraint calls it too.
             if names.object(object.id).is_some() {
                 continue;
             }
@@ -75,7 +77,7 @@ impl Callable {
             match names.add_object(object.id, &object.statements, object.statement_path()) {
                 Ok(()) => {}
                 Err(error) if self.named.contains(&object.id) => return Err(error.into()),
-                // Anybody may have made a function whose name a body happens to hold.
+                // Ignore the error: this function may be unrelated, with a name that merely occurs in some body.
                 Err(_) => {}
             }
         }

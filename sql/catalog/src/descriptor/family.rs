@@ -1,4 +1,5 @@
-//! How tables stand to the rest of the catalog, in descriptors: foreign keys, partitions and INHERITS (PostgreSQL 5.10, 5.11), functions. PURE.
+//! A table's relationships to other catalog objects: foreign keys, partitioning, INHERITS (PostgreSQL manual, 5.10 and
+//! 5.11) and functions. PURE.
 //!
 //! ```text
 //!   parent                                      child: a partition, or a table that inherits
@@ -6,7 +7,7 @@
 //!     partitioned_by: RANGE (a)                   partition: FOR VALUES FROM (1) TO (10)
 //! ```
 //!
-//! Both descriptors change when a child comes or goes, so that statements on either are planned anew.
+//! Adding or removing a child changes both descriptors, so that statements on either table are replanned.
 
 use prost::Message;
 
@@ -16,22 +17,22 @@ use crate::{
     error::{SqlError, SqlResult, SqlState},
 };
 
-/// How a table stands to the rest of the catalog.
+/// A table's relationships to other catalog objects, and its table-level options.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Family {
-    /// Ids of the tables with a FOREIGN KEY that references it, or a partitioned table above it; itself if it does.
+    /// The ids of the tables, possibly including this one, with a foreign key to this table or a partitioned ancestor.
     pub referrers: Vec<u32>,
     /// Ids of the tables that it inherits from, in their order. A partition has one.
     pub parents: Vec<u32>,
     /// Ids of its partitions, or of the tables that inherit from it.
     pub children: Vec<u32>,
-    /// The id of the child that DETACH PARTITION CONCURRENTLY has begun to detach. Statements on this table leave it out.
+    /// The id of the child that DETACH PARTITION CONCURRENTLY has begun to detach. Statements on this table skip it.
     pub detach_pending: Option<u32>,
-    /// What stands behind PARTITION BY. Such a table has no rows of its own.
+    /// The text after PARTITION BY. A partitioned table stores no rows itself.
     pub partitioned_by: Option<String>,
-    /// Which rows of its parent it has.
+    /// The partition bound and constraint, if the table is a partition.
     pub partition: Option<Partition>,
-    /// It is a materialized view: whether it has rows.
+    /// `Some` for a materialized view; the value tells whether it is populated.
     pub materialized: Option<bool>,
     /// DISABLE TRIGGER ALL: changes of its rows neither check foreign keys nor run their actions.
     pub keys_disabled: bool,
@@ -39,38 +40,38 @@ pub struct Family {
     pub row_security: bool,
     /// ON COMMIT of a temporary table.
     pub on_commit: OnCommit,
-    /// What changes none of its rows.
+    /// Properties that do not affect the stored rows.
     pub annotations: Annotations,
-    /// What its expressions may call. The snapshot that has the table says it, the table's record does not.
+    /// The functions and operators that the table's expressions may call. Derived by the snapshot, not stored.
     pub callable: Callable,
-    /// An earlier build has stored its expressions, and they are not [bound](pg::binding) yet.
+    /// The table's expressions were stored by an older FlareDB version and are not [bound](pg::binding) yet.
     pub is_unbound: bool,
 }
 
-/// What becomes of a temporary table when a transaction commits. Records have the numbers.
+/// The ON COMMIT action of a temporary table. The discriminants are part of the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 pub enum OnCommit {
-    /// Nothing.
+    /// The rows are kept.
     PreserveRows = 0,
-    /// It is emptied.
+    /// The table is emptied.
     DeleteRows = 1,
-    /// It is dropped.
+    /// The table is dropped.
     Drop = 2,
 }
 
-/// What makes a table a partition.
+/// The bound and the constraint of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Partition {
     /// FOR VALUES …, or DEFAULT.
     pub bound: String,
-    /// The condition that its rows meet, as SQL. That of a default partition changes with its siblings.
+    /// The partition constraint, as SQL. For a default partition it changes with the sibling partitions.
     pub constraint: String,
 }
 
 impl Family {
-    /// The rows of the table are still its rows, and in the same tables, in the later version `other`.
-    /// A new partition or inheritance child does not count.
-    /// Nor does the end of a pending detach: it has waited for all users of that partition.
+    /// Returns true if, in the later version `other`, the table's rows still belong to it and are stored in the same
+    /// tables. A new partition or inheritance child does not count as a difference. Neither does the end of a pending
+    /// detach, which has waited for all users of that partition.
     pub fn has_same_rows(&self, other: &Family) -> bool {
         let stays = |child: &u32| Some(*child) == self.detach_pending || other.children.contains(child);
         (&self.parents, &self.partitioned_by, &self.partition)
@@ -78,25 +79,25 @@ impl Family {
             && (self.children == other.children || self.children.iter().all(stays))
     }
 
-    /// Statements on the table reach the same partitions or heirs in both versions.
+    /// Returns true if statements on the table reach the same partitions or inheritance children in both versions.
     pub fn has_same_children(&self, other: &Family) -> bool {
         self.children == other.children && self.detach_pending == other.detach_pending
     }
 
-    /// Its rows are not only those that are kept under its own storage id.
+    /// Returns true if the table is partitioned or has children, so that a scan of it includes rows of other tables.
     pub fn has_others_rows(&self) -> bool {
         self.partitioned_by.is_some() || !self.children.is_empty()
     }
 }
 
 impl TableDescriptor {
-    /// 42809 for a materialized view.
+    /// Fails with 42809 for a materialized view, whose rows cannot be modified.
     pub fn check_changeable(&self) -> SqlResult<()> {
         let message = || format!("cannot change materialized view \"{}\"", self.name);
         self.family.materialized.map_or(Ok(()), |_| Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message())))
     }
 
-    /// 55000 for a materialized view without rows.
+    /// Fails with 55000 for a materialized view that has not been populated.
     pub fn check_populated(&self) -> SqlResult<()> {
         if self.family.materialized != Some(false) {
             return Ok(());
@@ -107,7 +108,7 @@ impl TableDescriptor {
     }
 }
 
-/// The bytes of a [`Family`], within those of its table.
+/// The stored form of a [`Family`], embedded in its table's record.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct FamilyRecord {
     #[prost(uint32, repeated, tag = "1")]

@@ -5,7 +5,7 @@
 //!     foreign_keys: [ … ] ───── parent id ─►   referrers: [ child id, … ]
 //! ```
 //!
-//! Both descriptors change when a constraint comes or goes, so that statements on either are planned anew.
+//! Adding or dropping a constraint changes both descriptors, so that statements on either table are replanned.
 
 pub use pg::ddl::{Deferral, ReferentialAction as Action};
 use prost::Message;
@@ -25,28 +25,29 @@ pub struct ForeignKeyDescriptor {
     pub name: String,
     /// Positions of its columns in its own table.
     pub columns: Vec<usize>,
-    /// The table it references; its own for a reference to itself.
+    /// The id of the referenced table, which may be the constraint's own table.
     pub parent: u32,
-    /// Positions in the parent of the columns they reference, in the order of `columns`.
+    /// The positions of the referenced columns in the parent, in the order of `columns`.
     pub referenced: Vec<usize>,
-    /// The parent's index that makes those unique: [`crate::descriptor::PRIMARY_INDEX`] or a secondary one.
+    /// The id of the parent's unique index on the referenced columns; may be [`crate::descriptor::PRIMARY_INDEX`].
     pub index: u32,
-    /// MATCH FULL: all columns are NULL or none.
+    /// MATCH FULL: either all columns are NULL or none is.
     pub match_full: bool,
-    /// When a referenced key changes.
+    /// The ON UPDATE action.
     pub on_update: Action,
-    /// When a referenced row goes.
+    /// The ON DELETE action.
     pub on_delete: Action,
-    /// The list of ON DELETE SET NULL or SET DEFAULT, as places in `columns`. Empty: all of them.
+    /// The column list of ON DELETE SET NULL or SET DEFAULT, as indexes into `columns`. Empty means all columns.
     pub set_on_delete: Vec<usize>,
-    /// When it is checked.
+    /// Whether the constraint is deferrable and initially deferred.
     pub deferral: Deferral,
-    /// The rows that were there when it came keep it, too.
+    /// The rows that existed when the constraint was added have been checked too (false for NOT VALID).
     pub validated: bool,
 }
 
 impl ForeignKeyDescriptor {
-    /// The positions of the columns that an action sets, after the parent was deleted or updated.
+    /// Returns the positions of the columns that SET NULL or SET DEFAULT assigns when the parent row is deleted or
+    /// updated.
     pub fn set_by(&self, deleted: bool) -> Vec<usize> {
         match deleted && !self.set_on_delete.is_empty() {
             true => self.set_on_delete.iter().filter_map(|place| self.columns.get(*place)).copied().collect(),
@@ -54,12 +55,12 @@ impl ForeignKeyDescriptor {
         }
     }
 
-    /// SET CONSTRAINTS may say when it is checked.
+    /// Returns true if SET CONSTRAINTS can defer the constraint.
     pub fn is_deferrable(&self) -> bool {
         self.deferral != Deferral::Never
     }
 
-    /// The constraint says of the table `own` what `other` says of the table `others`.
+    /// Returns true if this constraint on the table `own` is equivalent to `other` on the table `others`.
     pub fn is_like(&self, (own, others): (&TableDescriptor, &TableDescriptor), other: &Self) -> bool {
         let rules = |key: &Self| {
             (
@@ -75,7 +76,7 @@ impl ForeignKeyDescriptor {
         rules(self) == rules(other) && names(own, &self.columns) == names(others, &other.columns)
     }
 
-    /// What `pg_get_constraintdef` says of a constraint of `child` on `parent`, which is `qualified` by its schema or not.
+    /// Returns the text of `pg_get_constraintdef`. With `qualified`, the parent's name includes its schema.
     pub fn definition(&self, child: &TableDescriptor, parent: &TableDescriptor, qualified: bool) -> String {
         let schema = if qualified { format!("{}.", quoted(&parent.schema)) } else { String::new() };
         let mut text = format!(
@@ -108,7 +109,7 @@ pub fn names(table: &TableDescriptor, columns: &[usize]) -> String {
     columns.iter().map(|at| quoted(&table.columns[*at].name)).collect::<Vec<_>>().join(", ")
 }
 
-/// The bytes of a [`ForeignKeyDescriptor`], within those of its table.
+/// The stored form of a [`ForeignKeyDescriptor`], embedded in its table's record.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct ForeignKeyRecord {
     #[prost(uint32, tag = "1")]
@@ -158,7 +159,7 @@ impl From<&ForeignKeyDescriptor> for ForeignKeyRecord {
 }
 
 impl ForeignKeyRecord {
-    /// Of a table with so many columns; XX001 for what was written by no build.
+    /// Decodes the record for a table with `columns` columns. XX001 if the record is corrupt.
     pub(crate) fn decoded(self, columns: usize) -> SqlResult<ForeignKeyDescriptor> {
         let corrupt = || SqlError::new(SqlState::DATA_CORRUPTED, "a foreign key's descriptor does not decode");
         let unknown = self.columns.iter().any(|at| *at as usize >= columns);

@@ -7,7 +7,7 @@ use pg::{ObjectKind, aliases, oids};
 use crate::{Callable, CatalogSnapshot, Sequence, TableDescriptor, directory::words, object::Object};
 
 impl Callable {
-    /// What bound texts name.
+    /// Collects the functions, operators and relations that bound SQL texts reference.
     pub fn of<'a>(texts: impl Iterator<Item = &'a str>, catalog: &CatalogSnapshot) -> Self {
         let named = BTreeSet::from_iter(texts.flat_map(aliases::ids));
         let relation = |id: &u32| match catalog.object(*id).filter(|view| view.kind == ObjectKind::View) {
@@ -24,14 +24,14 @@ impl Callable {
         }
     }
 
-    /// What the expressions of a table name.
+    /// Collects the functions, operators and relations that a table's expressions reference.
     pub fn of_table(table: &TableDescriptor, catalog: &CatalogSnapshot) -> Self {
         let mut callable = Callable::of(table.expressions(), catalog);
         let is_serial = |text: &str| {
             table.columns.iter().any(|column| column.sequence.is_some() && column.default.as_deref() == Some(text))
         };
         let bound = table.family.partition.as_ref().map(|partition| partition.constraint.as_str());
-        // Bounds are many, and immutable: only a function of a user needs the session there.
+        // Partition bounds are numerous and immutable, so check them only if the table references user-defined objects.
         let is_plain_bound = |text: &str| Some(text) == bound && callable.is_empty();
         callable.has_session_expression =
             table.expressions().any(|text| !is_serial(text) && !is_plain_bound(text) && callable.needs_session(text));
@@ -42,7 +42,7 @@ impl Callable {
         callable
     }
 
-    /// The same with the sequences that an expression may look up now, as `nextval('s'::text)` does.
+    /// Adds the sequences that `text` may look up by name at run time, as `nextval('s'::text)` does.
     pub fn with_late_sequences(mut self, text: &str, catalog: &CatalogSnapshot) -> Self {
         let words = words(text);
         let late = catalog.candidates_in(&words).into_iter().filter(|id| !self.named.contains(id));
@@ -57,11 +57,11 @@ impl Callable {
     }
 }
 
-/// The functions and operators among `objects`, and those that their bodies may call. Each is behind those that it is made of.
+/// Returns the functions and operators among `objects`, plus those that their bodies may call, in dependency order.
 pub(crate) fn with_callees<'a>(objects: impl Iterator<Item = &'a Object>, catalog: &CatalogSnapshot) -> Vec<Object> {
     let mut found = Finding { catalog, seen: Vec::new(), ordered: Vec::new() };
     objects.filter(|object| is_called(object)).for_each(|object| found.object(object));
-    // A string body is read when it runs, so its callees may come later.
+    // A string body is parsed only when it runs, so its callees may come after it in the order.
     let mut next = 0;
     while let Some(caller) = found.ordered.get(next).cloned() {
         caller.statements.iter().for_each(|text| found.text(text));
@@ -95,12 +95,12 @@ impl Finding<'_> {
     }
 }
 
-/// The object is a function or an operator.
+/// Returns true for a function or an operator.
 pub(crate) fn is_called(object: &Object) -> bool {
     matches!(object.kind, ObjectKind::Function | ObjectKind::Operator)
 }
 
-/// A text with these [`words`] has the name of this function or operator.
+/// Returns true if `text`, split into [`words`], contains the name of this function or operator.
 pub(crate) fn may_call(text: &str, words: &BTreeSet<String>, object: &Object) -> bool {
     let is_named = |name: &String| words.contains(name) || (object.kind == ObjectKind::Operator && text.contains(name));
     is_called(object) && iter::once(&object.name).chain(&object.others).any(is_named)

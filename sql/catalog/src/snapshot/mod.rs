@@ -27,16 +27,16 @@ use crate::{
     types::text::MAX_NAME_BYTES,
 };
 
-/// The id of `postgres`.
+/// The id of the database `postgres`.
 pub const FIRST: u32 = 0;
 
-/// A decoded record.
+/// A decoded catalog record.
 #[derive(Clone, Debug)]
 pub(crate) enum Record {
     Table(Table),
     Sequence(Sequence),
     Object(Object),
-    /// The id of a table, a sequence or an object.
+    /// The table, sequence or object with this id was dropped.
     Dropped(u32),
     Roles(Arc<Roles>),
     Protection(ProtectionKey, Option<Arc<Protection>>),
@@ -58,7 +58,7 @@ impl CatalogSnapshot {
 /// The roles that a session acts as.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Actor {
-    /// The oid of `current_user`, whose privileges count.
+    /// The oid of `current_user`, whose privileges are checked.
     pub user: u32,
     /// The oid of `session_user`.
     pub session_user: u32,
@@ -74,20 +74,20 @@ impl Default for Actor {
     }
 }
 
-/// Where a session looks for names without a schema, and as which user.
+/// A session's context for name resolution: its database, search path and user.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Searched {
     /// The id of the database.
     pub database: u32,
-    /// Schemas, in this order.
+    /// The schemas of the search path, in order.
     pub path: Arc<[String]>,
     /// The schema of the session's temporary tables; empty where there can be none.
     pub temporary: Arc<str>,
     /// How many schemas of the path come before the temporary schema: 0 unless the path names `pg_temp`.
     pub temporary_at: usize,
-    /// How many schemas of the path come before `pg_catalog`: 0 unless the path names that.
+    /// How many schemas of the path come before `pg_catalog`: 0 unless the path names it explicitly.
     pub builtins_at: usize,
-    /// The path names `pg_catalog` before all other schemas, so that is the current schema.
+    /// The path names `pg_catalog` first, which makes it the current schema.
     pub begins_with_builtins: bool,
     /// The user.
     pub actor: Actor,
@@ -111,17 +111,17 @@ impl Default for Searched {
 }
 
 impl Searched {
-    /// The schema that a statement means by `pg_temp`, or any other.
+    /// Resolves the alias `pg_temp` to the session's temporary schema. Returns any other name unchanged.
     pub fn meant<'a>(&'a self, schema: &'a str) -> &'a str {
         if schema == "pg_temp" { &self.temporary } else { schema }
     }
-    /// The schemas that are looked through, with the temporary schema in its place.
+    /// Returns the schemas to search, in order, including the temporary schema.
     pub fn schemas(&self) -> impl Iterator<Item = &str> {
         let temporary = Some(&*self.temporary).filter(|schema| !schema.is_empty());
         let (before, behind) = self.path.split_at(self.temporary_at);
         before.iter().map(String::as_str).chain(temporary).chain(behind.iter().map(String::as_str))
     }
-    /// Some of these schemas, with `pg_catalog` in its place unless that is the first.
+    /// Inserts `pg_catalog` into `schemas`, a subset of the path, at its position in the path, unless it comes first.
     pub fn with_builtins(&self, mut schemas: Vec<String>) -> Vec<String> {
         let before = &self.path[..self.builtins_at];
         if let Some(last) = schemas.iter().rposition(|schema| before.contains(schema)) {
@@ -131,35 +131,35 @@ impl Searched {
     }
 }
 
-/// All descriptors as of one catalog version. Statements are planned against one; it never changes. A copy costs O(1).
+/// All descriptors as of one catalog version. Statements are planned against an immutable snapshot. Cloning is O(1).
 #[derive(Clone, Debug, Default)]
 pub struct CatalogSnapshot {
     /// The catalog's version; plans are cached under it.
     pub version: u64,
-    /// Seen only by a transaction that has changed it: plans made for it are not shared.
+    /// The snapshot has a transaction's uncommitted changes, so plans made against it are not shared.
     pub private: bool,
     tables: SharedMap<Arc<(String, String)>, Table>,
     by_id: SharedMap<u32, Table>,
     sequences: SharedMap<u32, Sequence>,
     objects: SharedMap<u32, Object>,
     directory: Directory,
-    /// The highest id that a descriptor has, or had since this gateway read all of them.
+    /// The highest descriptor id that this gateway has seen since it last loaded the whole catalog.
     highest_id: u32,
     roles: Arc<Roles>,
     role_names: RoleNames,
     protections: Arc<Protections>,
-    /// Where names without a schema are looked for, and where temporary tables are.
+    /// The session's database, search path and user.
     searched: Searched,
-    /// From then on this gateway knows of every change.
+    /// The timestamp from which this gateway has observed every catalog change.
     known_from: Timestamp,
-    /// Tables that were made, or had a partition attached or detached, while this gateway ran, and when it heard of them.
+    /// For each table that was created or had a partition attached or detached: when this gateway learned of it.
     made_by: SharedMap<u32, Timestamp>,
-    /// Tables that changed while this gateway ran.
+    /// The change history of each table that changed while this gateway was running.
     histories: SharedMap<u32, TableHistory>,
 }
 
 impl CatalogSnapshot {
-    /// From the descriptors.
+    /// Creates a snapshot with these tables.
     pub fn new(version: u64, tables: impl IntoIterator<Item = Table>) -> Self {
         let mut snapshot = CatalogSnapshot { version, ..Default::default() };
         for table in tables {
@@ -167,28 +167,29 @@ impl CatalogSnapshot {
         }
         snapshot
     }
-    /// Takes from the catalog of all databases what belongs to no single database.
+    /// Copies the cluster-wide parts, such as the version, roles and protections, from the catalog of all databases.
     pub(crate) fn share_with(&mut self, all: &CatalogSnapshot) {
         let CatalogSnapshot { tables, by_id, sequences, objects, directory, searched, .. } = std::mem::take(self);
         *self = CatalogSnapshot { tables, by_id, sequences, objects, directory, searched, ..all.clone() };
     }
 
-    /// No table, sequence or object has a higher id.
+    /// Returns an upper bound for the ids of all tables, sequences and objects.
     pub fn highest_id(&self) -> u32 {
         self.highest_id
     }
 
-    /// A table, a sequence or an object has this id.
+    /// Returns true if a table, a sequence or an object has this id.
     pub fn has(&self, id: u32) -> bool {
         self.by_id(id).is_some() || self.sequence(id).is_some() || self.object(id).is_some()
     }
 
-    /// The ids of all tables, sequences and objects that may have this name. Indexes and foreign keys lead to their tables.
+    /// Returns the ids of all tables, sequences and objects that may have this name. The name of an index or a foreign
+    /// key yields its table.
     pub fn candidates(&self, name: &str) -> impl Iterator<Item = u32> + use<'_> {
         self.directory.under(Heading::name(name))
     }
 
-    /// The same for all names in a text with these [words](super::directory::words).
+    /// Like `candidates`, for all names that may occur in a text with these [words](super::directory::words).
     pub fn candidates_in(&self, words: &BTreeSet<String>) -> BTreeSet<u32> {
         words.iter().map(String::as_str).chain([""]).flat_map(|word| self.candidates(word)).collect()
     }
@@ -198,7 +199,7 @@ impl CatalogSnapshot {
         self.directory.under(Heading::kind(kind)).filter_map(|id| self.object(id))
     }
 
-    /// The objects that are made of a table, a sequence or an object, or are a part of it. By id.
+    /// Returns the objects that depend on, or are part of, the table, sequence or object `id`, ordered by id.
     pub fn users_of(&self, id: u32) -> impl Iterator<Item = &Object> {
         self.directory.under(Heading::MadeOf(id)).filter_map(|id| self.object(id))
     }
@@ -217,16 +218,16 @@ impl CatalogSnapshot {
         self.directory.add(id, headings);
     }
 
-    /// What plans say they were made for: a private catalog has the version of the one it grew from, which must not be
-    /// taken for it when the transaction has ended.
+    /// Returns the version under which plans are cached. It is `u64::MAX` for a private catalog, which has the same
+    /// `version` as its base, so that its plans are not reused after the transaction.
     pub fn plan_version(&self) -> u64 {
         if self.private { u64::MAX } else { self.version }
     }
-    /// A table of any schema.
+    /// Looks up a table by schema and name.
     pub fn table(&self, schema: &str, name: &str) -> Option<&Table> {
         self.tables.get(&(schema.to_owned(), name.to_owned()))
     }
-    /// Where names without a schema are looked for.
+    /// Returns the context in which unqualified names are resolved.
     pub fn searched(&self) -> &Searched {
         &self.searched
     }
@@ -234,7 +235,7 @@ impl CatalogSnapshot {
     pub fn seen_from(&self, searched: Searched) -> Self {
         CatalogSnapshot { searched, ..self.clone() }
     }
-    /// Names are looked for there from now on.
+    /// Sets the context in which unqualified names are resolved.
     pub fn search(&mut self, searched: Searched) {
         self.searched = searched;
     }
@@ -263,14 +264,15 @@ impl CatalogSnapshot {
     pub fn relation(&self, name: &RelationName) -> SqlResult<&Table> {
         self.resolve(name.schema.as_deref(), &name.name)
     }
-    /// The schema that a relation's name means: the given one, or the first in the search path with such a relation of any kind.
+    /// Returns the schema of a relation name: the given one, or the first on the search path with a relation of that
+    /// name.
     fn schema_of_relation<'a>(&'a self, schema: Option<&'a str>, name: &str) -> Option<&'a str> {
         match schema {
             Some(schema) => Some(self.searched.meant(schema)),
             None => self.searched.schemas().find(|schema| self.has_relation(schema, name)),
         }
     }
-    /// A table by name, looked for in the search path when no schema is said; 42P01 when there is none.
+    /// Looks up a table by name, on the search path if `schema` is `None`. 42P01 if it does not exist.
     pub fn resolve(&self, schema: Option<&str>, name: &str) -> SqlResult<&Table> {
         let found = self.schema_of_relation(schema, name).and_then(|schema| self.table(schema, name));
         found.ok_or_else(|| match schema {
@@ -304,13 +306,13 @@ impl CatalogSnapshot {
         self.tables.insert(Arc::new((table.schema.clone(), table.name.clone())), Arc::clone(&table));
         self.refresh_tables_naming(table.id);
     }
-    /// Tables learn the new descriptor of something that their expressions name.
+    /// Recomputes `callable` for the tables whose expressions reference the descriptor `id`.
     fn refresh_tables_naming(&mut self, id: u32) {
         let naming = self.directory.under(Heading::MadeOf(id)).filter_map(|id| self.by_id(id));
         let stale = naming.filter(|table| table.family.callable != Callable::of_table(table, self));
         Vec::from_iter(stale.cloned()).into_iter().for_each(|table| self.put(table));
     }
-    /// Who may log in.
+    /// Returns all roles.
     pub fn roles(&self) -> &Arc<Roles> {
         &self.roles
     }
@@ -357,7 +359,8 @@ impl CatalogSnapshot {
     pub fn sequence(&self, id: u32) -> Option<&Sequence> {
         self.sequences.get(&id)
     }
-    /// A sequence by name, in `public` when no schema is said; 42P01 when there is none, 42809 for another relation.
+    /// Looks up a sequence by name, on the search path if `schema` is `None`. 42P01 if it does not exist, 42809 if the
+    /// relation is not a sequence.
     pub fn resolve_sequence(&self, schema: Option<&str>, name: &str) -> SqlResult<&Sequence> {
         let inside = |inside: &str| {
             self.candidates(name)
@@ -384,7 +387,7 @@ impl CatalogSnapshot {
         self.sequences.insert(sequence.id, Arc::clone(&sequence));
         self.refresh_tables_naming(sequence.id);
     }
-    /// Takes a sequence out.
+    /// Removes a sequence.
     pub fn remove_sequence(&mut self, id: u32) -> Option<Sequence> {
         self.sequences.remove(&id).inspect(|old| self.directory.remove(id, [Heading::name(&old.name)]))
     }
@@ -405,24 +408,24 @@ impl CatalogSnapshot {
         self.call_anew(&object);
     }
 
-    /// Takes an object out.
+    /// Removes an object.
     pub fn remove_object(&mut self, id: u32) -> Option<Object> {
         let object = self.objects.remove(&id)?;
         self.directory.remove(id, Heading::of_object(&object));
         self.call_anew(&object);
         Some(object)
     }
-    /// What expressions may call: functions and operators that users have made.
+    /// Returns the user-defined functions and operators that `expressions` may call.
     pub fn callable<'a>(&self, expressions: impl Iterator<Item = &'a str>) -> Callable {
         Callable::of(expressions, self)
     }
-    /// A table with one more expression, which may call what the catalog has.
+    /// Returns a copy of `table` whose `callable` also covers `expression`.
     pub fn saying(&self, table: &TableDescriptor, expression: &str) -> TableDescriptor {
         let mut saying = table.clone();
         saying.family.callable = self.callable(table.expressions().chain([expression]));
         saying
     }
-    /// Tables learn that something which expressions call has changed.
+    /// Recomputes `callable` for the tables whose expressions may reach the object `changed`.
     fn call_anew(&mut self, changed: &Object) {
         self.refresh_tables_naming(changed.id);
         if !is_called(changed) {
@@ -437,7 +440,7 @@ impl CatalogSnapshot {
         let speaking: Vec<Table> = self.tables.values().filter(speaking).cloned().collect();
         speaking.into_iter().for_each(|table| self.put(table));
     }
-    /// Whether a schema before `pg_catalog` has an operator, or one of `functions`. Those may hide a built-in one.
+    /// Returns true if a schema before `pg_catalog` has an operator or one of `functions`, which may shadow a built-in.
     pub fn hides_builtins(&self, functions: &[&str]) -> bool {
         self.searched.path[..self.searched.builtins_at].iter().any(|schema| {
             functions.iter().any(|name| self.named(ObjectKind::Function, schema, name).is_some())
@@ -450,11 +453,11 @@ impl CatalogSnapshot {
             .filter_map(|id| self.object(id))
             .find(|known| known.kind == kind && known.name == name && known.schema == schema)
     }
-    /// A view by name, looked for in the search path when no schema is said.
+    /// Looks up a view by name, on the search path if `schema` is `None`.
     pub fn view(&self, schema: Option<&str>, name: &str) -> Option<&Object> {
         self.named(ObjectKind::View, self.schema_of_relation(schema, name)?, name)
     }
-    /// An operator class that an extension has made, looked for in the search path when no schema is said.
+    /// Looks up an extension's operator class, on the search path if `name` has no schema.
     pub fn operator_class(&self, method: &str, name: &RelationName) -> Option<&Object> {
         let is_here = |class: &Object| match &name.schema {
             Some(schema) => *schema == class.schema,
@@ -463,23 +466,23 @@ impl CatalogSnapshot {
         self.of_kind(ObjectKind::OperatorClass)
             .find(|class| class.name == name.name && class.access_method() == method && is_here(class))
     }
-    /// A schema that a user has made.
+    /// Looks up a user-defined schema.
     pub fn schema(&self, name: &str) -> Option<&Object> {
         self.named(ObjectKind::Schema, name, name).filter(|schema| !schema.is_gone())
     }
-    /// There is such a schema: every database has `public` until it is dropped.
+    /// Returns true if the schema exists. `public` exists without a descriptor until it is dropped.
     pub fn has_schema(&self, name: &str) -> bool {
         match self.named(ObjectKind::Schema, name, name) {
             Some(schema) => !schema.is_gone(),
             None => name == PUBLIC_SCHEMA,
         }
     }
-    /// Changes of a table's rows have triggers: its own, or those of the table that it is a partition of.
+    /// Returns true if the table or one of its partitioned ancestors has a trigger.
     pub fn has_triggers(&self, table: u32) -> bool {
         let fires = |id: u32| self.users_of(id).any(|known| known.kind == ObjectKind::Trigger && known.goes_with(id));
         std::iter::successors(Some(table), |id| self.partitioned(*id).map(|table| table.id)).any(fires)
     }
-    /// Rules change statements that write its rows.
+    /// Returns true if the table has a rewrite rule.
     pub fn has_rules(&self, table: u32) -> bool {
         self.users_of(table).any(|known| known.kind == ObjectKind::Rule && known.goes_with(table))
     }
@@ -492,11 +495,12 @@ impl CatalogSnapshot {
         }
         parts
     }
-    /// The type with this oid is a domain, or has one among its parts.
+    /// Returns true if the type with this oid is a domain or contains one.
     pub fn has_domain(&self, oid: u32) -> bool {
         self.parts_of_type(oid).into_iter().any(super::learned::is_domain)
     }
-    /// Only the executor can write the table's rows: it has triggers, generated columns, domains, or expressions that need a session.
+    /// Returns true if only the general executor can write the table's rows, because the table has triggers, generated
+    /// columns, domains, or expressions that need a session.
     pub fn computes_rows(&self, table: u32) -> bool {
         let Some(table) = self.by_id(table) else { return false };
         self.has_triggers(table.id)
@@ -506,7 +510,7 @@ impl CatalogSnapshot {
                 .iter()
                 .any(|column| column.generated.is_some() || self.has_domain(column.column_type.pg_type.oid()))
     }
-    /// The same for changes of its rows, with what foreign keys make of them.
+    /// Like `computes_rows`, but also considers the tables that foreign key actions modify.
     pub fn computes_changes(&self, table: u32) -> bool {
         let (mut next, mut seen) = (vec![table], BTreeSet::new());
         while let Some(id) = next.pop() {
@@ -519,7 +523,7 @@ impl CatalogSnapshot {
             let is_action = |action: Action| !matches!(action, Action::NoAction | Action::Restrict);
             let keys = self.by_id(id).into_iter().flat_map(|table| self.keys_on(table));
             for (child, key) in keys.filter(|(_, key)| is_action(key.on_update) || is_action(key.on_delete)) {
-                // The action may move rows to another partition, or computes a default.
+                // The action may move rows to another partition or evaluate a default.
                 if child.family.partitioned_by.is_some() || [key.on_update, key.on_delete].contains(&Action::SetDefault)
                 {
                     return true;
@@ -529,16 +533,17 @@ impl CatalogSnapshot {
         }
         false
     }
-    /// The query of the materialized view that a table is.
+    /// Returns the stored query of the materialized view `table`.
     pub fn query_of(&self, table: u32) -> Option<&Object> {
         self.users_of(table).find(|object| object.kind == ObjectKind::Query && object.rule_of == Some(table))
     }
-    /// A table, index, sequence or view has the name.
+    /// Returns true if a table, index, sequence or view has this name.
     pub fn has_relation(&self, schema: &str, name: &str) -> bool {
         self.relations_named(schema, name).next().is_some()
     }
 
-    /// The ids of the tables, sequences and views with a name, and of the tables with such an index. A valid catalog has one at most.
+    /// Returns the ids of the tables, sequences and views with this name, and of the tables with an index of this name.
+    /// A valid catalog has at most one.
     pub(crate) fn relations_named(&self, schema: &str, name: &str) -> impl Iterator<Item = u32> {
         self.candidates(name).filter(move |id| {
             self.by_id(*id).is_some_and(|table| table.schema == schema && table.relation_names().any(|own| own == name))
@@ -549,8 +554,8 @@ impl CatalogSnapshot {
         })
     }
 
-    /// A name for something that belongs to columns of a table, as PostgreSQL makes one: `table_column_label`, with a number when it is
-    /// taken; `taken` are names that are about to be.
+    /// Generates a name as PostgreSQL does: `table_column_label`, with a number appended if that name is in use.
+    /// `taken` lists further names to avoid.
     pub fn free_name(&self, schema: &str, parts: [&str; 2], label: &str, taken: &[String]) -> String {
         let has_key = |name: &str| {
             let mut tables = self.candidates(name).filter_map(|id| self.by_id(id));
@@ -563,7 +568,7 @@ impl CatalogSnapshot {
         };
         (0..).map(name).find(free).expect("numbers do not end")
     }
-    /// Takes a table out.
+    /// Removes a table.
     pub fn remove(&mut self, id: u32) -> Option<Table> {
         let table = self.by_id.remove(&id)?;
         self.directory.remove(id, Heading::of_table(&table));
@@ -573,9 +578,11 @@ impl CatalogSnapshot {
         }
         Some(table)
     }
-    /// Makes this catalog the successor of `older` at `ts`. Only the tables `touched` may differ; returns the changed and the dropped ones.
+    /// Makes this catalog the successor of `older` at `ts`, and returns the changed and dropped tables. Only the tables
+    /// in `touched` may differ.
     ///
-    /// A rewritten table and a new index can only be read at `ts` or later. What was before the first catalog is not known.
+    /// A rewritten table or a new index can be read only at `ts` or later. Changes before the gateway's first catalog
+    /// are unknown.
     pub(crate) fn succeed(&mut self, older: &CatalogSnapshot, touched: Vec<u32>, ts: Timestamp) -> Vec<(u32, Change)> {
         self.known_from = if older.known_from == Timestamp::ZERO { ts } else { older.known_from };
         (self.made_by, self.histories) = (older.made_by.clone(), older.histories.clone());
@@ -618,11 +625,11 @@ impl CatalogSnapshot {
         history.indexed_at.insert(index, ts);
         self.histories.insert(table, history);
     }
-    /// The first timestamp at which a table's rows and all of its indexes are as its descriptor says.
+    /// Returns the earliest timestamp at which the table's rows and all its indexes match its current descriptor.
     pub fn usable_from(&self, table: u32) -> Timestamp {
         self.histories.get(&table).map_or(Timestamp::ZERO, |history| history.changed_at)
     }
-    /// Whether a table was created after `ts`, or has got other partitions or inheritance children.
+    /// Returns true if the table was created after `ts`, or its set of partitions or children changed after `ts`.
     pub fn is_created_since(&self, table: u32, ts: Timestamp) -> bool {
         self.made_by.get(&table).is_some_and(|made| *made > ts.max(self.known_from))
     }
@@ -630,32 +637,32 @@ impl CatalogSnapshot {
     pub fn is_replaced_since(&self, table: u32, ts: Timestamp) -> bool {
         self.histories.get(&table).is_some_and(|history| history.replaced_at > ts)
     }
-    /// Whether an index may lack entries at `read_ts`. `None` is a snapshot that is still to be taken.
+    /// Returns true if the index may lack entries at `read_ts`. `None` means that the snapshot has not been taken yet.
     pub fn is_index_newer(&self, (table, index): (u32, u32), read_ts: Option<Timestamp>) -> bool {
         self.histories.get(&table).zip(read_ts).is_some_and(|(history, ts)| history.is_index_newer(index, ts))
     }
-    /// The descriptor for choosing an access path at `read_ts`: newer indexes are not public in it.
+    /// Returns the descriptor for planning a read at `read_ts`, in which indexes completed later are not public.
     pub fn readable_at<'a>(&self, table: &'a Table, read_ts: Option<Timestamp>) -> Cow<'a, Table> {
         match self.histories.get(&table.id).zip(read_ts) {
             Some((history, ts)) => history.readable_at(table, ts),
             None => Cow::Borrowed(table),
         }
     }
-    /// Whether all of these tables were at `ts` what they are here, as far as it is known.
+    /// Returns true if all these tables are known to be unchanged since `ts`.
     pub fn same_since(&self, tables: &[(u32, Mode)], ts: Timestamp) -> bool {
         let made = |table: &u32| self.made_by.get(table).is_none_or(|made| *made <= ts);
         self.known_from <= ts && tables.iter().all(|(table, _)| made(table) && self.usable_from(*table) <= ts)
     }
 }
 
-/// What a new descriptor means to those who use the table by the old one.
+/// How a new table descriptor affects the transactions that still use the old one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Change {
-    /// Nothing: an index may be read that was kept up before, a constraint is known to hold.
+    /// No effect: for example, an index that was already maintained became readable, or a constraint was validated.
     Nothing,
-    /// Who writes has to keep something else.
+    /// Writers are affected: they would have to maintain other indexes or constraints.
     Writes,
-    /// Rows, or what they are found by, are elsewhere.
+    /// Readers and writers are affected: the storage, columns or key changed, or a readable index was dropped.
     Rows,
 }
 
@@ -666,8 +673,8 @@ impl Change {
         if !same_rows || old.has_index_beyond(new) {
             return Change::Rows;
         }
-        // Those who do not know one that is not public are waited for before it counts, and those who still know one that is gone before its
-        // entries are deleted.
+        // Non-public and dropped indexes do not affect writers here: the DDL itself waits for older transactions before
+        // it makes an index public or deletes its entries.
         let indexes_kept =
             new.stored_indexes().all(|(id, public)| !public || old.stored_indexes().any(|(known, _)| known == id));
         let keys = |table: &TableDescriptor| {
@@ -680,7 +687,7 @@ impl Change {
         if kept && keys(old) == keys(new) { Change::Nothing } else { Change::Writes }
     }
 
-    /// Whoever uses the table in these modes can't go on.
+    /// Returns true if a transaction that uses the table in the lock modes `used` cannot continue after this change.
     pub fn breaks(self, used: Modes) -> bool {
         match self {
             Change::Nothing => false,
@@ -690,7 +697,7 @@ impl Change {
     }
 }
 
-/// The longer part is cut until all fit a name.
+/// Joins two names and a label, truncating the longer name until the result fits in `MAX_NAME_BYTES`.
 fn object_name(parts: [&str; 2], label: &str) -> String {
     let [mut first, mut second] = parts;
     let separators = usize::from(!second.is_empty()) + 1;
@@ -717,7 +724,7 @@ mod tests {
     fn a_table_is_the_same_since_this_gateway_heard_of_its_form() {
         let table = |id: u32, version: u64| {
             Arc::new(TableDescriptor {
-                // Another one each time: a change of the rows.
+                // Each version gets a new storage id, which counts as `Change::Rows`.
                 storage_id: 10 * id + version as u32,
                 version,
                 ..TableDescriptor::new(id, format!("t{id}"), Vec::new(), Vec::new())

@@ -1,8 +1,9 @@
-//! Notes about rows and index entries that nobody reads any more.
+//! Garbage notes: persistent records of table data and index entries that are to be deleted.
 //!
-//! A schema change notes in its own transaction what it leaves behind; whoever fills rows outside of a transaction notes before
-//! that they are garbage should nobody publish them, and takes the note back when they are published. A note names the gateway
-//! that made it, which deletes: `crate::store::garbage` has the order of things, also for notes of gateways that are gone.
+//! A schema change writes the notes for the data that it drops in its own transaction. Work that fills a table or index
+//! outside a transaction writes a note first, in case the data is never published, and removes the note on publication.
+//! Each note names the gateway that wrote it, which performs the deletion. `take_over` handles the notes of dead
+//! gateways.
 
 use std::collections::BTreeSet;
 
@@ -20,12 +21,12 @@ use crate::{
     store::{DROPPED_INDEXES, GARBAGE, commit, corrupt, id_key, load, number},
 };
 
-/// What nobody reads.
+/// A range of keys that is no longer used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Garbage {
     /// All rows and entries under a storage id.
     Storage(u32),
-    /// The entries of an index of a table that stays: storage id, index id.
+    /// The entries of a dropped index of a table that still exists: storage id, index id.
     Index(u32, u32),
 }
 
@@ -49,7 +50,7 @@ impl Garbage {
         }
     }
 
-    /// Whether a table of the catalog has it all the same: then a note about it means nothing.
+    /// Returns true if a table in `catalog` uses this storage or index, in which case its note is obsolete.
     pub fn is_published(self, catalog: &CatalogSnapshot) -> bool {
         catalog.tables().any(|table| match self {
             Garbage::Storage(storage_id) => table.storage_id == storage_id,
@@ -62,18 +63,18 @@ impl Garbage {
     }
 }
 
-/// The first key of a storage, which gets a value when the storage is kept for older snapshots. Keys are deleted in ascending order,
-/// so whoever finds this one after a read has read the whole storage.
+/// Returns the first key of a storage, which is written when the storage is retained for older snapshots. Deletion
+/// proceeds in ascending key order, so a reader that still finds this key after its read has missed no rows.
 pub fn sentinel_key(storage_id: u32) -> Bytes {
     Garbage::Storage(storage_id).keys().start
 }
 
-/// A note.
+/// A stored garbage note.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Note {
-    /// About what.
+    /// The data to delete.
     pub garbage: Garbage,
-    /// The gateway that made it.
+    /// The id of the gateway that wrote the note.
     pub owner: u64,
 }
 
@@ -86,18 +87,19 @@ fn left_by(changes: &Changes) -> impl Iterator<Item = Garbage> {
     storage.chain(changes.dropped_indexes.iter().map(|(storage_id, index)| Garbage::Index(*storage_id, *index)))
 }
 
-/// The keys that [`put`] writes. Its caller locks them first, because [`note`] or [`forget`] may have written them since its snapshot.
+/// Returns the keys that [`put`] writes. The caller must lock them first, because [`note`] or [`forget`] may have
+/// written them since its snapshot.
 pub fn note_keys(changes: &Changes) -> impl Iterator<Item = Bytes> {
     left_by(changes).map(Garbage::note)
 }
 
-/// Notes in `txn` what `changes` leave behind.
+/// Writes the notes for the data that `changes` drops, in `txn`.
 pub fn put(txn: &Txn, owner: u64, changes: &Changes) -> SqlResult<()> {
     left_by(changes).try_for_each(|garbage| put_note(txn, owner, garbage))
 }
 
-/// Notes that something is about to be filled outside of a transaction: should nobody publish it, it is garbage. Who
-/// publishes it takes the note back with [`forget`].
+/// Writes a note for data that is about to be filled outside a transaction, so that it is deleted unless it gets
+/// published. After publishing it, the caller removes the note with [`forget`].
 pub async fn note(client: &Client, owner: u64, filled: Garbage) -> SqlResult<()> {
     let txn = client.begin().await?;
     put_note(&txn, owner, filled)?;
@@ -105,7 +107,7 @@ pub async fn note(client: &Client, owner: u64, filled: Garbage) -> SqlResult<()>
     Ok(())
 }
 
-/// These are published: they are no garbage.
+/// Removes the notes of data that has been published.
 pub async fn forget(client: &Client, published: &[Garbage]) -> SqlResult<()> {
     let txn = client.begin().await?;
     published.iter().try_for_each(|published| txn.delete(published.note()))?;
@@ -138,9 +140,10 @@ fn decode(table: u32, ids: &[u8], value: &[u8]) -> SqlResult<Note> {
     Ok(Note { garbage, owner: u64::from_be_bytes(number(value, WHAT)?) })
 }
 
-/// Deletes what no gateway reads or writes any more, and its note. With the rows go the records that say which transactions were
-/// committed: not before `kv::COMMIT_MEMORY` has passed since the last commit there, and locks elsewhere whose primary is
-/// here are replaced by their outcome first. Goes on until it has succeeded.
+/// Deletes data that no gateway uses any more, and its notes. Retries until it succeeds.
+///
+/// This also deletes the commit records in those ranges. So it first waits until `kv::COMMIT_MEMORY` has passed since
+/// the last commit there, and resolves the locks elsewhere whose primary key is in the ranges.
 pub async fn delete(client: &Client, batch: &[Garbage]) {
     let job = delete_keys(client, batch).await;
     while let Err(error) = job.batch(async { delete_notes(&client.begin().await?, batch).await }).await {
@@ -149,7 +152,7 @@ pub async fn delete(client: &Client, batch: &[Garbage]) {
     job.succeed();
 }
 
-/// Returns the job, which the caller ends after the notes.
+/// Deletes the key ranges of `batch`. Returns the job, which the caller ends after deleting the notes.
 async fn delete_keys(client: &Client, batch: &[Garbage]) -> Job {
     let ranges: Vec<KeyRange> = batch.iter().map(|garbage| garbage.keys()).collect();
     let job = client.jobs().start(JobKind::DroppedData, Bytes::new(), ranges.len() as u64);
@@ -175,14 +178,14 @@ async fn delete_notes(txn: &Txn, batch: &[Garbage]) -> SqlResult<()> {
     Ok(())
 }
 
-/// Deletes what gateways that are gone have left, and their notes; notes that mean nothing are taken back.
+/// Deletes the garbage and the notes of the dead gateways `gone`. For published data, only the note is removed.
 pub async fn take_over(client: &Client, gone: &BTreeSet<u64>) -> SqlResult<()> {
     let seen = client.begin().await?;
     let catalog = load(&seen).await?;
     for note in notes(&seen).await?.into_iter().filter(|note| gone.contains(&note.owner)) {
         let txn = client.begin().await?;
         let key = note.garbage.note();
-        // Locked: whoever else is at it is left alone.
+        // Lock the note, and skip it if another gateway is already working on it.
         let lock = RowLock {
             mode: RowLockMode::Update,
             on_locked: OnLocked::Skip,

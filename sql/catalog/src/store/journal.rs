@@ -1,11 +1,11 @@
-//! The journal of the catalog: the records that each of the last versions has written.
+//! The catalog journal: the records written by each recent catalog version.
 //!
-//! A DDL transaction writes its entry beside its records, and PD passes the entry on to the gateways.
-//! A gateway that is further behind reads the entries after the version that it knows.
-//! So a change costs the same in a large catalog as in a small one.
+//! A DDL transaction writes a journal entry along with its records, and PD forwards the entry to the gateways. A
+//! gateway that is further behind reads the entries after its own version. So the cost of a change does not depend on
+//! the size of the catalog.
 //!
-//! The journal is a ring, and only a shortcut. When an entry is missing, the gateway reads all records.
-//! That happens after a long absence, a very large change, or a restore.
+//! The journal is a ring buffer and only an optimization. If an entry is missing, the gateway reloads all records. That
+//! happens after a long disconnection, a very large change, or a restore.
 
 use std::sync::Arc;
 
@@ -22,9 +22,9 @@ use crate::{
     store::{self, DESCRIPTORS, JOURNAL, OBJECTS, PROTECTIONS, ROLES, SEQUENCES, corrupt, id_key, number},
 };
 
-/// Entries in the ring.
+/// The number of entries in the ring buffer.
 const SLOTS: u64 = 128;
-/// A larger change gets no entry.
+/// The maximum size of an entry. A larger change is not journaled.
 const MAX_ENTRY_BYTES: usize = 256 << 10;
 
 /// The key of a record, and its new bytes. `None`: the record is deleted.
@@ -74,7 +74,7 @@ pub(crate) fn slot(version: u64) -> Bytes {
 pub struct Version {
     /// The value of the version counter.
     pub number: u64,
-    /// The encoded entry. Empty when the change is too large, or another transaction has made the version.
+    /// The encoded journal entry. Empty if the change is too large, or if another transaction created the version.
     pub entry: Bytes,
 }
 
@@ -101,17 +101,17 @@ pub(crate) fn write(txn: &Txn, version: u64, written: Vec<Written>) -> SqlResult
     Ok(Version { number: version, entry })
 }
 
-/// What leads from one version of the catalog to a later version.
+/// The records that advance a catalog from one version to a later one.
 pub(crate) struct Update {
     pub version: u64,
-    /// In the order of their writing.
+    /// The records, in the order in which they were written.
     pub records: Vec<Record>,
-    /// The records are all that there are.
+    /// `records` is the complete catalog rather than a delta.
     pub is_whole: bool,
 }
 
 impl Update {
-    /// From version `known` to the version that `txn` sees. Version 0 is the empty catalog.
+    /// Reads the update from version `known` to the version that `txn` sees. Version 0 is the empty catalog.
     pub(crate) async fn read(txn: &Txn, known: u64) -> SqlResult<Self> {
         let mut entries = txn.get_many(&[store::version_key(), slot(known + 1)]).await?;
         let version = store::version_of(entries.remove(0))?;
@@ -132,7 +132,7 @@ impl Update {
         Ok(Update { version: version.max(known), records, is_whole: false })
     }
 
-    /// From the version before an entry to the entry's version.
+    /// Decodes a journal entry into the update from the previous version to the entry's version.
     pub(crate) fn of_entry(entry: &[u8]) -> SqlResult<Self> {
         let entry = record::record_of::<Entry>(entry)?;
         let records = entry.written.iter().map(Written::decode).collect::<SqlResult<_>>()?;

@@ -1,27 +1,27 @@
-//! The system tables: where descriptors live, as rows that transactions read and write.
+//! The internal key-value tables that store the catalog, and the transactions that read and write them.
 //!
 //! ```text
-//!   table 1  descriptors   table id u32              → descriptor (record.rs)
-//!   table 2  names         not used any more; older backups have rows
-//!   table 3  counters      counter u32               → u64                  0 catalog version, 1 next id, 2 restored backup, 3 last role oid
-//!   table 4  garbage       storage id u32            → whose                    rows nobody reads, see `garbage`
-//!   table 5  sequences     sequence id u32           → descriptor (record.rs)
-//!   table 6  values        value id u32              → called u8 ‖ last i64  changed in transactions of their own
-//!   table 7  dropped       storage id u32 ‖ index id u32 → whose                 entries of dropped indexes, see `garbage`
-//!   table 8  advisory      lock name                 → its holders              see `session::advisory`
-//!   table 9  notifications  number                   → channel and payload      see `session::notify`
-//!   table 10 table locks   table id u32              → who locks it             see `session::table_locks`
-//!   table 11 objects       object id u32             → descriptor (object.rs)   views, types, functions …
-//!   table 12 roles         0                         → all of them (role.rs)
-//!   table 13 protections   database id u32 ‖ oid u32 → owner, lists, policies (protection.rs)
-//!   table 14 backup holds  id u64                    → the last renewal         see `session::backup::hold`
-//!   table 15 statistics    storage id u32            → counts, a sample         see `table::statistics`
-//!   table 16 journal       slot u32                  → a version's records      see `journal`
+//!   table 1  descriptors    table id u32       → descriptor (record.rs)
+//!   table 2  names          unused; older backups have rows
+//!   table 3  counters       counter u32        → u64: 0 catalog version, 1 next id, 2 restored backup, 3 last role oid
+//!   table 4  garbage        storage id u32     → gateway id              dropped rows, see `garbage`
+//!   table 5  sequences      sequence id u32    → descriptor (record.rs)
+//!   table 6  values         value id u32       → called u8 ‖ last i64    updated in separate transactions
+//!   table 7  dropped        storage id u32 ‖ index id u32 → gateway id   dropped indexes, see `garbage`
+//!   table 8  advisory       lock name          → holders                 see `session::advisory`
+//!   table 9  notifications  number             → channel and payload     see `session::notify`
+//!   table 10 table locks    table id u32       → holders                 see `session::table_locks`
+//!   table 11 objects        object id u32      → descriptor (object.rs)  views, types, functions …
+//!   table 12 roles          0                  → all roles (role.rs)
+//!   table 13 protections    database id u32 ‖ oid u32 → owner, ACLs, policies (protection.rs)
+//!   table 14 backup holds   id u64             → last renewal            see `session::backup::hold`
+//!   table 15 statistics     storage id u32     → counts, a sample        see `table::statistics`
+//!   table 16 journal        slot u32           → a version's records     see `journal`
 //! ```
 //!
-//! Every DDL transaction locks and writes the catalog version: they commit one after the other. Whoever changes a table has locked it for
-//! that, so none of them finds a descriptor changed that it started from, but when a lock was lost: then it is 40001.
-//! Ids come from a transaction of their own: an id that a DDL took and did not publish is never used again.
+//! Every DDL transaction locks and writes the catalog version, so DDL commits are serialized. DDL also locks the tables
+//! that it changes, so their descriptors can change concurrently only if such a lock was lost, which fails with 40001.
+//! Ids are allocated in a separate transaction, and are not reused if the DDL rolls back.
 
 pub mod garbage;
 pub mod journal;
@@ -65,24 +65,24 @@ pub const BACKUP_HOLDS: u32 = 14;
 /// The system table of tables' statistics.
 pub const STATISTICS: u32 = 15;
 pub(crate) const JOURNAL: u32 = 16;
-/// The system tables that a backup has. The others are about one cluster, or are made again.
+/// The system tables that a backup includes. The others are specific to one cluster or can be rebuilt.
 pub const BACKED_UP: [u32; 8] = [DESCRIPTORS, NAMES, COUNTERS, SEQUENCES, SEQUENCE_VALUES, OBJECTS, ROLES, PROTECTIONS];
 
-/// The counter that has the catalog's version.
+/// The counter that holds the catalog version.
 pub const CATALOG_VERSION: u32 = 0;
-/// The counter that has the first id which is not reserved.
+/// The counter that holds the first unallocated id.
 pub const NEXT_ID: u32 = 1;
-/// The counter that tells of a restore.
+/// The counter that identifies the restored backup.
 pub const RESTORED: u32 = 2;
-/// The counter that has the highest oid which was reserved for a role.
+/// The counter that holds the highest allocated role oid.
 const LAST_ROLE_OID: u32 = 3;
 /// The value of [`NEXT_ID`] during a restore.
 pub const RESTORING: u64 = u64::MAX;
 
-/// The one row of [`ROLES`].
+/// The id of the only row in [`ROLES`].
 const ALL_ROLES: u32 = 0;
 
-/// How often a transaction on a counter is tried: each conflict means that another one got through.
+/// The maximum number of attempts to update a counter. Each conflict means that another transaction succeeded.
 const COUNTER_ATTEMPTS: usize = 200;
 
 /// The key of a record in a system table.
@@ -97,7 +97,7 @@ pub fn protection_key((database, oid): crate::protection::ProtectionKey) -> Byte
     [&id_key(PROTECTIONS, database)[..], &oid.to_be_bytes()].concat().into()
 }
 
-/// XX001.
+/// Builds the error for a corrupt catalog (XX001).
 pub fn corrupt(what: &str) -> SqlError {
     SqlError::new(SqlState::DATA_CORRUPTED, format!("the system catalog is damaged: {what}"))
 }
@@ -125,12 +125,12 @@ pub fn set_counter(txn: &Txn, id: u32, value: u64) -> SqlResult<()> {
     Ok(txn.put(id_key(COUNTERS, id), value.to_be_bytes().to_vec())?)
 }
 
-/// Commits a transaction that is no session's.
+/// Commits an internal transaction, which belongs to no session and is not bounded by the catalog lease.
 pub async fn commit(txn: &Txn) -> Result<Timestamp, kv::Error> {
     txn.commit(CommitOptions { floor: Floor::StartTs, max_commit_ts: None }).await
 }
 
-/// Makes the counters when there are none. Several gateways may do it at once: one gets through, the others find it done.
+/// Creates the counters of a new cluster. If several gateways race, one succeeds and the others find them present.
 pub async fn bootstrap(client: &Client) -> SqlResult<()> {
     for _ in 0..COUNTER_ATTEMPTS {
         let txn = client.begin().await?;
@@ -142,7 +142,7 @@ pub async fn bootstrap(client: &Client) -> SqlResult<()> {
         match commit(&txn).await {
             Ok(_) => return Ok(()),
             Err(e) if e.is_retryable() || matches!(e, kv::Error::AlreadyExists { .. }) => {}
-            // Unknown: the next round sees whether it happened.
+            // The outcome is unknown; the next attempt finds out whether the commit happened.
             Err(kv::Error::CommitUnknown(_)) => {}
             Err(e) => return Err(e.into()),
         }
@@ -150,7 +150,8 @@ pub async fn bootstrap(client: &Client) -> SqlResult<()> {
     Err(SqlError::unavailable("the system catalog could not be made: every attempt met another one"))
 }
 
-/// `count` consecutive table ids that nobody else gets; the first of them. Dense, so that tables meet the founding regions' borders.
+/// Allocates `count` consecutive table ids and returns the first. Ids are dense, so that tables line up with the
+/// boundaries of the cluster's initial regions.
 pub(crate) async fn allocate_ids(client: &Client, count: u32) -> SqlResult<u32> {
     for _ in 0..COUNTER_ATTEMPTS {
         let txn = client.begin().await?;
@@ -165,7 +166,7 @@ pub(crate) async fn allocate_ids(client: &Client, count: u32) -> SqlResult<u32> 
     Err(SqlError::serialization("Table ids are being taken by too many statements at once."))
 }
 
-/// An oid above `last_oid` for a new role, which no other transaction gets. 55000 during a restore.
+/// Allocates a unique oid above `last_oid` for a new role. 55000 during a restore.
 pub async fn allocate_role_oid(client: &Client, last_oid: u32) -> SqlResult<u32> {
     for _ in 0..COUNTER_ATTEMPTS {
         let txn = client.begin().await?;
@@ -193,7 +194,7 @@ pub async fn next_id(txn: &Txn) -> SqlResult<u32> {
     }
 }
 
-/// 55000 during a restore, for a change that needs no id: the end of the restore would undo that change.
+/// Fails with 55000 during a restore, whose completion would undo the change. For changes that allocate no id.
 pub async fn check_no_restore(client: &Client) -> SqlResult<()> {
     next_id(&client.begin().await?).await.map(drop)
 }
@@ -203,12 +204,12 @@ pub async fn load(txn: &Txn) -> SqlResult<CatalogSnapshot> {
     catch_up(txn, &CatalogSnapshot::default()).await
 }
 
-/// The same from an older catalog of all databases.
+/// Loads the catalog that `txn` sees, by applying the changes since the older cluster-wide catalog `known`.
 pub async fn catch_up(txn: &Txn, known: &CatalogSnapshot) -> SqlResult<CatalogSnapshot> {
     Ok(Update::read(txn, known.version).await?.applied_to(known))
 }
 
-/// The catalog at a time of the past; empty before there was one.
+/// Loads the catalog at a historical timestamp. It is empty if the cluster had no catalog yet.
 pub async fn load_past(txn: &Txn) -> SqlResult<CatalogSnapshot> {
     match counter(txn, CATALOG_VERSION).await? {
         Some(_) => load(txn).await,
@@ -229,11 +230,11 @@ pub(crate) fn version_of(stored: Option<Bytes>) -> SqlResult<u64> {
     Ok(u64::from_be_bytes(number(&stored.ok_or_else(|| corrupt("no version"))?, "a counter")?))
 }
 
-/// Writes `changes` in `txn` and returns the version that they will have. Until `txn` ends, other changes of the catalog wait.
+/// Writes `changes` in `txn` and returns the version that they will have. Other catalog changes wait until `txn` ends.
 ///
-/// `known` is a recent catalog of all databases. `owner` is the gateway that deletes the garbage.
-/// The commit also takes the session of `locks` out of the records of these tables' locks.
-/// 40001 when another transaction has changed the same objects, 42P07 when a name is taken.
+/// `known` is a recent catalog of all databases. `owner` is the gateway that will delete the dropped data. The commit
+/// also releases the table locks in `locks`, given as the session and its tables. Fails with 40001 if another
+/// transaction has changed the same objects, and with 42P07 if a name is taken.
 pub async fn write(
     (client, txn): (&Client, &Txn),
     owner: u64,
@@ -291,7 +292,7 @@ fn written(changes: &Changes) -> Vec<Written> {
         .collect()
 }
 
-/// Locks keys, and reads what is newest there.
+/// Locks `keys`, and returns their newest values.
 async fn locked(txn: &Txn, keys: Vec<Bytes>) -> SqlResult<Vec<Option<Bytes>>> {
     let lock = RowLock {
         mode: RowLockMode::Update,
@@ -302,7 +303,7 @@ async fn locked(txn: &Txn, keys: Vec<Bytes>) -> SqlResult<Vec<Option<Bytes>>> {
     Ok(txn.lock_rows(&keys, &lock).await?.into_iter().map(|row| row.value).collect())
 }
 
-/// A sequence as it is now: as the store has it, or as the caller's transaction has changed it. 42P01 when it is gone.
+/// Returns the newer of a sequence's stored descriptor and the caller's `known` one. 42P01 if it was dropped.
 async fn newest(txn: &Txn, known: &Sequence) -> SqlResult<Sequence> {
     match txn.get(&id_key(SEQUENCES, known.id)).await? {
         Some(bytes) => {
@@ -314,7 +315,8 @@ async fn newest(txn: &Txn, known: &Sequence) -> SqlResult<Sequence> {
     }
 }
 
-/// How far the values of a sequence are reserved. That includes its tickets; see [`current_value`].
+/// Returns the stored value of a sequence, which includes reserved values (tickets) that have not been handed out. See
+/// [`current_value`].
 pub async fn sequence_value(txn: &Txn, sequence: &Sequence) -> SqlResult<Value> {
     let Some(bytes) = txn.get(&id_key(SEQUENCE_VALUES, sequence.value_id)).await? else {
         return Ok(sequence.beginning());
@@ -322,7 +324,7 @@ pub async fn sequence_value(txn: &Txn, sequence: &Sequence) -> SqlResult<Value> 
     decode_value(&bytes)
 }
 
-/// How far the values of a sequence are given out now.
+/// Returns the state of a sequence as of the last value handed out, not counting reserved tickets.
 pub async fn current_value(client: &Client, sequence: &Sequence) -> SqlResult<Value> {
     let tickets = take_tickets(client, sequence, 0).await?;
     if tickets.left == 0 {
@@ -332,7 +334,7 @@ pub async fn current_value(client: &Client, sequence: &Sequence) -> SqlResult<Va
     }
 }
 
-/// Takes a sequence's tickets back, which a change of its definition would make a gap. Returns where it stands then.
+/// Returns a sequence's unused tickets to it, so that altering the sequence leaves no gap. Returns the resulting state.
 pub async fn withdraw_tickets(client: &Client, sequence: &Sequence) -> SqlResult<Value> {
     let tickets = take_tickets(client, sequence, u64::MAX).await?;
     if tickets.left > 0 {
@@ -341,9 +343,10 @@ pub async fn withdraw_tickets(client: &Client, sequence: &Sequence) -> SqlResult
     sequence_value(&client.begin().await?, sequence).await
 }
 
-/// A sequence's tickets are the last of its reserved values. They count only under the definition that reserved them.
+/// Takes up to `count` tickets: reserved sequence values that the region leader hands out from memory. Tickets are
+/// valid only for the sequence definition that reserved them.
 async fn take_tickets(client: &Client, sequence: &Sequence, count: u64) -> SqlResult<kv::Tickets> {
-    // A version can come twice, after a rollback.
+    // The tag includes the increment, because a version number can repeat after a rollback.
     let tag = sequence.version.rotate_left(32) ^ sequence.options.increment.cast_unsigned();
     Ok(client.take_tickets(id_key(SEQUENCE_VALUES, sequence.value_id), tag, count).await?)
 }
@@ -365,12 +368,13 @@ fn put_value(txn: &Txn, sequence: &Sequence, value: Value) -> SqlResult<()> {
     Ok(txn.put(id_key(SEQUENCE_VALUES, sequence.value_id), bytes.freeze())?)
 }
 
-/// Takes up to `wanted` values of a sequence, at least one; nobody else gets them, whatever happens to the caller. 2200H at its limit.
+/// Reserves between 1 and `wanted` values of a sequence. The reservation is never rolled back. 2200H at the limit.
 pub async fn reserve(client: &Client, sequence: &Sequence, wanted: u64) -> SqlResult<Block> {
     reserve_with_spare(client, sequence, wanted, 0).await
 }
 
-/// The same. If it has to commit, it reserves `spare` more values and leaves them with the leader, for the next callers of all nodes.
+/// Like `reserve`. If it has to commit, it reserves `spare` extra values and leaves them with the region leader as
+/// tickets for later callers on any node.
 pub async fn reserve_with_spare(client: &Client, known: &Sequence, wanted: u64, spare: u64) -> SqlResult<Block> {
     let wanted = wanted.max(1);
     for _ in 0..COUNTER_ATTEMPTS {
@@ -389,7 +393,7 @@ pub async fn reserve_with_spare(client: &Client, known: &Sequence, wanted: u64, 
                 return Ok(Block { count: wanted, ..block });
             }
             Ok(_) => return Ok(block),
-            // Unknown: values that may have been taken are given to nobody.
+            // After an unknown commit outcome, retry too. The values that may have been reserved are skipped.
             Err(e) if e.is_retryable() || matches!(e, kv::Error::CommitUnknown(_)) => {}
             Err(e) => return Err(e.into()),
         }
@@ -397,7 +401,7 @@ pub async fn reserve_with_spare(client: &Client, known: &Sequence, wanted: u64, 
     Err(SqlError::serialization("Values of a sequence are being taken by too many nodes at once."))
 }
 
-/// Takes back the values behind `used`, unless the sequence has moved on from `reserved`.
+/// Releases the reserved values after `used`, unless the sequence has advanced past `reserved` or was altered.
 pub async fn give_back(client: &Client, sequence: &Sequence, used: i64, reserved: i64) -> SqlResult<()> {
     let txn = client.begin().await?;
     let is_same = newest(&txn, sequence).await?.version == sequence.version;
@@ -408,7 +412,7 @@ pub async fn give_back(client: &Client, sequence: &Sequence, used: i64, reserved
     Ok(())
 }
 
-/// Says where a sequence stands.
+/// Sets the state of a sequence, for `setval`.
 pub async fn set_value(client: &Client, sequence: &Sequence, last: i64, called: bool) -> SqlResult<()> {
     for _ in 0..COUNTER_ATTEMPTS {
         let txn = client.begin().await?;
@@ -440,7 +444,7 @@ pub fn statistics_key(index: u32, storage_id: u32) -> Bytes {
         .into()
 }
 
-/// Who locks a table, and the catalog's version, as `txn` sees them.
+/// Returns the holders of a table's lock and the catalog version, as `txn` sees them.
 pub async fn table_lock_holders(txn: &Txn, table: u32) -> SqlResult<(Vec<Holder>, u64)> {
     let mut stored = txn.get_many(&[holders_key(table), version_key()]).await?.into_iter();
     Ok((table_locks::holders(stored.next().flatten())?, version_of(stored.next().flatten())?))

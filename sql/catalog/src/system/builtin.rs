@@ -1,4 +1,4 @@
-//! System tables whose rows the crate `pg` knows, and those of things that FlareDB does not have.
+//! The system tables whose rows come from the crate `pg`, and the empty ones for features that FlareDB lacks.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use pg::{ObjectKind, Value};
 use super::{functions::expression_of, table::SystemTable};
 use crate::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, names, names::Group};
 
-/// Those with PostgreSQL's own rows, and rows of objects that users have made.
+/// The tables whose rows come from `pg`: PostgreSQL's built-in rows, plus rows for user-defined objects.
 const KNOWN: [&str; 17] = [
     "pg_aggregate",
     "pg_am",
@@ -28,7 +28,7 @@ const KNOWN: [&str; 17] = [
     "pg_ts_template",
 ];
 
-/// There is nothing that would be a row of theirs.
+/// The tables that are always empty.
 const EMPTY: [&str; 36] = [
     "pg_event_trigger",
     "pg_foreign_data_wrapper",
@@ -68,7 +68,7 @@ const EMPTY: [&str; 36] = [
     "pg_user_mapping",
 ];
 
-/// The table of that name; `None` for another table.
+/// Builds the system table `name`. Returns `None` if it is in neither `KNOWN` nor `EMPTY`.
 pub fn rows(snapshot: &CatalogSnapshot, name: &str) -> SqlResult<Option<SystemTable>> {
     if !EMPTY.contains(&name) && !KNOWN.contains(&name) {
         return Ok(None);
@@ -97,12 +97,12 @@ fn all_rows(snapshot: &CatalogSnapshot, table: &SystemTable, name: &str) -> SqlR
     Ok(rows)
 }
 
-/// The rows that every database has in one of PostgreSQL's own tables.
+/// Returns the rows for PostgreSQL's built-in objects in a system table.
 pub fn own_rows(table: &SystemTable, name: &str) -> SqlResult<pg::Rows> {
     read(&Arc::new(pg::Names::new()), table, name, false)
 }
 
-/// The rows about the members of groups, by the oids in their first column.
+/// Returns a system table's rows for the members of `groups`, sorted by the oid in the first column.
 pub fn rows_of(groups: &[Group], table: &SystemTable, name: &str) -> SqlResult<pg::Rows> {
     let (mut all, oid) = (Vec::new(), |row: &Vec<Value>| row[0].as_oid().unwrap_or_default());
     for Group { ids, kept } in groups {
@@ -114,10 +114,10 @@ pub fn rows_of(groups: &[Group], table: &SystemTable, name: &str) -> SqlResult<p
     Ok(all)
 }
 
-/// The rows of a system table as the crate `pg` has them: of users' objects, or of PostgreSQL's own.
+/// Returns a system table's rows from the crate `pg`: for user-defined objects if `of_users`, else for built-in ones.
 fn read(names: &Arc<pg::Names>, table: &SystemTable, name: &str, of_users: bool) -> SqlResult<pg::Rows> {
     let mut rows = pg::system_rows::of(names, name, table.columns(), of_users)?.unwrap_or_default();
-    // Expressions stand there as `pg_get_expr` shows them.
+    // Replace expression trees with values that FlareDB's `pg_get_expr` can show.
     if let ("pg_type", Some(stored), Some(shown)) = (name, table.place("typdefaultbin"), table.place("typdefault")) {
         for row in rows.iter_mut().filter(|row| row[stored] != Value::Null) {
             row[stored] = row[shown].clone();
@@ -127,7 +127,7 @@ fn read(names: &Arc<pg::Names>, table: &SystemTable, name: &str, of_users: bool)
         for row in rows.iter_mut().filter(|row| row[stored] != Value::Null) {
             row[stored] = Value::Text(expression_of(row[0].as_oid().unwrap_or_default()));
         }
-        // Later versions of PostgreSQL list a domain's NOT NULL, which has no expression.
+        // Later PostgreSQL versions list a domain's NOT NULL as a constraint without an expression. Omit those rows.
         rows.retain(|row| name != "pg_constraint" || row[stored] != Value::Null);
     }
     Ok(rows)

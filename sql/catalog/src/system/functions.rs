@@ -1,4 +1,4 @@
-//! Functions that answer from the catalog: names, definitions and privileges of objects.
+//! The system information functions that read the catalog: names, definitions and privileges of objects.
 
 use std::sync::Arc;
 
@@ -19,13 +19,13 @@ use crate::{
 /// PostgreSQL's number for UTF8 in `pg_database.encoding`.
 pub const UTF8_ENCODING: i64 = 6;
 
-/// Between the two forms of an expression in `adbin`, which nobody but `pg_get_expr` reads: with all parentheses, and pretty.
+/// Separates the two forms of an expression in `adbin`: fully parenthesized, and pretty. Only `pg_get_expr` reads them.
 pub const FORMS: char = '\u{1f}';
 
-/// `conbin` and `proargdefaults` have this and the oid of their row. `pg_get_expr` makes the text when it is asked.
+/// `conbin` and `proargdefaults` hold this prefix and the oid of their row. `pg_get_expr` builds the text on demand.
 const EXPRESSION_OF: &str = "expression of ";
 
-/// What stands for the expression of a constraint, or for the defaults of a function.
+/// Returns the placeholder for a constraint's expression or a function's argument defaults.
 pub(super) fn expression_of(oid: u32) -> String {
     format!("{EXPRESSION_OF}{oid}")
 }
@@ -35,17 +35,17 @@ const DESCRIBE_OBJECT: u32 = 3537;
 const RELATION_IS_UPDATABLE: u32 = 3842;
 const COLUMN_IS_UPDATABLE: u32 = 3843;
 
-/// UPDATE, INSERT and DELETE, as `pg_relation_is_updatable` writes them.
+/// The bits for UPDATE, INSERT and DELETE in the result of `pg_relation_is_updatable`.
 const ALL_CHANGES: i32 = 1 << 2 | 1 << 3 | 1 << 4;
 
 /// The snapshot that a statement was planned against.
 #[derive(Clone, Debug)]
 pub struct Names(Arc<CatalogSnapshot>);
 
-/// What a function gives for arguments of which none is NULL.
+/// The implementation of a function. It is called only with non-NULL arguments.
 type Body = fn(&Names, &[Datum]) -> SqlResult<Datum>;
 
-/// All of them. Those about privileges are in [`inquiry`].
+/// The functions by name. The privilege functions are in [`inquiry`].
 const FUNCTIONS: &[(&str, Body)] = &[
     (pg::partition_tree::PARENT, |names, a| {
         let Some((table, oid)) = names.tree_member(&a[0]) else { return Ok(Datum::Null) };
@@ -154,7 +154,7 @@ const FUNCTIONS: &[(&str, Body)] = &[
     }),
 ];
 
-/// What the function of that name gives; `None` where it is none of these.
+/// Calls the catalog function `name`. Returns `None` if there is no such function.
 pub fn call(name: &str, snapshot: &Arc<CatalogSnapshot>, arguments: &[Datum]) -> Option<SqlResult<Datum>> {
     let names = Names(Arc::clone(snapshot));
     if name == "format_type" {
@@ -196,7 +196,7 @@ fn number(datum: &Datum) -> Option<u32> {
     datum.as_i64().and_then(|value| u32::try_from(value).ok())
 }
 
-/// What the crate `pg` shows of a view, function or trigger. The arguments are its oid, or its name, and whether it is shown prettily.
+/// Deparses a view, function or trigger. `arguments` holds its oid or name, and optionally the `pretty` flag.
 pub fn shown(snapshot: &CatalogSnapshot, what: Shown, arguments: &[Datum]) -> SqlResult<Datum> {
     let function = |name: &str| {
         let parts = oids::split_name(name);
@@ -229,7 +229,8 @@ pub fn shown(snapshot: &CatalogSnapshot, what: Shown, arguments: &[Datum]) -> Sq
     }
 }
 
-/// The stored text of what cannot be deparsed: a function's body that writes rows, or a rule that would lose a clause.
+/// Returns the stored text of a definition that cannot be deparsed: a function body with DML, or a rule that would lose
+/// a clause.
 fn stored_text(what: Shown, object: &Object) -> Option<String> {
     let mut statements = object.statements.iter().filter(|text| !pg::definitions::is_comment(text));
     match what {
@@ -266,7 +267,7 @@ impl Names {
         let said = said.or_else(|| made::builtin_description(object?, class, column));
         Ok(said.map_or(Datum::Null, Datum::text))
     }
-    /// Those of this snapshot.
+    /// Wraps a catalog snapshot.
     pub fn of(snapshot: &Arc<CatalogSnapshot>) -> Self {
         Names(Arc::clone(snapshot))
     }
@@ -280,12 +281,13 @@ impl Names {
         self.0.searched().schemas().map(ToOwned::to_owned).collect()
     }
 
-    /// Relations of the schema are found without it.
+    /// Returns true if `schema` is on the search path.
     fn finds(&self, schema: &str) -> bool {
         self.0.searched().schemas().any(|searched| searched == schema)
     }
 
-    /// A column's default. Its sequence is named without the schema when the search path finds it.
+    /// Formats a stored expression for `pg_get_expr`. Omits the schema of a `nextval` sequence if it is on the search
+    /// path.
     fn shown_expression(&self, expression: &str, pretty: Option<&Datum>) -> String {
         let (plain, short) = expression.split_once(FORMS).unwrap_or((expression, expression));
         let expression = if is_true(pretty) { short } else { plain };
@@ -312,13 +314,13 @@ impl Names {
         self.0.table_with(id).filter(|table| table.primary_key.is_some() && id_of(table) == id)
     }
 
-    /// A function, type or operator class is found without its schema: PostgreSQL's always is.
+    /// Returns true if the schema of a function, type or operator class is on the search path. Built-ins always are.
     fn finds_object(&self, datum: &Datum) -> bool {
         let object = number(datum).and_then(pg::oids::object_of).and_then(|id| self.0.object(id));
         object.is_none_or(|object| self.finds(&object.schema))
     }
 
-    /// The relation is found without its schema.
+    /// Returns true if the relation's unqualified name resolves to it.
     fn is_visible(&self, datum: &Datum) -> bool {
         let relation = self.holder(datum);
         let view = number(datum).and_then(pg::oids::object_of).and_then(|id| self.0.object(id));
@@ -341,7 +343,7 @@ impl Names {
                 .any(|before| self.0.has_relation(before, name))
     }
 
-    /// `format_type`: a type's name with its modifier, as it can be written here.
+    /// `format_type`: returns a type's name and modifier, schema-qualified if the search path requires it.
     pub fn type_name(&self, datum: &Datum, type_mod: &Datum) -> Datum {
         if let Some((oid, table)) = number(datum).zip(self.holder(datum)) {
             let array = if oid == pg::oids::row_type_array(oids::of(table.id)) { "[]" } else { "" };
@@ -362,7 +364,7 @@ impl Names {
         self.holder(datum).and_then(|table| Some((table, table.indexes.iter().find(|index| index.id == id)?)))
     }
 
-    /// The oid of a table or an index in a partition tree, with that table.
+    /// If the oid is a table or index in a partition tree, returns the table and the oid.
     fn tree_member(&self, datum: &Datum) -> Option<(&TableDescriptor, u32)> {
         let (table, oid) = (self.holder(datum)?, number(datum)?);
         let is_relation = oid == oids::of(table.id) || oids::indexes(table).any(|(index, _)| index == oid);
@@ -370,7 +372,7 @@ impl Names {
         (is_relation && is_member).then_some((table, oid))
     }
 
-    /// The pairs of a partition's relations and those of its partitioned table.
+    /// Pairs the oids of a partition and its indexes and constraints with those of its parent.
     fn pairs(&self, table: &TableDescriptor) -> impl Iterator<Item = [u32; 2]> {
         let own = self.0.partitioned(table.id).map(|parent| [table.id, parent.id].map(oids::of));
         own.into_iter()
@@ -385,7 +387,7 @@ impl Names {
         self.pairs(partition).find(|[_, above]| *above == oid).map(|[own, _]| own)
     }
 
-    /// What the crate `pg` needs to know the object with this oid.
+    /// Returns an analyser catalog that contains the object with this oid.
     fn about(&self, oid: u32) -> SqlResult<Arc<pg::Names>> {
         match pg::oids::object_of(oid).and_then(|id| self.0.object(id)) {
             Some(object) => names::about(object.id, &self.0),
@@ -393,7 +395,8 @@ impl Names {
         }
     }
 
-    /// The answer of PostgreSQL's function with this oid, about the object with the oid `subject`.
+    /// Calls the built-in function with the oid `function`, with an analyser catalog that contains the object
+    /// `subject`.
     fn inquire(&self, function: u32, subject: &Datum, arguments: &[Datum]) -> SqlResult<Datum> {
         let value = |datum: &Datum| values::value(datum, datum.pg_type().plain());
         let arguments = arguments.iter().map(value).collect::<SqlResult<Vec<_>>>()?;
@@ -405,7 +408,7 @@ impl Names {
         })
     }
 
-    /// `pg_get_expr` of [`expression_of`] this oid.
+    /// Implements `pg_get_expr` for the placeholder that [`expression_of`] returns for this oid.
     fn stored_expression(&self, oid: u32, pretty: bool) -> SqlResult<Datum> {
         if let Some(shown) = self.about(oid)?.shown_argument_defaults(oid, &self.schemas())? {
             return Ok(Datum::text(shown));
@@ -423,7 +426,7 @@ impl Names {
         }
     }
 
-    /// `pg_get_ruledef`, also of the rule by which a view is its query.
+    /// `pg_get_ruledef`, including the `_RETURN` rule of a view.
     fn rule(&self, arguments: &[Datum]) -> SqlResult<Datum> {
         let object = number(&arguments[0]).and_then(pg::oids::table_of).and_then(|id| self.0.object(id));
         let Some(view) = object.filter(|object| matches!(object.kind, ObjectKind::View | ObjectKind::Query)) else {
@@ -441,7 +444,7 @@ impl Names {
         )))
     }
 
-    /// Keys and definition of an index over expressions or of some rows.
+    /// Returns the column texts and the definition of a special index, such as an expression or partial index.
     fn special_index(&self, datum: &Datum, pretty: bool) -> Option<(Vec<String>, String)> {
         let id = id_of(datum)?;
         let mut special = self
@@ -498,7 +501,7 @@ impl Names {
         Some(Datum::text(key.definition(&child, parent, !self.finds(&parent.schema))))
     }
 
-    /// The whole index, or with a column number that column's name.
+    /// `pg_get_indexdef`: returns the index definition, or the text of one column if `column` is positive.
     fn index_definition(&self, datum: &Datum, column: Option<&Datum>, pretty: bool) -> Datum {
         let (columns, definition) = match (self.key_of(datum, oids::primary_index), self.index_of(datum)) {
             (Some(table), _) => (key_columns(table), primary_index_definition(table)),
@@ -536,12 +539,12 @@ fn key_columns(table: &TableDescriptor) -> Vec<String> {
     table.key.iter().map(|at| quoted(&table.columns[*at].name)).collect()
 }
 
-/// A primary key as CREATE TABLE says it.
+/// Returns the primary key's definition in CREATE TABLE syntax.
 pub fn primary_key_definition(table: &TableDescriptor) -> String {
     format!("PRIMARY KEY ({})", key_columns(table).join(", "))
 }
 
-/// The same of a constraint that an index keeps.
+/// Returns the definition of the UNIQUE or deferrable PRIMARY KEY constraint that `index` enforces.
 pub fn unique_definition(table: &TableDescriptor, index: &IndexDescriptor) -> String {
     let columns = index.columns.iter().map(|column| quoted(&table.columns[column.at].name));
     let kind = match (index.primary, index.nulls_distinct) {
@@ -552,7 +555,7 @@ pub fn unique_definition(table: &TableDescriptor, index: &IndexDescriptor) -> St
     format!("{kind} ({}){}{}", columns.collect::<Vec<_>>().join(", "), included(table, index), index.deferral.words())
 }
 
-/// The clause INCLUDE, or nothing.
+/// Returns the index's INCLUDE clause, or an empty string.
 fn included(table: &TableDescriptor, index: &IndexDescriptor) -> String {
     let names = Vec::from_iter(index.included.iter().map(|at| quoted(&table.columns[*at].name)));
     if names.is_empty() { String::new() } else { format!(" INCLUDE ({})", names.join(", ")) }
@@ -579,7 +582,7 @@ fn with_clause(parameters: &[String]) -> String {
     if shown.is_empty() { String::new() } else { format!(" WITH ({})", shown.join(", ")) }
 }
 
-/// What stands behind the key of an index.
+/// Returns the DESC and NULLS clauses of an index key, omitting the defaults.
 pub fn order_words(descending: bool, nulls_first: bool) -> &'static str {
     match (descending, nulls_first) {
         (false, false) => "",
@@ -608,7 +611,7 @@ fn definition(table: &TableDescriptor, unique: bool, name: &str, columns: &[Stri
         "CREATE {}INDEX {} ON {}{}.{} USING btree ({}){end}",
         if unique { "UNIQUE " } else { "" },
         quoted(name),
-        // Each partition has its own, which says so itself.
+        // As in PostgreSQL, ONLY: each partition has its own index, with its own definition.
         if table.family.partitioned_by.is_some() { "ONLY " } else { "" },
         quoted(&table.schema),
         quoted(&table.name),

@@ -104,11 +104,11 @@ fn special<'a>(table: &TableDescriptor, index: &'a SpecialIndex) -> Index<'a> {
     }
 }
 
-/// An index over expressions, of some rows or of another kind than btree, as PostgreSQL shows it.
+/// Deparses a special index (expression, partial or non-btree) as PostgreSQL shows it.
 pub fn shown(snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &SpecialIndex) -> ShownIndex {
     let schemas = Vec::from_iter(snapshot.searched().schemas().map(ToOwned::to_owned));
     let (definition, names) = (index.statement(table), names::of_table(table, snapshot).ok());
-    // The crate `pg` knows btree and hash. Of another index it shows the expressions one by one.
+    // The crate `pg` deparses only btree and hash indexes. For other methods, deparse the expressions one by one below.
     if let Some(shown) = names.as_ref().and_then(|names| names.shown_index(&index.name, &definition, &schemas).ok()) {
         return shown;
     }

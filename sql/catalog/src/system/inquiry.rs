@@ -1,4 +1,5 @@
-//! The access privilege inquiry functions: `has_table_privilege` and its kin, `pg_has_role`, `row_security_active` (manual, table 9.67).
+//! The access privilege inquiry functions, such as `has_table_privilege`, `pg_has_role` and `row_security_active`
+//! (PostgreSQL manual, table 9.67).
 
 use pg::{RoleName, authority::Authority};
 
@@ -25,7 +26,8 @@ const CLASSES: [(&str, Class); 9] = [
     ("language", Class::Language),
 ];
 
-/// The value of the function `name`; `None` for another function. An unknown name is an error, an unknown oid gives NULL.
+/// Evaluates the function `name`, or returns `None` if it is not handled here. An unknown object name is an error,
+/// while an unknown oid gives NULL.
 pub fn call(name: &str, catalog: &CatalogSnapshot, arguments: &[Datum]) -> Option<SqlResult<Datum>> {
     let word = name.strip_prefix("has_").and_then(|name| name.strip_suffix("_privilege"));
     let answer = match name {
@@ -53,7 +55,8 @@ fn role_of(catalog: &CatalogSnapshot, argument: Option<&Datum>) -> SqlResult<u32
     }
 }
 
-/// Reads a list such as `SELECT, UPDATE WITH GRANT OPTION`. `known` gives the bit of a word in upper case. 22023.
+/// Parses a list such as `SELECT, UPDATE WITH GRANT OPTION`. `known` maps an upper-case word to its bit. 22023 for an
+/// unknown word.
 fn asked(list: &Datum, known: impl Fn(&str) -> Option<Privileges>) -> SqlResult<Held> {
     let mut asked = Held::default();
     let Datum::Text(list) = list else { return Ok(asked) };
@@ -101,7 +104,7 @@ fn has_privilege(catalog: &CatalogSnapshot, word: &str, arguments: &[Datum]) -> 
         ("sequence", _) if found.class != class => {
             return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a sequence", found.name)));
         }
-        // The row type of a relation has no list.
+        // The row type of a relation has no ACL.
         ("type", _) if found.class != class => {
             Some(asked.privileges != 0 || catalog.acts_as(role, catalog.protection(&found).owner))
         }
@@ -113,7 +116,8 @@ fn has_privilege(catalog: &CatalogSnapshot, word: &str, arguments: &[Datum]) -> 
             Some(has_column(column.ok_or_else(|| SqlError::undefined_column(name.as_str(), &found.name))?.0))
         }
         ("column", column) => {
-            // The columns of a view are costly to list, and `information_schema` asks for each of them.
+            // Check only the columns of tables: listing a view's is costly, and `information_schema` calls this for
+            // each column.
             let is_there = found.class != Class::Table
                 || column.as_i64() < Some(0)
                 || catalog.columns_of(&found).iter().any(|(known, _)| *known == number(column));
@@ -123,7 +127,7 @@ fn has_privilege(catalog: &CatalogSnapshot, word: &str, arguments: &[Datum]) -> 
     })
 }
 
-/// The object that a name or an oid means.
+/// Resolves a name or oid argument to an object.
 fn object(catalog: &CatalogSnapshot, class: Class, argument: &Datum) -> SqlResult<Option<Securable>> {
     let Datum::Text(name) = argument else {
         let oid = number(argument);

@@ -1,4 +1,4 @@
-//! Rows of system tables that were made of a catalog, kept as long as statements use it.
+//! A cache of the system table rows built from a catalog snapshot, valid as long as the snapshot is in use.
 
 use std::{
     collections::BTreeMap,
@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use super::table::SystemTable;
 use crate::{CatalogSnapshot, error::SqlResult};
 
-/// Catalogs whose rows are kept at most: sessions with a search path or temporary tables of their own have one each.
+/// The maximum number of cached snapshots. A session with its own search path or temporary tables has its own snapshot.
 const MAX_CATALOGS: usize = 8;
 
 struct Kept {
@@ -18,10 +18,10 @@ struct Kept {
     tables: BTreeMap<String, Arc<SystemTable>>,
 }
 
-/// The last used ones last.
+/// The cache, with the most recently extended entry last.
 static KEPT: Mutex<Vec<Kept>> = Mutex::new(Vec::new());
 
-/// The table of this name, made now if it is not there.
+/// Returns the cached system table `name`, calling `make` on a miss.
 pub fn table(
     catalog: &Arc<CatalogSnapshot>,
     name: &str,

@@ -1,4 +1,4 @@
-//! What the crate `pg` knows of objects that users have made: columns of views, and comments.
+//! System table data that the crate `pg` derives from user-defined objects: view columns, rules and comments.
 
 use std::sync::LazyLock;
 
@@ -22,24 +22,25 @@ use crate::{
 
 /// `pg_extension.oid` of PL/pgSQL.
 pub const PLPGSQL_EXTENSION: u32 = 13_559;
-/// The same in `pg_language`.
+/// `pg_language.oid` of PL/pgSQL.
 const PLPGSQL_LANGUAGE: u32 = 13_708;
 /// The comment on the schema `public` in a new database.
 const PUBLIC_COMMENT: &str = "standard public schema";
 
 /// A row of pg_description.
 pub struct Description {
-    /// What it is about.
+    /// The commented object.
     pub subject: Address,
-    /// What is said.
+    /// The comment.
     pub text: String,
 }
 
-/// What is said of PostgreSQL's own functions, types and so on: rows of pg_description.
+/// The `pg_description` rows of PostgreSQL's built-in functions, types and other objects.
 pub static BUILTIN_DESCRIPTIONS: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
     let table = SystemTable::of(PG_CATALOG, "pg_description");
     let rows = builtin::own_rows(&table, "pg_description").unwrap_or_default();
-    // Those of schemas are among ours, and so is PL/pgSQL's.
+    // Skip the comments on schemas and PL/pgSQL, which `descriptions` supplies, and on functions newer than PostgreSQL
+    // 15.
     let is_ours = |row: &Vec<Value>| match row[1] {
         Value::Oid(PG_PROC) => matches!(row[0], Value::Oid(oid) if pg::fifteen::later_function(oid)),
         Value::Oid(class) => matches!(class, PG_NAMESPACE | PG_LANGUAGE | PG_EXTENSION),
@@ -48,7 +49,7 @@ pub static BUILTIN_DESCRIPTIONS: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
     rows.into_iter().filter(|row| !is_ours(row)).collect()
 });
 
-/// What is said of one of PostgreSQL's own objects, of any system table or that with the oid `class`.
+/// Returns the comment on a built-in object. `class` optionally restricts the search to one system table.
 pub fn builtin_description(object: u32, class: Option<u32>, column: i64) -> Option<String> {
     let is_it = |row: &&Vec<Value>| {
         row[0] == Value::Oid(object)
@@ -61,7 +62,7 @@ pub fn builtin_description(object: u32, class: Option<u32>, column: i64) -> Opti
     }
 }
 
-/// A view as the system tables have it.
+/// A view, with the details that the system tables show.
 pub struct View<'a> {
     /// The object.
     pub object: &'a Object,
@@ -73,7 +74,7 @@ pub struct View<'a> {
     pub defaults: Vec<(i16, pg::ShownExpression)>,
 }
 
-/// What `read` finds about each object of a kind.
+/// Calls `read` for each object of a kind, with an analyser catalog that contains the object.
 fn each<'a, T>(
     snapshot: &'a CatalogSnapshot,
     kind: ObjectKind,
@@ -110,7 +111,7 @@ pub fn views(snapshot: &CatalogSnapshot) -> SqlResult<Vec<View<'_>>> {
     views?.into_iter().collect()
 }
 
-/// Rules that change statements which write rows.
+/// Returns all rewrite rules on INSERT, UPDATE and DELETE.
 pub fn rules(snapshot: &CatalogSnapshot) -> SqlResult<impl Iterator<Item = pg::definitions::Rule>> {
     let own = |names: &pg::Names, object: &Object| {
         names.rules().into_iter().find(|rule| pg::oids::object_of(rule.oid) == Some(object.id))
@@ -118,7 +119,7 @@ pub fn rules(snapshot: &CatalogSnapshot) -> SqlResult<impl Iterator<Item = pg::d
     Ok(each(snapshot, ObjectKind::Rule, own)?.into_iter().flatten())
 }
 
-/// All comments on users' objects; with `oid`, at least those on that object.
+/// Returns the comments on user-defined objects. With `oid`, it may omit the comments on other objects.
 pub fn descriptions(snapshot: &CatalogSnapshot, oid: Option<u32>) -> SqlResult<Vec<Description>> {
     let holders: Vec<&Object> = match oid {
         Some(oid) if let Some(id) = pg::oids::object_of(oid) => Vec::from_iter(snapshot.object(id)),
@@ -164,12 +165,12 @@ pub fn descriptions(snapshot: &CatalogSnapshot, oid: Option<u32>) -> SqlResult<V
     Ok(all)
 }
 
-/// The rows about users' types of one of PostgreSQL's own tables, which has the columns of `like`.
+/// Returns the rows for user-defined types in the system table `table`, with the columns of `like`.
 pub fn of_types(snapshot: &CatalogSnapshot, like: &SystemTable, table: &str) -> SqlResult<pg::Rows> {
     builtin::rows_of(&groups(snapshot, snapshot.of_kind(ObjectKind::Type))?, like, table)
 }
 
-/// The table, or the part of it that COMMENT names. 42703, 42704, 42P01.
+/// Returns the address of the table, column, index or constraint that COMMENT names. 42703, 42704 or 42P01 if missing.
 pub fn subject_in(table: &TableDescriptor, commented: &Commented) -> SqlResult<Address> {
     let whole = Address::relation(oids::of(table.id));
     match commented {
@@ -189,7 +190,7 @@ pub fn subject_in(table: &TableDescriptor, commented: &Commented) -> SqlResult<A
     }
 }
 
-/// What a note says. `None` for another object.
+/// Returns the comment stored in an object of kind `Note`, or `None` for any other object.
 pub fn read_note(catalog: &CatalogSnapshot, note: &Object) -> Option<Description> {
     match &note.others[..] {
         _ if note.kind != ObjectKind::Note => None,
@@ -197,7 +198,7 @@ pub fn read_note(catalog: &CatalogSnapshot, note: &Object) -> Option<Description
             let subject = Address { class: class.parse().ok()?, oid: oid.parse().ok()?, column: column.parse().ok()? };
             Some(Description { subject, text: text.clone() })
         }
-        // Older builds kept the statement.
+        // Older FlareDB versions stored the COMMENT statement itself.
         _ => {
             let (commented, text) = pg::parse(note.statements.last()?).ok()?.pop()?.comment()?;
             let id = *note.tables.first()?;

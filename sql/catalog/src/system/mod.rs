@@ -1,10 +1,11 @@
 //! pg_catalog and information_schema: PostgreSQL's system tables as views of the catalog snapshot.
 //!
-//! Their columns are those of `pg::relations`; the rows are made when a statement that reads them runs, from its own snapshot. What FlareDB
-//! lacks (publications, …) is an empty table, so that the questions of psql and drivers have an answer. Views are PostgreSQL's own
-//! queries over these tables (the crate `pg`), except those over functions of a server: the crate `session` has rows of some.
+//! The columns are defined in `pg::relations`. The rows are built at execution time from the statement's snapshot.
+//! Tables for features that FlareDB lacks, such as publications, are empty, so that the queries of psql and drivers
+//! still work. The system views are PostgreSQL's own queries over these tables (in the crate `pg`). For some views of
+//! server state, the crate `session` supplies the rows instead.
 //!
-//! A new table is one file with a function `rows`, and its name in the list below.
+//! To add a table, write a file with a function `rows` and list it in `TABLES`.
 
 pub mod builtin;
 pub mod functions;
@@ -86,7 +87,7 @@ const TABLES: &[(&str, Rows)] = &[
     ("pg_type", pg_type::rows),
 ];
 
-/// A system table that is made of the snapshot alone; `None` for any other.
+/// Returns a system table whose rows derive from the snapshot alone, or `None` for any other table.
 pub fn table(snapshot: &Arc<CatalogSnapshot>, schema: &str, name: &str) -> SqlResult<Option<Arc<SystemTable>>> {
     kept::table(snapshot, name, || {
         let mut table = match TABLES.iter().find(|(known, _)| *known == name) {

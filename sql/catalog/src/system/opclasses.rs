@@ -11,7 +11,7 @@ struct Builtin {
     oid: u32,
     method: u32,
     name: String,
-    /// The type whose default class it is.
+    /// The oid of the type for which this is the default class.
     default_of: Option<u32>,
 }
 
@@ -28,7 +28,7 @@ static BUILTIN: LazyLock<Vec<Builtin>> = LazyLock::new(|| {
 
 /// The default class of a type for an index method. A type without its own class has that of its category.
 fn default(method: u32, pg_type: PgType) -> Option<u32> {
-    // anyarray, record, anyenum, inet, anyrange, text
+    // The fallback type of each category: anyarray, record, anyenum, inet, anyrange, text.
     let shared = [('A', 2277), ('C', 2249), ('E', 3500), ('I', 869), ('R', 3831), ('S', 25)];
     let shared = shared.into_iter().filter(|(category, _)| *category == pg_type.row().category).map(|(_, oid)| oid);
     let mut types = std::iter::once(pg::types::below_domains(pg_type.oid(), -1).0).chain(shared);
@@ -37,12 +37,12 @@ fn default(method: u32, pg_type: PgType) -> Option<u32> {
         .map(|own| own.oid)
 }
 
-/// The name is that of a btree class which is no type's default. Texts are ordered by their bytes, so such a class changes no order.
+/// Returns true for a built-in btree `*_pattern_ops` class. Text is always sorted bytewise, so it changes no order.
 pub fn is_optional(name: &str) -> bool {
     name.ends_with("_pattern_ops") && BUILTIN.iter().any(|own| own.method == oids::BTREE && own.name == name)
 }
 
-/// The class of a key of this type; 0 when there is none. The default class of an extension counts as that of btree.
+/// Returns the oid of an index key's operator class, or 0. Without a default class for the method, uses that of btree.
 pub(super) fn of_key(snapshot: &CatalogSnapshot, index: &Index<'_>, pg_type: PgType, key: &KeyClauses) -> u32 {
     let named = key.class.as_ref().and_then(|name| {
         let made = index.special.and_then(|special| snapshot.operator_class(special.method(), name));

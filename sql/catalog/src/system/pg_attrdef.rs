@@ -58,7 +58,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     Ok(rows)
 }
 
-/// PostgreSQL shows the expression as it was said: a number, a function without arguments.
+/// Returns true if PostgreSQL shows the expression unchanged: an integer, a boolean, or a call without arguments.
 fn is_shown_so(said: &str) -> bool {
     let is_word = |word: &str| word.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
     said.bytes().all(|byte| byte.is_ascii_digit())

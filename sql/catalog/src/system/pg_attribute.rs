@@ -89,7 +89,7 @@ fn push_attribute(rows: &mut SystemTable, relation: u32, number: u32, column: &C
     ]);
 }
 
-/// A number that a dropped column has had: clients such as pg_dump want them without gaps.
+/// Adds the row for a dropped column, because clients such as pg_dump expect `attnum` values without gaps.
 fn push_dropped(rows: &mut SystemTable, relation: u32, number: u32) {
     rows.push(&[
         ("attrelid", oid(relation)),

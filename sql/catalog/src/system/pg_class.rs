@@ -30,7 +30,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
         let (oid, name) = (oids::of(sequence.id), &sequence.name);
         let owner = sequence.owner.and_then(|owner| snapshot.by_id(owner.table));
         let persistence = persistence(&sequence.schema, owner.map(|table| &**table));
-        // last_value, log_cnt, is_called, as PostgreSQL counts them.
+        // As in PostgreSQL, a sequence has three columns: last_value, log_cnt and is_called.
         let relation = Relation { oid, name, namespace, kind: "S", columns: 3, ..Relation::default() };
         push_relation(&mut rows, &Relation { persistence, ..relation });
     }
@@ -56,13 +56,13 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     Ok(rows)
 }
 
-/// Of a relation in this schema that is, or belongs to, `table`.
+/// Returns `relpersistence` for a relation in `schema` that is, or belongs to, `table`. `None` means permanent.
 fn persistence(schema: &str, table: Option<&TableDescriptor>) -> Option<&'static str> {
     let is_unlogged = table.is_some_and(|table| table.annotation(Topic::Unlogged, WHOLE).is_some());
     schema.starts_with(TEMPORARY).then_some("t").or(is_unlogged.then_some("u"))
 }
 
-/// What a row of pg_class says beside what is the same for all.
+/// The columns of a `pg_class` row that vary between relations.
 #[derive(Default)]
 struct Relation<'a> {
     oid: u32,
@@ -75,13 +75,13 @@ struct Relation<'a> {
     has_index: bool,
     /// How many CHECK constraints it has.
     checks: usize,
-    /// It has triggers, or foreign keys, of its own or on it: PostgreSQL keeps them by triggers.
+    /// The table has triggers, or is on either side of a foreign key, which PostgreSQL implements with triggers.
     has_triggers: bool,
     has_rules: bool,
     row_security: bool,
     /// `relpersistence`; `None` for a permanent relation.
     persistence: Option<&'static str>,
-    /// Its partitions, or what it is a partition of; INHERITS.
+    /// The table's partitioning and inheritance relationships.
     family: Option<&'a Family>,
     /// `reloptions`, each as `name=value`, with commas between.
     options: Option<&'a str>,
@@ -135,7 +135,7 @@ fn push_relation(rows: &mut SystemTable, relation: &Relation<'_>) {
     ]);
 }
 
-/// PostgreSQL's own relations.
+/// The rows for PostgreSQL's system relations.
 static SYSTEM: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_class");
     for relation in pg::relations::all() {

@@ -1,4 +1,4 @@
-//! `pg_index`: what `pg_class` does not say of indexes.
+//! `pg_index`: the details of indexes that `pg_class` lacks.
 
 use pg::ShownExpression;
 

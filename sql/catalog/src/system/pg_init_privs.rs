@@ -1,4 +1,4 @@
-//! `pg_init_privs`: what a new database grants. pg_dump leaves these privileges out.
+//! `pg_init_privs`: the initial privileges in a new database, which pg_dump does not dump.
 
 use pg::dependencies::PG_NAMESPACE;
 

@@ -1,4 +1,4 @@
-//! `pg_shdepend`: where roles are owners, grantees or the targets of policies. The objects of other databases are missing.
+//! `pg_shdepend`: the uses of roles as owners, grantees or targets of policies. Objects of other databases are omitted.
 
 use super::table::{SystemTable, int4, oid, text};
 use crate::{Address, CatalogSnapshot, access::Class, error::SqlResult, name::PG_CATALOG, oids};

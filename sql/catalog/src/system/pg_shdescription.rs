@@ -6,7 +6,7 @@ use crate::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, oids};
 /// The name and the `pg_class.oid` of a shared system table.
 type Class = (&'static str, u32);
 
-/// Each comment, behind the table and the oid of its subject.
+/// Returns each comment as (system table, oid of the commented object, text).
 pub fn comments(snapshot: &CatalogSnapshot) -> impl Iterator<Item = (Class, u32, &str)> {
     let roles = snapshot.roles();
     let of_databases =

@@ -7,11 +7,11 @@ use pg::{ObjectKind, Value, relations::SystemRelation};
 use super::{builtin, table::SystemTable};
 use crate::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, names, oids};
 
-/// The row type of a system relation that the crate `pg` has none for has this plus the relation's oid.
+/// A system relation without a row type in the crate `pg` gets this number plus its own oid as its row type's oid.
 const FIRST_ROW_TYPE: u32 = 900_000;
-/// `pg_type.oid` of the rows of `pg_class`.
+/// The oid of the row type `pg_class`.
 const CLASS_ROW: u32 = 83;
-/// `pg_type.oid` of an array of those.
+/// The oid of the array type `pg_class[]`.
 const CLASS_ROWS: u32 = 273;
 /// `pg_type.oid` of `pg_statistic[]`, the type of `pg_statistic_ext_data.stxdexpr`.
 const STATISTIC_ROWS: u32 = 10_028;
@@ -33,7 +33,8 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     Ok(rows)
 }
 
-/// The crate `pg` has the row types of a later version's relations.
+/// Returns the rows for built-in types. The crate `pg` follows a later PostgreSQL version, so the row types of system
+/// relations are adjusted to version 15.
 fn own_rows(table: &SystemTable) -> SqlResult<pg::Rows> {
     let [name, namespace, relation, element, array] =
         ["typname", "typnamespace", "typrelid", "typelem", "typarray"].map(|column| table.place(column).unwrap_or(0));

@@ -16,7 +16,7 @@ pub(super) const OF_PUBLIC: &str = "{pg_database_owner=UC/pg_database_owner,=U/p
 /// The privileges on `pg_catalog` and `information_schema`.
 pub(super) const OF_SYSTEM_SCHEMAS: &str = "{postgres=UC/postgres,=U/postgres}";
 
-/// System tables about securables, with their columns for the owner and for the list.
+/// The system tables that list securables, each with the names of its owner column and its ACL column.
 const OWNED: [(&str, &str, &str); 8] = [
     ("pg_class", "relowner", "relacl"),
     ("pg_database", "datdba", "datacl"),
@@ -28,7 +28,7 @@ const OWNED: [(&str, &str, &str); 8] = [
     ("pg_type", "typowner", "typacl"),
 ];
 
-/// A value of an array type whose elements are held as texts.
+/// Builds an array value whose elements are represented as text.
 pub fn array(texts: impl Iterator<Item = String>) -> Value {
     Value::Array(Box::new(Array::one(texts.map(|text| Some(Value::Text(text))).collect())))
 }
@@ -37,7 +37,7 @@ pub(super) fn shown(snapshot: &CatalogSnapshot, acl: Option<&Acl>) -> Value {
     acl.map_or(Value::Null, |acl| array(acl.items.iter().map(|item| item.shown(|role| snapshot.roles().name_of(role)))))
 }
 
-/// Writes owners and lists into the rows of the system table `name`.
+/// Fills in the owner and ACL columns of the system table `name`.
 pub fn fill(snapshot: &CatalogSnapshot, name: &str, table: &mut SystemTable) -> Option<()> {
     let scope = if name == "pg_database" { SHARED } else { snapshot.searched().database };
     if name == "pg_attribute" {
@@ -60,7 +60,8 @@ pub fn fill(snapshot: &CatalogSnapshot, name: &str, table: &mut SystemTable) -> 
             _ => snapshot.securable(oid),
         };
         let Some(object) = object else {
-            // The row type of a hidden view has that view in the place of an owner.
+            // For the row type of a hidden view, the owner column holds the view's oid. Report the bootstrap superuser
+            // instead.
             if row[owner].as_oid().and_then(pg::oids::object_of).is_some() {
                 row[owner] = Value::Oid(pg::oids::OWNER);
             }
@@ -68,7 +69,7 @@ pub fn fill(snapshot: &CatalogSnapshot, name: &str, table: &mut SystemTable) -> 
         };
         let protection = snapshot.protection(&object);
         row[owner] = Value::Oid(protection.owner);
-        // An index, a row type and an array type have their object's owner and nothing else.
+        // An index, a row type or an array type shares the owner of its object, but not the ACL.
         let is_itself = match element {
             Some(element) => object.class == Class::Type && row[element] == Value::Oid(0),
             None => object.class != Class::Type && object.oid == oid,

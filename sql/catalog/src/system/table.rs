@@ -10,20 +10,20 @@ use crate::{
     types::{ColumnType, Datum, FormatSettings, PgType, text as texts, values},
 };
 
-/// Some rows of a system table. What is not said of a row is NULL.
+/// The rows of a system table, held in memory. Columns that are not set are NULL.
 #[derive(Clone, Debug)]
 pub struct SystemTable {
     /// Names and types of the columns.
     columns: Vec<(&'static str, u32)>,
     rows: Vec<Vec<Value>>,
-    /// For each column, built when rows are first found by it. `None` for a column of another type than [`IndexKey`] has.
+    /// A lookup index per column, built on first use. `None` if the column's values cannot be an [`IndexKey`].
     indexes: OnceLock<Vec<OnceLock<Option<ColumnIndex>>>>,
 }
 
-/// The positions of the rows with each value.
+/// Maps each value to the positions of the rows that have it.
 type ColumnIndex = BTreeMap<IndexKey, Vec<usize>>;
 
-/// A value by which rows are found.
+/// A column value in a lookup index.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum IndexKey {
     Number(i64),
@@ -41,14 +41,14 @@ impl IndexKey {
 }
 
 impl SystemTable {
-    /// One of PostgreSQL's, without rows.
+    /// Creates an empty table with the columns of one of PostgreSQL's system relations.
     pub fn of(schema: &str, name: &str) -> Self {
         let columns = pg::relations::named(schema, name).map_or_else(Vec::new, |relation| relation.columns.clone());
         debug_assert!(!columns.is_empty(), "PostgreSQL has no {schema}.{name}");
         SystemTable { columns, rows: Vec::new(), indexes: OnceLock::new() }
     }
 
-    /// One of FlareDB's.
+    /// Creates an empty table with these columns, for one of FlareDB's own views.
     pub fn new(columns: &[ColumnSpec]) -> Self {
         let columns = columns.iter().map(|(name, pg_type)| (*name, pg_type.oid())).collect();
         SystemTable { columns, rows: Vec::new(), indexes: OnceLock::new() }
@@ -103,12 +103,13 @@ impl SystemTable {
         &mut self.rows
     }
 
-    /// The place of a column.
+    /// Returns the position of a column.
     pub fn place(&self, column: &str) -> Option<usize> {
         self.columns.iter().position(|(known, _)| *known == column)
     }
 
-    /// The ascending positions of the rows whose column equals `value`, or an element of that array. `None`: any row may.
+    /// Returns the ascending positions of the rows whose column equals `value`, or one of its elements if it is an
+    /// array. Returns `None` if no index can answer, and the caller must scan all rows.
     pub fn find(&self, column: &str, value: &Value) -> Option<Vec<usize>> {
         let place = self.place(column)?;
         let index = self.indexes.get_or_init(|| vec![OnceLock::new(); self.columns.len()])[place].get_or_init(|| {
@@ -130,7 +131,7 @@ impl SystemTable {
     }
 }
 
-/// A value of the type with this oid. Types that only system tables have are said as text.
+/// Converts a datum to a value of the type `oid`. Values of types that only system tables use are given as text.
 fn value(datum: &Datum, oid: u32) -> SqlResult<Value> {
     let own = PgType::from_oid(oid).map(PgType::plain);
     match datum {
@@ -147,27 +148,27 @@ fn value(datum: &Datum, oid: u32) -> SqlResult<Value> {
     }
 }
 
-/// text
+/// Builds a `text` datum.
 pub fn text(value: impl AsRef<str>) -> Datum {
     Datum::text(value.as_ref())
 }
-/// oid
+/// Builds an `oid` datum.
 pub fn oid(value: u32) -> Datum {
     Datum::Oid(value)
 }
-/// boolean
+/// Builds a `boolean` datum.
 pub fn truth(value: bool) -> Datum {
     Datum::Bool(value)
 }
-/// smallint
+/// Builds a `smallint` datum.
 pub fn int2(value: i16) -> Datum {
     Datum::Int2(value)
 }
-/// bigint
+/// Builds a `bigint` datum.
 pub fn int8(value: i64) -> Datum {
     Datum::Int8(value)
 }
-/// integer
+/// Builds an `integer` datum.
 pub fn int4(value: i32) -> Datum {
     Datum::Int4(value)
 }

@@ -1,4 +1,4 @@
-//! What a gateway has been told of the strong locks of tables: uses that they exclude wait.
+//! Barriers: a gateway's local copy of the strong table locks. Statements that need a conflicting lock mode wait.
 
 use std::{
     collections::BTreeMap,
@@ -14,22 +14,22 @@ use super::{
     record::{Holder, SessionId},
 };
 
-/// The barriers of one gateway. A copy of the records, behind which statements wait; a stale one costs time, a missing one a
-/// lock that is none.
+/// The barriers of one gateway, which mirror the stored lock records. A stale barrier only causes waiting, but a
+/// missing one would violate a lock.
 #[derive(Debug, Default)]
 pub struct Barriers {
-    /// How many tables have one: usually none, and then no statement takes the mutex.
+    /// The number of tables with a barrier. It is usually 0, which lets statements skip the mutex.
     count: AtomicUsize,
     tables: Mutex<BTreeMap<u32, Vec<Holder>>>,
-    /// For tables with a barrier: when a waiter last began to read the record, and how often that was done.
+    /// For each table with a barrier: when a waiter last polled the lock record, and the number of polls.
     looks: Mutex<BTreeMap<u32, (kv::Instant, u32)>>,
     lowered: Notify,
     used_less: Notify,
 }
 
 impl Barriers {
-    /// A session locks a table so, from its `turn` on. With no modes it does not any more. What is older than what is known is
-    /// ignored.
+    /// Records the lock modes that a session holds on `table`; an empty set removes its barrier. An update with an
+    /// older `turn` than the known one is ignored.
     pub fn set(&self, table: u32, holder: Holder) {
         let mut tables = self.tables.lock();
         let holders = tables.entry(table).or_default();
@@ -52,33 +52,33 @@ impl Barriers {
         self.lowered.notify_waiters();
     }
 
-    /// The same as [`Barriers::on`] said is not in the record any more.
+    /// Removes the barriers of `gone`: holders that [`Barriers::on`] returned but that the stored record no longer has.
     pub fn lower(&self, table: u32, gone: &[Holder]) {
         for holder in gone {
             self.set(table, Holder { modes: Modes::default(), ..*holder });
         }
     }
 
-    /// As the records say, of which nothing was heard for a while. Barriers that they do not know stay: one may have come since they
-    /// were read.
+    /// Adds the barriers from the stored lock records, after updates may have been missed. Barriers that are not in
+    /// `records` are kept, because they may be newer than the read.
     pub fn merge(&self, records: BTreeMap<u32, Vec<Holder>>) {
         for (table, holders) in records {
             holders.into_iter().for_each(|holder| self.set(table, holder));
         }
     }
 
-    /// Those of a table.
+    /// Returns the sessions that hold a barrier on `table`.
     pub fn on(&self, table: u32) -> Vec<Holder> {
         self.tables.lock().get(&table).cloned().unwrap_or_default()
     }
 
-    /// There is none at all.
+    /// Returns true if no table has a barrier.
     pub fn are_none(&self) -> bool {
         self.count.load(Ordering::SeqCst) == 0
     }
 
-    /// Whether a session that has `held` of a table has to wait with a use of it in `mode`. Whoever has something already that a lock
-    /// waits for goes before it.
+    /// Returns true if `session`, which holds `held` on the table, must wait before it uses the table in `mode`. It
+    /// does not wait for a lock that is itself waiting for `held`, since that would deadlock.
     pub fn stop(&self, table: u32, mode: Mode, held: Modes, session: SessionId) -> bool {
         if self.are_none() {
             return false;
@@ -88,12 +88,12 @@ impl Barriers {
         others.into_iter().any(|holder| holder.modes.exclude(mode) && !holder.modes.exclude_any(held))
     }
 
-    /// Completes after one was lowered, from this call on.
+    /// Returns a future that completes when a barrier changes after this call.
     pub fn lowered(&self) -> impl Future<Output = ()> {
         self.lowered.notified()
     }
 
-    /// Lets one of a table's waiters read its record in each `interval`. That one gets the number of the look, from 1.
+    /// Lets one waiter per `interval` poll a table's lock record. That waiter gets the 1-based number of the poll.
     pub fn claim_look(&self, table: u32, now: kv::Instant, interval: Duration) -> Option<u32> {
         let tables = self.tables.lock();
         tables.get(&table)?;
@@ -105,19 +105,19 @@ impl Barriers {
         })
     }
 
-    /// A transaction has ended, or does not use a table any more.
+    /// Wakes the waiters of `unused`, after a transaction has ended or stopped using a table.
     pub fn use_less(&self) {
         if !self.are_none() {
             self.used_less.notify_waiters();
         }
     }
 
-    /// Completes when `unused` is true; it is asked after each end of a use.
+    /// Waits until `unused` returns true. It is re-evaluated whenever a use of a table ends.
     pub async fn unused(&self, unused: impl Fn() -> bool) {
         loop {
             let ended = self.used_less.notified();
             tokio::pin!(ended);
-            // Registered before the look, so that an end in between is not missed.
+            // Register the waiter before the check, so that a notification in between is not missed.
             ended.as_mut().enable();
             if unused() {
                 return;
@@ -145,7 +145,7 @@ mod tests {
         assert!(stop(Mode::RowExclusive, &[]) && stop(Mode::RowExclusive, &[Mode::AccessShare]));
         assert!(!stop(Mode::AccessShare, &[]));
         barriers.set(100, holder(1, 6, &[Mode::AccessExclusive]));
-        // The lock waits for the reader: it goes on and writes.
+        // The lock is waiting for this reader, so the reader may go on to write.
         assert!(!stop(Mode::RowExclusive, &[Mode::AccessShare]));
         assert!(!barriers.stop(100, Mode::AccessShare, Modes::default(), SessionId { gateway: 1, pid: 1 }));
     }

@@ -1,4 +1,4 @@
-//! Table locks as the catalog lease knows them: modes, the records of their holders, and the barriers of one gateway.
+//! The parts of table locking that the catalog lease needs: modes, stored lock records, and a gateway's barriers.
 //!
 //! Sessions take these locks in the crate `session`, whose module of the same name describes the protocol.
 
@@ -19,7 +19,7 @@ pub use self::{
 };
 use crate::error::{SqlError, SqlResult, SqlState};
 
-/// Who locks which table.
+/// Reads the holders of all strong table locks, by table id.
 pub async fn read_all(client: &Client) -> SqlResult<BTreeMap<u32, Vec<Holder>>> {
     let txn = client.begin().await?;
     let mut records = BTreeMap::new();
@@ -37,7 +37,7 @@ pub(super) fn holders(stored: Option<Bytes>) -> SqlResult<Vec<Holder>> {
     stored.map_or(Some(Vec::new()), record::decode).ok_or_else(damaged)
 }
 
-/// Writes who locks a table in `txn`.
+/// Writes the holders of a table's lock in `txn`. An empty list deletes the record.
 pub fn put(txn: &Txn, table: u32, holders: &[Holder]) -> SqlResult<()> {
     let key = record::holders_key(table);
     Ok(if holders.is_empty() { txn.delete(key) } else { txn.put(key, record::encode(holders)) }?)

@@ -1,25 +1,25 @@
-//! The modes in which tables are locked, and which of them exclude each other (PostgreSQL 13.3.1). PURE.
+//! The table lock modes and their conflicts (PostgreSQL manual, 13.3.1). PURE.
 
 use std::fmt;
 
-/// How a table is locked, in PostgreSQL's order.
+/// A table lock mode, in PostgreSQL's order. Each variant lists typical statements that take it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mode {
-    /// SELECT.
+    /// Taken by SELECT.
     AccessShare,
-    /// SELECT … FOR.
+    /// Taken by SELECT … FOR UPDATE and FOR SHARE.
     RowShare,
-    /// INSERT, UPDATE, DELETE.
+    /// Taken by INSERT, UPDATE and DELETE.
     RowExclusive,
-    /// VALIDATE CONSTRAINT, CREATE INDEX CONCURRENTLY.
+    /// Taken by VALIDATE CONSTRAINT and CREATE INDEX CONCURRENTLY.
     ShareUpdateExclusive,
-    /// CREATE INDEX.
+    /// Taken by CREATE INDEX.
     Share,
-    /// ADD FOREIGN KEY.
+    /// Taken by ADD FOREIGN KEY.
     ShareRowExclusive,
-    /// LOCK TABLE only.
+    /// Taken by LOCK TABLE.
     Exclusive,
-    /// DROP TABLE, TRUNCATE, ALTER TABLE.
+    /// Taken by DROP TABLE, TRUNCATE and ALTER TABLE.
     AccessExclusive,
 }
 
@@ -28,7 +28,7 @@ use Mode::{
 };
 
 impl Mode {
-    /// All of them, weakest first.
+    /// All modes, weakest first.
     pub const ALL: [Mode; 8] = [
         AccessShare,
         RowShare,
@@ -40,12 +40,12 @@ impl Mode {
         AccessExclusive,
     ];
 
-    /// One that gateways do not grant by themselves: it excludes modes of statements on rows, or itself.
+    /// Returns true for a mode that a gateway cannot grant locally, because it conflicts with DML or with itself.
     pub fn is_strong(self) -> bool {
         self >= ShareUpdateExclusive
     }
 
-    /// The modes that others can't have beside it.
+    /// Returns the modes that conflict with this one.
     pub fn excludes(self) -> Modes {
         let from = |weakest: Mode| Modes::of(Mode::ALL.into_iter().filter(move |mode| *mode >= weakest));
         match self {
@@ -60,7 +60,7 @@ impl Mode {
         }
     }
 
-    /// As `pg_locks` has it.
+    /// Returns the mode's name in `pg_locks`.
     pub fn pg_name(self) -> &'static str {
         match self {
             AccessShare => "AccessShareLock",
@@ -80,22 +80,22 @@ impl Mode {
 pub struct Modes(u8);
 
 impl Modes {
-    /// Of these.
+    /// Creates a set of these modes.
     pub fn of(modes: impl IntoIterator<Item = Mode>) -> Self {
         Modes(modes.into_iter().fold(0, |bits, mode| bits | 1 << mode as u8))
     }
 
-    /// From the bits.
+    /// Creates a set from its bit mask.
     pub fn from_bits(bits: u8) -> Self {
         Modes(bits)
     }
 
-    /// The bits.
+    /// Returns the bit mask.
     pub fn bits(self) -> u8 {
         self.0
     }
 
-    /// With one more.
+    /// Returns the set with `mode` added.
     pub fn with(self, mode: Mode) -> Self {
         Modes(self.0 | 1 << mode as u8)
     }
@@ -104,27 +104,27 @@ impl Modes {
         Modes(self.0 & !(1 << mode as u8))
     }
 
-    /// None.
+    /// Returns true if the set has no modes.
     pub fn is_empty(self) -> bool {
         self.0 == 0
     }
 
-    /// Weakest first.
+    /// Iterates over the modes, weakest first.
     pub fn iter(self) -> impl Iterator<Item = Mode> {
         Mode::ALL.into_iter().filter(move |mode| self.0 & 1 << *mode as u8 != 0)
     }
 
-    /// Somebody who has one of these keeps another from `mode`.
+    /// Returns true if any mode in this set conflicts with `mode`.
     pub fn exclude(self, mode: Mode) -> bool {
         self.0 & mode.excludes().0 != 0
     }
 
-    /// Somebody who has one of these keeps another from one of those.
+    /// Returns true if any mode in this set conflicts with any mode in `others`.
     pub fn exclude_any(self, others: Modes) -> bool {
         others.iter().any(|mode| self.exclude(mode))
     }
 
-    /// Whoever has one of these keeps off all that `mode` would.
+    /// Returns true if some mode in this set conflicts with everything that `mode` conflicts with.
     pub fn cover(self, mode: Mode) -> bool {
         self.iter().any(|held| mode.excludes().0 & !held.excludes().0 == 0)
     }
@@ -142,7 +142,7 @@ mod tests {
 
     #[test]
     fn modes_exclude_each_other_as_the_manual_says() {
-        // A row for each mode in their order; x: the two exclude each other.
+        // The manual's conflict table: one string per mode, with an x for each conflicting mode.
         let manual = [".......x", "......xx", "....xxxx", "...xxxxx", "..xx.xxx", "..xxxxxx", ".xxxxxxx", "xxxxxxxx"];
         for (mode, row) in Mode::ALL.into_iter().zip(manual) {
             let said: String =

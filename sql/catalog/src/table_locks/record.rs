@@ -1,8 +1,10 @@
-//! The record of who locks a table in a strong mode, and the keys of a table's lock. PURE.
+//! The keys of a table's lock, and the stored record of the sessions that hold it in a strong mode. PURE.
 //!
 //! ```text
-//!   record := version u8 (1) ‖ { gateway u64 BE ‖ process id u32 BE ‖ turn u64 BE ‖ modes u8 } …    none: nobody, and no record
+//!   record := version u8 (1) ‖ { gateway u64 BE ‖ process id u32 BE ‖ turn u64 BE ‖ modes u8 } …
 //! ```
+//!
+//! A table without holders has no record.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use proto::{
@@ -14,18 +16,18 @@ use super::mode::Modes;
 
 /// The system table of table locks.
 pub const TABLE: u32 = 10;
-/// Its index of who locks what.
+/// The index id of the holder records.
 const HOLDERS: u32 = 0;
-/// Its index of keys that are locked and never written.
+/// The index id of the queue keys, which are row-locked but never written.
 const QUEUES: u32 = 1;
 
 const VERSION: u8 = 1;
 const HOLDER_LEN: usize = 21;
 
-/// A session, as table locks name it.
+/// The cluster-wide identity of a session that holds table locks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId {
-    /// Its gateway; a process has another one after each start.
+    /// The id of the session's gateway. A node gets a new one at each start.
     pub gateway: u64,
     /// Its process id.
     pub pid: u32,
@@ -34,11 +36,11 @@ pub struct SessionId {
 /// A session that locks a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Holder {
-    /// Who.
+    /// The session that holds the lock.
     pub session: SessionId,
-    /// Grows with each change of what the session locks: an older message comes too late.
+    /// A sequence number that increases with each change of the session's locks, so that late messages can be ignored.
     pub turn: u64,
-    /// How.
+    /// The lock modes that the session holds.
     pub modes: Modes,
 }
 
@@ -54,7 +56,7 @@ fn table_in(index: u32, key: &[u8]) -> Option<u32> {
     Some(u32::from_be_bytes(*table))
 }
 
-/// Where the holders of a table's lock are recorded.
+/// Returns the key of the record with the holders of a table's lock.
 pub fn holders_key(table: u32) -> Bytes {
     key(HOLDERS, table)
 }
@@ -64,12 +66,12 @@ pub fn table_of_holders(key: &[u8]) -> Option<u32> {
     table_in(HOLDERS, key)
 }
 
-/// All records.
+/// Returns the key range of all holder records.
 pub fn all_holders() -> KeyRange {
     index_range(SQL_KEYSPACE, TABLE, HOLDERS)
 }
 
-/// The row whose lock is the place in a table's queue.
+/// Returns the key whose row lock serves as the wait queue for a table's lock.
 pub fn queue_key(table: u32) -> Bytes {
     key(QUEUES, table)
 }
@@ -79,7 +81,7 @@ pub fn table_of_queue(key: &[u8]) -> Option<u32> {
     table_in(QUEUES, key)
 }
 
-/// For a record.
+/// Encodes a holder record.
 pub fn encode(holders: &[Holder]) -> Bytes {
     let mut out = BytesMut::with_capacity(1 + holders.len() * HOLDER_LEN);
     out.put_u8(VERSION);
@@ -92,7 +94,7 @@ pub fn encode(holders: &[Holder]) -> Bytes {
     out.freeze()
 }
 
-/// From a record; `None` when it is damaged.
+/// Decodes a holder record. Returns `None` if it is corrupt.
 pub fn decode(mut record: Bytes) -> Option<Vec<Holder>> {
     if record.is_empty() || record.get_u8() != VERSION || !record.len().is_multiple_of(HOLDER_LEN) {
         return None;

@@ -1,4 +1,4 @@
-//! The same values in Arrow: which Arrow type stands for which PostgreSQL type, and datums in and out of arrays.
+//! The mapping between PostgreSQL and Arrow types, and the conversion of datums to and from Arrow arrays.
 //!
 //! | PostgreSQL | Arrow |
 //! | --- | --- |
@@ -14,8 +14,8 @@
 //! | oid, regclass, regtype | UInt32 |
 //! | columns of [opaque](super::opaque) types | Binary |
 //!
-//! What Arrow's type does not say (varchar or text, n of `char(n)`) travels in the field's metadata under
-//! [`TYPE_KEY`]; a field without it gets the most general type.
+//! Details that the Arrow type lacks (varchar or text, the n of `char(n)`) are stored in the field's metadata under
+//! [`TYPE_KEY`]. A field without that entry gets the most general PostgreSQL type.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -36,9 +36,9 @@ use bytes::{Bytes, BytesMut};
 use super::{ColumnType, Datum, Decimal, FormatSettings, NO_TYPE_MOD, PgType, binary, numeric};
 use crate::error::{SqlError, SqlResult};
 
-/// Metadata key of a field: `oid:atttypmod`.
+/// The key of the field metadata that holds the PostgreSQL type, as `oid:atttypmod`.
 pub const TYPE_KEY: &str = "flaredb.type";
-/// Scale of a numeric column of which no scale is known.
+/// The scale used for a numeric column without a declared scale.
 pub const DEFAULT_NUMERIC_SCALE: i8 = 16;
 /// Name of the zone in Arrow's timestamptz.
 pub const UTC: &str = "UTC";
@@ -80,9 +80,9 @@ pub fn field(name: &str, column_type: ColumnType, nullable: bool) -> Field {
     Field::new(name, data_type(column_type), nullable).with_metadata(metadata)
 }
 
-/// The field of a table's column: what [`field`] makes, or bytes for an opaque type.
+/// Returns the Arrow field for a table column: like [`field`], but `Binary` for an opaque type.
 pub fn stored_field(name: &str, column_type: ColumnType) -> Field {
-    // Sinks check NOT NULL. To the planner all columns may be NULL: it forgets that the rows of an empty subquery are.
+    // Always nullable, because DataFusion's planner forgets that an empty subquery yields NULL. Sinks check NOT NULL.
     let field = field(name, column_type, true);
     if column_type.is_opaque() { field.with_data_type(DataType::Binary) } else { field }
 }
@@ -93,8 +93,8 @@ pub fn opaque_type(field: &Field) -> Option<ColumnType> {
     (field.data_type() == &DataType::Binary && remembered.is_opaque()).then_some(remembered)
 }
 
-/// The PostgreSQL type of a field: by its metadata when that still agrees with the Arrow type, otherwise by the Arrow
-/// type alone. 0A000 for Arrow types that stand for none.
+/// Returns the PostgreSQL type of a field: from its metadata if that still matches the Arrow type, otherwise from the
+/// Arrow type alone. 0A000 for an Arrow type without a PostgreSQL equivalent.
 pub fn column_type(field: &Field) -> SqlResult<ColumnType> {
     if let Some(opaque) = opaque_type(field) {
         return Ok(opaque);
@@ -135,7 +135,7 @@ pub fn column_type_of(data_type: &DataType) -> SqlResult<ColumnType> {
     })
 }
 
-/// Row `at` of an array of any type [`column_type_of`] knows.
+/// Returns element `at` of an array as a datum. Supports every type that [`column_type_of`] does.
 pub fn datum_at(array: &dyn Array, at: usize) -> SqlResult<Datum> {
     if array.is_null(at) {
         return Ok(Datum::Null);
@@ -214,7 +214,7 @@ pub enum ColumnBuilder {
     Float8(Float64Builder),
     /// numeric of the given scale
     Numeric(Decimal128Builder, u8),
-    /// all texts
+    /// text and all other string types
     Text(StringBuilder),
     /// bytea
     Bytea(BinaryBuilder),
@@ -231,7 +231,7 @@ pub enum ColumnBuilder {
 }
 
 impl ColumnBuilder {
-    /// For `capacity` values of `column_type`.
+    /// Creates a builder for `capacity` values of `column_type`.
     pub fn new(column_type: ColumnType, capacity: usize) -> Self {
         match column_type.pg_type {
             PgType::Bool => ColumnBuilder::Bool(BooleanBuilder::with_capacity(capacity)),
@@ -260,7 +260,7 @@ impl ColumnBuilder {
             _ => ColumnBuilder::Text(StringBuilder::new()),
         }
     }
-    /// For `capacity` values of a table's column; see [`stored_field`].
+    /// Creates a builder for `capacity` values of a table column; see [`stored_field`].
     pub fn stored(column_type: ColumnType, capacity: usize) -> Self {
         match column_type.is_opaque() {
             true => ColumnBuilder::Opaque(BinaryBuilder::new(), column_type),
@@ -320,7 +320,7 @@ impl ColumnBuilder {
             ColumnBuilder::Opaque(..) => {}
         }
     }
-    /// The array; the builder is empty again.
+    /// Returns the array and resets the builder.
     pub fn finish(&mut self) -> ArrayRef {
         match self {
             ColumnBuilder::Bool(b) => Arc::new(b.finish()),

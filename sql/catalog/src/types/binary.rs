@@ -5,7 +5,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::{ColumnType, Datum, Decimal, FormatSettings, PgType, datetime, opaque, text};
 use crate::error::{SqlError, SqlResult, SqlState};
 
-/// Digits of a numeric travel base 10,000.
+/// The binary format of numeric uses base-10,000 digits.
 const NUMERIC_BASE: i128 = 10_000;
 const NUMERIC_NEGATIVE: u16 = 0x4000;
 const NUMERIC_NAN: u16 = 0xC000;
@@ -15,7 +15,7 @@ fn fixed<const N: usize>(bytes: &[u8]) -> SqlResult<[u8; N]> {
     bytes.try_into().map_err(|_| SqlError::invalid_binary("bind parameter"))
 }
 
-/// The receive function of a type; 22P03 when the bytes are not of its form.
+/// Decodes a value from the binary format of its type. 22P03 for malformed bytes.
 pub fn receive(bytes: &Bytes, column_type: ColumnType) -> SqlResult<Datum> {
     let datum = match column_type.pg_type {
         PgType::Bool => Datum::Bool(fixed::<1>(bytes)?[0] != 0),
@@ -26,7 +26,7 @@ pub fn receive(bytes: &Bytes, column_type: ColumnType) -> SqlResult<Datum> {
         PgType::Float8 => Datum::Float8(f64::from_be_bytes(fixed(bytes)?)),
         PgType::Numeric => match receive_numeric(bytes) {
             Ok(value) => Datum::Numeric(value),
-            // More digits than ours, or infinity.
+            // The value is infinite or has more digits than `Decimal` holds.
             Err(error) if error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED => {
                 match opaque::receive(bytes, column_type, &pg::Facts::default())? {
                     Datum::Other(fitted) if !column_type.is_opaque() => Datum::Numeric(receive_numeric(&fitted)?),
@@ -51,7 +51,7 @@ pub fn receive(bytes: &Bytes, column_type: ColumnType) -> SqlResult<Datum> {
     column_type.fit(datum)
 }
 
-/// [`receive`] for a client's value. The constraints of a domain see the time, the user and the settings of the session.
+/// Like [`receive`], for a value from a client. Domain constraints see the session's time, user and settings.
 pub fn receive_in_session(bytes: &Bytes, column_type: ColumnType, settings: &FormatSettings) -> SqlResult<Datum> {
     match pg::oids::object_of(column_type.pg_type.oid()) {
         Some(_) => opaque::receive(bytes, column_type, &opaque::facts(settings)),
@@ -87,7 +87,7 @@ fn receive_numeric(bytes: &[u8]) -> SqlResult<Decimal> {
     if sign != 0 && sign != NUMERIC_NEGATIVE {
         return Err(SqlError::unsupported("infinity in a numeric in this place"));
     }
-    // Built as text: `numeric_in` has all the checks of size already.
+    // Convert through text, because `Decimal::parse` already has all the size checks.
     let mut out = String::from(if sign == NUMERIC_NEGATIVE { "-0" } else { "0" });
     for at in 0..count {
         let digit = word(4 + at);

@@ -1,7 +1,7 @@
-//! The cache of the types that users have made: enums, domains, composite types, ranges.
+//! The cache of user-defined types: enums, domains, composite types and ranges.
 //!
-//! A session sees the committed version of its database's types, or its transaction's own version. Work outside of a session's
-//! task, such as a scan over columns, finds a type by its oid in the form that was learned last.
+//! A session sees its database's committed types, or those of its own transaction. Work outside a session's task, such
+//! as a columnar scan, looks up a type by oid and gets the most recently loaded definition.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -19,7 +19,7 @@ pub(crate) struct Version {
     pub set: Arc<TypeSet>,
 }
 
-/// A type with its array, and a range with its multirange.
+/// The type rows of one descriptor: a type and its array type, plus the multirange types of a range.
 pub(crate) struct Entry {
     pub rows: Vec<&'static TypeRow>,
     pub is_domain: bool,
@@ -28,7 +28,7 @@ pub(crate) struct Entry {
 #[derive(Default)]
 pub(crate) struct DatabaseTypes {
     pub committed: ArcSwapOption<Version>,
-    /// The version that was learned last.
+    /// The most recently loaded version.
     pub latest: ArcSwapOption<Version>,
 }
 
@@ -38,7 +38,7 @@ pub(crate) struct SessionTypes {
 }
 
 pub(crate) static DATABASES: RwLock<BTreeMap<u32, Arc<DatabaseTypes>>> = RwLock::new(BTreeMap::new());
-/// The entry that was learned last for each object id.
+/// The most recently loaded entry for each object id.
 pub(crate) static ENTRIES: RwLock<BTreeMap<u32, Arc<Entry>>> = RwLock::new(BTreeMap::new());
 
 tokio::task_local! {
@@ -49,13 +49,13 @@ pub(crate) fn of_database(id: u32) -> Arc<DatabaseTypes> {
     Arc::clone(DATABASES.write().entry(id).or_default())
 }
 
-/// Runs a session of the database with this id.
+/// Runs the future `session` with the types of `database` in its task-local scope.
 pub fn in_session<F: Future>(database: u32, session: F) -> impl Future<Output = F::Output> {
     SESSION
         .scope(Arc::new(SessionTypes { database: of_database(database), uncommitted: ArcSwapOption::empty() }), session)
 }
 
-/// Has `work` see the types of the running session, on whatever thread it is called.
+/// Wraps `work` so that it sees the current session's types on any thread.
 pub fn in_same_session(work: impl FnOnce()) -> impl FnOnce() {
     let session = SESSION.try_with(Arc::clone).ok();
     move || match session {
@@ -64,7 +64,7 @@ pub fn in_same_session(work: impl FnOnce()) -> impl FnOnce() {
     }
 }
 
-/// The running session sees the committed types again.
+/// Discards the current session's uncommitted types, so that it sees the committed ones again.
 pub fn end_transaction() {
     _ = SESSION.try_with(|session| {
         if session.uncommitted.load().is_some() {
@@ -86,12 +86,12 @@ fn entry(id: u32) -> Option<Arc<Entry>> {
     read_visible(|version| version.entries.get(&id).cloned()).flatten().or_else(|| ENTRIES.read().get(&id).cloned())
 }
 
-/// The object with this id is a domain.
+/// Returns true if the object with this id is a domain.
 pub fn is_domain(id: u32) -> bool {
     entry(id).is_some_and(|entry| entry.is_domain)
 }
 
-/// The row of a type.
+/// Returns the `TypeRow` of a user-defined type.
 pub fn row(oid: u32) -> Option<&'static TypeRow> {
     entry(pg::oids::object_of(oid)?)?.rows.iter().copied().find(|row| row.oid == oid)
 }

@@ -1,6 +1,6 @@
-//! Dates and timestamps as FlareDB keeps them: days and microseconds since 1970, where PostgreSQL counts from 2000. PURE.
+//! FlareDB stores dates and timestamps as days and microseconds since 1970, whereas PostgreSQL counts from 2000. PURE.
 //!
-//! `i64::MAX` and `i64::MIN` are the infinities. Texts are the crate `pg`'s.
+//! `i64::MAX` and `i64::MIN` are the infinities. The crate `pg` handles the text formats.
 
 /// Microseconds of a day.
 pub const DAY_US: i64 = 86_400_000_000;

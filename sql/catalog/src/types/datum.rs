@@ -26,7 +26,7 @@ impl Text {
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
-    /// The part up to byte `len`, which must be a border of characters.
+    /// Returns the first `len` bytes. `len` must be at a character boundary.
     pub fn truncated(&self, len: usize) -> Self {
         debug_assert!(self.as_str().is_char_boundary(len));
         Text(self.0.slice(..len))
@@ -51,8 +51,8 @@ impl fmt::Debug for Text {
     }
 }
 
-/// One SQL value. What it may be is said by its column's type: `varchar` and `char(n)` are `Text`
-/// (`char(n)` without its trailing blanks, which are put back on output).
+/// One SQL value. The exact type comes from its column: `varchar` and `char(n)` are both `Text`, and `char(n)` is held
+/// without its trailing blanks, which are restored on output.
 #[derive(Clone, Debug, Default)]
 pub enum Datum {
     /// NULL of any type.
@@ -80,7 +80,7 @@ pub enum Datum {
     Date(i32),
     /// timestamp: microseconds since 1970-01-01 00:00; `i64::MIN` and `i64::MAX` are −infinity and infinity
     Timestamp(i64),
-    /// timestamptz: the same in UTC
+    /// timestamptz: like `Timestamp`, in UTC
     TimestampTz(i64),
     /// uuid
     Uuid([u8; 16]),
@@ -91,11 +91,11 @@ pub enum Datum {
 }
 
 impl Datum {
-    /// It is NULL.
+    /// Returns true for NULL.
     pub fn is_null(&self) -> bool {
         matches!(self, Datum::Null)
     }
-    /// Bytes that it keeps elsewhere.
+    /// Returns the size of the value's heap allocation, in bytes.
     pub fn heap_bytes(&self) -> usize {
         match self {
             Datum::Text(text) => text.as_bytes().len(),
@@ -103,17 +103,18 @@ impl Datum {
             _ => 0,
         }
     }
-    /// A value whose text depends on the catalog ([`PgType::is_shown`]), in both forms: only results have it.
+    /// Packs the binary and text forms of a value whose text depends on the catalog ([`PgType::is_shown`]). Only query
+    /// results contain such datums.
     pub fn shown(binary: &[u8], text: &str) -> Self {
         let length = binary.len() as u32;
         Datum::Other([&length.to_be_bytes(), binary, text.as_bytes()].concat().into())
     }
-    /// The two parts of [`Datum::shown`].
+    /// Unpacks the binary and text forms of a [`Datum::shown`] value.
     pub fn as_shown(&self) -> Option<(&[u8], &str)> {
         let Datum::Other(bytes) = self else { return None };
         let (length, rest) = bytes.split_first_chunk()?;
         let (binary, text) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
-        // The bytes of a record alone have zeros there.
+        // Reject a plain binary record, which has NUL bytes where the text would be.
         let text = std::str::from_utf8(text).ok().filter(|text| !text.is_empty() && !text.contains('\0'))?;
         Some((binary, text))
     }
@@ -142,7 +143,7 @@ impl Datum {
             Datum::Other(_) => PgType::Unknown,
         }
     }
-    /// An integer of any width.
+    /// Returns the value of an integer or oid datum of any width.
     pub fn as_i64(&self) -> Option<i64> {
         match self {
             Datum::Int2(v) => Some(i64::from(*v)),
@@ -179,7 +180,7 @@ fn compare_floats(a: f64, b: f64) -> Ordering {
     a.partial_cmp(&b).unwrap_or_else(|| a.is_nan().cmp(&b.is_nan()))
 }
 
-/// Equality of representation: NULL equals NULL, as tests and caches want it. SQL's own is [`Datum::compare`].
+/// Structural equality for tests and caches, in which NULL equals NULL. For SQL semantics use [`Datum::compare`].
 impl PartialEq for Datum {
     fn eq(&self, other: &Datum) -> bool {
         match (self, other) {

@@ -1,4 +1,4 @@
-//! PostgreSQL's types: the table of them with PostgreSQL's oids, their values, and how these go in and out.
+//! PostgreSQL's data types: their oids, their values, and the conversion to and from text, binary and Arrow.
 //!
 //! ```text
 //!   text / binary of the wire ──parse/receive──▶ Datum ──format/send──▶ text / binary of the wire
@@ -6,13 +6,13 @@
 //!                            arrow::datum_at ───┘  └──▶ arrow::ColumnBuilder
 //! ```
 //!
-//! [`ColumnType`] is a type with its modifier: `varchar(10)`, `numeric(8,2)`. [`Datum`] is one value. All text
-//! and binary forms, and the SQLSTATEs of what is refused, are PostgreSQL 15's.
+//! [`ColumnType`] is a type with its modifier, such as `varchar(10)` or `numeric(8,2)`. [`Datum`] is one value. The
+//! text and binary formats, and the SQLSTATEs for invalid input, are those of PostgreSQL 15.
 //!
-//! Types without a representation here are [`opaque`]: the crate `pg` knows their values.
+//! Types without a native `Datum` variant are [`opaque`]: only the crate `pg` interprets their values.
 //!
-//! Not here: casts between types that SQL expressions ask for (see `pg::Builtin`), collations
-//! (everything compares by bytes, as PostgreSQL's "C"), composite types (0A000).
+//! Not here: the casts of SQL expressions (see `pg::Builtin`), and collations (all text compares bytewise, like
+//! PostgreSQL's "C").
 
 pub mod arrow;
 pub mod binary;
@@ -34,18 +34,18 @@ use std::{
 
 use crate::error::{SqlError, SqlResult, SqlState};
 
-/// Text or binary, as the Bind message says per column.
+/// The wire format of a value, which the Bind message selects per column.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Format {
-    /// What people read.
+    /// The text format.
     #[default]
     Text,
-    /// Network byte order, as PostgreSQL's send and receive functions.
+    /// The binary format of PostgreSQL's send and receive functions, in network byte order.
     Binary,
 }
 
 impl Format {
-    /// From the wire's format code.
+    /// Parses a format code of the wire protocol. 22023 for an unknown code.
     pub fn from_code(code: i16) -> SqlResult<Self> {
         match code {
             0 => Ok(Format::Text),
@@ -105,11 +105,11 @@ pub enum PgType {
     Regclass,
     /// regtype: an oid that is shown as a type's name
     Regtype,
-    /// a literal or parameter whose type nothing has fixed yet
+    /// unknown: a literal or parameter whose type is not resolved yet
     Unknown,
-    /// no value at all
+    /// void: the result of a function that returns nothing
     Void,
-    /// json: what functions give; it is not stored and not read
+    /// json
     Json,
     /// boolean[]
     BoolArray,
@@ -153,11 +153,11 @@ pub enum PgType {
     RegtypeArray,
     /// json[]
     JsonArray,
-    /// Any other type of PostgreSQL's, by its oid: see [`opaque`].
+    /// Any other PostgreSQL type, by oid; see [`opaque`].
     Other(u32),
 }
 
-/// What PostgreSQL's `pg_type` says about a type.
+/// The properties of a type, from PostgreSQL's `pg_type`.
 #[derive(Clone, Copy, Debug)]
 pub struct TypeRow {
     /// The type.
@@ -206,10 +206,10 @@ static OTHERS: LazyLock<BTreeMap<u32, TypeRow>> = LazyLock::new(|| {
     };
     pg::types::all().filter(other).map(|found| (found.oid, row(found))).collect()
 });
-/// For an oid that no type has; [`PgType::from_oid`] makes none of these.
+/// The placeholder row for an oid that matches no type.
 const UNDEFINED: TypeRow = row(PgType::Unknown, 0, 0, "-", "-", -1, 'X');
 
-/// The types with a representation here, with PostgreSQL's oids, in the order of [`PgType`].
+/// The types that have their own [`PgType`] variant, with PostgreSQL's oids, in the order of the variants.
 pub const TYPES: [TypeRow; 44] = [
     row(PgType::Bool, 16, 1000, "bool", "boolean", 1, 'B'),
     row(PgType::Int2, 21, 1005, "int2", "smallint", 2, 'N'),
@@ -258,7 +258,7 @@ pub const TYPES: [TypeRow; 44] = [
 ];
 
 impl PgType {
-    /// The type below a domain; any other type itself.
+    /// Returns the base type of a domain, or any other type unchanged.
     pub fn below_domains(self) -> PgType {
         PgType::from_oid(pg::types::below_domains(self.oid(), NO_TYPE_MOD).0).unwrap_or(self)
     }
@@ -281,7 +281,7 @@ impl PgType {
     pub fn sql_name(self) -> &'static str {
         self.row().sql_name
     }
-    /// The type of an oid; 0 ("not said") is unknown.
+    /// Returns the type with this oid. The oid 0, which means "unspecified", yields `Unknown`.
     pub fn from_oid(oid: u32) -> Option<PgType> {
         if oid == 0 {
             return Some(PgType::Unknown);
@@ -289,11 +289,12 @@ impl PgType {
         let known = TYPES.iter().find(|row| row.oid == oid).or_else(|| OTHERS.get(&oid));
         known.map(|row| row.pg_type).or_else(|| pg::oids::object_of(oid).map(|_| PgType::Other(oid)))
     }
-    /// All types, those without a representation here last.
+    /// Returns all built-in types, with the `Other` ones last.
     pub fn all() -> impl Iterator<Item = &'static TypeRow> {
         TYPES.iter().chain(OTHERS.values())
     }
-    /// It has a representation here: key plans and DataFusion compute with its values.
+    /// Returns true if the type has a native `Datum` representation, so that key plans and DataFusion can compute with
+    /// it.
     pub fn is_known(self) -> bool {
         !matches!(self, PgType::Other(_) | PgType::Json | PgType::Char) && !self.is_array()
     }
@@ -301,7 +302,7 @@ impl PgType {
     pub fn array(self) -> Option<PgType> {
         Some(self.row().array_oid).filter(|oid| *oid != 0).and_then(PgType::from_oid)
     }
-    /// The type of an array's elements; `None` for what is no array.
+    /// Returns the element type of an array type, or `None` for any other type.
     pub fn element(self) -> Option<PgType> {
         if !self.is_array() {
             return None;
@@ -309,30 +310,30 @@ impl PgType {
         let oid = self.oid();
         PgType::all().find(|row| row.array_oid == oid).map(|row| row.pg_type)
     }
-    /// An array.
+    /// Returns true for an array type.
     pub fn is_array(self) -> bool {
         match self {
             PgType::Other(_) => self.row().category == 'A',
             known => known >= PgType::BoolArray,
         }
     }
-    /// Values are UTF-8 text.
+    /// Returns true if the type's values are UTF-8 text.
     pub fn is_text(self) -> bool {
         matches!(self, PgType::Text | PgType::Varchar | PgType::Bpchar | PgType::Name | PgType::Unknown)
     }
-    /// Integers, floats, numeric.
+    /// Returns true for the integer, floating-point and numeric types.
     pub fn is_number(self) -> bool {
         matches!(self, PgType::Int2 | PgType::Int4 | PgType::Int8 | PgType::Float4 | PgType::Float8 | PgType::Numeric)
     }
-    /// smallint, integer, bigint.
+    /// Returns true for smallint, integer and bigint.
     pub fn is_integer(self) -> bool {
         matches!(self, PgType::Int2 | PgType::Int4 | PgType::Int8)
     }
-    /// Shown and compared as an unsigned 32-bit number.
+    /// Returns true for the types that are stored and compared as an unsigned 32-bit oid.
     pub fn is_oid(self) -> bool {
         matches!(self, PgType::Oid | PgType::Regclass | PgType::Regtype)
     }
-    /// Values are oids that are shown as the names of objects: regclass and its kin, and their arrays.
+    /// Returns true for the oid alias types, such as regclass, which are shown as object names, and for their arrays.
     pub fn is_named(self) -> bool {
         match self {
             PgType::Regclass | PgType::Regtype | PgType::RegclassArray | PgType::RegtypeArray => true,
@@ -341,17 +342,17 @@ impl PgType {
             _ => false,
         }
     }
-    /// The text of its values depends on the catalog: names of objects, and records.
+    /// Returns true if the text form of a value depends on the catalog: for oid alias types and records.
     pub fn is_shown(self) -> bool {
         self.is_named() || matches!(self, PgType::Other(pg::oid::RECORD | pg::oid::RECORD_ARRAY))
     }
-    /// Without a modifier.
+    /// Returns this type as a `ColumnType` without a modifier.
     pub fn plain(self) -> ColumnType {
         ColumnType { pg_type: self, type_mod: NO_TYPE_MOD }
     }
 }
 
-/// "No modifier", as `atttypmod` writes it.
+/// The `atttypmod` value for "no modifier".
 pub const NO_TYPE_MOD: i32 = -1;
 /// PostgreSQL adds its varlena header's size to the lengths in a type modifier.
 const TYPE_MOD_HEADER: i32 = 4;
@@ -410,7 +411,7 @@ impl ColumnType {
             type_mod: ((precision as i32) << 16 | (scale as i32 & 0x7ff)) + TYPE_MOD_HEADER,
         })
     }
-    /// Key plans and DataFusion compute with values of this type, and keep to its modifier.
+    /// Returns true if key plans and DataFusion can compute with this type and enforce its modifier.
     pub fn is_known(&self) -> bool {
         let has_modifier = self.type_mod != NO_TYPE_MOD;
         match self.pg_type {
@@ -419,20 +420,20 @@ impl ColumnType {
             other => other.is_known(),
         }
     }
-    /// A column of this type holds [`opaque`] values.
+    /// Returns true if a column of this type holds [`opaque`] values.
     pub fn is_opaque(&self) -> bool {
         match self.pg_type {
             PgType::Other(_) | PgType::Json | PgType::Char => true,
-            // A value has its own scale, and more digits than ours.
+            // Without a supported precision, values vary in scale and may have more digits than `Decimal` holds.
             PgType::Numeric => self.precision_scale().is_none(),
             other => other.is_array(),
         }
     }
-    /// The type by which keys encode values of this type. An opaque numeric has another encoding than a fixed one.
+    /// Returns the type that selects the key encoding. An opaque numeric is encoded differently from a fixed-scale one.
     pub fn key_type(&self) -> PgType {
         if self.pg_type == PgType::Numeric && self.is_opaque() { PgType::Other(pg::oid::NUMERIC) } else { self.pg_type }
     }
-    /// n of `varchar(n)` and `char(n)`.
+    /// Returns the n of `varchar(n)` or `char(n)`.
     pub fn max_characters(&self) -> Option<u32> {
         (matches!(self.pg_type, PgType::Varchar | PgType::Bpchar) && self.type_mod >= TYPE_MOD_HEADER)
             .then(|| (self.type_mod - TYPE_MOD_HEADER) as u32)
@@ -444,7 +445,7 @@ impl ColumnType {
             (packed >> 16, packed & 0x7ff)
         });
         let (precision, scale) = packed?;
-        // Others have more digits than ours, or a negative scale.
+        // `Decimal` supports neither more digits nor a negative scale.
         (precision <= i32::from(numeric::MAX_PRECISION) && scale <= precision).then_some((precision as u8, scale as u8))
     }
     /// As `format_type` shows it: `numeric(8,2)`.
@@ -460,14 +461,14 @@ impl ColumnType {
             name.to_owned()
         }
     }
-    /// Makes `datum`, a value of this type without its modifier, fit the modifier as an assignment does:
-    /// 22001 for text that is too long (blanks are cut off), 22003 for a numeric that does not fit.
+    /// Coerces `datum` to the type's modifier, as an assignment does. 22001 for text that is too long (excess blanks
+    /// are truncated), 22003 for a numeric that does not fit.
     pub fn fit(&self, datum: Datum) -> SqlResult<Datum> {
         if self.type_mod != NO_TYPE_MOD && self.is_opaque() && !datum.is_null() {
             return opaque::fit(datum, *self);
         }
         match datum {
-            // A numeric with more digits than a decimal holds, before it is rounded.
+            // A numeric that is too wide for `Decimal` until it is rounded.
             Datum::Other(_) if self.precision_scale().is_some() => match opaque::fit(datum, *self)? {
                 Datum::Other(rounded) => binary::receive(&rounded, *self),
                 other => Ok(other),
@@ -490,7 +491,7 @@ impl ColumnType {
 }
 
 impl ColumnType {
-    /// A timestamp with the type's digits of seconds. PostgreSQL rounds half away from its epoch.
+    /// Rounds a timestamp to the type's fractional digits. As in PostgreSQL, halves round away from its 2000 epoch.
     fn rounded(&self, micros: i64) -> i64 {
         let digits = u32::try_from(self.type_mod).ok().filter(|digits| *digits < 6);
         let Some(digits) = digits.filter(|_| micros != i64::MAX && micros != i64::MIN) else { return micros };
@@ -501,12 +502,12 @@ impl ColumnType {
     }
 }
 
-/// Settings of a session that change how values look.
+/// The session settings that affect the input and output of values.
 #[derive(Clone, Debug)]
 pub struct FormatSettings {
-    /// For `timestamptz`.
+    /// `TimeZone`, for `timestamptz` values.
     pub time_zone: pg::Zone,
-    /// From -15 to 3. Above 0: the shortest text that reads back as the same float.
+    /// `extra_float_digits`, from -15 to 3. Above 0, floats are shown as the shortest text that round-trips.
     pub extra_float_digits: i32,
     /// For `clock_timestamp()` and `statement_timestamp()`; `None` outside of a session.
     pub clock: Option<Arc<dyn pg::facts::SessionClock>>,
@@ -516,15 +517,15 @@ pub struct FormatSettings {
     pub date_format: pg::DateFormat,
     /// `IntervalStyle`.
     pub interval_style: pg::IntervalStyle,
-    /// `default_text_search_config`: `pg_catalog.english`.
+    /// `default_text_search_config`, such as `pg_catalog.english`.
     pub text_search: &'static str,
-    /// Settings of extensions that were set, by their names.
+    /// The extension settings that the session has set, by name.
     pub extensions: Arc<BTreeMap<String, String>>,
-    /// The names of the session's roles, for defaults and checks. It has no authority.
+    /// The session's role names, for evaluating defaults and checks. It carries no privilege checker.
     pub user: pg::User,
     /// The schemas that the session searches, for checks and defaults. `None` outside of a session.
     pub search_path: Option<Arc<[String]>>,
-    /// When the transaction began, for what `'now'` means; 0 where that is not known.
+    /// The transaction's start time in microseconds since 1970, for `'now'`; 0 if unknown.
     pub now_us: i64,
 }
 

@@ -1,24 +1,25 @@
-//! NUMERIC: 128 bits of digits and a scale, as keys, rows and Arrow columns hold them. The crate `pg` computes with them.
+//! NUMERIC as a 128-bit mantissa and a scale: the form used in keys, rows and Arrow columns. The crate `pg` does the
+//! arithmetic.
 //!
-//! PostgreSQL goes up to 131,072 digits; this holds 38, what Arrow's `Decimal128` computes with, so that a
-//! value is the same on every path. What needs more is 0A000, never a silently rounded result, and so are the
-//! infinities: a column with a precision has none. It may have NaN.
+//! PostgreSQL allows 131,072 digits. `Decimal` holds 38, like Arrow's `Decimal128`, so that a value is the same on
+//! every execution path. More digits fail with 0A000 instead of being rounded silently. So do the infinities, which a
+//! column with a precision cannot hold. NaN is supported.
 
 use std::cmp::Ordering;
 
 use crate::error::{SqlError, SqlResult, SqlState};
 
-/// Digits a value can have.
+/// The maximum number of digits.
 pub const MAX_PRECISION: u8 = 38;
 
-/// `mantissa × 10^−scale`; the scale is also how many digits are shown.
+/// The number `mantissa × 10^−scale`. The scale is also the number of fractional digits shown.
 #[derive(Clone, Copy, Debug)]
 pub struct Decimal {
     mantissa: i128,
     scale: u8,
 }
 
-/// No decimal has it.
+/// The scale that marks NaN; no number has it.
 const NAN_SCALE: u8 = u8::MAX;
 
 fn overflow() -> SqlError {
@@ -41,7 +42,7 @@ fn digits(mantissa: i128) -> u32 {
 fn divide_rounded(dividend: i128, divisor: i128) -> i128 {
     let quotient = dividend / divisor;
     let remainder = dividend % divisor;
-    // |remainder| ≥ |divisor| / 2 without overflow.
+    // Tests |remainder| ≥ |divisor| / 2 without overflow.
     if remainder.unsigned_abs() >= divisor.unsigned_abs() - remainder.unsigned_abs() {
         quotient + if (dividend < 0) == (divisor < 0) { 1 } else { -1 }
     } else {
@@ -56,14 +57,14 @@ impl Decimal {
         const LIMIT: u128 = 10_u128.pow(MAX_PRECISION as u32);
         (scale <= MAX_PRECISION && mantissa.unsigned_abs() < LIMIT).then_some(Decimal { mantissa, scale })
     }
-    /// Above all other values and equal to itself, as in PostgreSQL.
+    /// NaN, which is greater than all other values and equal to itself, as in PostgreSQL.
     pub const NAN: Decimal = Decimal { mantissa: 0, scale: NAN_SCALE };
 
-    /// It is [`Decimal::NAN`].
+    /// Returns true for [`Decimal::NAN`].
     pub fn is_nan(&self) -> bool {
         self.scale == NAN_SCALE
     }
-    /// A whole number.
+    /// Converts an integer, with scale 0.
     pub fn from_i64(value: i64) -> Self {
         Decimal { mantissa: i128::from(value), scale: 0 }
     }
@@ -75,11 +76,12 @@ impl Decimal {
     pub fn scale(&self) -> u8 {
         self.scale
     }
-    /// It is 0.
+    /// Returns true if the value is 0.
     pub fn is_zero(&self) -> bool {
         self.mantissa == 0 && !self.is_nan()
     }
-    /// The same value with `scale` digits after the point, rounded half away from zero. 22003 when it has too many digits.
+    /// Returns the value with `scale` fractional digits, rounded half away from zero. 0A000 if it needs more than 38
+    /// digits.
     pub fn rescale(&self, scale: u8) -> SqlResult<Self> {
         if self.is_nan() {
             return Ok(Decimal::NAN);
@@ -96,7 +98,7 @@ impl Decimal {
         };
         mantissa.and_then(|mantissa| Decimal::new(mantissa, scale)).ok_or_else(overflow)
     }
-    /// As a value of `numeric(precision, scale)`: rounded, or 22003.
+    /// Rounds the value to `numeric(precision, scale)`. 22003 if it does not fit.
     pub fn fit(&self, precision: u8, scale: u8) -> SqlResult<Self> {
         let too_big = || {
             SqlError::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "numeric field overflow").with_detail(format!(
@@ -111,7 +113,7 @@ impl Decimal {
     fn either_nan(&self, other: &Self) -> bool {
         self.is_nan() || other.is_nan()
     }
-    /// `numeric_in` without a modifier.
+    /// Parses a number, like PostgreSQL's `numeric_in` without a modifier.
     pub fn parse(text: &str) -> SqlResult<Self> {
         let word = text.trim_matches(|c: char| c.is_ascii_whitespace());
         let invalid = || SqlError::invalid_input("numeric", text);
@@ -155,7 +157,7 @@ impl Decimal {
             Err(_) => Err(overflow()),
         }
     }
-    /// `numeric_out`.
+    /// Appends the number's text, like PostgreSQL's `numeric_out`.
     pub fn format(&self, out: &mut String) {
         use std::fmt::Write;
         if self.is_nan() {

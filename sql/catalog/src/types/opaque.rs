@@ -1,7 +1,7 @@
-//! Opaque values: those of types that FlareDB has no representation of its own for. PURE.
+//! Opaque values: values of the types that have no native `Datum` variant. PURE.
 //!
-//! Such a value is [`Datum::Other`]: PostgreSQL's binary form (`typsend`), in rows on disk, in Arrow columns and on the wire alike. The
-//! crate `pg` reads and writes it. Expressions over it are computed by `pg::eval`.
+//! Such a value is a [`Datum::Other`] holding PostgreSQL's binary format (`typsend`), in stored rows, in Arrow columns
+//! and on the wire. The crate `pg` encodes and decodes it, and `pg::eval` evaluates expressions over it.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use pg::Value;
 use super::{ColumnType, Datum, FormatSettings, PgType, Text, values};
 use crate::error::{SqlError, SqlResult};
 
-/// What `pg` may know of a session that shows values this way.
+/// Converts a session's format settings to the `Facts` that the crate `pg` needs.
 pub fn facts(settings: &FormatSettings) -> pg::Facts {
     let now = values::to_epoch(settings.now_us);
     let mut facts = pg::Facts {
@@ -33,7 +33,8 @@ pub fn facts(settings: &FormatSettings) -> pg::Facts {
     facts
 }
 
-/// The input function, with the type's modifier. 0A000 for a time that hangs on the present, where that is not known.
+/// Runs the type's input function with its modifier. 0A000 for a relative time such as `'now'` if the current time is
+/// unknown.
 pub fn input(text: &Text, column_type: ColumnType, settings: &FormatSettings) -> SqlResult<Value> {
     let ColumnType { pg_type, type_mod } = column_type;
     let has_word = || text.as_str().bytes().any(|byte| byte.is_ascii_alphabetic());
@@ -49,13 +50,13 @@ pub fn input(text: &Text, column_type: ColumnType, settings: &FormatSettings) ->
     Ok(value)
 }
 
-/// The input function.
+/// Parses text into an opaque datum.
 pub fn parse(text: &Text, column_type: ColumnType, settings: &FormatSettings) -> SqlResult<Datum> {
     let value = input(text, column_type, settings)?;
     Ok(Datum::Other(pg::io::send(column_type.pg_type.oid(), &value)?.into()))
 }
 
-/// The receive function: checks the bytes.
+/// Validates a value in binary format, and returns it as an opaque datum.
 pub fn receive(bytes: &Bytes, column_type: ColumnType, facts: &pg::Facts) -> SqlResult<Datum> {
     let ColumnType { pg_type, type_mod } = column_type;
     let value = pg::io::receive(pg_type.oid(), type_mod, bytes, facts)?;
@@ -63,7 +64,7 @@ pub fn receive(bytes: &Bytes, column_type: ColumnType, facts: &pg::Facts) -> Sql
     Ok(Datum::Other(pg::io::send(pg_type.oid(), &value)?.into()))
 }
 
-/// The output function. Bytes that are none of the type's, which nothing here makes, are shown as they are.
+/// Appends the text of an opaque value. Bytes that are invalid for the type, which should not occur, are shown as is.
 pub fn format(bytes: &Bytes, pg_type: PgType, settings: &FormatSettings, out: &mut String) {
     if let Some(text) = values::stored_text(bytes, pg_type) {
         return out.push_str(text);
@@ -77,7 +78,7 @@ pub fn format(bytes: &Bytes, pg_type: PgType, settings: &FormatSettings, out: &m
     }
 }
 
-/// The output function for a datum of another representation.
+/// Appends the text of a non-opaque datum, using the output function of the crate `pg`.
 pub fn output(datum: &Datum, column_type: ColumnType, settings: &FormatSettings, out: &mut String) {
     let oid = column_type.pg_type.oid();
     let shown = values::value(datum, column_type).and_then(|value| Ok(pg::io::output(oid, &value, &facts(settings))?));
@@ -85,7 +86,7 @@ pub fn output(datum: &Datum, column_type: ColumnType, settings: &FormatSettings,
     out.push_str(&shown.ok().flatten().unwrap_or_default());
 }
 
-/// A value as one of `to`, which is opaque: what its modifier wants is done by the input function.
+/// Coerces a value to the modifier of the opaque type `to`, by passing its text through the input function.
 pub fn fit(datum: Datum, to: ColumnType) -> SqlResult<Datum> {
     let settings = FormatSettings::default();
     let mut text = String::new();

@@ -1,6 +1,7 @@
-//! Text forms: PostgreSQL's input and output functions.
+//! The text formats of values: PostgreSQL's input and output functions.
 //!
-//! The crate `pg` has them. Texts and decimals are read here, without a copy, and most datums are written here. A property test holds these against `pg`.
+//! The crate `pg` implements all of them. As a fast path, this module parses strings and decimals without copying, and
+//! formats most datums itself. A property test compares the results with those of `pg`.
 
 use bytes::Bytes;
 
@@ -10,15 +11,15 @@ use crate::error::{SqlError, SqlResult, SqlState};
 /// Longest identifier, in bytes.
 pub const MAX_NAME_BYTES: usize = 63;
 
-/// The input function of `column_type` with its modifier, as for an assignment: `text` must be UTF-8 without NUL
-/// (22021). What does not parse is 22P02, what is too big 22003, what is too long 22001.
+/// Parses `text` as a value of `column_type` and applies the modifier, as an assignment does. Errors: 22021 for invalid
+/// UTF-8 or NUL, 22P02 for invalid syntax, 22003 if out of range, 22001 if too long.
 pub fn parse(text: &Bytes, column_type: ColumnType, settings: &FormatSettings) -> SqlResult<Datum> {
     let checked = checked_text(text)?;
     if !column_type.pg_type.is_known() {
         return opaque::parse(&checked, column_type, settings);
     }
     match parse_plain(&checked, column_type.pg_type, settings) {
-        // More digits than ours, or infinity.
+        // The value is infinite or has more digits than `Decimal` holds.
         Err(error) if column_type.pg_type == PgType::Numeric && error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED => {
             match opaque::parse(&checked, column_type, settings)? {
                 Datum::Other(fitted) if !column_type.is_opaque() => binary::receive(&fitted, column_type),
@@ -74,7 +75,8 @@ fn floor_char_boundary(text: &str, max: usize) -> usize {
     (0..=max.min(text.len())).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0)
 }
 
-/// Cuts blanks past `n` characters off; 22001 when something else is there. `char(n)` loses all trailing blanks.
+/// Truncates trailing blanks beyond `n` characters; 22001 if the excess is not blank. `char(n)` loses all trailing
+/// blanks.
 pub(super) fn fit_characters(text: Text, n: usize, column_type: &ColumnType) -> SqlResult<Text> {
     let str = text.as_str();
     let end = match str.char_indices().nth(n) {
@@ -91,7 +93,7 @@ pub(super) fn fit_characters(text: Text, n: usize, column_type: &ColumnType) -> 
     Ok(if end == str.len() { text } else { text.truncated(end) })
 }
 
-/// The output function: appends the text of `datum`, a value of `column_type` that is not NULL (NULL writes nothing).
+/// Appends the text form of `datum`, a value of `column_type`. Appends nothing for NULL.
 pub fn format(datum: &Datum, column_type: ColumnType, settings: &FormatSettings, out: &mut String) {
     use std::fmt::Write;
     let written = match datum {
@@ -138,7 +140,7 @@ fn format_long(datum: &Datum, column_type: ColumnType, settings: &FormatSettings
         shown if column_type.pg_type.is_shown() && shown.as_shown().is_some() => {
             out.push_str(shown.as_shown().map_or("", |(_, text)| text));
         }
-        // An Arrow column does not tell an opaque value from bytea.
+        // A datum from an Arrow column is `Bytea` even for an opaque type.
         Datum::Bytea(v) | Datum::Other(v) if column_type.is_opaque() => {
             opaque::format(v, column_type.pg_type, settings, out);
         }
@@ -187,7 +189,7 @@ mod tests {
         Ok(out)
     }
 
-    /// A type, and a text that is one of its values or nearly so.
+    /// Generates a type and a text that is valid, or almost valid, for it.
     fn typed_texts() -> impl Strategy<Value = (ColumnType, String)> {
         let number = " ?[-+]?[0-9]{0,21}([.][0-9]{0,25})?(e[-+]?[0-9]{1,3})? ?|[-+]?(inf|Infinity)|NaN";
         let characters = |pg_type| ColumnType::characters(pg_type, 3).unwrap();

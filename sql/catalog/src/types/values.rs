@@ -1,4 +1,4 @@
-//! Datums to the values of crate `pg` and back. PURE.
+//! Conversions between `Datum` and the `Value` type of the crate `pg`. PURE.
 
 use bytes::{Bytes, BytesMut};
 use pg::{Numeric, Value};
@@ -10,12 +10,13 @@ const EPOCH_DAYS: i32 = datetime::POSTGRES_EPOCH_DAYS;
 /// Microseconds from 1970 to PostgreSQL's epoch.
 pub const EPOCH_US: i64 = EPOCH_DAYS as i64 * datetime::DAY_US;
 
-/// Microseconds since 1970 as PostgreSQL counts them.
+/// Converts microseconds since 1970 to microseconds since PostgreSQL's epoch, 2000. Infinities are unchanged.
 pub fn to_epoch(micros: i64) -> i64 {
     if micros == i64::MAX || micros == i64::MIN { micros } else { micros.saturating_sub(EPOCH_US) }
 }
 
-/// The reverse. 0A000 for the last years that PostgreSQL has.
+/// Converts microseconds since 2000 to microseconds since 1970. 0A000 for the last years of PostgreSQL's range, which
+/// overflow.
 fn from_epoch(micros: i64) -> SqlResult<i64> {
     if micros == i64::MAX || micros == i64::MIN {
         return Ok(micros);
@@ -24,7 +25,7 @@ fn from_epoch(micros: i64) -> SqlResult<i64> {
     since_1970.ok_or_else(|| SqlError::unsupported("a time after 294247-01-10 04:00:54 UTC"))
 }
 
-/// A datum of a column or parameter of `column_type`.
+/// Converts a datum of type `column_type` to a `Value`.
 pub fn value(datum: &Datum, column_type: ColumnType) -> SqlResult<Value> {
     Ok(match datum {
         Datum::Null => Value::Null,
@@ -42,7 +43,7 @@ pub fn value(datum: &Datum, column_type: ColumnType) -> SqlResult<Value> {
         Datum::Timestamp(v) => Value::Timestamp(to_epoch(*v)),
         Datum::TimestampTz(v) => Value::TimestampTz(to_epoch(*v)),
         Datum::Bytea(v) if column_type.pg_type == PgType::Bytea => Value::Bytea(v.to_vec()),
-        // PostgreSQL's values of char(n) have their blanks.
+        // A `Value` of type char(n) includes its trailing blanks.
         Datum::Text(v) if column_type.pg_type == PgType::Bpchar => Value::Text(padded(v, column_type)),
         Datum::Text(v) => Value::Text(v.as_str().to_owned()),
         Datum::Other(bytes) if !column_type.pg_type.is_shown() => opaque_value(bytes, column_type.pg_type)?,
@@ -54,7 +55,7 @@ pub fn value(datum: &Datum, column_type: ColumnType) -> SqlResult<Value> {
     })
 }
 
-/// The value of a binary form that FlareDB itself has made.
+/// Decodes a binary-format value that FlareDB itself has encoded.
 pub fn opaque_value(bytes: &[u8], pg_type: PgType) -> SqlResult<Value> {
     thread_local!(static FACTS: pg::Facts = pg::Facts::default());
     match stored_text(bytes, pg_type) {
@@ -63,7 +64,8 @@ pub fn opaque_value(bytes: &[u8], pg_type: PgType) -> SqlResult<Value> {
     }
 }
 
-/// The text in such a form, for the types whose value is that very text. A `jsonb` was normalised at its input.
+/// Returns the text inside a binary-format value, for types whose value is exactly that text. This includes `jsonb`,
+/// which was normalised on input.
 #[inline]
 pub fn stored_text(bytes: &[u8], pg_type: PgType) -> Option<&str> {
     const JSONB_VERSION: u8 = 1;
@@ -80,7 +82,7 @@ fn padded(text: &Text, column_type: ColumnType) -> String {
     padded
 }
 
-/// A value of `column_type` as the datum that results, columns and parameters of the type hold.
+/// Converts a `Value` to the datum representation of `column_type`.
 pub fn datum(value: Value, column_type: ColumnType) -> SqlResult<Datum> {
     Ok(match value {
         Value::Null => Datum::Null,
@@ -109,7 +111,7 @@ pub fn datum(value: Value, column_type: ColumnType) -> SqlResult<Datum> {
     })
 }
 
-/// The same, but a `numeric` without a modifier is a [`Decimal`] where one holds it. Keys of `numeric(p, s)` are made of these.
+/// Like `datum`, but an unconstrained `numeric` becomes a [`Decimal`] if it fits, as keys of `numeric(p, s)` require.
 pub fn narrow_datum(value: Value, column_type: ColumnType) -> SqlResult<Datum> {
     match &value {
         Value::Numeric(v) => numeric(v).or_else(|_| datum(value, column_type)),
@@ -122,18 +124,18 @@ fn numeric(value: &Numeric) -> SqlResult<Datum> {
     if let Some(decimal) = u8::try_from(value.dscale()).ok().and_then(decimal) {
         return Ok(Datum::Numeric(decimal));
     }
-    // NaN, or the error for a value that is too wide.
+    // This path yields NaN, or the error for a value with too many digits.
     let bytes = pg::io::send(pg::oid::NUMERIC, &Value::Numeric(value.clone()))?;
     binary::receive(&Bytes::from(bytes), PgType::Numeric.plain())
 }
 
-/// The facts of a run.
+/// Returns the `Facts` for executing a statement whose transaction started at `now_us`.
 pub fn facts(settings: &FormatSettings, now_us: i64) -> pg::Facts {
     let now = to_epoch(now_us);
     pg::Facts { transaction_start: now, ..opaque::facts(settings) }
 }
 
-/// The settings and the time with which a session of these facts reads literals.
+/// Returns the settings for parsing literals in a session with these `facts`.
 pub fn input_settings(facts: &pg::Facts) -> FormatSettings {
     FormatSettings {
         time_zone: facts.zone.clone(),

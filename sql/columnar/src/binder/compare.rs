@@ -1,4 +1,4 @@
-//! Comparisons, and what a value is sorted, grouped and joined by.
+//! Binds comparisons, and the keys by which values are sorted, grouped and joined.
 
 use catalog::{
     error::SqlResult,
@@ -15,7 +15,7 @@ use super::{
     refused,
 };
 
-/// The operator of a comparison function, where it is one that Arrow has.
+/// Returns the Arrow operator for a built-in comparison function, if there is one.
 pub(super) fn operator(function: u32) -> Option<Operator> {
     tree::function(function).filter(|known| !known.asks)?;
     Some(match tree::operator(function)? {
@@ -29,19 +29,19 @@ pub(super) fn operator(function: u32) -> Option<Operator> {
     })
 }
 
-/// Types among which Arrow compares as PostgreSQL does.
+/// A class of types that can be compared with each other in Arrow with PostgreSQL's result.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Class {
     Integer,
     Float,
     Numeric,
-    /// In the collation "C".
+    /// Text, compared bytewise as in the collation "C".
     Text,
-    /// Blanks at the end count nothing.
+    /// `char(n)`, whose trailing blanks are ignored.
     Blanks,
-    /// Those that are compared with their own type only.
+    /// A type that Arrow compares directly, but only with itself.
     Own(PgType),
-    /// By [`pg::keys`].
+    /// A type, by OID, that is compared by its byte key from [`pg::keys`].
     Key(u32),
 }
 
@@ -72,7 +72,8 @@ fn float_key(encoded: &ArrowEncoding) -> Df {
     function::call("float_key", Kernel::FloatKey, vec![encoded.clone()], PgType::Int8.plain())
 }
 
-/// Both sides so that Arrow compares them, each made of its own side alone; `None` where it can't.
+/// Converts both operands so that Arrow can compare them; `None` if that is impossible. Each result depends only on its
+/// own operand.
 pub(super) fn pair(left: &ArrowEncoding, right: &ArrowEncoding) -> Option<(Df, Df)> {
     let (a, b) = (class(left.form)?, class(right.form)?);
     if a != b {
@@ -106,7 +107,7 @@ pub(super) fn pair(left: &ArrowEncoding, right: &ArrowEncoding) -> Option<(Df, D
     })
 }
 
-/// The same where only equality is asked. A column holds an enum as its label, which tells equality but no order.
+/// Like `pair`, but for equality only. This also accepts enums: their stored labels decide equality, but not order.
 pub(super) fn equality_pair(left: &ArrowEncoding, right: &ArrowEncoding) -> Option<(Df, Df)> {
     if is_enum(left.form) && is_enum(right.form) {
         Some((left.expr.clone(), right.expr.clone()))
@@ -115,7 +116,8 @@ pub(super) fn equality_pair(left: &ArrowEncoding, right: &ArrowEncoding) -> Opti
     }
 }
 
-/// Numerics of fixed scales. A constant takes the other side's scale where it can: conditions on a key are known by the bare column.
+/// Converts two fixed-scale numerics to one type. Where possible a constant takes the other operand's type, because key
+/// conditions are only recognised on a bare column.
 fn numbers((left, p, s): (&ArrowEncoding, u8, u8), (right, q, t): (&ArrowEncoding, u8, u8)) -> (Df, Df) {
     let scale = s.max(t);
     let form = fixed((p - s).max(q - t) + scale, scale);
@@ -129,7 +131,7 @@ fn numbers((left, p, s): (&ArrowEncoding, u8, u8), (right, q, t): (&ArrowEncodin
     (left.in_form(form).expr, right.in_form(form).expr)
 }
 
-/// `left op right`, where Arrow can say it.
+/// Returns `left op right`, or `None` if Arrow cannot compare the operands.
 pub(super) fn compared(operator: Operator, left: &ArrowEncoding, right: &ArrowEncoding) -> Option<Df> {
     let is_equality = matches!(operator, Operator::Eq | Operator::NotEq);
     let (left, right) = if is_equality { equality_pair(left, right) } else { pair(left, right) }?;
@@ -137,19 +139,19 @@ pub(super) fn compared(operator: Operator, left: &ArrowEncoding, right: &ArrowEn
 }
 
 impl ArrowEncoding {
-    /// What the values sort, group and join by; 0A000 for a type that has no such thing.
+    /// Returns the expression by which these values are sorted, grouped and joined; 0A000 if the type has none.
     pub fn key(&self) -> SqlResult<Df> {
         pair(self, self)
             .map(|(key, _)| key)
             .ok_or_else(|| refused(format!("the order of type {}", self.form.sql_name())))
     }
 
-    /// Equal values look the same: a group of them has one value.
+    /// Returns whether equal values have identical representations, so that the expression itself can be a group key.
     pub fn is_its_group_key(&self) -> bool {
         is_enum(self.form) || self.is_its_key()
     }
 
-    /// Arrow orders the values as PostgreSQL does.
+    /// Returns whether Arrow orders the values as PostgreSQL does, without a conversion.
     pub fn is_its_key(&self) -> bool {
         self.key().is_ok_and(|key| key == self.expr)
     }
@@ -157,7 +159,8 @@ impl ArrowEncoding {
 
 /// `IS [NOT] DISTINCT FROM`, as a plain comparison of keys that are never NULL.
 ///
-/// DataFusion has one rule for NULL keys in a whole tree of joins (`findings/datafusion_null_safe_join.sh`), so it must not see its own operator.
+/// DataFusion applies one rule for NULL keys to a whole tree of joins (`findings/datafusion_null_safe_join.sh`), so its
+/// own null-safe operator cannot be used.
 pub(super) fn distinct(not: bool, left: &ArrowEncoding, right: &ArrowEncoding) -> Option<Df> {
     let (one, other) = equality_pair(left, right)?;
     let [one, other] = [one, other].map(|expr| {

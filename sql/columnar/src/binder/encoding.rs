@@ -1,7 +1,8 @@
-//! How the values of an expression stand in a column.
+//! The representation of an expression's values in an Arrow column.
 //!
-//! The form is a [`ColumnType`], of which [`catalog::types::arrow`] says the Arrow type. It is the expression's own type, but for one: a numeric
-//! whose digits behind the point are the same in all rows is held as `numeric(p, s)`, a fixed-point column.
+//! This representation, the "form", is a [`ColumnType`], which [`catalog::types::arrow`] maps to an Arrow type. The
+//! form is the expression's own type, with one exception: a numeric that has the same scale in all rows is stored as
+//! the fixed-point type `numeric(p, s)`.
 
 use arrow::datatypes::{DataType, FieldRef};
 use catalog::{
@@ -19,20 +20,20 @@ use super::{
     refused,
 };
 
-/// An expression and the form of its values.
+/// A DataFusion expression and the column type (form) that represents its values.
 #[derive(Clone, Debug)]
 pub(super) struct ArrowEncoding {
     pub expr: Df,
     pub form: ColumnType,
 }
 
-/// The form of values of a type; 0A000 for one that no column has.
+/// Returns the column type that represents values of type `oid`; 0A000 if no column can have that type.
 pub(super) fn form_of(oid: u32) -> SqlResult<ColumnType> {
     let pg_type = PgType::from_oid(oid).filter(|found| found.row().category != 'P');
     pg_type.map(PgType::plain).ok_or_else(|| refused(format!("a value of type {}", pg::types::shown(oid))))
 }
 
-/// The Arrow field of a form.
+/// Returns the Arrow field for a column of type `form`.
 pub(super) fn field(name: &str, form: ColumnType) -> FieldRef {
     mapping::stored_field(name, form).into()
 }
@@ -46,14 +47,14 @@ pub(super) fn is_enum(form: ColumnType) -> bool {
     form.pg_type.row().category == 'E'
 }
 
-/// `numeric(p, s)`, with as many digits as there are at most.
+/// Returns `numeric(p, s)`, with the precision clamped to the valid range.
 pub(super) fn fixed(precision: u8, scale: u8) -> ColumnType {
     let precision = precision.clamp(scale.max(1), MAX_PRECISION);
     ColumnType::numeric(u64::from(precision), i64::from(scale)).unwrap_or(PgType::Numeric.plain())
 }
 
 impl ArrowEncoding {
-    /// A constant.
+    /// Binds a constant of type `oid`. A numeric gets a fixed precision and scale if it fits.
     pub fn constant(value: &Value, oid: u32) -> SqlResult<Self> {
         let mut form = form_of(oid)?;
         if form.pg_type == PgType::Numeric
@@ -69,12 +70,12 @@ impl ArrowEncoding {
         Ok(ArrowEncoding { expr: Df::Literal(scalar, None), form })
     }
 
-    /// NULL of any type.
+    /// Returns whether the expression is a NULL literal.
     pub fn is_null(&self) -> bool {
         matches!(&self.expr, Df::Literal(value, _) if value.is_null())
     }
 
-    /// The same values in another form of their type.
+    /// Converts the values to `form`, another representation of the same SQL type.
     pub fn in_form(&self, form: ColumnType) -> ArrowEncoding {
         let plain = |form: ColumnType| match form.pg_type {
             PgType::Text | PgType::Varchar | PgType::Name | PgType::Unknown => PgType::Text.plain(),
@@ -100,7 +101,7 @@ impl ArrowEncoding {
     }
 }
 
-/// Values of several expressions of one type in one form, so that they can stand in one column.
+/// Converts expressions of type `oid` to one common representation, so that they can share a column.
 pub(super) fn unified(mut branches: Vec<ArrowEncoding>, oid: u32) -> SqlResult<(Vec<ArrowEncoding>, ColumnType)> {
     let plain = form_of(oid)?;
     let mut forms = branches.iter().filter(|branch| !branch.is_null()).map(|branch| branch.form);

@@ -1,4 +1,5 @@
-//! Expressions: natively where Arrow computes the same, otherwise one function of `pg` for the whole tree above the columns it reads.
+//! Binds expressions. Arrow computes those for which it gives PostgreSQL's result. Any other subtree becomes one
+//! function that `pg` interprets over the columns it reads.
 
 use arrow::datatypes::DataType;
 use catalog::{
@@ -27,10 +28,11 @@ use super::{
 };
 use crate::kernel::{arithmetic, jsonb};
 
-/// A double holds every integer of so many digits. Arrow's one division by the scale then rounds as PostgreSQL's cast does.
+/// A double represents every integer of this many digits exactly. Arrow's single division by the scale then rounds like
+/// PostgreSQL's cast.
 const FLOAT_DIGITS: u8 = 15;
 
-/// The digits that integers need.
+/// Returns the maximum number of decimal digits of an integer type.
 fn integer_digits(pg_type: PgType) -> Option<u8> {
     Some(match pg_type {
         PgType::Int2 => 5,
@@ -45,7 +47,7 @@ fn truth(expr: Df) -> ArrowEncoding {
 }
 
 impl Binder<'_> {
-    /// A condition of which only TRUE counts.
+    /// Binds a filter condition, in which NULL and FALSE are equivalent.
     pub(super) fn condition(&mut self, expr: &Expr) -> SqlResult<Df> {
         match &expr.kind {
             ExprKind::Bool(BoolOp::And, parts) => {
@@ -67,7 +69,7 @@ impl Binder<'_> {
         }
     }
 
-    /// What a step below has computed.
+    /// Returns the column of `expr` if a plan node below has already computed it.
     pub(super) fn done(&self, expr: &Expr) -> Option<ArrowEncoding> {
         let level = self.levels.last()?;
         level.done.iter().find(|(known, _)| known.ty == expr.ty && known.same(expr)).map(|(_, encoded)| encoded.clone())
@@ -77,7 +79,7 @@ impl Binder<'_> {
         exprs.iter().map(|expr| self.scalar(expr)).collect()
     }
 
-    /// An expression.
+    /// Binds a scalar expression.
     pub(super) fn scalar(&mut self, expr: &Expr) -> SqlResult<ArrowEncoding> {
         if let Some(encoded) = self.done(expr) {
             return Ok(encoded);
@@ -149,18 +151,18 @@ impl Binder<'_> {
         })
     }
 
-    /// A column of this query or of one around it.
+    /// Binds a reference to a column of this query or of an enclosing one.
     fn column(&self, var: Var) -> SqlResult<ArrowEncoding> {
         let at = self.levels.len().checked_sub(1 + var.levels_up).ok_or_else(|| refused("this column"))?;
         let level = &self.levels[at];
-        // A subquery in FROM sees what is around its query, and with LATERAL what stands beside it: that no plan of columns has.
+        // A subquery in FROM can only reference its parent's columns through LATERAL, which is not supported.
         if self.levels.get(at + 1).is_some_and(|inner| inner.in_from) {
             return Err(refused("LATERAL"));
         }
         let place = usize::try_from(var.attnum - 1).map_err(|_| refused("a whole row or a system column"))?;
         let encoded = match level.grouped {
             false => level.relations.get(var.relation).and_then(|columns| columns.get(place)).cloned(),
-            // Of a group only its keys are known.
+            // After grouping, only the columns that the aggregation outputs can be read.
             true => {
                 let own = Var { levels_up: 0, ..var };
                 let known = level.done.iter().find(|(known, _)| known.kind == ExprKind::Var(own));
@@ -201,7 +203,7 @@ impl Binder<'_> {
         Ok(ArrowEncoding { expr: built.otherwise(default.expr).map_err(from_datafusion)?, form })
     }
 
-    /// `x = ANY (list)` and `x <> ALL (list)`, of a list that is written out.
+    /// Binds `x = ANY (list)` and `x <> ALL (list)`, where the list is an array constructor or a constant.
     fn listed(&mut self, function: u32, any: bool, args: &[Expr]) -> SqlResult<Option<Df>> {
         let negated = match (compare::operator(function), any) {
             (Some(Operator::Eq), true) => false,
@@ -224,7 +226,7 @@ impl Binder<'_> {
         let mut list = Vec::with_capacity(items.len());
         for item in &items {
             let Some((left, right)) = compare::equality_pair(&value, item) else { return Ok(None) };
-            // All items are compared with one form of the value.
+            // An IN list needs the same converted left operand for all items.
             if side.get_or_insert_with(|| left.clone()) != &left {
                 return Ok(None);
             }
@@ -234,7 +236,7 @@ impl Binder<'_> {
         Ok(Some(Df::InList(InList { expr: Box::new(side), list, negated })))
     }
 
-    /// A function that Arrow has.
+    /// Binds a function call natively; `None` if it has to be interpreted.
     fn call(&mut self, call: &Func, oid: u32) -> SqlResult<Option<ArrowEncoding>> {
         if tree::function(call.oid).is_none() {
             self.activate_names();
@@ -279,7 +281,8 @@ impl Binder<'_> {
         arithmetic(operator, &a, &b, form_of(oid)?)
     }
 
-    /// LIKE with a pattern that is known; one that ends in the escape character is an error that `pg` reports.
+    /// Binds LIKE with a constant pattern. A pattern that ends in the escape character is left to `pg`, which reports
+    /// the error.
     fn like(&mut self, body: &str, text: &Expr, pattern: &Expr) -> SqlResult<Option<ArrowEncoding>> {
         let Some(Value::Text(known)) = pattern.as_const() else { return Ok(None) };
         if known.chars().rev().take_while(|letter| *letter == '\\').count() % 2 == 1
@@ -288,7 +291,7 @@ impl Binder<'_> {
             return Ok(None);
         }
         let text = self.scalar(text)?;
-        // The text of a char(n) has its blanks.
+        // LIKE must see the trailing blanks of a char(n), which are not stored. ILIKE is left to `pg` too.
         if text.form.pg_type == PgType::Bpchar || body.contains("ic") {
             return Ok(None);
         }
@@ -323,13 +326,13 @@ fn is_row(oid: u32) -> bool {
     oid == pg::oid::RECORD || pg::types::row(oid).is_some_and(|row| row.kind == b'c')
 }
 
-/// The form of a value that is taken for one of another type of the same bytes.
+/// Returns the column type of a value after a binary-compatible cast. A numeric keeps its fixed scale.
 fn relabelled(from: ColumnType, to: ColumnType) -> ColumnType {
     let same = from.pg_type == to.pg_type && from.pg_type == PgType::Numeric;
     if same { from } else { to }
 }
 
-/// A cast that cannot fail, which Arrow makes.
+/// Returns an Arrow cast to `to` if it is a widening cast that cannot fail.
 fn widened(inner: &ArrowEncoding, to: ColumnType) -> Option<ArrowEncoding> {
     let from = inner.form.pg_type;
     let cast_to = |form: ColumnType| ArrowEncoding { expr: cast(inner.expr.clone(), data_type(form)), form };
@@ -340,7 +343,7 @@ fn widened(inner: &ArrowEncoding, to: ColumnType) -> Option<ArrowEncoding> {
         | (PgType::Float4, PgType::Float8) => Some(cast_to(to)),
         (PgType::Numeric, PgType::Float8) if inner.form.precision_scale()?.0 <= FLOAT_DIGITS => Some(cast_to(to)),
         (integer, PgType::Numeric) => integer_digits(integer).map(|digits| cast_to(fixed(digits, 0))),
-        // char(n) is held without its blanks, which the cast takes off.
+        // char(n) is stored without its trailing blanks, which is exactly what the cast removes.
         (PgType::Bpchar, PgType::Text | PgType::Varchar) if inner.form.max_characters().is_some() => {
             Some(ArrowEncoding { expr: inner.expr.clone(), form: to })
         }
@@ -367,14 +370,14 @@ fn arithmetic(
                 fixed((p - s).max(q - t) + s.max(t) + 1, s.max(t))
             }
             Operator::Multiply if s + t <= MAX_PRECISION => fixed(p.saturating_add(q).min(MAX_PRECISION), s + t),
-            // A quotient has as many digits as PostgreSQL finds right for each value.
+            // PostgreSQL chooses the scale of a quotient for each value, so no fixed scale fits.
             _ => return Ok(None),
         }
     };
     let (left, right) = (data_type(a.form), data_type(b.form));
     let computed =
         arithmetic::call(operator, a.expr.clone(), b.expr.clone(), &left, &right).map_err(from_datafusion)?;
-    // Arrow's decimals of the result have all digits that there are.
+    // Arrow's decimal results have the maximum precision, so cast to the declared type.
     let expr = if form.pg_type == PgType::Numeric || form.pg_type.is_integer() {
         cast(computed, data_type(form))
     } else {
@@ -383,5 +386,5 @@ fn arithmetic(
     Ok(Some(ArrowEncoding { expr, form }))
 }
 
-/// The type of rows in a count.
+/// The Arrow type of a row count.
 pub(super) const COUNT: DataType = DataType::Int64;

@@ -27,7 +27,7 @@ use crate::{scan::RegionTable, state};
 type Source = (LogicalPlanBuilder, Vec<ArrowEncoding>);
 
 impl Binder<'_> {
-    /// The rows of FROM, joined.
+    /// Binds the FROM clause, and returns the join of its items.
     pub(super) fn from(&mut self, query: &Query) -> SqlResult<LogicalPlanBuilder> {
         self.level().relations = vec![Vec::new(); query.relations.len()];
         let mut plan: Option<LogicalPlanBuilder> = None;
@@ -67,7 +67,7 @@ impl Binder<'_> {
         match &join.on {
             None if kind == JoinType::Inner => left.cross_join(right),
             None => left.join_on(right, kind, [lit(true)]),
-            // DataFusion makes joins only of the subqueries of filters.
+            // DataFusion turns subqueries into joins only in filters, not in join conditions.
             Some(on) if kind == JoinType::Inner && has_subquery(on) => {
                 left.cross_join(right).map_err(from_datafusion)?.filter(self.condition(on)?)
             }
@@ -105,7 +105,7 @@ impl Binder<'_> {
             all = Some(match all {
                 None => self.projected(plan, columns)?,
                 Some((first, names)) => {
-                    // The columns of a union are called like those of its first part.
+                    // A union takes its column names from its first input.
                     let aliased = columns
                         .into_iter()
                         .zip(&names)
@@ -121,11 +121,11 @@ impl Binder<'_> {
         all.ok_or_else(|| refused("a table without members"))
     }
 
-    /// The rows that `stored` holds itself, with the visible columns of `named`.
+    /// Scans the table `stored` without its children, and returns the visible columns of `named`.
     fn table(&mut self, stored: &ColumnarTable, named: &Table) -> SqlResult<Source> {
         let names = Vec::from_iter(stored.table.columns.iter().map(|column| self.name(stem(&column.name))));
         let provider = RegionTable::new(Arc::clone(&stored.table), &names, stored.statistics.clone());
-        // A scalar subquery that names the whole key becomes a join.
+        // With the primary key declared, a scalar subquery that fixes the whole key can become a join.
         let is_in_expression = self.levels.len() > 1 && !self.level().in_from;
         let plan = scan("t", Arc::new(if is_in_expression { provider.with_key() } else { provider }))?;
         let scanned = plan.schema().columns();
@@ -177,7 +177,8 @@ fn scan(name: &'static str, rows: Arc<dyn TableProvider>) -> SqlResult<LogicalPl
     LogicalPlanBuilder::scan(TableReference::bare(name), provider_as_source(rows), None).map_err(from_datafusion)
 }
 
-/// No condition from above is tested inside of `plan`: DataFusion moves none below a limit. No table reaches this limit.
+/// Keeps outer filters from being pushed into `plan`, by a LIMIT that no table reaches: DataFusion pushes no filter
+/// below a limit.
 fn barrier(plan: LogicalPlanBuilder) -> SqlResult<LogicalPlanBuilder> {
     plan.limit(0, Some(1 << 60)).map_err(from_datafusion)
 }

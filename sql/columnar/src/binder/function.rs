@@ -1,4 +1,4 @@
-//! Our functions in DataFusion's expressions.
+//! FlareDB's own scalar functions (UDFs) in DataFusion expressions.
 
 use std::{
     hash::{Hash, Hasher},
@@ -36,7 +36,7 @@ use crate::{
     },
 };
 
-/// What a function does.
+/// The computation that a `PgFunction` performs.
 #[derive(Clone, Debug)]
 pub(super) enum Kernel {
     /// `pg::eval` computes an expression.
@@ -47,7 +47,7 @@ pub(super) enum Kernel {
     JsonbField(String),
     /// All arguments in Arrow's row format, whose bytes compare as the rows do.
     Pack(Arc<RowConverter>),
-    /// The column at this position of such rows.
+    /// Extracts the column at this position from rows made by `Pack`.
     Unpack(Arc<RowConverter>, usize),
     /// See [`wide_sum::decimals`].
     WideDecimal,
@@ -55,23 +55,23 @@ pub(super) enum Kernel {
     Scale,
     /// See [`wide_sum::numerics`].
     WideSum,
-    /// The same column, which the optimizer does not recognise.
+    /// The identity function. It hides a column from DataFusion's optimizer.
     Same,
-    /// The same value in another form.
+    /// Converts a value to another representation of the same SQL type.
     Convert,
     /// Bytes that compare as the value does.
     Key,
     /// Bytes that are equal when Arrow finds the values equal, or both are NULL.
     NullSafe,
-    /// A number that compares as a float does: −0 is 0, NaN the greatest.
+    /// Maps a float to an integer with PostgreSQL's float order: −0 equals 0, and NaN is the greatest.
     FloatKey,
-    /// The same, but −0 stays apart from 0.
+    /// Like `FloatKey`, but keeps −0 distinct from 0.
     ExactFloatKey,
-    /// The float of such a number.
+    /// The inverse of `ExactFloatKey`.
     FloatOfKey,
 }
 
-/// A call of a function whose value has this form.
+/// Returns a call of `kernel` whose result has the column type `form`.
 pub(super) fn call(name: &str, kernel: Kernel, arguments: Vec<ArrowEncoding>, form: ColumnType) -> Df {
     let volatility = Volatility::Immutable;
     let signature =

@@ -40,18 +40,18 @@ use crate::kernel::{Percentile, Summand};
 
 /// `pg_proc.oid` of `numeric_div`.
 const DIVISION: u32 = 1727;
-/// Digits that hold every bigint and leave room for the sum of 10^9 of them.
+/// A precision that holds every bigint. DataFusion sums it with 10 more digits, enough for 10^9 rows.
 const BIGINT_SUM_DIGITS: u8 = 28;
-/// Digits of a count.
+/// The decimal precision that holds any count (a bigint).
 const COUNT_DIGITS: u8 = 19;
 
-/// What becomes of an aggregate: calls of DataFusion's, and their value.
+/// The DataFusion aggregate calls that compute one SQL aggregate, and how its value derives from them.
 enum AggregatePlan {
     /// One call, whose column has the value.
     Call(Df, ColumnType),
-    /// One call, which gives an integer as a bigint.
+    /// One call that returns a bigint, to be cast to the given integer type.
     Integer(Df, ColumnType),
-    /// One call, which gives a float by its key.
+    /// One call that returns a float's integer sort key, to be converted back to the float.
     Float(Df, ColumnType),
     /// The two calls of a sum of numerics without a fixed scale.
     WideSum { sum: Df, scale: Df },
@@ -60,7 +60,7 @@ enum AggregatePlan {
 }
 
 impl Binder<'_> {
-    /// A plan of the groups; 0A000 when an aggregate is none of DataFusion's.
+    /// Adds the aggregation to `plan`; 0A000 if an aggregate has no DataFusion equivalent.
     pub(super) fn group(&mut self, query: &Query, plan: LogicalPlanBuilder) -> SqlResult<LogicalPlanBuilder> {
         let (mut keys, mut calls, mut done) = (Vec::new(), Vec::new(), Vec::new());
         for item in &query.group {
@@ -90,7 +90,7 @@ impl Binder<'_> {
                     let made = self.aggregate(aggregate, expr.ty)?.ok_or_else(|| refused("this aggregate"))?;
                     self.value_of(made, &mut calls)?
                 }
-                // It hangs on a primary key that is among the keys.
+                // An ungrouped column, which is functionally dependent on a primary key among the group keys.
                 _ => {
                     let value = self.scalar(expr)?;
                     let name = self.name_for(&value.expr);
@@ -106,22 +106,22 @@ impl Binder<'_> {
         }
         let level = self.level();
         (level.done, level.grouped) = (done, true);
-        // DataFusion 56 pushes conditions without columns below an aggregate without keys, which gives its one row all the same. Below a limit
-        // they do not go.
+        // DataFusion 56 pushes column-free conditions below an aggregate without keys, which then wrongly returns its
+        // one row. A limit above the aggregate prevents the pushdown.
         let has_conditions = query.having.is_some() || (self.levels.len() > 1 && !tree::reads_outer(query));
         let alone = keys.is_empty() && has_conditions;
         let plan = plan.aggregate(keys, calls).map_err(from_datafusion)?;
         if alone { plan.limit(0, Some(1)).map_err(from_datafusion) } else { Ok(plan) }
     }
 
-    /// Adds a call to those of the groups, and returns its column.
+    /// Appends an aggregate call to `calls`, and returns its output column.
     fn add_call(&mut self, call: Df, form: ColumnType, calls: &mut Vec<Df>) -> ArrowEncoding {
         let name = self.name(if let Df::AggregateFunction(call) = &call { call.func.name() } else { "value" });
         calls.push(call.alias(&name));
         ArrowEncoding { expr: column(&name), form }
     }
 
-    /// The value of an aggregate over the columns of its calls.
+    /// Appends the calls of `plan` to `calls`, and returns the aggregate's value as an expression over their columns.
     fn value_of(&mut self, plan: AggregatePlan, calls: &mut Vec<Df>) -> SqlResult<ArrowEncoding> {
         let (bigint, numeric) = (PgType::Int8.plain(), PgType::Numeric.plain());
         let cast_to = |expr, form| ArrowEncoding { expr: cast(expr, data_type(form)), form };
@@ -186,10 +186,10 @@ impl Binder<'_> {
     }
 }
 
-/// A value that groups the rows of `input`.
+/// Returns the expression to use as a group key for `value` over `input`.
 ///
-/// DataFusion takes a unique column of one side of a join to determine all keys, and then drops keys of sorts and groups above.
-/// A function hides the column (`findings/datafusion_group_order.sh`).
+/// DataFusion wrongly assumes that a unique column of one join side determines all keys, and then drops keys of sorts
+/// and groupings above. An identity function hides the column (`findings/datafusion_group_order.sh`).
 pub(super) fn group_key(value: &ArrowEncoding, input: &LogicalPlanBuilder) -> Df {
     match input.schema().functional_dependencies().is_empty() {
         true => value.expr.clone(),
@@ -197,7 +197,7 @@ pub(super) fn group_key(value: &ArrowEncoding, input: &LogicalPlanBuilder) -> Df
     }
 }
 
-/// One of DataFusion's aggregates of the same meaning.
+/// Returns the plan for a built-in aggregate if DataFusion has an equivalent.
 fn native(
     name: &str,
     argument: Option<ArrowEncoding>,
@@ -273,7 +273,7 @@ fn sum(argument: &ArrowEncoding, call: &dyn Fn(Arc<AggregateUDF>, Df) -> Df) -> 
     Some(AggregatePlan::WideSum { sum: call(sum_udaf(), decimal), scale: call(max_udaf(), scale) })
 }
 
-/// What is added up, and the form of the sum.
+/// Returns the expression to sum and the column type of the sum; `None` if the type is not supported.
 fn sum_of(argument: &ArrowEncoding) -> Option<(Df, ColumnType)> {
     Some(match argument.form.pg_type {
         PgType::Int2 | PgType::Int4 => (cast(argument.expr.clone(), COUNT), PgType::Int8.plain()),
@@ -293,7 +293,7 @@ fn sum_of(argument: &ArrowEncoding) -> Option<(Df, ColumnType)> {
     })
 }
 
-/// Aggregates, and columns outside of them that no key computes.
+/// Collects into `found` the aggregates of `expr`, and its columns that are neither aggregated nor part of a group key.
 pub(super) fn leaves<'e>(expr: &'e Expr, done: &[(Expr, ArrowEncoding)], found: &mut Vec<&'e Expr>) {
     if done.iter().any(|(known, _)| known.ty == expr.ty && known.same(expr)) {
         return;

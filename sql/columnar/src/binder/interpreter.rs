@@ -26,16 +26,16 @@ use super::{
 };
 use crate::kernel::memo::MemoKey;
 
-/// Digits of a whole field of a date at most.
+/// The maximum number of digits of an integer-valued field extracted from a date or timestamp.
 const FIELD_DIGITS: u8 = 10;
-/// Rows whose values are held at a time. They stay in the processor's cache.
+/// The number of rows converted to `Value`s at a time, small enough to stay in the CPU cache.
 const ROWS_AT_ONCE: usize = 2048;
 
-/// An expression whose registers are the arguments of a function.
+/// A compiled `pg` expression whose registers are the arguments of a DataFusion function.
 #[derive(Debug)]
 pub(super) struct Interpreter {
     scalar: Scalar,
-    /// No expression of another meaning has this text.
+    /// The expression's debug text, which serves as its identity: different expressions have different texts.
     pub text: String,
     memo: Option<MemoKey>,
     names: Arc<Names>,
@@ -43,7 +43,7 @@ pub(super) struct Interpreter {
 }
 
 impl Interpreter {
-    /// The values of `rows` rows, in the form `result`.
+    /// Evaluates the expression for `rows` rows, and returns a column of type `result`.
     pub fn run(
         &self,
         arguments: &[ArrayRef],
@@ -84,14 +84,14 @@ impl Interpreter {
 }
 
 impl Binder<'_> {
-    /// One function for a whole tree. 0A000 where it needs the session.
+    /// Binds a whole expression tree as one interpreted function; 0A000 if it needs the session.
     pub(super) fn interpret(&mut self, expr: &Expr) -> SqlResult<ArrowEncoding> {
         let mut tree = expr.clone();
         let arguments = self.take_leaves(&mut tree)?;
         self.interpret_over(tree, arguments)
     }
 
-    /// The same for a tree whose registers are `arguments`.
+    /// Like `interpret`, for a tree whose inputs are already registers that stand for `arguments`.
     pub(super) fn interpret_over(&mut self, tree: Expr, arguments: Vec<ArrowEncoding>) -> SqlResult<ArrowEncoding> {
         self.activate_names();
         let (volatility, asks) = tree::behaviour(&tree);
@@ -111,9 +111,9 @@ impl Binder<'_> {
         })
     }
 
-    /// Takes what an expression reads out of it, and leaves registers in its place.
+    /// Replaces the inputs of `expr` (columns, subqueries, aggregates) with registers, and returns them bound.
     fn take_leaves(&mut self, expr: &mut Expr) -> SqlResult<Vec<ArrowEncoding>> {
-        // CASE and casts of arrays have such values of their own.
+        // CASE with an operand, array casts and field stores supply the values of their own `CaseTest` nodes.
         let is_own = |kind: &ExprKind| match kind {
             ExprKind::Case(case) => case.arg.is_some(),
             kind => matches!(kind, ExprKind::ArrayCoerce { .. } | ExprKind::FieldStore(_)),
@@ -149,7 +149,7 @@ impl Binder<'_> {
     }
 }
 
-/// An operator or a domain's constraint in it may be a function of a user.
+/// Returns whether an operator or a domain constraint in `expr` may call a user-defined function.
 fn may_call_users(expr: &Expr) -> bool {
     let itself = match expr.kind {
         ExprKind::ScalarArrayOp { func: oid, .. }
@@ -161,7 +161,8 @@ fn may_call_users(expr: &Expr) -> bool {
     itself || expr.children().into_iter().any(may_call_users)
 }
 
-/// Some part calls a function that is no node of the tree, as the operator of ANY is. That may be stable.
+/// Returns whether `expr` may call a function that has no `Func` node, such as the operator of ANY. Such a function may
+/// be stable rather than immutable.
 fn has_hidden_call(expr: &Expr) -> bool {
     use ExprKind::{Bool, Case, CaseTest, Coalesce, Const, Func, NullTest, Relabel, Var};
     !matches!(
@@ -175,7 +176,7 @@ fn is_column_or_its_field(expr: &Expr) -> bool {
         || jsonb_field(expr).is_some_and(|(_, document, _)| is_column_or_its_field(document))
 }
 
-/// What decides the value of an expression over one register, which has this form.
+/// Returns a key by which the results of `expr` can be memoized, if any. `expr` reads one register, of type `form`.
 fn memo_key(expr: &Expr, form: ColumnType) -> Option<MemoKey> {
     if is_enum(form) {
         return Some(MemoKey::Bytes);
@@ -191,7 +192,7 @@ fn memo_key(expr: &Expr, form: ColumnType) -> Option<MemoKey> {
     period_of(expr).or_else(of_operands).or((form.pg_type == PgType::Date).then_some(MemoKey::DAY))
 }
 
-/// The period in which a call on a date or a timestamp in a register has one value.
+/// For `date`, `date_trunc` or `extract` of a register, returns the period within which the result is constant.
 fn period_of(expr: &Expr) -> Option<MemoKey> {
     let ExprKind::Func(call) = &expr.kind else { return None };
     let (time, others) = call.args.split_last()?;
@@ -205,7 +206,7 @@ fn period_of(expr: &Expr) -> Option<MemoKey> {
     }
 }
 
-/// For EXPLAIN.
+/// Returns the name that EXPLAIN shows for an interpreted expression.
 fn name_of(expr: &Expr) -> &'static str {
     match &expr.kind {
         ExprKind::Func(call) => tree::function(call.oid).map_or("function", |known| known.name),

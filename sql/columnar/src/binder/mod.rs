@@ -1,17 +1,18 @@
 //! The binder: from an analysed query block to a logical plan.
 //!
-//! The crate `pg` has decided every name, type and cast; nothing is coerced here or by DataFusion. An expression that Arrow computes
-//! with PostgreSQL's meaning becomes one of DataFusion's, any other one function over its columns. Everything else is 0A000.
+//! The crate `pg` has resolved every name, type and cast; neither the binder nor DataFusion coerces anything. An
+//! expression for which Arrow gives PostgreSQL's result becomes a native DataFusion expression. Any other becomes one
+//! interpreted function over its columns. Unsupported constructs fail with 0A000.
 //!
 //! | file | |
 //! | --- | --- |
-//! | `encoding` | how the values of an expression stand in a column |
+//! | `encoding` | the representation of an expression's values in an Arrow column |
 //! | `from` | FROM |
 //! | `expr`, `compare` | expressions; comparisons, order and equality |
 //! | `interpreter` | expressions that `pg::eval` computes |
 //! | `function` | our functions in DataFusion's expressions |
 //! | `subquery` | subqueries in expressions |
-//! | `group`, `window`, `sets` | GROUP BY, windows, UNION and its kin, DISTINCT |
+//! | `group`, `window`, `sets` | GROUP BY, windows, set operations, DISTINCT |
 
 mod compare;
 mod encoding;
@@ -46,11 +47,11 @@ use crate::{failure::from_datafusion, ordered::Ordered};
 
 /// The result of [`bind`].
 pub struct BoundBlock {
-    /// Not optimised yet.
+    /// The logical plan, not yet optimised.
     pub plan: LogicalPlan,
-    /// The forms of its columns.
+    /// The types of the plan's output columns.
     pub column_types: Vec<ColumnType>,
-    /// It calls a stable function, so it serves only one statement.
+    /// Whether the plan may call a stable function, and so is valid for one statement only.
     pub reads_settings: bool,
 }
 
@@ -73,7 +74,7 @@ pub fn bind(block: &ColumnarBlock, arguments: &[Value], facts: &Arc<Facts>) -> S
     Ok(BoundBlock { plan: plan.build().map_err(from_datafusion)?, column_types, reads_settings: binder.reads_settings })
 }
 
-/// What the binder does not take: 0A000.
+/// Returns the error (0A000) for a construct that the binder does not support.
 fn refused(what: impl std::fmt::Display) -> SqlError {
     SqlError::unsupported(format!("{what} over columns"))
 }
@@ -82,32 +83,32 @@ fn refused(what: impl std::fmt::Display) -> SqlError {
 struct Binder<'a> {
     block: &'a ColumnarBlock,
     facts: &'a Arc<Facts>,
-    /// The queries around what is being bound, the innermost last.
+    /// The enclosing queries of the expression being bound, innermost last.
     levels: Vec<Level>,
-    /// How many columns are called so. No two columns of a plan have one name, or DataFusion would mix them up.
+    /// How often each base name was used. Column names must be unique in a plan, or DataFusion would confuse them.
     names: HashMap<String, usize>,
     /// The operands of the CASEs around an expression.
     cases: Vec<ArrowEncoding>,
-    /// The columns of the subquery that a test of ANY or ALL reads.
+    /// The output columns of the subquery whose ANY or ALL test is being bound.
     sub: Vec<ArrowEncoding>,
     /// See [`BoundBlock::reads_settings`].
     reads_settings: bool,
 }
 
-/// What the expressions of a query can read.
+/// The scope of one query level: the columns that its expressions can read.
 #[derive(Default)]
 struct Level {
     /// The columns of each relation of FROM.
     relations: Vec<Vec<ArrowEncoding>>,
-    /// What a step below has computed: keys of groups, aggregates, windows.
+    /// Expressions that plan nodes below have already computed: group keys, aggregates, window functions.
     done: Vec<(Expr, ArrowEncoding)>,
-    /// Rows are groups by now: only what is done can be read.
+    /// Whether the rows are already aggregated, so that only the expressions in `done` can be read.
     grouped: bool,
-    /// It is a subquery in FROM.
+    /// Whether this query is a subquery in FROM.
     in_from: bool,
 }
 
-/// What the names for values of a column begin with. Only [`Binder::name`] writes `#`.
+/// Returns a column name without the `#n` suffix that [`Binder::name`] adds.
 fn stem(name: &str) -> &str {
     name.split('#').next().filter(|stem| !stem.is_empty()).unwrap_or("value")
 }
@@ -119,19 +120,20 @@ struct BoundQuery {
 }
 
 impl Binder<'_> {
-    /// Makes the block's functions known on this thread. Reading or writing a value makes the thread forget them.
+    /// Makes the block's user-defined functions resolvable on this thread. Reading or writing a value resets that
+    /// state.
     fn activate_names(&self) {
         pg::Runtime::new(self.facts, &self.block.names, &pg::NoHost).activate();
     }
 
-    /// A new name: `k`, then `k#2` and so on.
+    /// Returns a column name that is unique in the plan: `k`, then `k#2` and so on.
     fn name(&mut self, like: &str) -> String {
         let count = self.names.entry(like.to_owned()).or_default();
         *count += 1;
         if *count == 1 { like.to_owned() } else { format!("{like}#{count}") }
     }
 
-    /// A new name for the values of an expression, by which EXPLAIN can be read.
+    /// Returns a unique column name derived from `expr`, to keep EXPLAIN readable.
     fn name_for(&mut self, expr: &Df) -> String {
         let like = match expr {
             Df::Column(column) | Df::OuterReferenceColumn(_, column) => &column.name,
@@ -150,7 +152,7 @@ impl Binder<'_> {
         &mut self.levels[last]
     }
 
-    /// Columns that have the values of `exprs`, each under a name of its own.
+    /// Projects `plan` to `exprs`, each under a unique name. Returns the new plan and its columns.
     fn projected(
         &mut self,
         plan: LogicalPlanBuilder,
@@ -163,7 +165,7 @@ impl Binder<'_> {
             columns.push(ArrowEncoding { expr: column(&name), form: encoded.form });
             named.push(encoded.expr.alias(name));
         }
-        // A plan without columns loses its rows.
+        // A projection without columns would lose its rows, so add a dummy column.
         if named.is_empty() {
             let name = self.name("row");
             named.push(datafusion::logical_expr::lit(true).alias(name));
@@ -175,7 +177,7 @@ impl Binder<'_> {
         self.within(Level::default(), |binder| binder.query_here(query))
     }
 
-    /// A subquery in FROM, which does not see what stands beside it.
+    /// Binds a subquery in FROM, which cannot reference the other FROM items.
     fn query_in_from(&mut self, query: &Query) -> SqlResult<BoundQuery> {
         self.within(Level { in_from: true, ..Level::default() }, |binder| binder.query_here(query))
     }
@@ -221,7 +223,7 @@ impl Binder<'_> {
         let columns = Vec::from_iter(
             query.targets.iter().zip(columns).filter(|(target, _)| !target.junk).map(|(_, column)| column),
         );
-        // What is sorted by and not shown goes; the order stays.
+        // Drop the columns that were only needed for sorting. The projection preserves the order.
         let plan = plan.project(columns.iter().map(|column| column.expr.clone())).map_err(from_datafusion)?;
         Ok(BoundQuery { plan: plan.build().map_err(from_datafusion)?, columns })
     }
@@ -238,7 +240,7 @@ impl Binder<'_> {
         }
         let keys = query.sort.iter().map(|item| sort_key(item, &columns[item.target]));
         let plan = plan.sort(keys.collect::<SqlResult<Vec<_>>>()?).map_err(from_datafusion)?;
-        // The query around sees the order of a subquery, as that of PostgreSQL does.
+        // Preserve the order of a subquery in FROM for the outer query, as PostgreSQL does.
         match count(query.limit.as_ref())?.is_none() && self.level().in_from {
             true => Ok(Ordered::plan(plan.build().map_err(from_datafusion)?).into()),
             false => Ok(plan),

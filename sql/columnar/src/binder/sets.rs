@@ -29,7 +29,7 @@ use super::{
 };
 
 impl Binder<'_> {
-    /// The rows of a set operation, which the targets read as the columns of the leftmost query.
+    /// Binds a set operation. The query's targets refer to its result as the columns of the leftmost subquery.
     pub(super) fn set_operation(&mut self, query: &Query, op: &SetOp) -> SqlResult<LogicalPlanBuilder> {
         let BoundQuery { plan, columns } = self.set(query, op)?;
         let mut relations = vec![Vec::new(); query.relations.len()];
@@ -57,7 +57,7 @@ impl Binder<'_> {
         for ((a, b), (oid, _)) in
             left.columns.into_iter().zip(right.columns).zip(&query.set_op.as_ref().unwrap_or(op).columns)
         {
-            // Both sides have the types of the outermost operation by now.
+            // Both inputs already have the column types of the outermost set operation.
             let (pair, _) = unified(vec![a.in_form(own(&a, *oid)?), b.in_form(own(&b, *oid)?)], *oid)?;
             let mut pair = pair.into_iter();
             lefts.extend(pair.next());
@@ -98,7 +98,8 @@ impl Binder<'_> {
         Ok(BoundQuery { plan: plan.build().map_err(from_datafusion)?, columns })
     }
 
-    /// DISTINCT ON without a sort: each row is packed behind its sort keys, and the least bytes of a group are its first row.
+    /// Binds DISTINCT ON without a sort. Each row is packed into bytes that start with its sort keys, so `min` over a
+    /// group yields the group's first row.
     pub(super) fn distinct_on(
         &mut self,
         query: &Query,
@@ -129,7 +130,7 @@ impl Binder<'_> {
             (query.distinct.iter().map(|key| columns[key.target].clone()).collect(), self.name("first"));
         let (plan, keys) = self.distinct_with(plan, keys, |_| true, vec![min(row).alias(&first)])?;
         let unpack = |(at, own): (usize, &ArrowEncoding)| match query.distinct.iter().position(|key| key.target == at) {
-            // A condition on this column can move below the groups.
+            // Use the group key itself, so that a filter on this column can be pushed below the aggregation.
             Some(key) if own.is_its_group_key() => keys[key].clone(),
             _ => ArrowEncoding {
                 expr: function::call(
@@ -144,7 +145,7 @@ impl Binder<'_> {
         self.projected(plan, columns.iter().enumerate().map(unpack).collect())
     }
 
-    /// One row of those that are equal in these columns.
+    /// Keeps one row of each set of rows that are equal in `columns`.
     pub(super) fn distinct(
         &mut self,
         plan: LogicalPlanBuilder,
@@ -153,7 +154,7 @@ impl Binder<'_> {
         self.distinct_with(plan, columns, |_| true, Vec::new())
     }
 
-    /// The same by the columns at the positions that `is_key` accepts, with aggregates over the rows that are one.
+    /// Like `distinct`, but compares only the columns that `is_key` accepts, and also computes the aggregates `calls`.
     pub(super) fn distinct_with(
         &mut self,
         plan: LogicalPlanBuilder,
@@ -169,7 +170,8 @@ impl Binder<'_> {
             } else if encoded.is_its_group_key() {
                 keys.push(group_key(&encoded, &plan).alias(&name));
             } else {
-                // Equal values may look different: the first of them stands for all.
+                // Equal values may differ in representation (1.0 and 1.00), so group by the key and output the first
+                // value.
                 let key = self.name("key");
                 keys.push(encoded.key()?.alias(key));
                 calls.push(first_value(encoded.expr, Vec::new()).alias(&name));
@@ -180,7 +182,8 @@ impl Binder<'_> {
     }
 }
 
-/// The form of a column of a type that may be held as a fixed numeric.
+/// Returns the column's present type if it is a variant of type `oid`, such as a fixed-scale numeric; else the plain
+/// type.
 fn own(encoded: &ArrowEncoding, oid: u32) -> SqlResult<ColumnType> {
     let plain = form_of(oid)?;
     Ok(if encoded.form.pg_type == plain.pg_type { encoded.form } else { plain })

@@ -1,6 +1,7 @@
-//! Subqueries in expressions: EXISTS, IN, ANY, and those that stand for a value.
+//! Binds subqueries in expressions: EXISTS, IN, ANY and scalar subqueries.
 //!
-//! Where only TRUE counts, IN and ANY ask whether there is a row for which the test holds: DataFusion makes a join of that.
+//! In a filter, where NULL equals FALSE, IN and ANY become EXISTS over the rows that pass the test. DataFusion turns
+//! that into a join.
 
 use catalog::{error::SqlResult, types::PgType};
 use datafusion::{
@@ -24,7 +25,7 @@ fn exists(plan: LogicalPlan, negated: bool) -> Df {
 }
 
 impl Binder<'_> {
-    /// A subquery as a condition of which only TRUE counts; `None` for one that gives a value.
+    /// Binds an IN or ANY subquery in a filter as EXISTS; `None` for other kinds of subquery.
     pub(super) fn included(&mut self, link: &SubLink) -> SqlResult<Option<Df>> {
         match link.kind {
             SubLinkKind::Any => {
@@ -36,7 +37,7 @@ impl Binder<'_> {
         }
     }
 
-    /// NOT of a subquery, the same way.
+    /// Binds NOT EXISTS, NOT IN or NOT ANY in a filter; `None` for other kinds of subquery.
     pub(super) fn excluded(&mut self, link: &SubLink) -> SqlResult<Option<Df>> {
         match link.kind {
             SubLinkKind::Exists => Ok(Some(exists(self.query(&link.query)?.plan, true))),
@@ -44,7 +45,7 @@ impl Binder<'_> {
                 if let Some(condition) = self.not_in(link)? {
                     return Ok(Some(condition));
                 }
-                // No row for which it holds or may hold.
+                // NOT ANY holds if the test is TRUE or NULL for no row.
                 let (rows, test) = self.tested(link)?;
                 let rows = LogicalPlanBuilder::from(rows.plan).filter(Df::IsNotFalse(Box::new(test)));
                 Ok(Some(exists(rows.and_then(LogicalPlanBuilder::build).map_err(from_datafusion)?, true)))
@@ -53,7 +54,7 @@ impl Binder<'_> {
         }
     }
 
-    /// `x NOT IN (SELECT y …)`, for which DataFusion has a join that knows NULL.
+    /// Binds `x NOT IN (SELECT y …)`, for which DataFusion has a null-aware anti join.
     fn not_in(&mut self, link: &SubLink) -> SqlResult<Option<Df>> {
         let Some(Expr { kind: ExprKind::Func(call), .. }) = &link.test else { return Ok(None) };
         let (Some(Operator::Eq), [left, right]) = (compare::operator(call.oid), &call.args[..]) else {
@@ -76,7 +77,7 @@ impl Binder<'_> {
         Ok(Some(Df::InSubquery(InSubquery { expr: Box::new(left), subquery, negated: true })))
     }
 
-    /// The subquery's rows and the test of each, which reads them and the query around.
+    /// Binds an ANY subquery and its per-row test, which reads the subquery's columns and those of the outer query.
     fn tested(&mut self, link: &SubLink) -> SqlResult<(BoundQuery, Df)> {
         let Some(test) = &link.test else { return Err(refused("a subquery without a test")) };
         let source = self.query(&link.query)?;
@@ -88,7 +89,7 @@ impl Binder<'_> {
         Ok((source, test?.expr))
     }
 
-    /// A subquery as a value.
+    /// Binds an EXISTS or scalar subquery whose value is needed.
     pub(super) fn subquery(&mut self, link: &SubLink) -> SqlResult<ArrowEncoding> {
         let truth = |expr: Df| ArrowEncoding { expr, form: PgType::Bool.plain() };
         match link.kind {
@@ -97,7 +98,7 @@ impl Binder<'_> {
                 let source = self.query(&link.query)?;
                 let [value] = &source.columns[..] else { return Err(refused("a subquery of several columns")) };
                 let form = value.form;
-                // The subquery may become a join, and its value a key of groups.
+                // The subquery may become a join and its value a group key, so apply the workaround of `group_key`.
                 let value = ArrowEncoding { expr: Df::ScalarSubquery(subquery(source.plan.clone())), form };
                 Ok(ArrowEncoding { expr: group_key(&value, &source.plan.into()), form })
             }

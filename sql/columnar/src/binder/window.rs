@@ -38,7 +38,7 @@ use super::{
 use crate::kernel::Summand;
 
 impl Binder<'_> {
-    /// Adds the values of a query's window functions to its rows; 0A000 when one of them is none of DataFusion's.
+    /// Adds the query's window functions to `plan` as columns; 0A000 if one has no DataFusion equivalent.
     pub(super) fn windows(&mut self, query: &Query, plan: LogicalPlanBuilder) -> SqlResult<LogicalPlanBuilder> {
         let mut calls: Vec<&Expr> = Vec::new();
         for target in &query.targets {
@@ -68,10 +68,10 @@ impl Binder<'_> {
         let before: Vec<Df> = plan.schema().columns().into_iter().map(Df::Column).collect();
         let (exprs, names): (Vec<Df>, Vec<(String, String, ColumnType)>) =
             made.into_iter().map(|(expr, given, name, form)| (expr, (given, name, form))).unzip();
-        // A step for each order: DataFusion takes one of several for that of the first.
+        // Build one window node per sort order. Within one node, DataFusion uses the first function's order for all.
         let input = plan.build().map_err(from_datafusion)?;
         let plan = LogicalPlanBuilder::from(LogicalPlanBuilder::window_plan(input, exprs).map_err(from_datafusion)?);
-        // DataFusion counts without a sign.
+        // DataFusion's ranking functions return unsigned integers, so cast to PostgreSQL's types.
         let typed = names.into_iter().map(|(given, name, form)| cast(column(&given), data_type(form)).alias(name));
         let plan = plan.project(before.into_iter().chain(typed)).map_err(from_datafusion)?;
         self.level().done.extend(done);
@@ -91,11 +91,11 @@ impl Binder<'_> {
         }
         let arguments = call.args.iter().map(|argument| self.scalar(argument)).collect::<SqlResult<Vec<_>>>()?;
         let name = tree::function(call.oid).filter(|known| !known.asks).map_or("", |known| known.name);
-        // DataFusion counts from the end where PostgreSQL refuses.
+        // For a position below 1 PostgreSQL raises an error, whereas DataFusion counts from the end.
         if name == "nth_value" && call.args.last().and_then(|place| place.as_const()?.as_i64()) < Some(1) {
             return Ok(None);
         }
-        // A sum of floats that leave the frame again is not the sum of those that are in it.
+        // With a moving frame start, DataFusion subtracts the rows that leave the frame, which is inexact for floats.
         let moves = !matches!(window_frame.start_bound, WindowFrameBound::Preceding(ref bound) if bound.is_null());
         let Some((fun, args, form)) = definition(name, &arguments, gives, moves) else { return Ok(None) };
         let partition_by = clause
@@ -122,7 +122,7 @@ impl Binder<'_> {
     }
 }
 
-/// The frame, if DataFusion has it.
+/// Returns the window's frame; `None` if DataFusion does not support it.
 fn frame(clause: &WindowClause) -> Option<WindowFrame> {
     let frame = &clause.frame;
     if frame.exclusion() != FrameExclusion::NoOthers {
@@ -150,7 +150,7 @@ fn frame(clause: &WindowClause) -> Option<WindowFrame> {
         FrameMode::Rows => WindowFrameUnits::Rows,
         FrameMode::Groups => return None,
         FrameMode::Range if has_offset => return None,
-        // All rows are peers.
+        // Without ORDER BY all rows are peers, so the frame is the whole partition.
         FrameMode::Range if clause.order.is_empty() => {
             return Some(WindowFrame::new_bounds(WindowFrameUnits::Rows, unbounded(true), unbounded(false)));
         }
@@ -162,7 +162,7 @@ fn frame(clause: &WindowClause) -> Option<WindowFrame> {
 
 type Definition = (WindowFunctionDefinition, Vec<Df>, ColumnType);
 
-/// DataFusion's function of the same meaning, its arguments, and the form of its value.
+/// Returns DataFusion's equivalent of a window function, its arguments, and the column type of its result.
 fn definition(name: &str, arguments: &[ArrowEncoding], gives: ColumnType, moves: bool) -> Option<Definition> {
     let window = |function| WindowFunctionDefinition::WindowUDF(function);
     let aggregate = |function| WindowFunctionDefinition::AggregateUDF(function);

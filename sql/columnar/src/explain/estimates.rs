@@ -1,7 +1,8 @@
 //! The planner's estimates for the nodes of a physical plan, for EXPLAIN.
 //!
-//! [`Estimate`] knows logical plans. DataFusion keeps no link from a physical node to its logical node, and may swap the sides of a join.
-//! So a scan, filter, join or aggregate finds its estimate by its kind and the scans below it. Other nodes pass on what they get.
+//! [`Estimate`] works on logical plans. DataFusion keeps no link from a physical node to its logical node, and may swap
+//! the sides of a join. So a physical scan, filter, join or aggregate looks up its estimate by its kind and the tables
+//! below it. Other nodes take the estimate of their input.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -12,18 +13,18 @@ use crate::{
     scan::{RegionTable, exec::RegionScan, key_filters},
 };
 
-/// The kinds of nodes that have estimates of their own. A physical node has its kind in its name.
+/// The kinds of nodes that have their own estimates. A physical node is matched by finding the kind in its name.
 const KINDS: [&str; 4] = ["Scan", "Filter", "Join", "Aggregate"];
 
 /// The ids of the tables below a node, ascending.
 type Below = Vec<u32>;
 
-/// The estimates of one plan. `None` where several nodes have the same kind and tables, and differ.
+/// The row estimates of one plan, by node kind and tables. `None` where several nodes share that key and disagree.
 #[derive(Clone, Debug, Default)]
 pub struct Estimates(HashMap<(&'static str, Below), Option<f64>>);
 
 impl Estimates {
-    /// For an optimised plan.
+    /// Collects the estimates of an optimised logical plan.
     pub fn new(plan: &LogicalPlan) -> Self {
         let mut estimates = Estimates::default();
         estimates.add(plan);
@@ -58,7 +59,7 @@ impl Estimates {
             .or_insert(rows);
     }
 
-    /// The rows that a node is expected to give; of a scan, the rows that it reads.
+    /// Returns a node's estimated output rows; for a scan, the estimated rows read.
     pub fn of(&self, node: &Arc<dyn ExecutionPlan>) -> Option<f64> {
         let is_range = node.downcast_ref::<RegionScan>().is_some_and(|scan| !scan.bounds().is_all());
         let kind = if is_range { Some("Range") } else { KINDS.into_iter().find(|kind| node.name().contains(kind)) };

@@ -13,7 +13,7 @@ use planner::plan::ColumnarOperator;
 use self::estimates::Estimates;
 use crate::scan::exec::RegionScan;
 
-/// The tree of `physical`, which was made of `logical`. `has_run`: with measurements.
+/// Returns the operator tree of `physical`, the plan built from `logical`. With `has_run` it includes run-time metrics.
 pub fn operators(logical: &LogicalPlan, physical: &Arc<dyn ExecutionPlan>, has_run: bool) -> ColumnarOperator {
     operator(physical, &Estimates::new(logical), has_run)
 }

@@ -24,7 +24,7 @@ use datafusion::{
 
 use crate::failure::{external, too_wide};
 
-/// Digits behind the point of a numeric quotient, unless an operand has more: PostgreSQL gives at least 16 significant ones.
+/// The minimum scale of a numeric quotient. PostgreSQL gives at least 16 significant digits.
 pub const DIVISION_SCALE: i8 = 16;
 
 /// A checked operator on two operands of one type (numeric: of any precision and scale).
@@ -34,7 +34,7 @@ pub struct Arithmetic {
     signature: Signature,
 }
 
-/// `left op right` for two numbers.
+/// Returns `left op right` for two numbers, with the operands cast as PostgreSQL would cast them.
 pub fn call(op: Operator, left: Expr, right: Expr, left_type: &DataType, right_type: &DataType) -> Result<Expr> {
     let (to_left, to_right) = operand_types(left_type, right_type);
     let to = |expr: Expr, from: &DataType, to: &DataType| match (from, to) {
@@ -45,7 +45,7 @@ pub fn call(op: Operator, left: Expr, right: Expr, left_type: &DataType, right_t
     Ok(Arithmetic::function(op).call(arguments))
 }
 
-/// What two numeric types are cast to before they meet.
+/// Returns the types that two numeric operands are cast to before the operation.
 fn operand_types(left: &DataType, right: &DataType) -> (DataType, DataType) {
     use DataType as D;
     let decimal = |from: &DataType| match from {
@@ -118,12 +118,12 @@ fn result_scale(op: Operator, left: i8, right: i8) -> i8 {
 }
 
 impl Arithmetic {
-    /// The function of one of `+ - * / %`.
+    /// Returns the DataFusion function for one of `+ - * / %`.
     pub fn function(op: Operator) -> ScalarUDF {
         ScalarUDF::new_from_impl(Arithmetic { op, signature: Signature::any(2, Volatility::Immutable) })
     }
 
-    /// Its operator.
+    /// Returns the operator that this function computes.
     pub fn operator(&self) -> Operator {
         self.op
     }
@@ -238,7 +238,8 @@ fn decimal(op: Operator, left: &dyn ArrowDatum, right: &dyn ArrowDatum, scale: i
     Ok(Arc::new(array))
 }
 
-/// Sums, differences and exact products of mantissas that fit 64 bits. Such results have 38 digits at most. `None` for all other operands.
+/// The fast path for sums, differences and exact products of mantissas that fit in 64 bits, whose results cannot exceed
+/// 38 digits. Returns `None` in all other cases.
 fn narrow_decimal(op: Operator, left: &dyn ArrowDatum, right: &dyn ArrowDatum, scale: i8) -> Option<Decimal128Array> {
     let factor = |operand| 10_i64.checked_pow(u32::try_from(scale - scale_of(operand)).ok()?).map(i128::from);
     match op {
@@ -251,7 +252,7 @@ fn narrow_decimal(op: Operator, left: &dyn ArrowDatum, right: &dyn ArrowDatum, s
     }
 }
 
-/// `None` for a mantissa beyond 64 bits, and for a NULL that stands for all rows.
+/// Applies `compute` to each pair of mantissas; `None` if one exceeds 64 bits or an operand is a scalar NULL.
 fn each_narrow(
     left: &dyn ArrowDatum,
     right: &dyn ArrowDatum,
@@ -274,7 +275,7 @@ fn each_narrow(
     all_fit.get().then_some(result)
 }
 
-/// One operation on (mantissa, scale) pairs; the mantissa of the result at `scale`, rounded half away from zero.
+/// Applies `op` to two (mantissa, scale) pairs. Returns the result's mantissa at `scale`, rounded half away from zero.
 fn decimal_value(op: Operator, left: (i128, i8), right: (i128, i8), scale: i8) -> Result<i128, SqlError> {
     let overflow = too_wide;
     let aligned = |(mantissa, from): (i128, i8), to: i8| {

@@ -1,18 +1,18 @@
 //! Integers that compare as PostgreSQL compares floats: −0 equals 0, and NaN is the greatest value.
 
-/// The key of a float.
+/// Returns an integer that sorts as `value` does in PostgreSQL.
 pub fn float_key(value: f64) -> i64 {
     exact_float_key(value + 0.0)
 }
 
-/// The same with −0 just below 0, for aggregates whose result is one of their values.
+/// Like `float_key`, but −0 sorts just below 0. Aggregates that return one of their inputs need that to keep the sign.
 pub fn exact_float_key(value: f64) -> i64 {
     let value = if value.is_nan() { f64::NAN.abs() } else { value };
     let bits = value.to_bits() as i64;
     if bits < 0 { !bits ^ i64::MIN } else { bits }
 }
 
-/// The float of a key.
+/// Returns the float that `key` was made from.
 pub fn float_of_key(key: i64) -> f64 {
     f64::from_bits(if key < 0 { !(key ^ i64::MIN) } else { key } as u64)
 }

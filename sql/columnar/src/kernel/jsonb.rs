@@ -11,7 +11,7 @@ use catalog::error::{SqlError, SqlResult};
 /// The first byte of jsonb's binary form.
 const VERSION: u8 = 1;
 
-/// Whether a key stands in a document without escapes, as the kernels need it.
+/// Returns whether `key` needs no JSON escapes. The kernels of this module only support such keys.
 pub fn is_plain_key(key: &str) -> bool {
     key.bytes().all(|byte| byte >= b' ' && byte != b'"' && byte != b'\\')
 }
@@ -51,7 +51,7 @@ fn field<'a>(document: &'a [u8], key: &str) -> Option<&'a [u8]> {
     }
 }
 
-/// Splits the text of an object behind the key or the value with which it begins.
+/// Splits `text`, a part of a JSON object, after the key or value that it starts with.
 fn split_value(text: &[u8]) -> Option<(&[u8], &[u8])> {
     let (mut at, mut depth, mut in_string) = (0, 0_usize, false);
     loop {

@@ -1,7 +1,7 @@
 //! Computes a function of one column once for each class of rows that must give the same value.
 //!
-//! `date_trunc('month', …)` has one value for all times of a local month, and a function of an enum one for each label. The value
-//! itself still comes from PostgreSQL's function, with its rules for time zones and its errors.
+//! For example, `date_trunc('month', …)` has one value for all times in a local month, and a function of an enum has
+//! one per label. That value is still computed by PostgreSQL's function, with its time zone rules and its errors.
 
 use std::hash::Hash;
 
@@ -17,22 +17,22 @@ use crate::failure::from_datafusion;
 
 const DAY_SECONDS: i64 = 86_400;
 
-/// What decides a function's value.
+/// The part of an argument that determines a function's result, and so serves as the memoization key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemoKey {
     /// The bytes of an opaque value.
     Bytes,
-    /// The local time in units of so many seconds, and the offset from UTC.
+    /// The local time divided into periods of this many seconds, together with the UTC offset.
     Seconds(i64),
     /// The local year and month.
     Month,
 }
 
 impl MemoKey {
-    /// For a function of the local date.
+    /// The key for a function of the local date.
     pub const DAY: MemoKey = MemoKey::Seconds(DAY_SECONDS);
 
-    /// For a unit of `date_trunc` or a field of `extract`, in lower case.
+    /// Returns the key for a lower-case unit of `date_trunc` or field of `extract`, if it has one.
     pub fn of_unit(unit: &str) -> Option<Self> {
         Some(match unit {
             "minute" => MemoKey::Seconds(60),
@@ -43,7 +43,8 @@ impl MemoKey {
         })
     }
 
-    /// The values of `function` for a column of opaque values, dates or timestamps. `zone` is the session's.
+    /// Applies `function` to a column of opaque values, dates or timestamps, computing it once per distinct key. `zone`
+    /// is the session's time zone.
     pub fn apply(
         self,
         column: &ArrayRef,
@@ -73,7 +74,7 @@ impl MemoKey {
         take(&values, &class_of_row, None).map_err(from_datafusion)
     }
 
-    /// The number of the period of a local time, in seconds since 1970.
+    /// Returns the number of the period that contains a local time, given in seconds since 1970.
     fn period(self, seconds: i64) -> i64 {
         match self {
             MemoKey::Bytes => seconds,
@@ -83,7 +84,7 @@ impl MemoKey {
     }
 }
 
-/// Months since March of the year 0, of days since 1970 (Neri and Schneider, "Euclidean Affine Functions", 2022).
+/// Converts days since 1970 to months since March of year 0 (Neri and Schneider, "Euclidean Affine Functions", 2022).
 fn month(days: i64) -> i64 {
     let quarter_days = 4 * (days + 719_468) + 3;
     let (century, in_century) = (quarter_days.div_euclid(146_097), quarter_days.rem_euclid(146_097) | 3);
@@ -91,7 +92,7 @@ fn month(days: i64) -> i64 {
     12 * year + (5 * day_of_year + 2) / 153
 }
 
-/// The first row with each key, and for each row the position of its key among those.
+/// Returns the first row of each distinct key, and for each row the index of its key in that list.
 fn classify<Key: Copy + Eq + Hash>(keys: impl Iterator<Item = Key>) -> (UInt32Array, UInt32Array) {
     let (mut known, mut first_rows, mut last) = (HashMap::<Key, u32>::default(), Vec::new(), None);
     let classes = Vec::from_iter(keys.zip(0_u32..).map(|(key, row)| match last {

@@ -16,10 +16,10 @@ use datafusion::{
 
 use super::float_key::{exact_float_key, float_of_key};
 
-/// An aggregate of bigints, which are integers or the keys of floats. Its value is of the same kind.
+/// A percentile aggregate. Its input and result are bigints: either integers or the integer sort keys of floats.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Percentile {
-    /// The bits of a float from 0 to 1.
+    /// The fraction, from 0 to 1, as the bits of an `f64`.
     fraction: u64,
     interpolates: bool,
     descending: bool,
@@ -27,7 +27,7 @@ pub struct Percentile {
 }
 
 impl Percentile {
-    /// The function. `interpolates`: `percentile_cont`, which takes only keys of floats.
+    /// Returns the aggregate function. `interpolates` selects `percentile_cont`, which accepts only float sort keys.
     pub fn function(fraction: f64, interpolates: bool, descending: bool) -> Arc<AggregateUDF> {
         let signature = Signature::exact(vec![DataType::Int64], Volatility::Immutable);
         Arc::new(AggregateUDF::new_from_impl(Percentile {

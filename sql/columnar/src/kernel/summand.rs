@@ -1,6 +1,7 @@
-//! The argument of `sum` and `avg` of double precision.
+//! A guard on the argument of `sum` and `avg` of double precision.
 //!
-//! DataFusion's sums overflow to infinity, where PostgreSQL reports 22003. Over columns, a sum takes only values that can't overflow it.
+//! DataFusion's sums overflow to infinity, where PostgreSQL reports 22003. So the columnar engine only sums values too
+//! small to overflow, and leaves other queries to the row plan.
 
 use arrow::{
     array::AsArray,
@@ -22,7 +23,7 @@ const LIMIT: f64 = 1e144;
 pub struct Summand(Signature);
 
 impl Summand {
-    /// The function.
+    /// Returns the guard as a DataFusion function.
     pub fn function() -> ScalarUDF {
         ScalarUDF::new_from_impl(Summand(Signature::exact(vec![DataType::Float64], Volatility::Immutable)))
     }
@@ -43,7 +44,7 @@ impl ScalarUDFImpl for Summand {
         let column = column.as_primitive::<Float64Type>();
         let is_unfit =
             |value: f64| (LIMIT..f64::INFINITY).contains(&value.abs()) | (value.to_bits() == (-0.0_f64).to_bits());
-        // The first pass has no branches, and also reads the slots of NULLs.
+        // The first pass is a fast, branch-free check that also reads NULL slots. The second one confirms a hit.
         if column.values().iter().fold(false, |found, value| found | is_unfit(*value))
             && column.iter().flatten().any(is_unfit)
         {

@@ -14,23 +14,23 @@ use table::read::arrow_values::column_of;
 
 use crate::failure::too_wide;
 
-/// The binary form has digits of this base.
+/// The base of the digits in PostgreSQL's binary numeric format.
 const BASE: i256 = i256::from_i128(10_000);
-/// So many of them fit on each side of the point. That leaves room for the sum of 10^12 values.
+/// The number of base-10,000 digits on each side of the point. This leaves room for the sum of 10^12 values.
 const GROUPS: i16 = 8;
 const SCALE: i16 = 4 * GROUPS;
-/// The sign of a negative number in the binary form. Any other but 0 is NaN or an infinity.
+/// The sign word of a negative number in the binary format. Any other non-zero sign means NaN or an infinity.
 const NEGATIVE: i16 = 0x4000;
 
-/// The type of [`decimals`].
+/// The Arrow type that [`decimals`] returns.
 pub const DECIMAL: DataType = DataType::Decimal256(2 * SCALE as u8, SCALE as i8);
 
-/// The count of digits, the weight, the sign, the scale, and then the digits.
+/// Returns the 16-bit words of a binary numeric: digit count, weight, sign, scale, and then the digits.
 fn words(bytes: &[u8]) -> impl Iterator<Item = i16> {
     bytes.as_chunks().0.iter().map(|word| i16::from_be_bytes(*word))
 }
 
-/// The values as decimals. 0A000 for one that does not fit.
+/// Converts binary numerics to 256-bit decimals; 0A000 if a value does not fit.
 pub fn decimals(numerics: &BinaryArray) -> SqlResult<ArrayRef> {
     let powers: [i256; 2 * GROUPS as usize] = std::array::from_fn(|exponent| BASE.wrapping_pow(exponent as u32));
     let decimal = |bytes: &[u8]| {
@@ -48,12 +48,12 @@ pub fn decimals(numerics: &BinaryArray) -> SqlResult<ArrayRef> {
     Ok(Arc::new(each.collect::<SqlResult<Decimal256Array>>()?.with_data_type(DECIMAL)))
 }
 
-/// The number of digits that each value shows behind the point.
+/// Returns the display scale of each binary numeric.
 pub fn scales(numerics: &BinaryArray) -> ArrayRef {
     Arc::new(numerics.iter().map(|cell| words(cell?).nth(3)).collect::<Int16Array>())
 }
 
-/// Sums of [`decimals`] as numerics of these scales.
+/// Converts sums of [`decimals`] back to numerics with the given display scales.
 pub fn numerics(sums: &Decimal256Array, scales: &Int16Array) -> SqlResult<ArrayRef> {
     let facts = pg::Facts::default();
     let each = scales.iter().enumerate().map(|(row, scale)| {

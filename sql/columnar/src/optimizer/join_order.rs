@@ -1,4 +1,5 @@
-//! The order of joins, by estimated rows. DataFusion joins in the order of the text, and builds each hash table of the left input.
+//! Orders joins by estimated row counts. DataFusion itself keeps the order of the query text, and always builds the
+//! hash table from the left input.
 //!
 //! Inner joins are ordered greedily (Fegaras, "A New Heuristic for Optimizing Large Queries", 1998): the pair with the smallest result is joined first.
 //! Every join gets its smaller input on the left.
@@ -18,10 +19,10 @@ use datafusion::{
 
 use crate::estimate::Estimate;
 
-/// Inputs that are ordered together at most. The time for ordering grows with the third power of their number.
+/// The maximum number of inputs that are reordered together. The ordering time is cubic in this number.
 const MOST_INPUTS: usize = 20;
 
-/// Inner joins taken apart.
+/// A tree of inner joins, flattened into its inputs and its conditions.
 #[derive(Default)]
 struct Graph {
     inputs: Vec<LogicalPlan>,
@@ -44,7 +45,8 @@ pub fn order(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
         .map_data(merged)
 }
 
-/// Two projections as one, where the lower one only picks columns. Each projection costs the physical planner as much as a join.
+/// Merges two stacked projections if the lower one only picks columns. Each projection costs the physical planner as
+/// much time as a join.
 fn merged(plan: LogicalPlan) -> Result<LogicalPlan> {
     if let LogicalPlan::Projection(upper) = &plan
         && let LogicalPlan::Projection(lower) = &*upper.input
@@ -60,7 +62,7 @@ fn merged(plan: LogicalPlan) -> Result<LogicalPlan> {
     Ok(plan)
 }
 
-/// For joins that cannot move: outer joins, semi-joins and anti-joins.
+/// Puts the smaller input on the left of a join that cannot be reordered: an outer join, semi-join or anti-join.
 fn smaller_left(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     let LogicalPlan::Join(join) = &plan else { return Ok(Transformed::no(plan)) };
     let Some((left, right)) = Estimate::of(&join.left).zip(Estimate::of(&join.right)) else {
@@ -117,7 +119,7 @@ impl Graph {
         plan.inputs().into_iter().for_each(|input| self.add(input));
     }
 
-    /// An equality as a key of the join of `left` and `right`.
+    /// Orients an equality as a join key of `left` and `right`; `None` if it does not connect the two.
     fn key((one, other): &(Expr, Expr), left: &LogicalPlan, right: &LogicalPlan) -> Option<(Expr, Expr)> {
         let fits = |(ours, theirs): &(&Expr, &Expr)| {
             reads_only(ours, &[left.schema()]) && reads_only(theirs, &[right.schema()])
@@ -129,7 +131,7 @@ impl Graph {
         self.equalities.iter().filter_map(|equality| Graph::key(equality, left, right)).collect()
     }
 
-    /// `None` where two inputs have a column of one name.
+    /// Joins all inputs greedily. Returns `None` if, for example, two inputs have a column of the same name.
     fn join(mut self, output: Vec<Column>) -> Result<Option<LogicalPlan>> {
         let inputs = std::mem::take(&mut self.inputs);
         let are_apart = inputs.iter().try_fold(DFSchema::empty(), |all, input| all.join(input.schema())).is_ok();
@@ -152,7 +154,7 @@ impl Graph {
         parts.pop().filter(|_| is_whole).map(|(plan, _)| project(plan, output)).transpose()
     }
 
-    /// Cross joins come last.
+    /// Returns the indexes of the two parts whose join has the fewest estimated rows. Cross joins come last.
     fn best_pair(&self, parts: &[(LogicalPlan, Estimate)]) -> Option<(usize, usize)> {
         (0..parts.len()).flat_map(|later| (0..later).map(move |earlier| (later, earlier))).min_by_key(
             |(later, earlier)| {
@@ -163,7 +165,7 @@ impl Graph {
         )
     }
 
-    /// Joins on all conditions that the two inputs can decide, and keeps the columns that are still needed.
+    /// Joins two inputs on all conditions that read only their columns, and keeps the columns that are still needed.
     fn join_two(&mut self, left: LogicalPlan, right: LogicalPlan, output: &[Column]) -> Result<LogicalPlan> {
         let (on, both) = (self.keys(&left, &right), [&**left.schema(), right.schema()]);
         self.equalities.retain(|equality| Graph::key(equality, &left, &right).is_none());

@@ -1,4 +1,5 @@
-//! From the binder's plan to operators: DataFusion's rules, then the order of joins, short circuits, and the stores' fragments.
+//! Turns the binder's plan into a physical plan: DataFusion's rules, then join ordering, short-circuit evaluation, and
+//! the pushdown of fragments to the stores.
 
 mod join_order;
 mod short_circuit;
@@ -16,15 +17,15 @@ use datafusion::{
 pub use self::subqueries::check_subqueries;
 use crate::{binder::may_fail, estimate, ordered::OrderedPlanner, scan::fragment, state::STATES};
 
-/// Passes of the logical optimizer at most: DataFusion's default.
+/// The maximum number of passes of the logical optimizer: DataFusion's default.
 const PASSES: usize = 3;
 
 /// A logical plan that any number of runs can use.
 #[derive(Debug)]
 pub struct OptimizedPlan {
-    /// Its top node.
+    /// The root node of the plan.
     pub plan: LogicalPlan,
-    /// Each join has its smaller input on the left.
+    /// Whether `join_order` has put the smaller input of each join on the left.
     has_join_order: bool,
 }
 
@@ -41,7 +42,7 @@ impl OptimizedPlan {
         Ok(OptimizedPlan { plan: ordered.data, has_join_order: ordered.transformed })
     }
 
-    /// The operators of one run.
+    /// Builds the physical plan for one run.
     pub async fn physical(&self) -> Result<Arc<dyn ExecutionPlan>> {
         let state = if self.has_join_order { &STATES.ordered } else { &STATES.state };
         let planner = DefaultPhysicalPlanner::with_extension_planners(vec![Arc::new(OrderedPlanner)]);
@@ -54,7 +55,8 @@ impl OptimizedPlan {
         self.plan.exists(|node| Ok(estimate::scans_much(node))).unwrap_or(false)
     }
 
-    /// No row can make a run give up: no operator holds rows, no expression fails, and no column is a decimal, which lacks NaN.
+    /// Returns whether no data can make a run fall back to the row plan: no operator buffers rows, no expression can
+    /// fail, and no column is an Arrow decimal, which cannot represent NaN.
     pub fn is_infallible(&self) -> bool {
         let is_subquery = |expr: &Expr| Ok(matches!(expr, Expr::ScalarSubquery(_)));
         let is_fallible = |node: &LogicalPlan| {
@@ -67,7 +69,8 @@ impl OptimizedPlan {
     }
 }
 
-/// Whether another pass of the optimizer may find something at this node. After one pass most plans have their filters at the scans and only equi-joins.
+/// Returns whether another optimizer pass may improve this node. After one pass, most plans have only equi-joins, and
+/// filters directly above the scans.
 fn may_improve(node: &LogicalPlan) -> bool {
     match node {
         LogicalPlan::TableScan(_) | LogicalPlan::Projection(_) | LogicalPlan::Aggregate(_) | LogicalPlan::Sort(_) => {

@@ -28,7 +28,8 @@ use datafusion::{
 
 use crate::binder::may_fail;
 
-/// Nodes of both operands at most. CASE has the right one twice, so nested operands would grow without a bound. Larger ones stay eager.
+/// The maximum number of nodes in both operands for the rewrite to apply; larger ones are evaluated eagerly. The CASE
+/// contains the right operand twice, so nested operands would grow exponentially.
 const MOST_NODES: usize = 4096;
 
 /// The plan with short-circuit evaluation. `None` for a plan that needs no change.
@@ -56,7 +57,7 @@ fn of_node(node: LogicalPlan) -> Result<LogicalPlan> {
             return steps(filter.predicate).into_iter().try_fold(Arc::unwrap_or_clone(filter.input), above);
         }
         LogicalPlan::Join(mut join) => {
-            // A condition that is NULL ends the row's test, as in WHERE.
+            // As in WHERE, a conjunct that is NULL rejects the row without evaluating the rest.
             let both = |before: Expr, step| before.is_true().and(step);
             join.filter = join.filter.and_then(|filter| steps(filter).into_iter().reduce(both));
             LogicalPlan::Join(join)
@@ -71,7 +72,7 @@ fn of_node(node: LogicalPlan) -> Result<LogicalPlan> {
     if guarded.transformed { guarded.data.recompute_schema() } else { Ok(guarded.data) }
 }
 
-/// A condition, cut before each conjunct that may fail.
+/// Splits a condition into consecutive steps, starting a new step at each conjunct that may fail.
 fn steps(condition: Expr) -> Vec<Expr> {
     let conjuncts = split_conjunction_owned(condition);
     conjuncts.chunk_by(|_, next| !may_fail(next)).filter_map(|step| conjunction(step.to_vec())).collect()

@@ -1,4 +1,5 @@
-//! Which subqueries DataFusion runs rightly: scalar ones without outer columns, and those that it makes a join of.
+//! Checks that DataFusion runs a plan's subqueries correctly: they must be uncorrelated scalar subqueries, or ones that
+//! it turns into joins.
 
 use std::collections::BTreeMap;
 
@@ -47,8 +48,8 @@ fn is_supported(node: &LogicalPlan, expr: &Expr) -> Result<bool> {
         && names_differ(pull_up.correlated_subquery_cols_map.values().flatten().chain(&output)))
 }
 
-/// A condition over an aggregate's row names an outer column. Where that fails, DataFusion 56 gives the count of no rows instead of NULL.
-/// EXISTS and IN over groups have no such row.
+/// Returns whether a correlated filter sits above an aggregate. If the filter is false, DataFusion 56 returns the count
+/// of zero rows instead of NULL. EXISTS and IN over an aggregate with GROUP BY are not affected.
 fn filters_aggregate_by_outer(plan: &LogicalPlan, is_scalar: bool) -> Result<bool> {
     let may_be_wrong = |node: &LogicalPlan| {
         let LogicalPlan::Aggregate(aggregate) = node else { return Ok(false) };
@@ -60,8 +61,8 @@ fn filters_aggregate_by_outer(plan: &LogicalPlan, is_scalar: bool) -> Result<boo
     })
 }
 
-/// Whether no two of the columns have one name. DataFusion 56 joins a subquery's rows under one table name: of `a.x = b.x + c.x`
-/// with b and c in the subquery it makes `a.x = subquery.x + subquery.x`.
+/// Returns whether all columns have different names. DataFusion 56 puts a subquery's columns under one table name, so
+/// with b and c in the subquery it turns `a.x = b.x + c.x` into `a.x = subquery.x + subquery.x`.
 fn names_differ<'a>(columns: impl Iterator<Item = &'a Column>) -> bool {
     let mut known: BTreeMap<&str, &Column> = BTreeMap::new();
     columns.into_iter().all(|column| *known.entry(&column.name).or_insert(column) == column)

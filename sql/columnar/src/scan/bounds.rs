@@ -1,4 +1,4 @@
-//! Which keys a statement's conditions leave: from `WHERE` to points and ranges of keys.
+//! Derives primary key points and ranges from the conditions of `WHERE`.
 //!
 //! ```text
 //!   key (a, b, c)     a = 1 AND b IN (2, 3) AND c > 4     fixed: [a = 1], [b = 2 | b = 3]; range: c > 4
@@ -39,36 +39,36 @@ use table::{
 
 use crate::failure::{external, from_datafusion};
 
-/// Most points or ranges that IN lists may multiply to; beyond, the last list bounds nothing.
+/// The maximum number of points or ranges that IN lists may multiply to. A list that would exceed it is not used.
 const MAX_SPANS: usize = 1024;
 
 /// One side of a range.
 #[derive(Clone, Debug)]
 pub struct Bound<E> {
-    /// The value.
+    /// The expression that computes the bound.
     pub value: E,
-    /// Keys with this very value belong to the range.
+    /// Whether keys equal to the value belong to the range.
     pub inclusive: bool,
 }
 
-/// What the conditions say about a table's key. `E` is a logical or a compiled expression.
+/// The bounds that conditions put on a table's key. `E` is a logical or a compiled expression.
 #[derive(Clone, Debug)]
 pub struct KeyBounds<E> {
-    /// For the first columns of the key: the values it may have, one or several.
+    /// The allowed values, one or several, of each leading key column.
     pub fixed: Vec<Vec<E>>,
-    /// For the next column: from where.
+    /// The lower bound of the first key column that is not fixed.
     pub lower: Option<Bound<E>>,
-    /// For the next column: to where.
+    /// The upper bound of the first key column that is not fixed.
     pub upper: Option<Bound<E>>,
 }
 
 impl<E> KeyBounds<E> {
-    /// No condition bounds the key: the whole table is read.
+    /// Returns whether no condition bounds the key, so that the whole table is read.
     pub fn is_empty(&self) -> bool {
         self.fixed.is_empty() && self.lower.is_none() && self.upper.is_none()
     }
 
-    /// The same bounds over other expressions.
+    /// Returns these bounds with `f` applied to each expression.
     pub fn map<F>(&self, mut f: impl FnMut(&E) -> Result<F>) -> Result<KeyBounds<F>> {
         let fixed = self.fixed.iter().map(|values| values.iter().map(&mut f).collect()).collect::<Result<_>>()?;
         let mut bound = |bound: &Option<Bound<E>>| {
@@ -79,18 +79,18 @@ impl<E> KeyBounds<E> {
     }
 }
 
-/// The condition compares the column with something that has no columns.
+/// Returns whether `filter` compares `column` with a column-free expression.
 pub fn bounds_column(filter: &Expr, column: &str) -> bool {
     alternatives(filter, column).is_some() || ranges(filter, column).is_some()
 }
 
-/// Finds the bounds of a key in `filters`, which all hold.
+/// Finds the bounds that the conjunction of `filters` puts on a key.
 pub fn analyse(filters: &[Expr], table: &TableDescriptor, form: &KeyForm) -> KeyBounds<Expr> {
     let conjuncts: Vec<&Expr> = filters.iter().flat_map(datafusion::logical_expr::utils::split_conjunction).collect();
     let mut bounds = KeyBounds { fixed: Vec::new(), lower: None, upper: None };
     let mut spans = 1;
     for (at, _) in form.columns() {
-        // Arrow compares its binary forms, which have another order than its keys.
+        // Arrow compares opaque values by their binary form, whose order differs from the key order.
         if table.columns[*at].column_type.is_opaque() {
             break;
         }
@@ -114,7 +114,7 @@ pub fn analyse(filters: &[Expr], table: &TableDescriptor, form: &KeyForm) -> Key
     bounds
 }
 
-/// `column = value`, `column IN (…)`, or an OR of these over one column: the values.
+/// Returns the values of `column = value`, `column IN (…)`, or an OR of these on one column.
 pub(super) fn alternatives(filter: &Expr, column: &str) -> Option<Vec<Expr>> {
     match filter {
         Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) => {
@@ -138,7 +138,7 @@ pub(super) fn alternatives(filter: &Expr, column: &str) -> Option<Vec<Expr>> {
     }
 }
 
-/// `column < value` and the like: (is a lower bound, the bound).
+/// Parses `column < value` and the like into (whether it is a lower bound, the bound).
 pub(super) fn ranges(filter: &Expr, column: &str) -> Option<(bool, Bound<Expr>)> {
     let Expr::BinaryExpr(BinaryExpr { left, op, right }) = filter else { return None };
     let (op, value) = if is_key_column(left, column) && is_constant(right) {
@@ -158,7 +158,7 @@ pub(super) fn ranges(filter: &Expr, column: &str) -> Option<(bool, Bound<Expr>)>
     Some((lower, Bound { value: value.as_ref().clone(), inclusive }))
 }
 
-/// The column itself, or the column as a wider integer, which orders the same.
+/// Returns whether `expr` is the column, or its cast to a wider integer, which preserves the order.
 fn is_key_column(expr: &Expr, column: &str) -> bool {
     match expr {
         Expr::Column(found) => found.name == column,
@@ -169,7 +169,7 @@ fn is_key_column(expr: &Expr, column: &str) -> bool {
     }
 }
 
-/// Can be computed once per run: no columns, no subqueries, the same value for every row.
+/// Returns whether `expr` can be computed once per run: it has no columns, subqueries or aggregates.
 fn is_constant(expr: &Expr) -> bool {
     let mut constant = true;
     let walked = expr.apply(|node| {
@@ -188,7 +188,7 @@ fn is_constant(expr: &Expr) -> bool {
     walked.is_ok() && constant
 }
 
-/// Bounds whose values are compiled.
+/// Primary key bounds whose values are compiled expressions.
 #[derive(Clone, Debug)]
 pub struct Compiled {
     bounds: KeyBounds<Arc<dyn PhysicalExpr>>,
@@ -197,20 +197,20 @@ pub struct Compiled {
 }
 
 impl Compiled {
-    /// No condition narrows the keys.
+    /// Returns whether no condition bounds the key.
     pub fn is_all(&self) -> bool {
         let bounds = self.bounds();
         bounds.fixed.is_empty() && bounds.lower.is_none() && bounds.upper.is_none()
     }
 
-    /// The bounds of the primary key in `filters`, which all hold.
+    /// Compiles the bounds that the conjunction of `filters` puts on the primary key.
     pub fn new(filters: &[Expr], table: &TableDescriptor, state: &dyn Session) -> Result<Self> {
         let (form, schema) = (Arc::new(KeyForm::primary(table)), DFSchema::empty());
         let bounds = analyse(filters, table, &form).map(|value| state.create_physical_expr(value.clone(), &schema))?;
         Ok(Compiled { points: bounds.fixed.len() == form.columns().len(), bounds, form })
     }
 
-    /// Every column of the key is fixed.
+    /// Returns whether every key column is fixed, so that the scan consists of point lookups.
     pub fn is_points(&self) -> bool {
         self.points
     }
@@ -220,7 +220,7 @@ impl Compiled {
         &self.bounds
     }
 
-    /// The keys for the values of this run.
+    /// Evaluates the bounds, and returns the keys or key ranges to read.
     pub fn spans(&self) -> Result<Spans> {
         self.compute().map_err(external)
     }
@@ -261,7 +261,7 @@ impl Compiled {
     }
 }
 
-/// The bounds of a scan with the expressions they come from: ` key: a = $1, b > 5`.
+/// Formats the bounds of a scan for EXPLAIN: ` key: a = $1, b > 5`.
 pub fn fmt_bounds(table: &TableDescriptor, compiled: &Compiled, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     let bounds = compiled.bounds();
     let name = |at: usize| table.columns[compiled.form.position(at)].name.as_str();
@@ -284,7 +284,7 @@ pub fn fmt_bounds(table: &TableDescriptor, compiled: &Compiled, f: &mut fmt::For
     if parts.is_empty() { write!(f, " key: all") } else { write!(f, " key: {}", parts.join(", ")) }
 }
 
-/// The condition compares a column of the primary key with something that has no columns.
+/// Returns whether `filter` compares a primary key column with a column-free expression.
 pub fn mentions_key(filter: &Expr, table: &TableDescriptor) -> bool {
     table.key.iter().any(|at| bounds_column(filter, &table.columns[*at].name))
 }
@@ -294,7 +294,7 @@ pub fn evaluate(expr: &Arc<dyn PhysicalExpr>) -> SqlResult<Datum> {
     mapping::datum_at(&one_value(expr)?, 0)
 }
 
-/// The same, as an array of one value.
+/// Computes an expression without columns, as an array of one value.
 pub(super) fn one_value(expr: &Arc<dyn PhysicalExpr>) -> SqlResult<ArrayRef> {
     let options = RecordBatchOptions::new().with_row_count(Some(1));
     let row = RecordBatch::try_new_with_options(Arc::new(Schema::empty()), Vec::new(), &options)
@@ -302,7 +302,7 @@ pub(super) fn one_value(expr: &Arc<dyn PhysicalExpr>) -> SqlResult<ArrayRef> {
     expr.evaluate(&row).and_then(|value| value.into_array(1)).map_err(from_datafusion)
 }
 
-/// `datum` as a value of a key column; only integers may be of another type.
+/// Converts `datum` to the type of a key column. Only integers may have a different type, and may be out of range.
 fn fit(datum: Datum, pg_type: PgType) -> SqlResult<Fitted> {
     if datum.is_null() {
         return Ok(Fitted::Nothing);
@@ -330,7 +330,7 @@ fn fit(datum: Datum, pg_type: PgType) -> SqlResult<Fitted> {
     })
 }
 
-/// The type rules of comparisons make both sides one type, so this is a fault of ours.
+/// Returns an internal error: analysis gives both sides of a comparison one type, so a mismatch is a bug.
 fn mismatch(datum: &Datum, pg_type: PgType) -> SqlError {
     SqlError::internal(format!(
         "a key of type {} is compared with a {}",

@@ -42,21 +42,23 @@ use super::{
 };
 use crate::{failure::external, state::TARGET_PARTITIONS};
 
-/// Points fetched in one request; a batch of rows comes of each.
+/// The number of keys fetched per request. Each request yields one batch.
 const POINTS_PER_BATCH: usize = 256;
-/// A smaller table is one page, which is sent about as fast as a fragment is planned.
+/// The minimum table size for pushing down a fragment. A smaller table fits in one page, which takes about as long to
+/// send as a fragment takes to plan.
 const FRAGMENT_FROM_ROWS: u64 = 4000;
 
-/// What makes a scan faster, and never changes the query's result.
+/// Information that makes a scan faster but never changes the query's result.
 #[derive(Clone)]
 pub struct Hints {
-    /// For skipping column blocks.
+    /// The conditions by which stores skip column blocks.
     pub conditions: Conditions,
-    /// For parts of like size, and for the number of groups. Without statistics the parts are the regions.
+    /// Statistics for splitting the scan into equal parts and estimating group counts. Without them it splits by
+    /// region.
     pub statistics: Option<Arc<TableStatistics>>,
 }
 
-/// Scans some columns of the rows that [`Compiled`] bounds leave. Its partitions take contiguous shares of the keys.
+/// Scans some columns of the rows within [`Compiled`] bounds. Each partition reads a contiguous share of the keys.
 #[derive(Clone)]
 pub struct RegionScan {
     table: Table,
@@ -67,7 +69,7 @@ pub struct RegionScan {
     spec: Bytes,
     fragment: Option<Arc<Fragment>>,
     shape: Arc<RowShape>,
-    /// Computed once, or partitions could disagree after a split.
+    /// The key spans, computed once for all partitions, which could otherwise disagree after a region split.
     spans: Arc<OnceCell<Arc<Spans>>>,
     properties: Arc<PlanProperties>,
     metrics: ExecutionPlanMetricsSet,
@@ -75,7 +77,7 @@ pub struct RegionScan {
 }
 
 impl RegionScan {
-    /// `columns` are positions in the table's descriptor; with `limit` that many rows are enough.
+    /// Creates a scan of `columns`, which are positions in the table's descriptor. It may stop after `limit` rows.
     pub fn new(
         source: &RegionTable,
         columns: Vec<usize>,
@@ -107,39 +109,40 @@ impl RegionScan {
     pub fn table(&self) -> &Table {
         &self.table
     }
-    /// Which of its keys.
+    /// The bounds on the primary key.
     pub fn bounds(&self) -> &Compiled {
         &self.bounds
     }
-    /// Its requests to stores.
+    /// The counters of the scan's requests to stores.
     pub fn trips(&self) -> &kv::RoundTrips {
         &self.trips
     }
-    /// Whether it gives the states of aggregates, not rows.
+    /// Returns whether the scan outputs partial aggregate states instead of rows.
     pub fn aggregates(&self) -> bool {
         self.fragment.as_ref().is_some_and(|fragment| fragment.aggregates())
     }
 
-    /// Whether stores should run a fragment for it. They answer lookups by key with plain rows.
+    /// Returns whether pushing a fragment down to the stores is possible and worthwhile. Point lookups take none.
     pub(super) fn takes_fragment(&self) -> bool {
         let is_points = self.properties.partitioning.partition_count() == 1;
         let is_small = self.hints.statistics.as_ref().is_some_and(|known| known.summary.rows < FRAGMENT_FROM_ROWS);
         !is_points && !is_small && self.limit.is_none() && self.fragment.is_none()
     }
-    /// The same scan with a fragment. `properties` describe what the scan gives then.
+    /// Returns a copy of the scan that runs `fragment`. `properties` describe the new output.
     pub(super) fn with_fragment(&self, fragment: Fragment, properties: &PlanProperties) -> Self {
         let properties = Arc::new(properties.clone().with_scheduling_type(SchedulingType::Cooperative));
         RegionScan { fragment: Some(Arc::new(fragment)), properties, ..self.clone() }
     }
-    /// Distinct values of one of its columns, by the statistics.
+    /// Returns the number of distinct values of an output column, from the statistics.
     pub(super) fn distinct(&self, column: usize) -> Option<f64> {
         let id = self.table.columns[*self.columns.get(column)?].id;
         Some(self.hints.statistics.as_ref()?.summary.columns.get(&id)?.distinct.max(1.0))
     }
 }
 
-/// Rows come in the key's order, unless it has hash shards. Floats are left out: 0 and −0 share a key but not a place in Arrow's order. So are opaque values
-/// and `character` without a length, whose bytes have another order than their keys.
+/// Returns the scan's output order: the primary key order, unless the table has hash shards. The order stops before a
+/// float column (0 and −0 share a key but differ in Arrow's order), and before an opaque or unbounded `character`
+/// column (their bytes sort differently from their keys).
 fn key_order(table: &Table, columns: &[usize], schema: &SchemaRef) -> EquivalenceProperties {
     let mut order = Vec::new();
     for at in table.key.iter().filter(|_| table.hash_shards == 0) {
@@ -272,7 +275,7 @@ impl Share {
         })
     }
 
-    /// The spans of the whole scan; ranges are cut at the borders of regions, and at those of the hints.
+    /// Returns the spans of the whole scan. Ranges are split at region boundaries and at the statistics' borders.
     async fn spans(&self) -> Result<Arc<Spans>> {
         let spans = self
             .scan
@@ -281,7 +284,7 @@ impl Share {
                 let spans = match self.scan.bounds.spans()? {
                     Spans::Ranges(ranges) if self.partitions() > 1 => {
                         let ranges = cut_at_regions(self.txn.client(), ranges).await?;
-                        // With a limit the first part has enough rows.
+                        // With a limit, the first part usually has enough rows, so further splitting is useless.
                         let known = self.scan.hints.statistics.as_ref().filter(|_| self.scan.limit.is_none());
                         let borders = known.map_or(&[][..], |known| &known.borders);
                         Spans::Ranges(ranges.into_iter().flat_map(|range| range.cut_at(borders)).collect())
@@ -316,7 +319,7 @@ impl Share {
         stream::iter(ranges).flat_map(move |range| Arc::clone(&share).range(range))
     }
 
-    /// One range, page by page. `kv` fetches a page ahead while this one is worked on, and no further.
+    /// Scans one range, page by page. `kv` prefetches one page while the current one is processed.
     fn range(self: Arc<Self>, range: KeyRange) -> impl Stream<Item = Result<Read>> + Send {
         let txn = &self.txn;
         let plain = txn.has_writes_in(&range);
@@ -348,7 +351,7 @@ fn batch_of(page: kv::Page, shape: &Arc<RowShape>) -> Result<RecordBatch, SqlErr
         if fragment::has_states(batch) {
             return Ok(batch.clone());
         }
-        // The store names the columns as the table does.
+        // The store uses the table's column names, so relabel the batch with the plan's names.
         let options = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
         return RecordBatch::try_new_with_options(Arc::clone(shape.schema()), batch.columns().to_vec(), &options)
             .map_err(|error| SqlError::internal(error.to_string()));
@@ -369,8 +372,8 @@ async fn cut_at_regions(client: &kv::Client, ranges: Vec<KeyRange>) -> Result<Ve
     Ok(pieces)
 }
 
-/// The contiguous share of partition `at` of `of`, so that each partition's rows are in the key's order.
-/// Parts that touch are joined again, because a cut through a column block costs a copy.
+/// Returns the contiguous share of `ranges` for partition `at` of `of`, so that each partition's rows are in key order.
+/// Adjacent ranges are merged again, because splitting a column block costs a copy.
 fn own_share(ranges: &[KeyRange], at: usize, of: usize) -> Vec<KeyRange> {
     let border = |at: usize| ranges.len() * at / of;
     let touching = ranges[border(at)..border(at + 1)].chunk_by(|a, b| a.end == b.start);

@@ -1,7 +1,8 @@
-//! The intervals by which a store skips column blocks: those of a block's columns, and those that a scan's conditions want. PURE.
+//! Min/max intervals (zone maps), by which a store skips column blocks. This module computes both the intervals of a
+//! block's columns and those that a scan's conditions require. PURE.
 //!
-//! Integers, dates, timestamps and decimals take part, each by the integer that Arrow keeps.
-//! A decimal beyond 64 bits counts as the nearest 64-bit value on both sides, so two intervals that meet still meet.
+//! Integers, dates, timestamps and decimals have intervals, each over the integer that Arrow stores. A decimal beyond
+//! 64 bits is clamped in both kinds of interval, so intervals that overlap still overlap after clamping.
 
 use std::sync::Arc;
 
@@ -23,7 +24,7 @@ use proto::wire::Interval;
 
 use super::bounds::{self, Bound};
 
-/// The least and the greatest value that is not NULL. `None` for another type, and without such a value.
+/// Returns the least and greatest non-NULL value; `None` if there is none or the type is unsupported.
 fn extremes(values: &dyn Array) -> Option<(i128, i128)> {
     fn of<T: ArrowPrimitiveType<Native: Into<i128>>>(values: &dyn Array) -> Option<(i128, i128)> {
         let values = values.as_primitive::<T>();
@@ -66,11 +67,11 @@ pub fn takes(filter: &Expr, table: &TableDescriptor) -> bool {
 struct Condition {
     column: u32,
     stored: DataType,
-    /// The column has one of these values, as far as the two sides say.
+    /// The values that the column is compared with. The interval runs from their least to their greatest.
     values: Vec<Arc<dyn PhysicalExpr>>,
-    /// What is added to the least value; `None` leaves that side open.
+    /// The offset added to the least value (1 for a strict bound); `None` if there is no lower bound.
     below: Option<i128>,
-    /// The same for the greatest value.
+    /// The offset added to the greatest value (−1 for a strict bound); `None` if there is no upper bound.
     above: Option<i128>,
 }
 
@@ -79,7 +80,7 @@ struct Condition {
 pub struct Conditions(Arc<[Condition]>);
 
 impl Conditions {
-    /// Compiles what it can of `filters`, which all hold.
+    /// Compiles those of `filters` that give intervals. The filters are a conjunction.
     pub fn new(filters: &[Expr], table: &TableDescriptor, state: &dyn Session) -> Result<Self> {
         let (mut conditions, no_columns) = (Vec::new(), DFSchema::empty());
         for (column, stored) in table.columns.iter().filter_map(|column| Some((column, stored_type(column)?))) {
@@ -100,7 +101,7 @@ impl Conditions {
         Ok(Conditions(conditions.into()))
     }
 
-    /// The intervals for the values of this run. A value that fails or is NULL gives none: the filter above the scan deals with that.
+    /// Evaluates the intervals. A value that fails or is NULL gives no interval; the filter above the scan handles it.
     pub fn intervals(&self) -> Vec<Interval> {
         self.0.iter().filter_map(Condition::interval).collect()
     }
@@ -119,7 +120,7 @@ impl Condition {
     }
 }
 
-/// Equal integers of these two types stand for equal values.
+/// Returns whether two types use the same unit, so that equal integers represent equal values.
 fn counts_alike(a: &DataType, b: &DataType) -> bool {
     match (a, b) {
         (DataType::Decimal128(_, a), DataType::Decimal128(_, b)) => a == b,

@@ -41,7 +41,7 @@ use table::{read::rows::schema_of, statistics::TableStatistics};
 #[derive(Debug)]
 pub struct RegionTable {
     table: Table,
-    /// The same with the names that the plan has for the columns.
+    /// A copy of `table` with the column names that the plan uses.
     named: Table,
     schema: SchemaRef,
     constraints: Constraints,
@@ -49,7 +49,8 @@ pub struct RegionTable {
 }
 
 impl RegionTable {
-    /// With all columns of the descriptor, hidden ones too, under `names`. A projection that renames them would slow down every planning step.
+    /// Creates a provider of all the table's columns, including hidden ones, named by `names`. Renaming them in a
+    /// projection instead would slow down every planning step.
     pub fn new(table: Table, names: &[String], statistics: Option<Arc<TableStatistics>>) -> Self {
         let mut named = Arc::clone(&table);
         for (at, name) in names.iter().enumerate().filter(|(at, name)| table.columns[*at].name != **name) {
@@ -58,14 +59,15 @@ impl RegionTable {
         let schema = Arc::new(schema_of(&named, &Vec::from_iter(0..table.columns.len())));
         RegionTable { table, named, schema, constraints: Constraints::default(), statistics }
     }
-    /// Tells DataFusion of the primary key. Above a join it draws wrong conclusions from that: `findings/datafusion_group_order.sh`.
+    /// Declares the primary key to DataFusion. Use with care: above a join it draws wrong conclusions from the key
+    /// (`findings/datafusion_group_order.sh`).
     pub fn with_key(self) -> Self {
         RegionTable {
             constraints: Constraints::new_unverified(vec![Constraint::PrimaryKey(self.table.key.clone())]),
             ..self
         }
     }
-    /// `None` until the table has been analysed.
+    /// The table's statistics; `None` until it has been analysed.
     pub fn statistics(&self) -> Option<&TableStatistics> {
         self.statistics.as_deref()
     }

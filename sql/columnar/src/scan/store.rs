@@ -1,8 +1,8 @@
-//! The half of a scan that runs where the rows are: behind `kv`'s [`StoreScan`] door, wired by `server`.
+//! The store-side half of a scan: an implementation of `kv`'s [`StoreScan`] trait, which `server` installs.
 //!
-//! A request carries a [`ScanSpec`]; each page of rows becomes one Arrow batch of the wanted columns. On the local
-//! short cut the batch is handed over as it is; over the wire it goes as an Arrow IPC stream, after the scan's [`Fragment`].
-//! The store keeps batches as column blocks (`kv::blocks`). A block has the columns that any scan has asked for.
+//! A request carries a [`ScanSpec`], and each page of rows becomes one Arrow batch of the requested columns. A local
+//! scan gets the batch directly. For a remote scan, the store applies the [`Fragment`] and sends an Arrow IPC stream.
+//! The store caches batches as column blocks (`kv::blocks`), with every column that any scan has requested.
 
 use std::{
     num::NonZeroUsize,
@@ -34,7 +34,7 @@ use table::{
 
 use super::{fragment::Fragment, intervals};
 
-/// Specs a store keeps decoded: one for each table and column set that is scanned at about the same time.
+/// The number of decoded scan specs that a store caches: one per table and column set in concurrent use.
 const CACHED_SPECS: NonZeroUsize = NonZeroUsize::new(256).expect("not zero");
 
 type Decoded = (Arc<ScanSpec>, Arc<RowShape>);
@@ -66,13 +66,13 @@ impl RowScan {
         if let Some(known) = self.fragments.lock().get(fragment).filter(|known| known.schema == *page.schema_ref()) {
             return Some(Arc::clone(known));
         }
-        // The request's bytes are a slice of a larger buffer.
+        // Copy the bytes, or the cache would pin the larger request buffer that they are a slice of.
         let compiled = Arc::new(Fragment::decode(Bytes::copy_from_slice(fragment), page.schema())?);
         self.fragments.lock().put(compiled.encoded.clone(), Arc::clone(&compiled));
         Some(compiled)
     }
 
-    /// What a fragment makes of a page. `None` where that has no fewer rows, or where the fragment fails or is unknown.
+    /// Runs a fragment on a page; `None` if the fragment is absent, invalid, fails, or does not reduce the row count.
     fn reduced(&self, page: &RecordBatch, fragment: &Bytes) -> Option<RecordBatch> {
         if fragment.is_empty() {
             return None;
@@ -115,7 +115,8 @@ impl StoreScan for RowScan {
     fn splice(&self, chunks: &[ScanChunk], slices: &[(usize, Range<usize>)]) -> Result<ScanChunk, String> {
         let batches = chunks.iter().map(batch_of).collect::<Result<Vec<_>, _>>()?;
         let mut parts = Vec::from_iter(slices.iter().map(|(at, rows)| batches[*at].slice(rows.start, rows.len())));
-        // Arrow does not copy a single part, and operators would count the whole block's memory for it.
+        // Add an empty part to force a copy. Arrow would return a single slice as is, and operators would charge the
+        // whole block's memory for it.
         parts.push(batches[0].slice(0, 0));
         Ok(Arc::new(concat_batches(batches[0].schema_ref(), &parts).map_err(|error| error.to_string())?))
     }

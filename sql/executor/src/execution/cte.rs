@@ -1,4 +1,4 @@
-//! WITH queries that are computed once. Each runs as far as its foremost reader has read.
+//! Materialized WITH queries. Each is computed once, lazily, as far as its most advanced reader has read.
 
 use catalog::error::SqlResult;
 use planner::plan::ColumnId;
@@ -24,7 +24,7 @@ impl Execution<'_> {
         result
     }
 
-    /// A reader starts. The query starts again if its outer registers have changed.
+    /// Starts a reader of a WITH query. The query restarts if the outer registers that it reads have changed.
     pub fn open_cte(&mut self, cte: usize, demand: Demand) {
         let plan = &self.plan.ctes[cte];
         self.with_cte(cte, |execution, state| {
@@ -57,7 +57,8 @@ impl Execution<'_> {
         })
     }
 
-    /// Runs the writing parts to their ends. The last goes first, as in PostgreSQL, because it may read the earlier ones.
+    /// Runs the data-modifying WITH queries to completion. As in PostgreSQL the last runs first, because it may read
+    /// the earlier ones.
     pub fn finish_writing_ctes(&mut self) -> SqlResult<()> {
         for (cte, plan) in self.plan.ctes.iter().enumerate().rev().filter(|(_, plan)| plan.writes) {
             self.open_cte(cte, Demand::All);

@@ -1,8 +1,8 @@
 //! The protocol between an operator and its inputs.
 //!
-//! After `next` has returned `true`, the registers of [`Node::output`] hold the row. An input may rely on its registers between two
-//! calls: a join assigns its outer row only once. So whoever overwrites the registers of an input that has not ended puts the
-//! last row back before it asks for the next.
+//! After `next` has returned `true`, the registers of [`Node::output`] hold the row. An input may assume that its
+//! registers are unchanged between calls: a join, for example, assigns its outer row only once. So an operator that
+//! overwrites the registers of an unfinished input must restore the last row before it requests the next.
 
 use std::ops::Deref;
 
@@ -14,12 +14,12 @@ use super::Execution;
 /// How many rows the reader of a node will ask for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Demand {
-    /// Probably all.
+    /// Probably all rows.
     #[default]
     All,
-    /// Probably so many, perhaps more.
+    /// Probably this many rows, but possibly more.
     About(u64),
-    /// Never more than so many.
+    /// Never more than this many rows.
     AtMost(u64),
 }
 
@@ -32,13 +32,13 @@ impl Demand {
         }
     }
 
-    /// The demand on an input of which rows may be dropped.
+    /// Returns the demand to pass to an input whose rows may be filtered out: a hard limit becomes an estimate.
     pub fn loose(self) -> Self {
         self.rows().map_or(Demand::All, Demand::About)
     }
 }
 
-/// A node together with the fields of its kind.
+/// A plan node together with the fields of its specific kind.
 pub(crate) struct NodeRef<'a, T> {
     pub header: &'a Node,
     pub fields: &'a T,
@@ -66,15 +66,15 @@ pub(crate) trait Operator: Default + Send + 'static {
     /// Starts a run, right before its first `next`. An earlier run may have been left unfinished.
     fn rescan(&mut self, node: NodeRef<Self::Node>, execution: &mut Execution, demand: Demand) -> SqlResult<()>;
 
-    /// Assigns the next row. Not called again after `false`.
+    /// Writes the next row into the output registers. Returns `false` at the end, and is not called again after that.
     fn next(&mut self, node: NodeRef<Self::Node>, execution: &mut Execution) -> SqlResult<bool>;
 
-    /// Announces a run with the outer registers as they are now, so that one request can read for many runs. The runs follow in
-    /// the order of their announcements, but any may be left out. No error and no side effect may come of an announcement.
+    /// Announces a future run with the current outer registers, so that one request can read for many runs. The runs
+    /// follow in the order announced, but any may be skipped. An announcement must cause no error and no side effect.
     fn prefetch(&mut self, _node: NodeRef<Self::Node>, _execution: &mut Execution, _demand: Demand) {}
 }
 
-/// An [`Operator`] for any kind of node.
+/// A type-erased [`Operator`], for any kind of node.
 pub(crate) trait AnyOperator: Send {
     fn rescan_node(&mut self, node: &Node, execution: &mut Execution, demand: Demand) -> SqlResult<()>;
     fn next_of_node(&mut self, node: &Node, execution: &mut Execution) -> SqlResult<bool>;
@@ -89,7 +89,7 @@ enum Phase {
     Rows,
 }
 
-/// An input of an operator. Its own operator is made at its first use, and starts when the first row is asked for.
+/// An input of an operator. The input's operator is created on first use, and starts when its first row is requested.
 #[derive(Default)]
 pub(crate) struct Input {
     operator: Option<Box<dyn AnyOperator>>,

@@ -32,7 +32,7 @@ const INTERRUPT_INTERVAL: u32 = 256;
 
 /// The part of an execution that outlives a call.
 pub struct ExecutionState {
-    /// By [`ColumnId`].
+    /// The current value of each column, indexed by [`ColumnId`].
     pub(crate) registers: Vec<Value>,
     /// The values of `$1`, `$2`, ….
     pub parameters: Vec<Value>,
@@ -40,11 +40,11 @@ pub struct ExecutionState {
     pub reader: Reader,
     /// Memory and files for operators that hold rows.
     pub(crate) spill: SpillSpace,
-    /// By [`Node::id`]. Nodes are measured only if the caller gives this the length [`Plan::node_count`].
+    /// EXPLAIN ANALYZE metrics by [`Node::id`]. Collected only if the caller resizes this to [`Plan::node_count`].
     pub instrumentation: Vec<Instrumentation>,
-    /// The rows of the last round of each running recursion, by its register.
+    /// The work table of each running recursive query (the rows of its last iteration), keyed by its register.
     pub(crate) work_tables: Vec<(ColumnId, RecordStore)>,
-    /// What the statement has written, and what it still has to do for that.
+    /// The statement's write state: its writes so far and its pending work.
     pub writes: WriteState,
     subplans: Vec<Option<Box<subplan::SubplanState>>>,
     ctes: Vec<Option<Box<cte::CteState>>>,
@@ -53,7 +53,7 @@ pub struct ExecutionState {
     locator_keys: Option<Box<crate::locator_keys::LocatorKeys>>,
     steps: u32,
     pub(crate) memo: eval::Memo,
-    /// The error of a subplan, on its way through an expression.
+    /// The full error of a failed subplan, saved while a reduced `pg::Error` propagates through the expression.
     subplan_error: Option<SqlError>,
 }
 
@@ -89,7 +89,7 @@ impl ExecutionState {
     }
 }
 
-/// An execution during one call.
+/// The execution state together with the plan and the session, borrowed for one call.
 pub(crate) struct Execution<'a> {
     pub plan: &'a Plan,
     pub backend: &'a dyn Backend,
@@ -113,7 +113,7 @@ impl Execution<'_> {
         columns.iter().map(|column| self.get(*column))
     }
 
-    /// Assigns registers, and takes no more values than that.
+    /// Assigns `values` to the registers `columns`. Consumes no more values than there are columns.
     pub fn assign(&mut self, columns: &[ColumnId], values: impl IntoIterator<Item = Value>) {
         columns.iter().zip(values).for_each(|(column, value)| self.set(*column, value));
     }
@@ -129,7 +129,7 @@ impl Execution<'_> {
         }
     }
 
-    /// Appends the exact values of registers.
+    /// Appends a lossless encoding of the registers `columns` to `bytes`.
     pub fn serialize(&self, columns: &[ColumnId], bytes: &mut Vec<u8>) {
         self.values(columns).for_each(|value| eval::serialize(value, bytes));
     }
@@ -145,7 +145,7 @@ impl Execution<'_> {
         Ok(keys.iter().try_for_each(|key| key.order.encode(self.get(key.column), self.runtime, bytes))?)
     }
 
-    /// Appends one part of a hash key. `false`, and nothing appended, for NULL.
+    /// Appends one part of a hash key to `bytes`. For NULL it appends nothing and returns `false`.
     pub fn encode_part(&mut self, part: &Scalar, order: &eval::SortOrder, bytes: &mut Vec<u8>) -> SqlResult<bool> {
         let computed;
         let value = match eval::as_column(part.expr()) {
@@ -178,13 +178,13 @@ impl Execution<'_> {
         Ok(true)
     }
 
-    /// The error of an expression, with all that a subplan's error had.
+    /// Converts an expression's error. If a subplan caused it, returns the subplan's full error instead.
     #[cold]
     pub fn error(&mut self, error: pg::Error) -> SqlError {
         self.state.subplan_error.take().unwrap_or_else(|| error.into())
     }
 
-    /// The same for an expression's error that has been converted already.
+    /// Like `error`, for an error that is already a `SqlError`.
     #[cold]
     pub fn whole_error(&mut self, error: SqlError) -> SqlError {
         self.state.subplan_error.take().unwrap_or(error)
@@ -202,7 +202,7 @@ impl Execution<'_> {
         if self.state.steps.is_multiple_of(INTERRUPT_INTERVAL) { self.backend.check_interrupts() } else { Ok(()) }
     }
 
-    /// Changes a node's measurements, under EXPLAIN ANALYZE.
+    /// Updates a node's EXPLAIN ANALYZE metrics, if they are being collected.
     #[inline]
     pub fn record(&mut self, node: &Node, change: impl FnOnce(&mut Instrumentation)) {
         if let Some(measurements) = self.state.instrumentation.get_mut(node.id) {
@@ -211,7 +211,7 @@ impl Execution<'_> {
     }
 }
 
-/// [`Execution::deserialize`] for bytes that the execution itself holds.
+/// Like [`Execution::deserialize`], but borrows only the registers, so that `bytes` may belong to the execution.
 pub(crate) fn deserialize_into(registers: &mut [Value], columns: &[ColumnId], mut bytes: &[u8]) -> SqlResult<()> {
     for column in columns {
         registers[column.index()] = eval::deserialize(&mut bytes)?;

@@ -1,30 +1,30 @@
-//! When a stored result must be computed again (PostgreSQL's `chgParam`).
+//! Decides when a cached result must be recomputed (PostgreSQL's `chgParam`).
 //!
-//! A result without volatile functions serves as long as its outer registers have the same values. A volatile result belongs to
-//! one outer row: the next row needs its own, even if it has equal values. So subplans and nested loops number the rows that they
-//! run a volatile plan for.
+//! A result without volatile functions stays valid while its outer registers keep their values. A volatile result is
+//! valid for one outer row only, even if the next row has equal values. So subplans and nested loops number the outer
+//! rows for which they run a volatile plan.
 
 use planner::plan::{ColumnId, Node};
 
 use super::Execution;
 
-/// The outer rows of the volatile plans that are computing right now.
+/// The outer rows of the volatile plans that are currently running.
 #[derive(Default)]
 pub(super) struct OuterRows {
-    /// Registers with the numbers of their rows, the innermost plan's last.
+    /// Each outer register with the number of the row that it holds; those of the innermost plan come last.
     registers: Vec<(ColumnId, u64)>,
     last_number: u64,
 }
 
 impl Execution<'_> {
-    /// A number that no other row of this execution has.
+    /// Returns a new outer row number, unique within this execution.
     #[inline]
     pub fn number_outer_row(&mut self) -> u64 {
         self.state.outer_rows.last_number += 1;
         self.state.outer_rows.last_number
     }
 
-    /// Runs `work`, for which `columns` belong to the row with this number.
+    /// Runs `work` with the registers `columns` marked as holding the outer row number `row`.
     #[inline]
     pub fn for_outer_row<T>(&mut self, row: u64, columns: &[ColumnId], work: impl FnOnce(&mut Self) -> T) -> T {
         let depth = self.state.outer_rows.registers.len();
@@ -35,7 +35,7 @@ impl Execution<'_> {
     }
 }
 
-/// The outer registers that a result was computed for.
+/// The values of the outer registers for which a cached result was computed.
 #[derive(Default)]
 pub(crate) struct OuterValues {
     last: Option<Vec<u8>>,
@@ -43,7 +43,8 @@ pub(crate) struct OuterValues {
 }
 
 impl OuterValues {
-    /// Remembers the registers that the result of `root` depends on. `true` at the first call, and when they have changed.
+    /// Records the outer registers that the result of `root` depends on. Returns `true` on the first call, and whenever
+    /// they have changed.
     pub fn update(&mut self, root: &Node, columns: &[ColumnId], execution: &Execution) -> bool {
         self.current.clear();
         execution.serialize(columns, &mut self.current);

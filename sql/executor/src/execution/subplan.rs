@@ -12,11 +12,11 @@ use crate::hash_table::KeySet;
 pub(super) struct SubplanState {
     input: Input,
     outer: OuterValues,
-    /// The result, for the kinds without a test.
+    /// The cached result of an EXISTS, scalar, row or array subquery.
     value: Option<Value>,
-    /// The rows that were read so far, for the kinds with a test.
+    /// The rows read so far of an ANY, ALL or row-comparison subquery.
     rows: Option<RecordStore>,
-    /// For [`SubplanKind::Hashed`]: the keys without NULL, and those with one.
+    /// For [`SubplanKind::Hashed`]: the set of keys without a NULL field, and the set of keys with one.
     keys: Option<(KeySet, KeySet)>,
     record: Vec<u8>,
 }
@@ -68,7 +68,8 @@ impl SubplanState {
         Ok(self.value.insert(value).clone())
     }
 
-    /// The first column of all rows. They become one value, which cannot spill: 53200 if there is no room for its copies.
+    /// Collects the first column of all rows for ARRAY(…). The array cannot spill, so this fails with 53200 if memory
+    /// does not suffice for it and a copy.
     fn all_values(&mut self, plan: &Subplan, execution: &mut Execution) -> SqlResult<Vec<Value>> {
         const CHECK_INTERVAL_BYTES: usize = 1 << 20;
         let (mut values, mut bytes, mut checked) = (Vec::new(), 0, 0);
@@ -97,7 +98,7 @@ impl SubplanState {
         if self.input.next(&plan.root, execution)? { Err(more_than_one_row()) } else { Ok(value) }
     }
 
-    /// Assigns the row at `position`, which is computed if it is not stored yet.
+    /// Loads the row at `position` into the registers, running the subquery further if that row is not stored yet.
     fn stored_row(
         &mut self,
         plan: &Subplan,
@@ -119,7 +120,8 @@ impl SubplanState {
         }
     }
 
-    /// ANY, which a true test decides, or ALL, which a false test decides.
+    /// Evaluates ANY (`decisive` is true) or ALL (`decisive` is false), stopping at the first test that equals
+    /// `decisive`.
     fn quantify(
         &mut self,
         plan: &Subplan,
@@ -147,7 +149,7 @@ impl SubplanState {
         if self.stored_row(plan, &mut position, execution)? { Err(more_than_one_row()) } else { Ok(result) }
     }
 
-    /// True for an equal row. Otherwise NULL if some row differs only where one side is NULL.
+    /// Evaluates a hashed IN: TRUE if a row is equal, NULL if a row is equal except for NULL fields, else FALSE.
     fn probe(&mut self, plan: &Subplan, keys: &[JoinKey], execution: &mut Execution) -> SqlResult<Value> {
         let key = &mut self.record;
         let spill = &execution.state.spill;
@@ -173,7 +175,7 @@ impl SubplanState {
     }
 }
 
-/// Encodes each field behind its length, which is 0 for NULL. `true` if no field is NULL.
+/// Encodes the key with a length prefix on each field; length 0 means NULL. Returns `true` if no field is NULL.
 fn encode_fields(
     keys: &[JoinKey],
     side: fn(&JoinKey) -> &Scalar,

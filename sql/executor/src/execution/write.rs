@@ -1,4 +1,5 @@
-//! What the writing nodes of one statement share: its unverified keys, and the events that fire at its end.
+//! The state shared by the writing nodes of one statement: unique keys not yet checked for duplicates, and the trigger
+//! and constraint events that fire at its end.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -15,15 +16,15 @@ use table::{
 use super::Execution;
 use crate::{backend::Backend, trigger::TriggerQueue};
 
-/// The writes of one execution.
+/// The write state of one execution.
 #[derive(Default)]
 pub struct WriteState {
-    /// The rows that the statement itself has written, without those of its WITH queries.
+    /// The number of rows that the top-level statement has written, excluding its WITH queries.
     pub row_count: u64,
-    /// Set by the caller: the commit follows at once, and after 40001 the statement runs again without this flag. A statement that
-    /// can be repeated unnoticed then takes no row locks, and leaves its conflicts and duplicates to the commit.
+    /// Set by the caller if the commit follows immediately and a 40001 reruns the statement without this flag. A
+    /// statement that is safe to repeat then takes no row locks, and lets the commit detect conflicts and duplicates.
     pub commit_follows: bool,
-    /// Set by the caller, which then uses [`CarriedKeys::take_from`]: a plain INSERT may end with keys that are not verified.
+    /// Lets a plain INSERT end with unverified unique keys. The caller must then call [`CarriedKeys::take_from`].
     pub may_carry_keys: bool,
     /// The events that [`crate::Executor::finish`] fires. The action of a foreign key borrows the queue of the outer statement.
     pub queue: Option<Box<TriggerQueue>>,
@@ -32,7 +33,8 @@ pub struct WriteState {
     pub(crate) locking_read: LockingRead,
 }
 
-/// A read of one row by its primary key that also locks it, for the UPDATE or DELETE right above the scan. That saves a round trip.
+/// The state of a primary key lookup that also locks its row for the UPDATE or DELETE directly above, to save a round
+/// trip.
 #[derive(Clone, Copy, Default)]
 pub(crate) enum LockingRead {
     #[default]
@@ -43,15 +45,15 @@ pub(crate) enum LockingRead {
     Granted(kv::RowLockMode),
 }
 
-/// By storage id.
+/// The unique keys not yet checked for duplicates, by the table's storage id.
 type KeysByTable = BTreeMap<u32, (Arc<Target>, PendingKeys)>;
 
-/// The unverified keys of INSERT statements that functions have run. Where no function can catch the error of a duplicate, one request
-/// can check many statements.
+/// The unverified unique keys of INSERT statements that were run by functions. If no function can catch a duplicate key
+/// error, one request can check the keys of many statements.
 #[derive(Default)]
 pub struct CarriedKeys {
     pending: KeysByTable,
-    /// Of the first statement, with the bytes of the transaction's buffer at its end.
+    /// The write session of the first statement, and the size in bytes of the transaction's buffer when it ended.
     first: Option<(Arc<WriteSession>, usize)>,
 }
 
@@ -59,7 +61,7 @@ impl CarriedKeys {
     /// Growth of the transaction's buffer after which the keys are verified, in bytes: about a thousand small rows.
     const MAX_BYTES: usize = 128 << 10;
 
-    /// Takes the keys that a finished statement has left, and verifies all when they are many.
+    /// Takes over the unverified keys of a finished statement. Verifies all keys once `MAX_BYTES` have been written.
     pub fn take_from(&mut self, statement: &mut WriteState, backend: &dyn Backend) -> SqlResult<()> {
         let Some(session) = statement.session.take().filter(|_| !statement.pending.is_empty()) else { return Ok(()) };
         for (storage_id, (target, keys)) in std::mem::take(&mut statement.pending) {
@@ -73,14 +75,14 @@ impl CarriedKeys {
         }
     }
 
-    /// Locks and checks the keys. 23505.
+    /// Locks the keys and checks their uniqueness; 23505 for a duplicate.
     pub fn verify(&mut self, backend: &dyn Backend) -> SqlResult<()> {
         let Some((session, _)) = self.first.take() else { return Ok(()) };
         backend.wait(session.verify(std::mem::take(&mut self.pending), false))?
     }
 }
 
-/// What writes and row locks go through.
+/// The reader and constraint state that a statement uses for writes and row locks.
 pub(crate) struct WriteSession {
     /// The statement's snapshot with the transaction's newest writes.
     pub reader: Reader,
@@ -114,7 +116,7 @@ impl Execution<'_> {
         self.state.writes.session.clone().map_or_else(|| self.lock_tables(&[]), Ok)
     }
 
-    /// Takes table locks. The catalog may have changed during a wait.
+    /// Takes table locks and returns a new write session, because the catalog may have changed during a lock wait.
     pub fn lock_tables(&mut self, tables: &[(u32, Mode)]) -> SqlResult<Arc<WriteSession>> {
         let session =
             WriteSession { reader: self.state.reader.reading_newest(), constraints: self.backend.lock_tables(tables)? };
@@ -125,7 +127,8 @@ impl Execution<'_> {
         self.state.writes.queue.get_or_insert_with(|| Box::new(TriggerQueue::new(&self.state.spill)))
     }
 
-    /// Locks and checks the pending keys, or with `at_commit` forgets them. Then the transaction may spill. 23505.
+    /// Locks the pending unique keys and checks them (23505), or with `at_commit` leaves that to the commit. The
+    /// transaction may then spill its buffer.
     pub fn verify_keys(&mut self, at_commit: bool) -> SqlResult<()> {
         if self.state.writes.pending.is_empty() {
             return Ok(());
@@ -149,7 +152,7 @@ impl Execution<'_> {
                 Ok(Some(Step::LockTables(tables))) => _ = self.lock_tables(&tables)?,
                 Ok(Some(Step::Trigger(event))) => queue.fire(event, runtime)?,
                 Ok(Some(Step::Action(statement))) => backend.run_action(statement, &mut self.state.writes.queue)?,
-                // A duplicate that was left to the commit comes first.
+                // A duplicate key whose check was left to the commit takes precedence over this error.
                 Err(error) if error.sqlstate == SqlState::FOREIGN_KEY_VIOLATION => {
                     return self.verify_keys(false).and(Err(error));
                 }
@@ -159,7 +162,7 @@ impl Execution<'_> {
     }
 }
 
-/// 23505 for a duplicate that a spill has found.
+/// Converts an error from spilling the transaction. A duplicate key becomes 23505.
 fn spill_error(state: &ConstraintState, error: kv::Error) -> SqlError {
     if let kv::Error::AlreadyExists { key } = &error
         && let Some((_, storage_id, ..)) = proto::keyspace::split_prefix(key)

@@ -18,7 +18,7 @@ struct BranchHead {
 #[derive(Default)]
 pub(super) struct AppendState {
     inputs: Vec<Input>,
-    /// The branches to read from next, last first.
+    /// A stack of the branches to read from next.
     pending: Vec<usize>,
     heads: BinaryHeap<Reverse<BranchHead>>,
 }

@@ -10,12 +10,12 @@ use table::read::arrow_values::values_of;
 
 use crate::execution::{Demand, Execution, Input, NodeRef, Operator};
 
-/// Rows that become values at a time. They stay in the processor's cache.
+/// The number of rows converted to `Value`s at a time, small enough to stay in the CPU cache.
 const CHUNK_ROWS: usize = 512;
 
 #[derive(Default)]
 pub(crate) struct ColumnarState {
-    /// `None` while the row plan runs.
+    /// The columnar run; `None` while the row plan runs instead.
     run: Option<Box<dyn ColumnarRun>>,
     row_plan: Input,
     has_given_up: bool,
@@ -26,7 +26,8 @@ pub(crate) struct ColumnarState {
     chunk_rows: usize,
 }
 
-/// The engine's operators for the current arguments. An argument that fails is left to the row plan, which may not need it.
+/// Opens a columnar run for the current arguments; `None` if the row plan must run instead. That includes an argument
+/// that fails to evaluate, which the row plan may never need.
 pub(crate) fn open(scan: &ColumnarScan, execution: &mut Execution) -> SqlResult<Option<Box<dyn ColumnarRun>>> {
     if execution.state.reader.needs_corrections() {
         return Ok(None);
@@ -35,7 +36,7 @@ pub(crate) fn open(scan: &ColumnarScan, execution: &mut Execution) -> SqlResult<
         return execution.backend.check_interrupts().map(|()| None);
     };
     let (reader, space) = (execution.state.reader.clone(), execution.state.spill.clone());
-    // A transaction that holds rows keeps its priority, because others may wait for it.
+    // A transaction that has written rows keeps its normal priority, because others may be waiting for its locks.
     let yields = reader.main().write_count() == 0 && execution.backend.has_busy_neighbours();
     let facts = Arc::new(pg::Facts::clone(execution.runtime.facts));
     execution.backend.wait(scan.plan.open(ColumnarInput { arguments, reader, facts, space, yields }))

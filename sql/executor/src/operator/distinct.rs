@@ -1,6 +1,7 @@
 //! DISTINCT, DISTINCT ON and UNION: the first row of each key.
 //!
-//! Unsorted rows stream through a hash table. Once it may not grow, rows with unknown keys are sorted, and follow at the end.
+//! Unsorted rows stream through a hash table. Once it is out of memory, rows with new keys go to an external sort and
+//! are returned last.
 
 use catalog::error::SqlResult;
 use planner::plan::Distinct;
@@ -69,7 +70,7 @@ impl Operator for DistinctState {
     }
 }
 
-/// Whether a key of sorted rows differs from the last one, which it then replaces.
+/// For sorted rows: returns whether `key` differs from `last_key`, and stores it there.
 pub(super) fn starts_group(last_key: &mut Option<Vec<u8>>, key: &[u8]) -> bool {
     let differs = last_key.as_deref() != Some(key);
     if differs {

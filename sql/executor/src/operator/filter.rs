@@ -1,4 +1,4 @@
-//! Conditions that no scan or join tests.
+//! The Filter operator, for conditions that are not evaluated by a scan or a join.
 
 use catalog::error::SqlResult;
 use planner::plan::Filter;
@@ -8,7 +8,7 @@ use crate::execution::{Demand, Execution, Input, NodeRef, Operator};
 #[derive(Default)]
 pub(super) struct FilterState {
     input: Input,
-    /// A one-time condition has failed.
+    /// Whether a one-time condition was not true, so that this run has no rows.
     is_empty: bool,
 }
 

@@ -40,7 +40,7 @@ impl Operator for FunctionScanState {
 /// Set-returning calls that run side by side. A call that has ended gives NULL until all have ended.
 #[derive(Default)]
 pub(super) struct RunningCalls {
-    /// Each with whether it has ended.
+    /// The remaining rows of each call, and whether the call has ended.
     calls: Vec<(CallRows, bool)>,
     row: Vec<Value>,
 }
@@ -54,7 +54,8 @@ impl RunningCalls {
         Ok(())
     }
 
-    /// For ROWS FROM. As in PostgreSQL, a volatile call that reads no outer row runs once, and gives the same rows at each start.
+    /// Restarts the calls of ROWS FROM. As in PostgreSQL, a volatile call that reads no outer row runs only once, and
+    /// its rows are replayed.
     fn restart<'a>(&mut self, calls: impl Iterator<Item = &'a SetCall>, execution: &mut Execution) -> SqlResult<()> {
         let mut earlier = std::mem::take(&mut self.calls).into_iter();
         for call in calls {
@@ -87,7 +88,7 @@ impl RunningCalls {
         Ok(self.is_running())
     }
 
-    /// Some call has not ended.
+    /// Returns whether any call has not ended yet.
     pub fn is_running(&self) -> bool {
         self.calls.iter().any(|(_, has_ended)| !has_ended)
     }
@@ -96,12 +97,12 @@ impl RunningCalls {
 /// The remaining rows of one call.
 enum CallRows {
     Computed(SetRows),
-    /// The function has run to its end.
+    /// The stored rows of a function that has run to completion.
     Stored(Box<RowStore>, RecordCursor),
 }
 
 impl CallRows {
-    /// `stores`: whatever the function is. `row` is a buffer.
+    /// Starts a call. With `stores`, it always runs to completion and its rows are stored. `row` is a scratch buffer.
     fn start(call: &SetCall, stores: bool, row: &mut Vec<Value>, execution: &mut Execution) -> SqlResult<Self> {
         let rows = call.start(execution).map_err(|error| execution.error(error))?;
         let (must_be_stored, mut rows) = (stores || rows.must_be_stored, CallRows::Computed(rows));

@@ -17,17 +17,17 @@ use crate::{
     sorter::{pack, unpack},
 };
 
-/// Each partition has two files with their buffers.
+/// The number of partitions of a spilled join. Each costs two files with their buffers.
 const PARTITIONS: u64 = 32;
 
 #[derive(Clone, Copy, Default)]
 enum Phase {
-    /// The next outer row is due.
+    /// Fetch the next outer row.
     #[default]
     Outer,
-    /// The next inner row with the outer row's key is due.
+    /// Test this inner row, which has the outer row's key; `None` when no such row is left.
     Probe(Option<usize>),
-    /// Inner rows without a match are due, from this one on.
+    /// Emit the unmatched inner rows, starting at this index.
     UnmatchedInner(usize),
 }
 
@@ -36,12 +36,12 @@ pub(super) struct HashJoinState {
     outer: Input,
     inner: Input,
     table: JoinTable,
-    /// What `table` was built for, if it holds the whole inner side.
+    /// The outer register values for which `table` was built, if it holds the whole inner side.
     built_for: OuterValues,
     /// The unfinished partitions, the current one last; `None` for a join in memory.
     partitions: Option<Vec<Partition>>,
     phase: Phase,
-    /// The outer registers hold a row that has not probed yet.
+    /// Whether the outer registers hold a row that was fetched before the build and has not probed the table yet.
     has_first_row: bool,
     has_match: bool,
     key: Vec<u8>,
@@ -56,7 +56,8 @@ impl Operator for HashJoinState {
         if self.partitions.take().is_some() {
             (self.table, self.built_for) = Default::default();
         }
-        // As in PostgreSQL, a cheap look at the outer side may save the build.
+        // As in PostgreSQL, fetch one outer row first if that is cheap: an empty outer side makes the build
+        // unnecessary.
         let looks_first =
             !keeps_inner(&node) && (keeps_outer(&node) || node.outer.estimate.startup < node.inner.estimate.total);
         self.has_first_row = looks_first && self.outer.next(&node.outer, execution)?;
@@ -137,7 +138,8 @@ impl HashJoinState {
         Ok(())
     }
 
-    /// Reads an inner row that may be yielded, and its key.
+    /// Reads the next inner row and encodes its key. Skips rows with a NULL key, unless unmatched inner rows are
+    /// output.
     fn next_inner(&mut self, node: &HashJoin, execution: &mut Execution) -> SqlResult<bool> {
         while self.inner.next(&node.inner, execution)? {
             encode_key(node, |key| &key.inner, &mut self.key, execution)?;
@@ -228,7 +230,7 @@ fn stops_at_match(node: &HashJoin) -> bool {
     matches!(node.join_type, JoinType::Semi | JoinType::Anti)
 }
 
-/// The key is empty if and only if a part is NULL. Such a key matches nothing.
+/// Encodes one side's join key into `bytes`. The result is empty exactly if a part is NULL, and then matches nothing.
 fn encode_key(
     node: &HashJoin,
     side: fn(&JoinKey) -> &Scalar,
@@ -267,7 +269,7 @@ struct JoinTable {
 }
 
 impl JoinTable {
-    /// Adds the current row. `false` if the table is full with it.
+    /// Adds the current row. Returns `false` if the table has thereby exceeded its memory.
     fn insert(&mut self, key: &[u8], columns: &[ColumnId], execution: &Execution) -> bool {
         let (row, (key, is_new)) = (self.rows.len(), self.keys.insert(key));
         match is_new {
@@ -293,7 +295,7 @@ impl JoinTable {
     }
 }
 
-/// The rows of both sides whose keys hash alike.
+/// One partition of a spilled join: the rows of both sides whose keys hash to it.
 struct Partition {
     inner: RecordStore,
     inner_position: RecordCursor,
@@ -311,7 +313,7 @@ impl Partition {
         Partition { inner, inner_position, is_last_chunk: false, outer, outer_position, outer_row: 0, outer_matches }
     }
 
-    /// `true` if no later chunk can match the row.
+    /// Records whether the current outer row has matched, and moves on. Returns `true` if this is the last chunk.
     fn end_outer_row(&mut self, has_match: bool) -> bool {
         self.outer_row += 1;
         if has_match && !self.is_last_chunk {

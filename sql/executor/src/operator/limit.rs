@@ -10,7 +10,7 @@ use crate::execution::{Demand, Execution, Input, NodeRef, Operator};
 pub(super) struct LimitState {
     input: Input,
     to_skip: u64,
-    /// `None`: no limit.
+    /// The number of rows still to return; `None` without a limit.
     to_yield: Option<u64>,
     /// WITH TIES: the key of the last row within the limit.
     last_key: Option<Vec<u8>>,

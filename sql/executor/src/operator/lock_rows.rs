@@ -1,7 +1,7 @@
-//! FOR UPDATE and its kin (PostgreSQL manual, 13.2.1 and 13.3.2).
+//! Row locking for FOR UPDATE, FOR SHARE and their variants (PostgreSQL manual, 13.2.1 and 13.3.2).
 //!
-//! Rows are locked in the order in which they come, and no more of them than the reader is sure to ask for. One request locks a
-//! batch up to the first row that has to be waited for.
+//! Rows are locked in input order, and only as many as the consumer is certain to request. One request locks a batch of
+//! rows, up to the first one that requires a wait.
 
 use std::collections::VecDeque;
 
@@ -21,13 +21,15 @@ use crate::execution::{Demand, Execution, NodeRef, Operator, WriteSession};
 #[derive(Default)]
 pub(super) struct LockRowsState {
     rows: RowBuffer,
-    /// For each of the next rows and each table in turn, the answer of a batch. `None`: it is still to be asked for.
+    /// The results of a batched lock request, per buffered row and locked table. `None`: that lock is not requested
+    /// yet.
     locked: VecDeque<Option<LockedRow>>,
-    /// How many more rows the reader will ask for.
+    /// The number of further rows that the consumer is certain to request.
     wanted: u64,
-    /// The rows of the next request. It shrinks after a wait.
+    /// The maximum number of rows in the next lock request. It shrinks after a request that met a conflicting lock.
     window: usize,
-    /// FOR KEY SHARE has waited. Whoever it waits for holds FOR UPDATE, and an update under that lock counts as one of the key.
+    /// Whether FOR KEY SHARE has had to wait. The blocker then holds FOR UPDATE, and an update under that lock counts
+    /// as a key update.
     has_waited: bool,
 }
 
@@ -93,7 +95,7 @@ impl LockRowsState {
             }
             _ => execution.wait(session.constraints.locking.lock_free_prefix(txn, &wanted, false))?,
         };
-        // The batch ends with the row that is in the way.
+        // The batch ends with the first row that could not be locked.
         let row_count = places.get(rows.len()).map_or(count, |blocked| blocked / node.tables.len() + 1);
         self.locked.truncate(row_count * node.tables.len());
         self.window = BATCH_ROWS.min(2 * row_count);
@@ -101,7 +103,7 @@ impl LockRowsState {
         Ok(())
     }
 
-    /// Locks the parts of the current row. `false`: the row is left out.
+    /// Locks each table's part of the current row. Returns `false` if the row must be skipped.
     fn lock_current(&mut self, node: &LockRows, session: &WriteSession, execution: &mut Execution) -> SqlResult<bool> {
         let mut answers = self.locked.drain(..node.tables.len().min(self.locked.len()));
         let mut has_changed = false;
@@ -135,7 +137,7 @@ impl LockRowsState {
     }
 }
 
-/// Locks one row, unless a batch has the `answer`, and learns what has become of it.
+/// Locks one row, unless a batch has already provided the `answer`. Returns how the row changed since the snapshot.
 async fn lock_row(
     session: &WriteSession,
     (table, key): (&catalog::Table, &Bytes),

@@ -15,7 +15,7 @@ use crate::{
 #[derive(Default)]
 struct Cache {
     keys: KeyTable,
-    /// The rows of each key, by their numbers.
+    /// The range of row indexes cached for each key, indexed by the key's number.
     entries: Vec<Range<usize>>,
     /// All rows, one after another.
     values: Vec<Value>,
@@ -28,7 +28,7 @@ struct Cache {
 enum Mode {
     /// The unread rows of a cached run.
     Replay(Range<usize>),
-    /// The input runs, and its rows are stored from this number on.
+    /// The input is running, and its rows are being cached starting at this row index.
     Record(usize),
     /// The input runs, and its rows are not stored.
     #[default]
@@ -89,7 +89,8 @@ impl Operator for MemoizeState {
 }
 
 impl MemoizeState {
-    /// A bound is part of the key, because a bounded run is cached without its later rows.
+    /// Looks up the cached rows for the current outer registers. A row limit is part of the key, because a limited run
+    /// caches only its first rows.
     fn look_up(&mut self, node: &Memoize, execution: &Execution, demand: Demand) -> Option<Range<usize>> {
         self.key.clear();
         execution.serialize(&node.input.outer_columns, &mut self.key);

@@ -35,7 +35,7 @@ use crate::execution::{AnyOperator, Demand, Execution, NodeRef, Operator};
 /// Ties each kind of node to the state of its operator.
 macro_rules! operators {
     ($($kind:ident => $state:ty,)*) => {
-        /// The operator of a node, before its first run.
+        /// Creates the operator for a node, in its initial state.
         pub(crate) fn create(node: &Node) -> Box<dyn AnyOperator> {
             match &*node.kind {
                 $(NodeKind::$kind(_) => Box::<$state>::default(),)*

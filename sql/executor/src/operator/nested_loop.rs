@@ -1,4 +1,5 @@
-//! Nested loop joins, and lookup joins, which announce a batch of outer rows to the inner side before they join the first.
+//! Nested loop joins. A lookup join first passes a batch of outer rows to the inner side's `prefetch`, so that one
+//! request can read for all of them.
 
 use std::collections::VecDeque;
 
@@ -8,9 +9,9 @@ use planner::plan::{JoinType, NestedLoop};
 
 use crate::execution::{Demand, Execution, Input, NodeRef, Operator};
 
-/// Rows of the first batch where no LIMIT says otherwise. Each batch is twice the last.
+/// The number of outer rows in the first batch, unless a LIMIT suggests another. Each further batch doubles in size.
 const FIRST_BATCH_ROWS: u64 = 32;
-/// Larger batches save no more round trips worth their memory.
+/// The maximum number of outer rows in a batch. Larger batches save too few round trips to justify their memory.
 const MAX_BATCH_ROWS: u64 = 1024;
 const MAX_BATCH_BYTES: usize = 1 << 20;
 
@@ -27,7 +28,8 @@ pub(super) struct NestedLoopState {
     batch: VecDeque<Value>,
     batch_rows: u64,
     next_batch_rows: u64,
-    /// The error behind the batch's last row. It is raised only if the reader gets that far.
+    /// An error that the outer side raised after the batch's last row. It is only returned if the consumer reads that
+    /// far.
     outer_error: Option<SqlError>,
 }
 

@@ -1,4 +1,5 @@
-//! The input of a node that locks rows: read ahead, so that one request locks many, and tested again where a row has changed.
+//! The input buffer of a node that locks rows. It reads ahead, so that one request can lock many rows, and rechecks
+//! rows that were changed concurrently.
 
 use std::collections::VecDeque;
 
@@ -17,9 +18,9 @@ use table::{
 
 use crate::execution::{Demand, Execution, Input};
 
-/// Rows that are read ahead and locked together at most.
+/// The maximum number of rows that are read ahead and locked together.
 pub(super) const BATCH_ROWS: usize = 1024;
-/// The same in bytes.
+/// The maximum size of the rows that are read ahead together, in bytes.
 pub(super) const BATCH_BYTES: usize = 2 << 20;
 
 #[derive(Default)]
@@ -27,9 +28,9 @@ pub(super) struct RowBuffer {
     input: Input,
     /// The values of [`Node::output`] of the rows that were read ahead.
     rows: VecDeque<Vec<Value>>,
-    /// The error that has ended the reading ahead. It counts when the rows before it are done.
+    /// The error that stopped the read-ahead. It is returned after the buffered rows have been processed.
     error: Option<SqlError>,
-    /// The input's last row, while the registers hold another.
+    /// The input's latest row, saved while the registers hold another row.
     last: Option<Vec<Value>>,
 }
 
@@ -45,7 +46,7 @@ impl RowBuffer {
         self.rows.len()
     }
 
-    /// Reads up to `count` rows ahead, unless some are left.
+    /// Reads up to `count` rows ahead. Does nothing while buffered rows remain.
     pub fn fill(&mut self, input: &Node, execution: &mut Execution, count: usize) {
         if !self.rows.is_empty() || self.error.is_some() {
             return;
@@ -66,12 +67,12 @@ impl RowBuffer {
         input.output.iter().position(|known| *known == column).map_or(&Value::Null, |at| &self.rows[row][at])
     }
 
-    /// Assigns a row that is read ahead, and keeps it.
+    /// Loads a buffered row into the registers without removing it from the buffer.
     pub fn peek(&self, input: &Node, row: usize, execution: &mut Execution) {
         execution.assign(&input.output, self.rows[row].iter().cloned());
     }
 
-    /// Assigns the next row.
+    /// Loads the next row into the registers. Returns `false` at the end.
     pub fn next(&mut self, input: &Node, execution: &mut Execution) -> SqlResult<bool> {
         let Some(row) = self.rows.pop_front() else {
             return self.error.take().map_or_else(|| self.read(input, execution), Err);
@@ -87,8 +88,8 @@ impl RowBuffer {
         self.input.next(input, execution)
     }
 
-    /// Replaces one table's part of the current row by a newer version, which `member` stores under this key and value.
-    /// 40001 if the statement reads `ctid`, and two different versions happen to have the same.
+    /// Replaces one table's part of the current row with a newer version, stored in `member` as this key and value.
+    /// Fails with 40001 if the statement reads `ctid` and the two versions differ but happen to share one.
     pub fn replace(
         &mut self,
         input: &Node,

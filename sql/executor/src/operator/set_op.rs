@@ -12,7 +12,7 @@ use crate::{
     sorter::Sorter,
 };
 
-/// The last byte of a sort key.
+/// Tags appended to the sort key, so that right rows sort before equal left rows.
 const RIGHT: u8 = 0;
 const LEFT: u8 = 1;
 
@@ -22,7 +22,7 @@ pub(super) struct SetOpState {
     right: Input,
     sorter: Option<Sorter>,
     last_key: Option<Vec<u8>>,
-    /// Rows with that key so far.
+    /// The numbers of left and right rows seen with `last_key`.
     left_rows: u64,
     right_rows: u64,
 }

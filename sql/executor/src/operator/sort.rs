@@ -1,4 +1,4 @@
-//! ORDER BY: whole, bounded by a LIMIT above, or group by group where the input is sorted by the first keys.
+//! ORDER BY: a full sort, a top-N sort below a LIMIT, or an incremental sort of input that is sorted by the first keys.
 
 use std::cmp::Ordering;
 
@@ -12,14 +12,14 @@ use crate::{
     sorter::Sorter,
 };
 
-/// An incremental sort takes whole groups until it has so many rows, because each batch has a fixed cost.
+/// An incremental sort collects whole groups until it has this many rows, because each batch has a fixed cost.
 const INCREMENTAL_ROWS: u64 = 32;
 
 #[derive(Default)]
 pub(super) struct SortState {
     input: Input,
     sorter: Option<Sorter>,
-    /// How many more rows can be asked for.
+    /// The maximum number of further rows that the consumer may request.
     bound: Option<u64>,
     /// The first row of the next batch of an incremental sort, serialized.
     lookahead: Option<Vec<u8>>,
@@ -91,7 +91,7 @@ impl SortState {
         Ok(())
     }
 
-    /// For `ORDER BY … USING` an operator whose order has no byte form. This sort is in memory.
+    /// Sorts in memory by calling the comparison, for `ORDER BY … USING` an operator whose order has no byte encoding.
     fn fill_by_comparisons(
         &mut self,
         sorter: &mut Sorter,
@@ -116,7 +116,8 @@ fn input_demand(node: &Sort, demand: Demand) -> Demand {
 
 type KeyAndRow = (Vec<Value>, Vec<u8>);
 
-/// The standard library's sorts cannot fail, and may panic if the order is not total.
+/// A merge sort with a fallible comparison. The standard sorts cannot return errors, and may panic if the order is not
+/// total.
 fn merge_sort(mut rows: Vec<KeyAndRow>, keys: &[SortKey], execution: &mut Execution) -> SqlResult<Vec<KeyAndRow>> {
     if rows.len() < 2 {
         return Ok(rows);

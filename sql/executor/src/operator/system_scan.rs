@@ -16,9 +16,9 @@ pub(super) struct SystemScanState {
     table: Option<Arc<SystemTable>>,
     /// For each of the node's columns, its place in the rows.
     places: Vec<Option<usize>>,
-    /// The rows that the key has found; `None`: all.
+    /// The indexes of the rows that match the lookup key; `None` to scan all rows.
     found: Option<Vec<usize>>,
-    /// What is left of them.
+    /// The positions that remain to be scanned, in `found` or in the table.
     rest: Range<usize>,
 }
 

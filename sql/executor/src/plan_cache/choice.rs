@@ -14,14 +14,14 @@ use planner::{
 
 use super::CachedQuery;
 
-/// The generic plan is adopted once it was as good as a custom plan so many times more often than not. With the first execution,
-/// which compares nothing, that makes PostgreSQL's five custom plans.
+/// The generic plan is adopted once its wins against custom plans exceed its losses by this number. With the first
+/// execution, which compares nothing, that gives PostgreSQL's five custom plans.
 const VOTES_FOR_GENERIC: u32 = 4;
 
 /// The values of the setting `plan_cache_mode`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PlanCacheMode {
-    /// By the estimated costs.
+    /// Choose between generic and custom plans by their estimated costs.
     #[default]
     Auto,
     /// One plan for all parameters.
@@ -30,12 +30,12 @@ pub enum PlanCacheMode {
     ForceCustom,
 }
 
-/// What a plan depends on beside its statement and the statistics.
+/// The settings that a plan depends on, in addition to its statement and the statistics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PlanSettings {
-    /// `flaredb.columnar`.
+    /// The value of the setting `flaredb.columnar`.
     pub columnar: ColumnarMode,
-    /// The caller will probably stop after so many rows. `None`: it reads all.
+    /// The number of rows after which the caller will probably stop; `None` if it reads all.
     pub wanted_rows: Option<u64>,
 }
 
@@ -47,22 +47,23 @@ pub trait PlanMaker {
     fn statistics_version(&self, table: &Table) -> u64;
 }
 
-/// A plan with what each of its executions has to check.
+/// A plan together with the dependencies that each execution must check.
 #[derive(Debug)]
 pub struct CachedPlan {
-    /// The plan.
+    /// The physical plan.
     pub plan: Arc<Plan>,
-    /// The locks that it needs beside [`CachedQuery::locks`]: of partitions, and of the tables of inlined functions.
+    /// The table locks needed in addition to [`CachedQuery::locks`]: on partitions and on tables of inlined functions.
     pub locks: Vec<(u32, Mode)>,
-    /// The tables that it scans.
+    /// The tables that the plan scans.
     pub scanned: Vec<Table>,
-    /// The object ids of the enums whose labels it scans one by one.
+    /// The object ids of the enums for which the plan scans one span per label.
     pub scanned_enums: BTreeSet<u32>,
     /// The tables whose statistics the planner has asked for, with [`PlanMaker::statistics_version`] at that time.
     pub statistics: Vec<(Table, u64)>,
-    /// A function of a user has computed one of its constants. Such a function may be marked IMMUTABLE and still read its session.
+    /// Whether a user function computed one of the plan's constants. Such a plan must not be shared, because the
+    /// function may be marked IMMUTABLE and still read its session.
     pub is_private: bool,
-    /// It serves all values of the parameters.
+    /// Whether the plan is valid for all parameter values.
     pub is_generic: bool,
     reads_by_unique_keys: bool,
 }
@@ -73,7 +74,7 @@ impl CachedPlan {
         let (mut scanned, mut reads_by_unique_keys) = (BTreeMap::new(), true);
         let mut scanned_enums = BTreeSet::new();
         for node in plan.nodes() {
-            // The row counts of these depend on their arguments.
+            // The row counts of function scans and system scans depend on their arguments.
             reads_by_unique_keys &= !matches!(*node.kind, NodeKind::FunctionScan(_) | NodeKind::SystemScan(_));
             if let NodeKind::Scan(scan) = &*node.kind {
                 scanned.insert(scan.table.id, Arc::clone(&scan.table));
@@ -106,7 +107,8 @@ impl CachedPlan {
 pub(super) struct PlanHistory {
     settings: PlanSettings,
     generic: Option<Arc<CachedPlan>>,
-    /// Generic planning has failed, as it does for `CASE WHEN $1 THEN 1 / 0 END`, or its plan must not be shared.
+    /// Set if generic planning failed, as for `CASE WHEN $1 THEN 1 / 0 END`, or produced a plan that must not be
+    /// shared.
     lacks_generic: bool,
     has_run: bool,
     /// See [`VOTES_FOR_GENERIC`].
@@ -114,7 +116,7 @@ pub(super) struct PlanHistory {
 }
 
 impl CachedQuery {
-    /// The plan for one execution. Errors are the planner's.
+    /// Returns the generic or a custom plan for one execution. Passes on the planner's errors.
     pub fn plan(
         &self,
         parameters: &[Value],
@@ -122,7 +124,7 @@ impl CachedQuery {
         mode: PlanCacheMode,
         maker: &mut dyn PlanMaker,
     ) -> SqlResult<Arc<CachedPlan>> {
-        // No lock is held during planning, which may wait and may run this very statement.
+        // Do not hold the mutex during planning, which may block and may even run this same statement.
         let mut history = self.plans.lock().clone();
         let mut statistics = history.generic.iter().flat_map(|plan| &plan.statistics);
         if history.settings != settings
@@ -139,7 +141,7 @@ impl CachedQuery {
             match self.make_generic(settings, maker) {
                 Ok(plan) if plan.reads_by_unique_keys => return Ok(plan),
                 Ok(_) => {}
-                // Class 22 is that of a constant that fails.
+                // Class 22 (data exception) comes from a failure in constant folding.
                 Err(error) if ["22", "0A"].contains(&&error.sqlstate.0[..2]) => self.plans.lock().lacks_generic = true,
                 Err(error) => return Err(error),
             }

@@ -32,21 +32,21 @@ pub struct CachedQuery {
     statement: Statement,
     text: Arc<str>,
     catalog: Arc<CatalogSnapshot>,
-    /// The ids of the tables and views that it names, with their lock modes (manual, 13.3.1).
+    /// The ids of the tables and views that the statement names, with their lock modes (manual, 13.3.1).
     pub locks: Vec<(u32, Mode)>,
-    /// The same with all partitions and inheritance children, in the order of the ids. A plan locks only those that it scans.
+    /// Like `locks`, plus all partitions and inheritance children, sorted by id. A plan locks only those that it scans.
     pub tables: Vec<(u32, Mode)>,
     /// `pg_type.oid` of the result's columns.
     pub column_types: Vec<u32>,
-    /// What its top level writes.
+    /// The kind of write that the top-level statement performs, if any.
     pub write_kind: Option<WriteKind>,
-    /// It changes rows, at its top level or in WITH.
+    /// Whether the statement changes rows, at its top level or in WITH.
     pub writes: bool,
-    /// It has FOR UPDATE or a weaker clause.
+    /// Whether the statement has FOR UPDATE or a weaker locking clause.
     pub locks_rows: bool,
-    /// It calls a volatile built-in function or a function of a user, which may wait for other sessions.
+    /// Whether the statement calls a volatile built-in or a user-defined function, which may wait for other sessions.
     pub may_wait: bool,
-    /// A materialized view without rows that it reads.
+    /// An unpopulated materialized view that the statement reads, if any.
     unpopulated: Option<Table>,
     valid_for: ValidCatalog,
     plans: Mutex<choice::PlanHistory>,
@@ -54,8 +54,8 @@ pub struct CachedQuery {
 }
 
 impl CachedQuery {
-    /// `statement` was analysed against `catalog`. `text` is shown to the sessions that wait for its locks.
-    /// 42809 for a change of a materialized view.
+    /// Caches `statement`, which was analysed against `catalog`. `text` is shown to sessions that wait for its locks.
+    /// Fails with 42809 if the statement modifies a materialized view.
     pub fn new(statement: Statement, text: Arc<str>, catalog: &Arc<CatalogSnapshot>) -> SqlResult<Arc<Self>> {
         let query = statement.query();
         let parts = query.ctes.iter().filter(|cte| cte.write.is_some()).map(|cte| &*cte.query).chain([query]);
@@ -107,22 +107,22 @@ impl CachedQuery {
         &self.statement
     }
 
-    /// Its text.
+    /// The statement's SQL text.
     pub fn text(&self) -> &Arc<str> {
         &self.text
     }
 
-    /// The catalog of its analysis, which its plans are made against.
+    /// The catalog snapshot against which the statement was analysed and is planned.
     pub fn catalog(&self) -> &Arc<CatalogSnapshot> {
         &self.catalog
     }
 
-    /// 55000 when it reads a materialized view without rows.
+    /// Fails with 55000 if the statement reads an unpopulated materialized view.
     pub fn check_populated(&self) -> SqlResult<()> {
         self.unpopulated.iter().try_for_each(|table| table.check_populated())
     }
 
-    /// Other sessions will run it too, so it keeps no plan that [`CachedPlan::is_private`].
+    /// Marks the statement as shared between sessions, so that it caches no plan with [`CachedPlan::is_private`].
     pub fn share(&self) {
         self.is_shared.store(true, Ordering::Relaxed);
     }

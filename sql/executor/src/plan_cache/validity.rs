@@ -11,12 +11,12 @@ use pg::oids;
 
 use super::CachedQuery;
 
-/// The last catalog that has passed an expensive test.
+/// Remembers the last catalog snapshot that passed an expensive validity test.
 #[derive(Debug, Default)]
 pub struct ValidCatalog(Mutex<Weak<CatalogSnapshot>>);
 
 impl ValidCatalog {
-    /// The result of `test`, which is skipped for the catalog that has passed last.
+    /// Returns the result of `test`, or `true` without running it if `catalog` was the last to pass.
     pub fn check(&self, catalog: &Arc<CatalogSnapshot>, test: impl FnOnce() -> bool) -> bool {
         if self.0.lock().as_ptr() == Arc::as_ptr(catalog) {
             return true;
@@ -30,9 +30,9 @@ impl ValidCatalog {
 }
 
 impl CachedQuery {
-    /// Whether its analysis and its plans hold for `catalog`, with that catalog's user and search path.
+    /// Returns whether the statement's analysis and plans are valid for `catalog`, with its user and search path.
     ///
-    /// A new object that would hide a used one changes nothing here: PostgreSQL does not resolve names again for it either.
+    /// A new object that would shadow a used one does not invalidate the statement, as in PostgreSQL.
     pub fn is_valid(&self, catalog: &Arc<CatalogSnapshot>) -> bool {
         Arc::ptr_eq(&self.catalog, catalog) || self.valid_for.check(catalog, || self.has_same_dependencies(catalog))
     }
@@ -57,7 +57,7 @@ impl CachedQuery {
         let mut used = self.statement.named_objects();
         used.extend(tables.iter().filter(|id| before.by_id(**id).is_some()).map(|id| oids::oid_of(*id)));
         let [old, new] = [before, now].map(|catalog| {
-            // Those of schemas, functions and types; `invalidates` compares those of the used tables.
+            // Compare the privileges on schemas, functions and types. `invalidates` compares those on the used tables.
             catalog
                 .protections()
                 .iter()

@@ -15,7 +15,7 @@ pub(super) struct Collection {
     /// `pg_type.oid` of the result.
     result: u32,
     is_empty: bool,
-    /// About how much memory the inputs take.
+    /// The approximate memory use of the inputs, in bytes.
     bytes: usize,
 }
 
@@ -26,7 +26,7 @@ enum Items {
     Elements(Vec<Option<Value>>),
     Arrays(Array<Value>),
     Ranges(Vec<Range>),
-    /// `json_agg` starts a new line for each array or row.
+    /// `breaks_lines` is set if the elements are arrays or rows, each of which `json_agg` starts on a new line.
     JsonArray {
         text: String,
         element: u32,
@@ -44,7 +44,8 @@ fn append_json(of: u32, value: &Value, is_key: bool, runtime: &Runtime<'_>, text
 }
 
 impl Collection {
-    /// By the name of the final function, and the types of the arguments and of the result.
+    /// Creates the state for the aggregate with this final function, argument types and result type; `None` if it is
+    /// not a collection.
     pub fn new(function: &str, types: &[u32], result: u32) -> Option<Self> {
         let text = String::new();
         let items = match (function.strip_suffix("_finalfn")?, types) {
@@ -101,7 +102,8 @@ impl Collection {
         self.reserve(arguments, runtime)
     }
 
-    /// One result cannot spill: 53200 if it has no room to double, and 54000 beyond PostgreSQL's `MaxAllocSize`.
+    /// Accounts for the growing result, which cannot spill to disk. 53200 if there is no memory to double it, 54000
+    /// beyond PostgreSQL's `MaxAllocSize`.
     fn reserve(&mut self, arguments: &[Value], runtime: &Runtime<'_>) -> Result<()> {
         const MAX_BYTES: usize = 1 << 30;
         let before = self.bytes;

@@ -1,4 +1,4 @@
-//! `min` and `max` over a moving frame, in amortised constant time: a monotonic queue of the inputs that may still win.
+//! `min` and `max` over a moving window frame in amortised constant time, using a monotonic queue of candidates.
 
 use std::{cmp::Ordering, collections::VecDeque};
 
@@ -6,17 +6,17 @@ use rupg_types::Value;
 
 use crate::eval::{fast_path, value_bytes};
 
-/// The queue's memory. When a longer queue has run out, the frame is read again.
+/// The memory limit of the queue. Further candidates are dropped, and the frame is rescanned when the queue runs empty.
 const MAX_BYTES: usize = 4 << 20;
 
 #[derive(Clone)]
 pub(super) struct MovingExtreme {
-    /// An earlier input stays a candidate while it has this order to all later ones.
+    /// An earlier input remains a candidate as long as it compares this way to all later inputs.
     keeps: Ordering,
-    /// With the number of each input. The first is the result.
+    /// The candidates, each with its input sequence number. The first is the current result.
     candidates: VecDeque<(u64, Value)>,
     bytes: usize,
-    /// Candidates after the last one were dropped.
+    /// Candidates after the last queued one were dropped because of the memory limit.
     is_truncated: bool,
     added: u64,
     removed: u64,
@@ -47,7 +47,7 @@ impl MovingExtreme {
         }
     }
 
-    /// `false` if the result is no longer known.
+    /// Removes the oldest input. Returns `false` if the result is no longer known.
     pub fn remove_oldest(&mut self) -> bool {
         self.removed += 1;
         if let Some((_, oldest)) = self.candidates.pop_front_if(|(number, _)| *number == self.removed) {

@@ -1,7 +1,7 @@
 //! Aggregate functions (PostgreSQL manual, 4.2.7, 9.21 and 38.12).
 //!
-//! The executor forms the groups and sorts the inputs of calls with DISTINCT, ORDER BY or WITHIN GROUP. This module folds the
-//! inputs of one group into an [`Accumulator`].
+//! The executor forms the groups and sorts the inputs of calls with DISTINCT, ORDER BY or WITHIN GROUP. This module
+//! folds the inputs of one group into an [`Accumulator`].
 
 mod collection;
 mod extreme;
@@ -27,12 +27,12 @@ use state::State;
 pub struct AggregateCall(LazyProgram<AggregateFunction>);
 
 impl AggregateCall {
-    /// `expr` is an `Agg` over registers.
+    /// Wraps `expr`, an `Agg` node whose column references have been replaced by registers.
     pub fn new(expr: Expr) -> Self {
         AggregateCall(LazyProgram::new(expr))
     }
 
-    /// The call.
+    /// The `Agg` expression.
     pub fn expr(&self) -> &Expr {
         self.0.expr()
     }
@@ -51,11 +51,11 @@ impl AggregateCall {
 pub struct AggregateFunction {
     /// The inputs must arrive in this order. Each key is a position within an input.
     pub sort_keys: Vec<(usize, SortOrder)>,
-    /// Of inputs with equal sort keys only the first counts.
+    /// DISTINCT: only the first of several inputs with equal sort keys is aggregated.
     pub is_distinct: bool,
     /// The arguments, then the other expressions of ORDER BY.
     inputs: Vec<Scalar>,
-    /// The register that is the whole input.
+    /// The register that holds the input, if the input is a single plain column.
     column: Option<ColumnId>,
     argument_count: usize,
     filter: Option<Scalar>,
@@ -63,16 +63,16 @@ pub struct AggregateFunction {
     initial: State,
 }
 
-/// What one row gives to one call.
+/// The argument values that one row contributes to one aggregate call.
 #[derive(Default)]
 pub struct AggregateInput {
     passes: bool,
-    /// Empty if the input is still in its register.
+    /// The values; empty if the input is read directly from its register.
     values: Vec<Value>,
 }
 
 impl AggregateInput {
-    /// Replaces the input by one that [`AggregateFunction::serialize`] has written.
+    /// Replaces this input with one decoded from the output of [`AggregateFunction::serialize`].
     pub fn deserialize(&mut self, function: &AggregateFunction, bytes: &mut &[u8]) -> Result<()> {
         self.values.clear();
         self.passes = bytes.split_off_first() == Some(&1);
@@ -84,7 +84,7 @@ impl AggregateInput {
 }
 
 impl AggregateFunction {
-    /// `is_moving`: inputs will also be removed.
+    /// Compiles an aggregate call. `is_moving` means that inputs will also be removed, for a moving window frame.
     pub(crate) fn new(call: &Aggref, result: u32, is_moving: bool, runtime: &Runtime<'_>) -> Result<Self> {
         runtime.activate();
         let items = if call.distinct.is_empty() { &call.order } else { &call.distinct };
@@ -105,17 +105,17 @@ impl AggregateFunction {
         })
     }
 
-    /// The accumulator of a group without inputs.
+    /// Returns an empty accumulator for a new group.
     pub fn start(&self) -> Accumulator {
         Accumulator(self.initial.clone())
     }
 
-    /// An accumulator may grow with each input.
+    /// Returns true if an accumulator's memory use can grow with each input.
     pub fn is_unbounded(&self) -> bool {
         self.initial.is_unbounded()
     }
 
-    /// The call has direct arguments, which may read the group's first row.
+    /// Returns true if the call has direct arguments, which may read the group's first row.
     pub fn has_direct_arguments(&self) -> bool {
         !self.direct_arguments.is_empty()
     }
@@ -136,7 +136,7 @@ impl AggregateFunction {
         Ok(())
     }
 
-    /// The values of an input, while the registers hold its row. `None` if the row does not count.
+    /// Returns the values of an input, or `None` if the row is filtered out. The registers must still hold its row.
     #[inline]
     pub fn values<'a>(&self, input: &'a AggregateInput, registers: &'a [Value]) -> Option<&'a [Value]> {
         match self.column {
@@ -146,13 +146,13 @@ impl AggregateFunction {
         }
     }
 
-    /// Appends the bytes of an input, while the registers hold its row.
+    /// Appends the encoding of an input to `bytes`. The registers must still hold its row.
     pub fn serialize(&self, input: &AggregateInput, registers: &[Value], bytes: &mut Vec<u8>) {
         bytes.push(input.passes.into());
         self.values(input, registers).into_iter().flatten().for_each(|value| eval::serialize(value, bytes));
     }
 
-    /// Announces how many sorted inputs follow. The registers hold the group's first row.
+    /// Tells an ordered-set aggregate how many sorted inputs follow. The registers must hold the group's first row.
     pub fn begin_sorted(
         &self,
         accumulator: &mut Accumulator,

@@ -1,6 +1,7 @@
 //! Ordered-set and hypothetical-set aggregates (manual, tables 9.60 and 9.61).
 //!
-//! They learn the number of their inputs first, and then see them in order. So they keep only the few that the result needs.
+//! They are given the number of inputs first, and then the inputs in sorted order, so they retain only the few inputs
+//! that the result needs.
 
 use std::{cmp::Ordering, collections::BTreeMap, sync::Arc};
 
@@ -26,17 +27,17 @@ pub(super) struct OrderedSet {
     keys: Arc<[(usize, SortOrder)]>,
     direct_arguments: Vec<Value>,
     count: u64,
-    /// The inputs that percentiles need, by their position from 0.
+    /// The inputs that the percentiles need, by 0-based position.
     samples: BTreeMap<u64, Value>,
-    /// Inputs so far; for a rank, those that it counts.
+    /// The number of inputs so far. For a rank function, only those that count towards the rank.
     position: u64,
-    /// The first of the latest equal inputs, and their number.
+    /// The current run of equal inputs: its first input and its length.
     run: (Vec<Value>, u64),
     longest_run: (Value, u64),
 }
 
 impl OrderedSet {
-    /// By the name of the final function.
+    /// Creates the state for the aggregate with this final function; `None` if it is not supported.
     pub fn new(function: &str, keys: &[(usize, SortOrder)]) -> Option<Self> {
         let method = match function.strip_suffix("_final")?.trim_end_matches("_multi") {
             "percentile_disc" => Method::PercentileDisc,
@@ -64,7 +65,7 @@ impl OrderedSet {
         matches!(self.method, Method::PercentileDisc | Method::PercentileCont | Method::Mode)
     }
 
-    /// 22003 for a fraction outside of 0 to 1.
+    /// Starts a group of `count` inputs. 22003 for a percentile fraction outside 0 to 1.
     pub fn begin(&mut self, direct_arguments: Vec<Value>, count: u64) -> Result<()> {
         self.count = count;
         let fractions = match direct_arguments.first().filter(|_| self.ignores_nulls()) {
@@ -115,7 +116,7 @@ impl OrderedSet {
         Ok(())
     }
 
-    /// How many inputs so far equal this one.
+    /// Adds `input` to the current run of equal inputs or starts a new run. Returns the run's length.
     fn extend_run(&mut self, input: &[Value], runtime: &Runtime<'_>) -> Result<u64> {
         if self.run.1 == 0 || self.compare(input, &self.run.0, runtime)?.is_ne() {
             self.run = (input.to_vec(), 0);

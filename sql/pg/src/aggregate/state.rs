@@ -41,7 +41,7 @@ pub(super) enum State {
         sum: Box<rupg_func::IntervalSum>,
         is_average: bool,
     },
-    /// The best value so far. It stays while it has this order to a new value.
+    /// The minimum or maximum so far. It is kept as long as it compares this way to a new value.
     Extreme(Value, Ordering),
     MovingExtreme(Box<MovingExtreme>),
     Collection(Box<Collection>),
@@ -145,7 +145,7 @@ impl State {
 }
 
 impl Accumulator {
-    /// [`Accumulator::retreat`] may succeed.
+    /// Returns true if the aggregate supports removing inputs with [`Accumulator::retreat`].
     pub fn is_invertible(&self) -> bool {
         match &self.0 {
             State::Count(_) | State::IntegerSum { .. } | State::Sum(_) | State::Average(_) => true,
@@ -155,7 +155,7 @@ impl Accumulator {
         }
     }
 
-    /// Removes the oldest input. After `false` the accumulator is useless, and the caller starts a new one.
+    /// Removes the oldest input. If it returns `false`, the accumulator is invalid and the caller must start a new one.
     pub fn retreat(&mut self, arguments: &[Value], runtime: &Runtime<'_>) -> Result<bool> {
         match (&mut self.0, arguments) {
             (State::Transition(transition), _) => return transition.retreat(arguments, runtime),
@@ -193,7 +193,7 @@ impl Accumulator {
         }
     }
 
-    /// The result. It frees the state, so the accumulator is useless afterwards.
+    /// Returns the result and frees the state. The accumulator must not be used afterwards.
     pub fn finish(&mut self, runtime: &Runtime<'_>) -> Result<Value> {
         match std::mem::replace(&mut self.0, State::Count(0)) {
             State::Collection(collection) => collection.finish(),

@@ -35,7 +35,7 @@ impl ExactSum {
         Ok(())
     }
 
-    /// `false` if the sum or the scale of the other inputs is unknown.
+    /// Removes an input. Returns `false` if the sum or the scale of the remaining inputs cannot be derived.
     pub fn remove(&mut self, value: &Value) -> bool {
         let Some(number) = Decimal::of(value).filter(|_| self.large.is_none()) else { return false };
         let Some(rest) = self.small.checked_sub(number) else { return false };
@@ -77,7 +77,7 @@ pub(super) struct Statistic {
 }
 
 impl Statistic {
-    /// From the name of a final function, such as `float8_stddev_samp`.
+    /// Derives the statistic from the name of a final function, such as `float8_stddev_samp`.
     pub fn of(function: &str) -> Option<Self> {
         let (measure, scope) = function.rsplit_once('_').filter(|(_, scope)| matches!(*scope, "samp" | "pop"))?;
         Some(Statistic { is_sample: scope == "samp", is_deviation: measure.ends_with("stddev") })
@@ -121,7 +121,8 @@ fn square(value: &Value) -> Result<Value> {
     Ok(Value::Numeric(number.mul(&number)?))
 }
 
-/// The state of Youngs and Cramer's algorithm (Technometrics 13, 1971), which gives PostgreSQL's digits.
+/// The state of the Youngs-Cramer variance algorithm (Technometrics 13, 1971), which gives the same digits as
+/// PostgreSQL.
 #[derive(Clone, Copy, Default)]
 pub(super) struct FloatMoments {
     count: f64,
@@ -131,7 +132,7 @@ pub(super) struct FloatMoments {
 }
 
 impl FloatMoments {
-    /// 22003 if finite inputs overflow.
+    /// Adds an input. 22003 if finite inputs overflow.
     pub fn add(&mut self, value: f64) -> Result<()> {
         let (count, sum) = (self.count + 1.0, self.sum + value);
         let distance = value * count - sum;
@@ -143,7 +144,7 @@ impl FloatMoments {
         Ok(())
     }
 
-    /// The average without a statistic.
+    /// Returns the variance or standard deviation, or the average if `statistic` is `None`.
     pub fn result(&self, statistic: Option<Statistic>) -> Option<f64> {
         let Some(statistic) = statistic else { return (self.count > 0.0).then(|| self.sum / self.count) };
         let freedom = self.count - f64::from(statistic.is_sample);

@@ -1,4 +1,5 @@
-//! Aggregates that run by their state transition function, as those of users do (manual, CREATE AGGREGATE and 38.12.1).
+//! Aggregates computed by calling their state transition function, such as user-defined ones (manual, CREATE AGGREGATE
+//! and 38.12.1).
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use crate::{Runtime, eval::function::Function};
 struct SupportFunctions {
     forward: Function,
     inverse: Option<Function>,
-    /// With its number of arguments. All but the state are NULL (FINALFUNC_EXTRA).
+    /// The final function and its number of arguments. All arguments but the state are NULL (FINALFUNC_EXTRA).
     last: Option<(Function, usize)>,
     has_initial_value: bool,
     is_unbounded: bool,
@@ -22,7 +23,7 @@ struct SupportFunctions {
 pub(super) struct Transition {
     functions: Arc<SupportFunctions>,
     state: Value,
-    /// The inputs that the state contains.
+    /// The number of inputs in the state.
     count: u64,
 }
 
@@ -69,7 +70,8 @@ impl Transition {
         self.functions.inverse.is_some()
     }
 
-    /// A strict function skips inputs with a NULL. Without an initial value, its first input becomes the state.
+    /// Adds an input. A strict transition function skips inputs with a NULL, and without an initial value its first
+    /// input becomes the state.
     pub fn advance(&mut self, arguments: &[Value], runtime: &Runtime<'_>) -> Result<()> {
         let SupportFunctions { forward, has_initial_value, .. } = &*self.functions;
         if forward.skips(arguments) {
@@ -87,7 +89,7 @@ impl Transition {
         Ok(())
     }
 
-    /// The inverse function declines with NULL. It is never asked to remove the only input.
+    /// Removes an input with the inverse function. Returns `false` if that returns NULL, or if this is the only input.
     pub fn retreat(&mut self, arguments: &[Value], runtime: &Runtime<'_>) -> Result<bool> {
         match &self.functions.inverse {
             Some(inverse) if inverse.skips(arguments) => Ok(true),

@@ -1,4 +1,4 @@
-//! From a parsed statement to an analysed one: every name resolved, every type decided.
+//! Semantic analysis: turns a parsed statement into an analysed one, with all names and types resolved.
 
 use std::{borrow::Cow, sync::Arc};
 
@@ -25,7 +25,7 @@ use crate::{
     tree,
 };
 
-/// A statement and its names, with what it reads of system tables.
+/// Returns the parse tree and the analyser catalog, both adapted for the system tables that the statement reads.
 fn said(parsed: &Parsed, names: Arc<Names>) -> Result<(Cow<'_, Node>, Arc<Names>)> {
     if !parsed.text().to_ascii_lowercase().contains("pg_") {
         return Ok((Cow::Borrowed(&parsed.node), names));
@@ -35,12 +35,12 @@ fn said(parsed: &Parsed, names: Arc<Names>) -> Result<(Cow<'_, Node>, Arc<Names>
     Ok((Cow::Owned(node), names))
 }
 
-/// Some write may be changed by a rule.
+/// Returns true if `names` has a rule on INSERT, UPDATE or DELETE.
 fn has_rules(names: &Names) -> bool {
     names.catalog().rules().any(|rule| rule.event != VIEWS)
 }
 
-/// 0A000 for a write whose rules are left out: one in WITH or in a function, and MERGE.
+/// Fails with 0A000 where rules would be silently skipped: for a write in WITH or in a function, and for MERGE.
 fn check_rules(node: &mut Node, runtime: &Runtime<'_>) -> Result<()> {
     let merges = matches!(node, Node::MergeStmt(_));
     if merges || rupg_analyze::query_rewrite(node, runtime)?.is_some() {
@@ -51,9 +51,10 @@ fn check_rules(node: &mut Node, runtime: &Runtime<'_>) -> Result<()> {
     inner.into_iter().try_for_each(|inner| check_rules(inner, runtime))
 }
 
-/// 0A000 for ON CONFLICT through a view whose table has an UPDATE rule. The rewriter checks only the named relation.
+/// Fails with 0A000 for ON CONFLICT through a view whose table has an UPDATE rule. rupg's rewriter checks only the
+/// named relation.
 fn check_view_upsert(query: &Query, names: &Names) -> Result<()> {
-    /// `pg_rewrite.ev_type`.
+    /// The `pg_rewrite.ev_type` of an UPDATE rule.
     const ON_UPDATE: u8 = b'2';
     let has_rule = |table: u32| names.catalog().rules().any(|rule| rule.relation == table && rule.event == ON_UPDATE);
     if query.write.as_ref().is_some_and(|write| write.views > 0 && write.on_conflict.is_some() && has_rule(write.table))
@@ -64,14 +65,15 @@ fn check_view_upsert(query: &Query, names: &Names) -> Result<()> {
     Ok(())
 }
 
-/// The analyser casts a subquery's whole row to a row type only as `ROW(name.*)`. Writes that where `error` points; `false` for another error.
+/// Works around the analyser, which casts a subquery's whole row to a row type only in the form `ROW(name.*)`. Rewrites
+/// the reference that `error` points at to that form. Returns `false` for any other error.
 fn spell_out_row(statement: &mut Node, error: &Error) -> bool {
     let is_refused = error.message().starts_with("cannot cast type record to") && error.detail().is_none();
     let (Some(place), mut found) = (error.position().filter(|_| is_refused), false) else { return false };
     let is_there = |location: i32| usize::try_from(location) == Ok(place);
     each_node(statement, &mut |node| {
         let row = match node {
-            // The column keeps its name.
+            // Set the output column's name explicitly, so that the rewrite does not change it.
             Node::ResTarget(target) if matches!(&target.val, Some(Node::TypeCast(cast)) if is_there(cast.location)) => {
                 target.name.get_or_insert_with(|| rupg_analyze::figure_colname(target.val.as_ref()).into());
                 None
@@ -99,7 +101,8 @@ fn spell_out_row(statement: &mut Node, error: &Error) -> bool {
     found
 }
 
-/// JDBC passes a parameter of type `void` for each result of `{? = call f(?)}`. PostgreSQL leaves such an argument out (`ParseFuncOrColumn`).
+/// Removes function arguments of type `void`, as PostgreSQL's `ParseFuncOrColumn` does. JDBC passes one for each result
+/// of `{? = call f(?)}`.
 fn drop_void_arguments(statement: &mut Node, declared: &[u32]) {
     let is_void = |argument: &Option<Node>| {
         let Some(Node::ParamRef(parameter)) = argument else { return false };
@@ -123,9 +126,10 @@ fn first_error(statement: &Node, error: Error, analyse: impl Fn(&Node) -> Result
     nested.find(is_before).unwrap_or(error)
 }
 
-/// The first few calls in select lists and HAVING that have a subquery as an argument, each as a query over its own FROM.
+/// Returns the first few function calls in select lists and HAVING that contain a subquery, each wrapped in a SELECT
+/// over its original FROM.
 fn calls_over_subqueries(statement: &Node) -> Vec<Node> {
-    /// Each call costs an analysis.
+    /// Limits the work, because each call is analysed separately.
     const MAX_CALLS: usize = 16;
     let mut queries = Vec::new();
     each_node(&mut statement.clone(), &mut |node| {
@@ -153,11 +157,13 @@ fn calls_over_subqueries(statement: &Node) -> Vec<Node> {
     queries
 }
 
-/// What rules make of a statement, the types of its parameters, and the error of COPY for it.
+/// The result of rule rewriting: the statements (each flagged if it sets the command tag), the parameter types, and the
+/// error to raise if the statement is used in COPY.
 type Ruled = (Vec<(Statement, bool)>, Vec<u32>, Option<Error>);
 
 impl Statement {
-    /// Analyses a statement. `declared` are the types of parameters that the client said, 0 for "find out"; `extended`: there may be more.
+    /// Analyses a statement. `declared` holds the parameter types given by the client, with 0 for "infer". With
+    /// `extended` (the extended protocol), the statement may use undeclared parameters.
     pub fn new(parsed: &Parsed, names: Arc<Names>, declared: &[u32], extended: bool, facts: &Facts) -> Result<Self> {
         if let Some((corrected, edits)) = parsed.corrected(declared, || Runtime::naming(facts, &names))? {
             return Self::new(&corrected, names, declared, extended, facts).map_err(|error| edits.locate(error));
@@ -201,8 +207,8 @@ impl Statement {
         }
     }
 
-    /// What the rules of its table make of a write (manual, 41.4): statements that run one after the other, and which of them the client is
-    /// told of. `None` when the table has no rules for it.
+    /// Applies rewrite rules to a write (manual, 41.4). Returns the statements to run in order, each flagged if it sets
+    /// the command tag. Returns `None` if no rule applies.
     pub fn by_rules(
         parsed: &Parsed,
         names: Arc<Names>,
@@ -238,7 +244,7 @@ impl Statement {
         };
         let Some(products) = products else { return Ok(None) };
         let statements = products.iter().map(statement).collect::<Result<_>>()?;
-        // The rules may drop every use of a parameter.
+        // Take the parameter types from the original statement, because the rules may drop every use of a parameter.
         let original = rupg_analyze::analyze(&node, &Runtime::naming(facts, &names), &parameters);
         let types = original.map_or_else(|_| declared.to_vec(), |query| query.params);
         Ok(Some((statements, types, rupg_analyze::copy_rules_error(&products))))
@@ -254,7 +260,7 @@ impl Statement {
     ) -> Result<Self> {
         let runtime = Runtime::naming(facts, names);
         let query = analyse(&runtime).map_err(fifteen::worded)?;
-        // Queries of system views are of that later version.
+        // rupg's system views may call functions newer than PostgreSQL 15, so reject only those in the user's text.
         let is_said = |oid: u32| {
             let name = builtin::proc_by_oid(oid).map_or("", |row| row.name);
             !name.starts_with("pg_") || parsed.text().to_ascii_lowercase().contains(name)
@@ -268,7 +274,8 @@ impl Statement {
         Self::settled_on(query, names, &runtime, Some(declared), authorship)
     }
 
-    /// The statement of an analysed query, which reads system tables and calls functions as FlareDB has them. 0A000 for what has to wait.
+    /// Finishes an analysed query: checks privileges, applies row security, and substitutes FlareDB's system tables and
+    /// functions. 0A000 for unsupported features.
     pub(crate) fn settled_on(
         mut query: Query,
         names: &Arc<Names>,
@@ -308,14 +315,14 @@ impl Statement {
         Ok(statement)
     }
 
-    /// 23502 and 23514 for a parameter that its domain does not allow.
+    /// Checks the parameters against their domains' constraints. 23502 or 23514 for a violation.
     pub fn check_parameters(&self, parameters: &[Value], runtime: &Runtime<'_>) -> Result<()> {
         let mut of_users =
             self.query.params.iter().zip(parameters).filter(|(oid, _)| crate::oids::object_of(**oid).is_some());
         of_users.try_for_each(|(oid, value)| rupg_exec::check_input(*oid, value, runtime))
     }
 
-    /// 42601 for the syntax of later versions, 0A000 for what cannot be planned yet.
+    /// Rejects syntax newer than PostgreSQL 15 with 42601, and unsupported features with 0A000.
     fn check(&self) -> Result<()> {
         let query = &self.query;
         match &query.write {
@@ -336,7 +343,7 @@ impl Statement {
     }
 }
 
-/// 42P08 for `$1 IS NULL OR a = $1`: the parameter gets its type only after the test.
+/// Returns 42P08 for a query like `$1 IS NULL OR a = $1`, where a parameter gets its type only after a null test.
 fn typed_too_late(query: &Query) -> Option<Error> {
     let is_late = |expr: &Expr| match &expr.kind {
         ExprKind::NullTest(operand, _)
@@ -352,7 +359,7 @@ fn typed_too_late(query: &Query) -> Option<Error> {
     exprs.into_iter().find_map(|(expr, depth)| expr.find(depth, &mut |expr, _| is_late(expr)))
 }
 
-/// Has casts to an array of a domain check each element. The analyser only relabels such an array.
+/// Makes casts to an array of a domain check each element. rupg's analyser only relabels such an array.
 fn check_elements(query: &mut Query, names: &Names) {
     let domain_of = |array: u32| {
         let element = names.catalog().type_by_oid(names.catalog().type_by_oid(array)?.element)?;
@@ -380,7 +387,7 @@ fn reads_cursor(query: &Query) -> bool {
     query.filter.iter().any(|filter| filter.find(0, &mut |expr, depth| is_it(expr, depth)).is_some())
 }
 
-/// An element for a domain over `base` with this modifier, such as `varchar(4)`.
+/// Returns the expression that coerces an array element to a domain's base type and modifier, such as `varchar(4)`.
 fn fitted_element((base, type_mod): (u32, i32), form: CastForm) -> Expr {
     let element = Expr::new(ExprKind::CaseTest, base);
     let fits = builtin::cast(base, base).filter(|_| type_mod >= 0).and_then(|cast| builtin::proc_by_oid(cast.func));
@@ -396,7 +403,8 @@ fn by_source(clause: &MergeClause) -> bool {
     clause.kind == MatchKind::NotMatchedBySource
 }
 
-/// 42803 for an aggregate in a subquery that is an argument of one of the same level: `sum((SELECT min(outer.x) FROM …))`.
+/// Returns 42803 for an aggregate nested, through a subquery, in another of the same level: `sum((SELECT min(outer.x)
+/// FROM …))`.
 fn nested_aggregate(query: &Query) -> Option<Error> {
     let mut found = None;
     visit(query, &mut |query| {
@@ -419,7 +427,8 @@ fn nested_aggregate(query: &Query) -> Option<Error> {
     found.map(|location| Error::new(SqlState::GROUPING_ERROR, message).with_position(location))
 }
 
-/// `(a, b) IN ((…), (…))` is made a comparison of whole records, which knows no NULL; PostgreSQL compares field by field.
+/// Detects `(a, b) IN ((…), (…))`, which rupg turns into a whole-record comparison without PostgreSQL's field-by-field
+/// NULL semantics.
 fn compares_records(query: &Query) -> bool {
     const RECORD_COMPARISONS: [u32; 2] = [2981, 2982];
     let is_row = |expr: &rupg_analyze::Expr| matches!(expr.kind, ExprKind::Row(..));

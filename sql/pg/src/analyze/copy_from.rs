@@ -1,4 +1,4 @@
-//! COPY FROM as one INSERT, which reads the copied rows as a trigger's function reads a transition table.
+//! Runs COPY FROM as one INSERT that reads the copied rows like a trigger's transition table.
 
 use rupg_analyze::CteRef;
 use rupg_types::{Value, oid};
@@ -10,7 +10,7 @@ use crate::{
     tree::{Expr, ExprKind, Query, Relation, Target},
 };
 
-/// No statement can say this name.
+/// The name of the transition table with the copied rows. The NUL keeps SQL text from referring to it.
 const ROWS: &str = "\0copy";
 
 impl CallScope {
@@ -23,9 +23,10 @@ impl CallScope {
 }
 
 impl Statement {
-    /// For `INSERT … SELECT * FROM (SELECT $1, $2, …) alias`: the copied rows take the place of the one row of parameters.
+    /// Turns `INSERT … SELECT * FROM (SELECT $1, $2, …) alias` into an INSERT that reads the copied rows instead of the
+    /// parameters.
     ///
-    /// `filter` is `SELECT * FROM table WHERE …`, also over such a row. It sees each new row with its defaults.
+    /// `filter` is COPY's WHERE condition, as `SELECT * FROM table WHERE …`. It sees each new row with its defaults.
     pub fn into_copy(mut self, alias: &str, filter: Option<Statement>) -> Self {
         let insert = &mut self.query;
         insert.params.clear();
@@ -42,7 +43,8 @@ impl Statement {
             }
         });
         if let Some(Statement { query: mut outer, .. }) = filter {
-            // OFFSET 0 keeps the condition above the defaults, which also skipped rows draw.
+            // OFFSET 0 keeps the filter from being pushed below the defaults, which are evaluated even for skipped
+            // rows.
             let rows = Query {
                 write: None,
                 offset: Some(Expr::new(ExprKind::Const(Value::Int8(0)), oid::INT8)),

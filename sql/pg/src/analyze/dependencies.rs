@@ -1,4 +1,4 @@
-//! Addresses and dependencies of the objects that users have made: the rows of `pg_depend` (manual, 53.18).
+//! The addresses and dependencies of user-defined objects: the rows of `pg_depend` (manual, 53.18).
 
 use rupg_catalog::{Catalog, ObjRef, RelKind};
 pub use rupg_catalog::{
@@ -20,10 +20,10 @@ use crate::{
 /// `pg_class.oid` of `pg_policy`.
 pub const PG_POLICY: u32 = 3256;
 
-/// Anything that can have a comment or a dependency, as PostgreSQL addresses it.
+/// Identifies an object or a column, like PostgreSQL's `ObjectAddress`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Address {
-    /// The oid of the system table that has the object.
+    /// The oid of the system table that lists the object.
     pub class: u32,
     /// The object's oid.
     pub oid: u32,
@@ -42,17 +42,17 @@ impl Address {
         Address::new(PG_CLASS, oid)
     }
 
-    /// The relation of a column; any other address stays.
+    /// Returns the address without its column number.
     pub fn whole(self) -> Self {
         Address { column: 0, ..self }
     }
 
-    /// The address is `other`, or the relation of that column.
+    /// Returns true if this address is `other`, or the relation of the column `other`.
     pub fn covers(self, other: Address) -> bool {
         self == other || self == other.whole()
     }
 
-    /// System columns count as the whole relation.
+    /// Converts rupg's object reference. A system column maps to the whole relation.
     pub(crate) fn of(object: ObjRef) -> Self {
         Address { class: object.class, oid: object.oid, column: object.sub.try_into().unwrap_or(0) }
     }
@@ -76,7 +76,8 @@ pub struct Dependency {
 /// A DROP statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dropping {
-    /// The class and the names, if they are relations. [`Names::dropped_by`] finds other objects.
+    /// The kind and the names of the dropped objects, if they are relations. [`Names::dropped_by`] resolves other
+    /// objects.
     pub relations: Option<(Class, Vec<TableName>)>,
     /// IF EXISTS.
     pub if_exists: bool,
@@ -85,7 +86,7 @@ pub struct Dropping {
 }
 
 impl Parsed {
-    /// `None` for any statement but DROP.
+    /// Returns the details of a DROP statement, or `None` for any other statement.
     pub fn dropping(&self) -> Option<Dropping> {
         let Node::DropStmt(drop) = &self.node else { return None };
         let classes = [Class::Table, Class::View, Class::MaterializedView, Class::Index, Class::Sequence];
@@ -100,7 +101,7 @@ impl Parsed {
     }
 }
 
-/// The objects of users that are no internal part of another object.
+/// Returns the addresses of the wanted user-defined objects, excluding internal parts of other objects.
 fn addresses(catalog: &Catalog, is_wanted: impl Fn(u32) -> bool) -> Vec<Address> {
     let views = catalog.relations().filter(|relation| relation.kind == RelKind::View);
     let all = (catalog.schemas().map(|row| (PG_NAMESPACE, row.oid)))
@@ -122,7 +123,8 @@ fn addresses(catalog: &Catalog, is_wanted: impl Fn(u32) -> bool) -> Vec<Address>
 }
 
 impl Names {
-    /// The addresses of the object with this id. An operator class has its family, and an operator may have its commutator.
+    /// Returns the addresses of the object with this id. An operator class includes its family, and an operator may
+    /// include its commutator.
     pub fn addresses(&self, id: u32) -> Vec<Address> {
         addresses(self.catalog(), |own| own == id)
     }
@@ -132,7 +134,8 @@ impl Names {
         self.catalog().operator(operator).map(|row| row.code)
     }
 
-    /// What the object with this id and its parts depend on. A table's column has its place among the visible columns, from 1.
+    /// Returns the dependencies of the object with this id and of its parts. A table column is numbered by its 1-based
+    /// position among the visible columns.
     pub fn dependencies(&self, id: u32) -> Vec<Dependency> {
         let room = oids::of_object(id);
         let rows = self.catalog().depends().iter().filter(|row| room.contains(&row.object.oid));
@@ -144,9 +147,10 @@ impl Names {
         rows.map(dependency).collect()
     }
 
-    /// The objects that a DROP names, and the notices of IF EXISTS. Errors are PostgreSQL's.
+    /// Resolves the objects that a DROP names, and returns them with the IF EXISTS notices. Errors match PostgreSQL's.
     ///
-    /// The `rupg` crates export no such lookup. So each name is dropped from a copy, and the object that takes most with it was named.
+    /// rupg exports no such lookup. So each name is dropped from a copy of the catalog, and of the objects that
+    /// disappear, the one with the most dependents is the named one.
     pub fn dropped_by(&self, parsed: &Parsed, facts: &Facts) -> Result<(Vec<Address>, Vec<Error>)> {
         let Node::DropStmt(drop) = &parsed.node else { return Err(Error::internal("no DROP")) };
         let (before, mut named, mut notices) = (addresses(self.catalog(), |_| true), Vec::new(), Vec::new());
@@ -170,7 +174,8 @@ impl Names {
         Ok((named, notices))
     }
 
-    /// The names without an operator, an attribute of a composite type or a constraint of a domain.
+    /// Returns a copy of this catalog without `part`: an operator, a composite type's attribute or a domain's
+    /// constraint.
     pub fn without(&self, part: Address) -> Result<Names> {
         let (mut names, mut catalog) = (self.clone(), Catalog::clone(self.catalog()));
         let gone =
@@ -180,7 +185,7 @@ impl Names {
         Ok(names)
     }
 
-    /// The name of a relation, a type, a function or an operator, as a statement says it under this search path.
+    /// Returns the name of a relation, type, function or operator, qualified as needed under the search path `schemas`.
     pub(crate) fn name_at(&self, address: Address, schemas: &[String]) -> Option<String> {
         let aliases = [
             (PG_CLASS, oid::REGCLASS),
@@ -193,7 +198,8 @@ impl Names {
         self.output(alias, &Value::Oid(address.oid), &facts).ok()?
     }
 
-    /// An object or a part of one, as PostgreSQL's messages name it under this search path. `None` for an unknown address.
+    /// Describes an object or a part of one like PostgreSQL's messages, under the search path `schemas`. `None` for an
+    /// unknown address.
     pub fn described(&self, address: Address, schemas: &[String]) -> Option<String> {
         let (catalog, name) = (self.catalog(), || self.name_at(address, schemas));
         let on = |relation: u32| self.described(Address::relation(relation), schemas);

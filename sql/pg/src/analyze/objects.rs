@@ -1,7 +1,7 @@
-//! Objects that users make besides tables: schemas, views, types, functions, operators, triggers. Each is kept as the statements that have made it, and
-//! is made again from them where a statement needs it.
+//! User-defined objects other than tables: schemas, views, types, functions, operators and triggers. Each is stored as
+//! its defining statements, which are replayed when a statement needs the object.
 //!
-//! An object has an id of its own, from which its oids follow: they are the same wherever and whenever it is made again.
+//! An object's oids are derived from its id, so every replay on any node produces the same oids.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,7 +31,7 @@ use crate::{
     runtime::Runtime,
 };
 
-/// What an object is.
+/// The kind of a user-defined object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ObjectKind {
     /// A schema.
@@ -42,57 +42,57 @@ pub enum ObjectKind {
     Type,
     /// A function, a procedure or an aggregate.
     Function,
-    /// An operator, with those that it names and that are not there yet.
+    /// An operator, together with any placeholder commutator or negator that its definition creates.
     Operator,
     /// A trigger.
     Trigger,
-    /// A rule that changes statements which write rows.
+    /// A rewrite rule on INSERT, UPDATE or DELETE.
     Rule,
-    /// A database. All databases have it in their catalogs.
+    /// A database. It appears in the catalog of every database.
     Database,
-    /// The query of a materialized view, as a view that no statement names.
+    /// The query of a materialized view, stored as a hidden view.
     Query,
-    /// A condition of a policy, as a view that no statement names.
+    /// A condition of a row security policy, stored as a hidden view.
     Condition,
     /// An operator class, with its family.
     OperatorClass,
-    /// An extension. What it has made are objects of their own.
+    /// An extension. Its members are separate objects.
     Extension,
-    /// What is said of an object that is none of these: a comment on a table.
+    /// A comment on something that is not an object of these kinds, such as a table.
     Note,
 }
 
-/// An object as it stands in the catalog.
+/// The name and the dependencies of an object in the analyser catalog.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Object {
-    /// What it is.
+    /// The kind of object.
     pub kind: ObjectKind,
-    /// Its schema; a trigger's is that of its table, a schema's its own name.
+    /// The schema. For a trigger it is the table's schema, and for a schema its own name.
     pub schema: String,
     /// Its name.
     pub name: String,
-    /// Names of what comes with it: a range's multirange, an operator's commutator.
+    /// The names of objects created along with this one, such as a range's multirange or an operator's commutator.
     pub others: Vec<String>,
-    /// The table whose rule or trigger it is; a view has none.
+    /// The id of the table that a rule or trigger belongs to; `None` if it belongs to a view.
     pub rule_of: Option<u32>,
-    /// Ids of the tables that it is made of.
+    /// The ids of the tables that the object depends on.
     pub tables: Vec<u32>,
-    /// Ids of other objects that it is made of.
+    /// The ids of the other objects that the object depends on.
     pub objects: Vec<u32>,
 }
 
-/// What a statement has done.
+/// The effects of a DDL statement on the objects.
 #[derive(Debug, Default)]
 pub struct Defined {
     /// Notices and warnings.
     pub notices: Vec<Error>,
-    /// The object that it has made, under the id that was given to it.
+    /// The object that the statement created, under the id passed to `define`.
     pub made: Option<Object>,
-    /// Ids of objects that are other ones now.
+    /// The ids of the altered objects.
     pub changed: Vec<u32>,
-    /// Ids of objects that are gone.
+    /// The ids of the dropped objects.
     pub dropped: Vec<u32>,
-    /// Ids of tables that something is said of now, or that have changed.
+    /// The ids of the tables whose definition or comments changed.
     pub noted_tables: Vec<u32>,
 }
 
@@ -109,7 +109,7 @@ enum Entry {
     Other(String),
 }
 
-/// The rows of all objects, and of tables what counts there.
+/// Returns the catalog rows of all objects and tables, keyed by (is a table, id), for detecting changes.
 fn entries(catalog: &Catalog) -> BTreeMap<(bool, u32), Vec<Entry>> {
     let mut found: BTreeMap<(bool, u32), Vec<Entry>> = BTreeMap::new();
     let mut add = |oid: u32, entry: Entry| {
@@ -132,7 +132,8 @@ fn entries(catalog: &Catalog) -> BTreeMap<(bool, u32), Vec<Entry>> {
     of_domains.for_each(|constraint| add(constraint.domain, Entry::Other(constraint.name.clone())));
     for (of, text) in catalog.descriptions() {
         let owner = match of.class {
-            // A constraint goes with its table or domain. What is said of it stays behind when it has gone.
+            // A constraint's comment belongs to its table or domain. rupg keeps the comment after a drop, so check the
+            // owner.
             PG_CONSTRAINT => {
                 let owner = catalog.constraint(of.oid).map(|constraint| constraint.relation.max(constraint.domain));
                 owner.filter(|owner| catalog.relation(*owner).is_some() || catalog.type_by_oid(*owner).is_some())
@@ -144,7 +145,7 @@ fn entries(catalog: &Catalog) -> BTreeMap<(bool, u32), Vec<Entry>> {
     found
 }
 
-/// The analyser refuses to cast a function's result column that ORDER BY, GROUP BY or DISTINCT has.
+/// Returns true for the analyser's refusal to cast a function's result column that ORDER BY, GROUP BY or DISTINCT uses.
 pub(crate) fn is_sorted_cast(error: &Error) -> bool {
     error.message().starts_with("a cast of a sorted column")
 }
@@ -153,7 +154,7 @@ fn is_multirange(row: &Type) -> bool {
     matches!(row.range, Some(RangePart::Multirange(_)))
 }
 
-/// Types of results that hang on an argument: each list has those that say what the others are.
+/// The families of polymorphic types. A polymorphic result needs an argument from the first list that contains it.
 const POLYMORPHIC: [&[u32]; 4] = [
     &[oid::ANYRANGE, oid::ANYMULTIRANGE],
     &[oid::ANYCOMPATIBLERANGE, oid::ANYCOMPATIBLEMULTIRANGE],
@@ -167,7 +168,8 @@ const POLYMORPHIC: [&[u32]; 4] = [
     ],
 ];
 
-/// 42P13 for a new function whose result hangs on arguments that it does not have (`check_valid_polymorphic_signature`).
+/// Fails with 42P13 if a new function has a polymorphic result without a matching argument
+/// (`check_valid_polymorphic_signature`).
 fn check_results(catalog: &Catalog, id: u32) -> Result<()> {
     let room = oids::of_object(id);
     let Some(function) = catalog.functions().find(|function| room.contains(&function.oid)) else { return Ok(()) };
@@ -189,7 +191,8 @@ fn check_results(catalog: &Catalog, id: u32) -> Result<()> {
     Ok(())
 }
 
-/// 42725 when a stored statement of object `id` has changed another function or view. Its name means something else than when it was checked.
+/// Fails with 42725 if replaying a statement of object `id` changed another function or view, which means that a name
+/// now resolves differently.
 fn check_confined(id: u32, before: &Catalog, after: &Catalog) -> Result<()> {
     let is_other = |oid: u32| object_of(oid) != Some(id);
     let function = before.functions().find(|old| is_other(old.oid) && after.function(old.oid) != Some(old));
@@ -209,7 +212,7 @@ fn check_confined(id: u32, before: &Catalog, after: &Catalog) -> Result<()> {
     }
 }
 
-/// What an object is, by its rows.
+/// Reconstructs the kind, name and dependencies of object `id` from its catalog rows.
 fn seen(catalog: &Catalog, id: u32) -> Option<Object> {
     let room = oids::of_object(id);
     let schema = |oid: u32| match oid {
@@ -227,7 +230,7 @@ fn seen(catalog: &Catalog, id: u32) -> Option<Object> {
         Some((ObjectKind::View, schema(found.namespace), found.name.clone()))
     };
     let of_type = || {
-        // Neither the array, which has an element, nor a range's multirange.
+        // Skip the array type, which has an element, and a range's multirange.
         let is_own = |row: &&Type| row.element == 0 && !is_multirange(row);
         let found = catalog.types().filter(|row| room.contains(&row.oid)).find(is_own)?;
         Some((ObjectKind::Type, schema(found.namespace), found.name.clone()))
@@ -238,7 +241,7 @@ fn seen(catalog: &Catalog, id: u32) -> Option<Object> {
     };
     let operators = || catalog.operators().filter(|operator| room.contains(&operator.oid));
     let operator = || {
-        // Its commutator may have been made before it, without a function.
+        // Skip a placeholder commutator, which has no function and may have been created first.
         let found = operators().find(|operator| operator.code != 0)?;
         Some((ObjectKind::Operator, schema(found.namespace), found.name.clone()))
     };
@@ -281,7 +284,8 @@ fn seen(catalog: &Catalog, id: u32) -> Option<Object> {
     Some(Object { kind, schema, name, others, rule_of, tables, objects })
 }
 
-/// A CREATE of a temporary view or composite type, without TEMP and with this schema before the name. `None` for any other statement.
+/// Rewrites the CREATE of a temporary view or composite type to omit TEMP and qualify the name with `schema`. Returns
+/// `None` for any other statement.
 pub fn temporary_relation(text: &str, schema: &str) -> Result<Option<String>> {
     let relation = match parse(text)?.pop().map(|parsed| parsed.node) {
         Some(Node::ViewStmt(create)) => create.view,
@@ -310,13 +314,13 @@ pub fn temporary_relation(text: &str, schema: &str) -> Result<Option<String>> {
     else {
         return Err(Error::internal("a view without a name"));
     };
-    // `pg_temp` says the same.
+    // Drop an existing qualifier: it is `pg_temp` or `schema` itself.
     let rest = if view.schemaname.is_some() { rest.split_once('.').map_or(rest, |(_, name)| name) } else { rest };
     Ok(Some(format!("{before}{between}{}.{rest}", quoted(schema))))
 }
 
-/// A CREATE VIEW without a schema, for a view in this schema of temporary objects, and what PostgreSQL says then; `None` for another
-/// statement.
+/// Rewrites an unqualified CREATE VIEW to create the view in the temporary `schema`. Returns the new text and
+/// PostgreSQL's notice, or `None` for any other statement.
 pub fn view_of_temporary(text: &str, schema: &str) -> Result<Option<(String, String)>> {
     let Some(Parsed { node: Node::ViewStmt(create), .. }) = parse(text)?.pop() else { return Ok(None) };
     let Some(view) = create.view.as_ref().filter(|view| view.schemaname.is_none()) else { return Ok(None) };
@@ -327,10 +331,12 @@ pub fn view_of_temporary(text: &str, schema: &str) -> Result<Option<(String, Str
 }
 
 impl Names {
-    /// Makes an object again from its statements, which are [bound](crate::analyze::binding). Only the scripts of extensions need a `path`.
+    /// Adds an object by replaying its [bound](crate::analyze::binding) statements. Only extension scripts need a
+    /// `path`.
     pub fn add_object(&mut self, id: u32, statements: &[String], path: &[String]) -> Result<()> {
         let parsed = statements.iter().map(|text| parse(text)).collect::<Result<Vec<_>>>()?;
-        // The schemas that the object has left may be gone. They are there for as long as its statements run.
+        // A schema that the object was moved out of may have been dropped. Recreate it while the statements are
+        // replayed.
         let former =
             crate::analyze::qualifiers::former(statements)?.map(|named| named.into_iter().chain(path.iter().cloned()));
         let is_gone =
@@ -338,14 +344,15 @@ impl Names {
         let gone = BTreeSet::from_iter(former.into_iter().flatten().filter(is_gone));
         gone.iter().try_for_each(|schema| self.add_schema(schema))?;
         self.add_parsed(id, parsed.into_iter().flatten(), path)?;
-        // One that is not empty holds the object: its own schema, which nobody has added.
+        // The DROP fails harmlessly for a non-empty schema: the object's own, which the caller had not added.
         gone.iter().for_each(|schema| _ = self.make(&format!("DROP SCHEMA {}", crate::parse::parsed::quoted(schema))));
         Ok(())
     }
 
-    /// As [`Names::add_object`], for an object that needs only the views and functions whose ids are in `parts`.
+    /// Like [`Names::add_object`], but hides all views and functions whose ids are not in `parts`.
     ///
-    /// The analyser registers all visible types and functions again after each change. With all of them visible, n objects take n³ steps.
+    /// The analyser re-registers all visible types and functions after each change, so without hiding, n objects take
+    /// n³ steps.
     pub fn add_object_of(
         &mut self,
         id: u32,
@@ -366,7 +373,7 @@ impl Names {
             }
             _ => false,
         });
-        // No record lists the dependencies of a function's body.
+        // Retry with everything visible on failure, because the dependencies of a function body are not recorded.
         self.add_object(id, statements, path).or_else(|_| {
             self.set_catalog(Arc::unwrap_or_clone(before));
             self.add_object(id, statements, path)
@@ -383,7 +390,7 @@ impl Names {
             self.run(&parsed, &facts.clone().with_markers(parsed.text()))?;
             check_confined(id, &before, self.catalog())?;
         }
-        // See `privileges`.
+        // Make a view its own owner, so that `check_as` identifies the view; see `privileges`.
         let oid = oids::oid_of_relation(id);
         if self.catalog().relation(oid).is_some_and(|relation| relation.kind == RelKind::View) {
             self.catalog_mut().set_relation_owner(oid, oid, "", "")?;
@@ -392,7 +399,8 @@ impl Names {
         Ok(())
     }
 
-    /// Says where the string body of function `id` finds its names when no session calls it. Other objects have no such path.
+    /// Sets the search path for the string body of function `id`, used when it is called outside a session. Does
+    /// nothing for other objects.
     pub fn set_body_path(&mut self, id: u32, schemas: &[String]) -> Result<()> {
         let catalog = self.catalog();
         let Some(oid) =
@@ -411,7 +419,7 @@ impl Names {
         self.catalog_mut().alter_function(oid, |own| own.body.iter_mut().for_each(|body| body.path.clone_from(&path)))
     }
 
-    /// Makes a domain again without its DEFAULT, which may name a sequence that these names lack.
+    /// Adds a domain without its DEFAULT, which may reference a sequence that this catalog lacks.
     pub fn add_bare_domain(&mut self, id: u32, statements: &[String], path: &[String]) -> Result<()> {
         let mut parsed = parse(&statements.join("\n;"))?;
         if let Some(Parsed { node: Node::CreateDomainStmt(create), .. }) = parsed.first_mut() {
@@ -420,7 +428,7 @@ impl Names {
         self.add_parsed(id, parsed, path)
     }
 
-    /// Runs a statement that makes, changes or drops objects; what it makes gets the id. Errors are PostgreSQL's.
+    /// Runs a statement that creates, alters or drops objects. A created object gets `id`. Errors match PostgreSQL's.
     pub fn define(&mut self, parsed: &Parsed, id: u32, facts: &Facts) -> Result<Defined> {
         if id >= MAX_OBJECTS {
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "there are no oids left for another object"));
@@ -449,35 +457,36 @@ impl Names {
         }
     }
 
-    /// PostgreSQL's error for a CREATE TABLE, with its position in bytes. The names stay as they are.
+    /// Returns the error that PostgreSQL would raise for a CREATE TABLE, with a byte position. Does not modify this
+    /// catalog.
     pub fn mistake_in_table(&self, text: &str, facts: &Facts) -> Option<Error> {
         let mut parsed = parse(text).ok()?.pop()?;
         let Node::CreateStmt(create) = &mut parsed.node else { return None };
-        // The names know no temporary tables.
+        // The analyser catalog does not support temporary tables.
         create.relation.as_mut()?.relpersistence = b'p';
         let mut names = self.clone();
         facts.schemas.iter().try_for_each(|schema| names.add_schema(schema).map(drop)).ok()?;
         names.run(&parsed, facts).err()
     }
 
-    /// Makes a function of a DO statement's code; the statement that calls it.
+    /// Adds a function with the code of a DO statement, and returns the statement that calls it.
     pub fn add_code(&mut self, parsed: &Parsed) -> Result<String> {
         const NAME: &str = "inline_code_block";
         let Node::DoStmt(code) = &parsed.node else { return Err(Error::internal("no DO")) };
         let code = rupg_plpgsql::do_code(code)?;
-        // A tag that the code does not hold.
+        // Choose a dollar-quote tag that does not occur in the code.
         let tag = (0..).map(|number| format!("$do{number}$")).find(|tag| !code.contains(tag)).unwrap_or_default();
         let text = format!("CREATE FUNCTION public.{NAME}() RETURNS void LANGUAGE plpgsql AS {tag}{code}{tag}");
         self.add_object(oids::INLINE_CODE, &[text], &[])?;
         Ok(format!("SELECT public.{NAME}()"))
     }
 
-    /// An object that is there.
+    /// Returns the object with this id, if this catalog contains it.
     pub fn object(&self, id: u32) -> Option<Object> {
         seen(self.catalog(), id)
     }
 
-    /// Runs one statement of these; its notices.
+    /// Applies one DDL statement to this catalog, and returns its notices.
     pub(crate) fn run(&mut self, parsed: &Parsed, facts: &Facts) -> Result<Vec<Error>> {
         if let Some((corrected, edits)) = parsed.corrected(&[], || Runtime::naming(facts, self))? {
             return self.run(&corrected, facts).map_err(|error| edits.locate(error));
@@ -501,7 +510,7 @@ impl Names {
             defined =
                 rupg_analyze::define(node, parsed.text(), &Runtime::naming(facts, &writable), &mut changed, OWNER);
         }
-        // A body in SQL may call its own function or need a correction, so it is checked again once the function exists.
+        // An SQL body may be recursive or need a workaround, so check it again once the function exists.
         if let (Node::CreateFunctionStmt(create), Err(_), true) = (&parsed.node, &defined.result, facts.check_bodies) {
             return self.run_then_check(parsed, create, facts);
         }
@@ -526,7 +535,7 @@ impl Names {
             .collect())
     }
 
-    /// Makes a function without checking its body, and then checks the body beside the function.
+    /// Creates a function without checking its body, and then checks the body in a catalog that contains the function.
     fn run_then_check(&mut self, parsed: &Parsed, create: &CreateFunctionStmt, facts: &Facts) -> Result<Vec<Error>> {
         let mut made = self.clone();
         let notices = made.run(parsed, &Facts { check_bodies: false, ..facts.clone() })?;
@@ -544,7 +553,8 @@ impl Names {
         }
         let (again, mut checked) = (Node::CreateFunctionStmt(Box::new(again)), Catalog::clone(made.catalog()));
         let result = rupg_analyze::define(&again, parsed.text(), &runtime, &mut checked, OWNER).result;
-        // A call casts a sorted column in an outer query. The arbiter of ON CONFLICT need not exist before a call.
+        // Ignore errors that need not occur at call time: a call casts a sorted column in an outer query, and the ON
+        // CONFLICT arbiter may be created later.
         let waits_for_call =
             |error: &Error| is_sorted_cast(error) || error.message().ends_with("ON CONFLICT specification");
         result.err().filter(|error| !waits_for_call(error)).map_or(Ok(()), |error| Err(fifteen::worded(error)))?;

@@ -1,6 +1,7 @@
 //! The privileges that an analysed statement needs (manual, 5.7).
 //!
-//! In [`Names`] each view is its own owner. So the analyser's `check_as` is the oid of the view that a relation is read through.
+//! In [`Names`] each view is its own owner. So the analyser's `check_as` is the oid of the view that a relation is read
+//! through.
 
 use std::ops::Range;
 
@@ -19,25 +20,25 @@ use crate::{
 /// The bits of INSERT, UPDATE and DELETE.
 const WRITE_PRIVILEGES: u32 = 1 | 4 | 8;
 
-/// Who has written the parts of a statement. The schemas of a stored part were checked when it was stored.
+/// The origin of a statement's parts. Stored parts need no schema USAGE check, which was done when they were stored.
 pub(crate) enum Authorship {
-    /// The user has written all of it.
+    /// The user wrote the whole statement.
     User,
-    /// It belongs to a RETURN or BEGIN ATOMIC body.
+    /// The statement belongs to a function's RETURN or BEGIN ATOMIC body.
     StandardBody,
-    /// Rules have rewritten it.
+    /// The statement is the result of rule rewriting.
     Rules {
-        /// The relation of the rule that has the statement as its action, then that of the action which has fired this rule, and so on.
+        /// The relation of the rule whose action this statement is, followed by those of the rules that led to it.
         rule_relations: Vec<u32>,
-        /// The least location in a rule's text.
+        /// Source locations at or above this offset belong to rule texts.
         offset: usize,
-        /// The written relation, and the locations of the texts of its rules. The statement tests their conditions.
+        /// The target relation and the location range of each of its rules, whose conditions the statement evaluates.
         conditions: Vec<(u32, Range<usize>)>,
     },
 }
 
 impl Authorship {
-    /// The relations whose owners' privileges and policies count, from the outermost statement inwards.
+    /// Returns the relations whose owners' privileges and policies apply, from the outermost statement inwards.
     pub(crate) fn rule_relations(&self) -> &[u32] {
         if let Authorship::Rules { rule_relations, .. } = self { rule_relations } else { &[] }
     }
@@ -48,7 +49,7 @@ pub(crate) fn through(perm: &PermInfo) -> Option<u32> {
     Some(perm.check_as).filter(|view| *view != 0)
 }
 
-/// Checks the relations and the functions of a statement.
+/// Checks the privileges for the relations and functions that a statement uses.
 pub(crate) fn check(query: &Query, names: &Names, authority: &dyn Authority) -> Result<()> {
     // System views belong to the bootstrap superuser.
     for perm in query.perms.iter().filter(|perm| perm.required != 0 && perm.check_as != OWNER) {
@@ -79,14 +80,14 @@ pub(crate) fn check_schemas(
     };
     let mut named = query.perms.iter().filter(|perm| perm.check_as == 0 && !perm.invoker);
     named.try_for_each(|perm| authority.check_schema_of(perm.relid))?;
-    // A write through views holds their conditions and computed columns.
+    // A write through views embeds their conditions and computed columns, which are exempt from the check.
     let is_through_view = query.write.as_ref().is_some_and(|write| write.views > 0);
     let written = query.perms.iter().filter(|perm| is_through_view && perm.required & WRITE_PRIVILEGES != 0);
     let views = Vec::from_iter(written.filter_map(|perm| rupg_analyze::view_query(env, perm.relid).ok()?));
     check_calls(query, end, &Vec::from_iter(views.iter().flat_map(Query::exprs)), authority)
 }
 
-/// Checks the calls whose locations are less than `end`, except those in the expressions `of_views`.
+/// Checks schema USAGE for the calls located before `end`, except those in the expressions `of_views`.
 fn check_calls(query: &Query, end: usize, of_views: &[&Expr], authority: &dyn Authority) -> Result<()> {
     let mut next = query.exprs();
     while let Some(expr) = next.pop() {

@@ -1,6 +1,6 @@
-//! Schema names in stored statements and expressions. PURE.
+//! Finds and rewrites the schema qualifiers in stored statements and expressions. PURE.
 //!
-//! The functions work on tokens. The body of a function is one string token, and stays as it is, as in PostgreSQL.
+//! It works on tokens. A function body is a single string token and is left unchanged, as in PostgreSQL.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use crate::parse::parsed::quoted;
 struct Word {
     start: usize,
     end: usize,
-    /// A name as the catalog has it, a string's content, or a sign.
+    /// The normalized identifier, the content of a string, or the punctuation.
     text: String,
     is_string: bool,
 }
@@ -33,12 +33,12 @@ fn words(text: &str) -> Result<Vec<Word>> {
     Ok(found)
 }
 
-/// The word at a place; empty outside of the text and for a string.
+/// Returns the word of token `place`. Empty for a string, or if `place` is out of range.
 fn at(words: &[Word], place: usize) -> &str {
     words.get(place).filter(|word| !word.is_string).map_or("", |word| &word.text)
 }
 
-/// The text with other words at some places.
+/// Returns `text` with each token replaced for which `new` returns a replacement.
 fn replaced(text: &str, words: &[Word], new: impl Fn(usize) -> Option<String>) -> String {
     let (mut out, mut copied) = (String::new(), 0);
     for (word, new) in words.iter().enumerate().filter_map(|(place, word)| Some((word, new(place)?))) {
@@ -48,7 +48,7 @@ fn replaced(text: &str, words: &[Word], new: impl Fn(usize) -> Option<String>) -
     out + &text[copied..]
 }
 
-/// The text with blanks in the place of `database.` before a schema. A stored statement must outlive its database's name.
+/// Blanks out each `database.` qualifier before a schema, so that a stored statement survives a rename of its database.
 ///
 /// `is_schema` gets the second part of a name that begins with `database` and has three parts or more.
 pub fn without_database(text: &str, database: &str, is_schema: impl Fn(&str) -> bool) -> Result<String> {
@@ -62,7 +62,8 @@ pub fn without_database(text: &str, database: &str, is_schema: impl Fn(&str) -> 
     Ok(replaced(text, &words, |place| (begins(place) || begins(place.wrapping_sub(1))).then(|| blanks(place))))
 }
 
-/// Changes the strings that name an object: those with a [marker](crate::catalog::aliases), or with a cast to `regtype` and its kin.
+/// Applies `change` to the string literals that name an object: those with a [marker](crate::catalog::aliases), or with
+/// a cast to a type such as `regtype`.
 fn with_named(text: &str, change: impl Fn(&str) -> Option<String>) -> Result<String> {
     let words = words(text)?;
     let names_object = |place: usize| {
@@ -74,9 +75,9 @@ fn with_named(text: &str, change: impl Fn(&str) -> Option<String>) -> Result<Str
     Ok(replaced(text, &words, |place| new(place).map(|name| format!("'{}'", name.replace('\'', "''")))))
 }
 
-/// A text in which the schema `old` is called `new`. `members` has the names of what is in that schema.
+/// Returns `text` with the schema `old` renamed to `new`. `members` holds the names of the objects in that schema.
 ///
-/// Where a table or an alias is called `old` too, only the qualifiers of members change.
+/// If a table or an alias is also called `old`, only the qualifiers of those members are changed.
 pub fn with_renamed(text: &str, (old, new): (&str, &str), members: &BTreeSet<&str>) -> Result<String> {
     let words = words(text)?;
     let is_schema = |place: usize| at(&words, place.wrapping_sub(1)) == "schema";
@@ -90,7 +91,8 @@ pub fn with_renamed(text: &str, (old, new): (&str, &str), members: &BTreeSet<&st
     with_named(&text, |name| with_renamed(name, (old, new), members).ok())
 }
 
-/// The schemas that an object may have left with SET SCHEMA, apart from those of its search path. `None` if it has never moved.
+/// Returns the schemas that an object may have been in before SET SCHEMA, not counting its search path. `None` if it
+/// has never moved.
 pub(crate) fn former(statements: &[String]) -> Result<Option<BTreeSet<String>>> {
     let is_candidate = |text: &String| text.get(..5).is_some_and(|word| word.eq_ignore_ascii_case("alter"));
     if !statements.iter().any(is_candidate) {

@@ -1,4 +1,4 @@
-//! A prepared statement keeps the values of its literals when an enum's label gets another name.
+//! Preserves the values of a prepared statement's enum literals when a label is renamed.
 
 use rupg_analyze::ExprKind;
 use rupg_common::Result;
@@ -14,7 +14,8 @@ use crate::{
 };
 
 impl Statement {
-    /// The `text` that these statements were analysed from, with the labels of `now` in its literals. `None` if no literal changes.
+    /// Returns `text`, the source of the statements `all`, with its enum literals updated to the labels in `now`.
+    /// `None` if no literal changes.
     pub fn with_renamed_labels(all: &[&Statement], text: &str, now: &Names, facts: &Facts) -> Result<Option<String>> {
         let (tokens, mut edits) = (Tokens::new(text), Edits::default());
         for statement in all {
@@ -27,7 +28,7 @@ impl Statement {
                 }
             });
             for (literal, of, value) in constants {
-                // The location of a policy's constant belongs to another text.
+                // Verify the literal, because the location of a constant from a policy refers to another text.
                 let written = literal.text().filter(|_| literal.kind == token::SCONST);
                 if written.is_some_and(|written| before.input(of, written, facts).is_ok_and(|own| own == value))
                     && let Ok(Some(new)) = now.output(of, &value, facts)

@@ -1,13 +1,14 @@
-//! Row security (manual, 5.8): policies become parts of the analysed statement.
+//! Row security (manual, 5.8): adds the policies to an analysed statement.
 //!
 //! ```text
 //!   FROM t     →     FROM t JOIN gate ON policies
 //! ```
 //!
-//! The [`Gate`] only marks the policies. The planner makes them conditions of the table's scan at the lowest security level, so a condition
-//! that is not leakproof never sees a hidden row.
+//! The [`Gate`] is a dummy relation that only marks the policy conditions. The planner turns them into scan conditions
+//! at the lowest security level, so a condition that is not leakproof never sees a hidden row.
 //!
-//! Checks of written rows are unread WITH queries of their write, named by [`RowCheck`]. Every pass over the statement finds their tables there.
+//! The checks on written rows are attached to the write as unreferenced WITH queries, named by [`RowCheck`], so that
+//! every pass over the statement also visits their tables.
 
 use std::ops::Range;
 
@@ -43,7 +44,7 @@ const SELECT: Command = Command(b'r', 2);
 const UPDATE: Command = Command(b'w', 4);
 const DELETE: Command = Command(b'd', 8);
 
-/// The condition of a policy that is wanted.
+/// Selects one of the two conditions of a policy.
 #[derive(Clone, Copy, PartialEq)]
 enum Clause {
     Using,
@@ -54,20 +55,21 @@ enum Clause {
 /// Conditions that must all be true. The condition of a restrictive policy comes with the policy's name.
 type Conditions = Vec<(Option<String>, Expr)>;
 
-/// The meaning of a query's own relations.
+/// How a query uses its own relations.
 #[derive(Clone, Copy)]
 enum Source<'a> {
     /// The relations are read.
     Read,
     /// Relation 0 is the table of this write.
     Target(&'a Write),
-    /// The rows of the relations are handed in.
+    /// The rows are supplied by the write, not read from the relations.
     Given,
-    /// The relations are read by the statement that has fired a rule. Relation 0 is the table of UPDATE or DELETE.
+    /// The query is the statement that fired a rule. Relation 0 is the target table of an UPDATE or DELETE.
     RuleRows,
 }
 
-/// Adds the policies to a statement. The statement then also needs the privileges of their conditions. 42P17 for a policy that reads itself.
+/// Adds the policies to a statement, along with the privileges that their conditions need. 42P17 for a recursive
+/// policy.
 pub(crate) fn apply(
     query: &mut Query,
     runtime: &Runtime<'_>,
@@ -99,16 +101,16 @@ struct Rewrite<'a> {
     authority: &'a dyn Authority,
     perms: Vec<PermInfo>,
     funcs: Vec<u32>,
-    /// The tables whose policies hold the subquery that is being rewritten.
+    /// The tables whose policies contain the subquery being rewritten, for detecting recursion.
     expanding: Vec<u32>,
-    /// The relations of the rules whose actions are still to be met.
+    /// The relations of the rules whose actions have not been visited yet.
     rules: std::slice::Iter<'a, u32>,
     /// The `conditions` of [`Authorship::Rules`]. Empty inside of a view, whose locations belong to another text.
     rule_conditions: &'a [(u32, Range<usize>)],
 }
 
 impl Rewrite<'_> {
-    /// A query or a write. `through` is the view whose owner reads the tables.
+    /// Adds the policies to a query or a write. `through` is the view as whose owner the tables are read.
     fn statement(&mut self, query: &mut Query, through: Option<u32>) -> Result<()> {
         let Some(mut write) = query.write.take() else { return self.query(query, through, Source::Read) };
         let source = if write.kind == WriteKind::Insert { Source::Read } else { Source::Target(&write) };
@@ -172,13 +174,13 @@ impl Rewrite<'_> {
         result
     }
 
-    /// The value of `through` for the query of a view.
+    /// Returns `through` for the query of a view: the view itself, unless it is a `security_invoker` or system view.
     fn reader_in(&self, view: u32) -> Option<u32> {
         object_of(view).filter(|_| !self.names.view_has_option(view, "security_invoker")).map(|_| view)
     }
 
     fn of_read(&mut self, table: u32, through: Option<u32>, locked: bool) -> Result<Conditions> {
-        // A write through a view holds the view's subqueries, and only the privileges still tell their reader.
+        // A write through a view embeds the view's subqueries, so only the privilege entries still show who reads them.
         let readers: Vec<_> = self.perms.iter().filter(|perm| perm.relid == table).map(privileges::through).collect();
         let readers = if readers.is_empty() || readers.contains(&through) { vec![through] } else { readers };
         let wanted: &[_] =
@@ -186,7 +188,7 @@ impl Rewrite<'_> {
         self.conditions(table, &readers, wanted)
     }
 
-    /// The values of `through` for the table of a write, and whether the write reads the table's columns.
+    /// Returns the `through` values for a write's target table, and whether the write reads the table's columns.
     fn writers(&self, write: &Write, through: Option<u32>) -> (Vec<Option<u32>>, bool) {
         let bits = match write.kind {
             WriteKind::Insert => INSERT.1,
@@ -257,7 +259,7 @@ impl Rewrite<'_> {
         Ok(ctes)
     }
 
-    /// A query over given rows of `table`. Each target is a condition, and the target's name is the error message.
+    /// Builds a check query over supplied rows of `table`. Each target is a condition, named by its error message.
     fn check(&self, check: RowCheck, table: u32, targets: Vec<Target>) -> Cte {
         let columns = self.names.catalog().relation(table).into_iter().flat_map(|relation| &relation.columns);
         let columns = columns.map(|known| Column {
@@ -275,7 +277,8 @@ impl Rewrite<'_> {
         self.names.catalog().relation(table).map_or_else(String::new, |relation| relation.name.clone())
     }
 
-    /// One permissive policy and all restrictive policies must hold, for each reader and command. The conditions read relation 0.
+    /// Returns the conditions, over relation 0, for each reader and command: at least one permissive policy and all
+    /// restrictive policies must hold.
     fn conditions(&mut self, table: u32, readers: &[Option<u32>], wanted: &[(Command, Clause)]) -> Result<Conditions> {
         let mut all = Conditions::new();
         for through in readers {
@@ -301,7 +304,7 @@ impl Rewrite<'_> {
         Ok(all)
     }
 
-    /// The condition with this object id, with the policies of the tables in its subqueries.
+    /// Analyses the policy condition with this object id, and adds the policies of the tables in its subqueries.
     fn condition(&mut self, id: u32, table: u32, through: Option<u32>) -> Result<Expr> {
         let gone = || Error::internal(format!("the condition {id} of a policy is missing"));
         let view = self.names.catalog().relation(oid_of_relation(id)).ok_or_else(gone)?;

@@ -1,4 +1,4 @@
-//! Functions, types and operators as the objects of GRANT and OWNER TO.
+//! Lookups and checks for the functions, types and operators that GRANT and OWNER TO refer to.
 
 use std::{collections::BTreeSet, sync::LazyLock};
 
@@ -24,9 +24,10 @@ pub fn builtin_function(oid: u32) -> Option<(&'static str, bool)> {
 }
 
 impl Names {
-    /// The oid of a function, a type or an operator. 42883, 42704, 42725 and 42809 as in PostgreSQL.
+    /// Resolves the name of a function, type or operator to its oid. 42883, 42704, 42725 and 42809 as in PostgreSQL.
     ///
-    /// The crates behind the door export no such lookup. So they run a statement on a copy of the names, and the changed row is the object.
+    /// rupg exports no such lookup. So this runs GRANT or OWNER TO on a copy of the catalog, and finds the row that
+    /// changed.
     pub fn find(&self, class: Class, name: &TypedName, facts: &Facts) -> Result<u32> {
         let lost = || Error::internal("a lookup has marked no object");
         let text = match class {
@@ -50,7 +51,8 @@ impl Names {
             .ok_or_else(lost)
     }
 
-    /// 42501 when only a superuser may define the function with this object id: it is leakproof, or in an untrusted language.
+    /// Fails with 42501 if only a superuser may define the function with this object id: it is leakproof, or in an
+    /// untrusted language.
     pub fn check_trusted(&self, id: u32) -> Result<()> {
         let Some(function) = self.catalog().function(oids::oid_of_relation(id)) else { return Ok(()) };
         let message = match function.lang {

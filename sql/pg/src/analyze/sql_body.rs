@@ -1,4 +1,4 @@
-//! The body of a function in SQL: its statements, and their analysis for the argument types of a call.
+//! The body of an SQL-language function: its statements, and their analysis for the argument types of a call.
 
 use std::cell::Cell;
 
@@ -26,7 +26,7 @@ use crate::{
 pub(crate) struct SqlBody {
     function: u32,
     pub script: Script,
-    /// An analysed statement has a literal such as `'today'`, which PostgreSQL reads anew for each statement of the client.
+    /// An analysed statement has a literal such as `'today'`, which PostgreSQL re-evaluates for each client statement.
     pub has_time_literal: Cell<bool>,
 }
 
@@ -37,7 +37,7 @@ impl SqlBody {
         Ok(SqlBody { function, script, has_time_literal: Cell::new(false) })
     }
 
-    /// Analyses the query or write at a position. 42501.
+    /// Analyses the body's statement number `at` for these argument types. 42501 if a privilege is missing.
     pub(crate) fn analyse(&self, at: usize, types: &[u32], runtime: &Runtime<'_>) -> Result<Statement> {
         let (types, is_c) = declared_types(self.function, types, runtime)?;
         runtime.has_read_time.set(false);
@@ -56,14 +56,15 @@ impl SqlBody {
     }
 }
 
-/// See [`c_collation::of_routine`].
+/// Splits a call's argument types into the declared ones and the "C" collation flag; see [`c_collation::of_routine`].
 fn declared_types<'a>(function: u32, types: &'a [u32], runtime: &Runtime<'_>) -> Result<(&'a [u32], bool)> {
     let known = runtime.shared_names()?.catalog().function(function);
     Ok(known.map_or((types, false), |known| c_collation::of_routine(known.argtypes.len(), types)))
 }
 
 impl Statement {
-    /// The statement of a query that rupg has analysed for a function, with the current user's policies. 42501.
+    /// Builds a `Statement` from a query that rupg analysed for a function, applying the current user's policies. 42501
+    /// if a privilege is missing.
     pub(crate) fn of_function(mut query: Query, authorship: &Authorship, runtime: &Runtime<'_>) -> Result<Self> {
         let names = runtime.shared_names()?;
         column_privileges::omit_defaults(&mut query, None, names, runtime);
@@ -72,17 +73,18 @@ impl Statement {
     }
 }
 
-/// The statements of a function in SQL. `RETURN x` becomes `SELECT x`, because only a statement lists the privileges that it needs.
+/// Returns the statements of an SQL function. `RETURN x` becomes `SELECT x`, because rupg lists the required privileges
+/// only for statements.
 fn script(runtime: &Runtime<'_>, function: u32) -> Result<Script> {
     let known = runtime.shared_names()?.catalog().function(function).filter(|known| !known.src.is_empty());
     let source = known.and_then(|known| source::sql_body(known, runtime));
-    // A body in a string resolves its names by the caller's search path. rupg would take the creator's.
+    // A string body must resolve names with the caller's search path, whereas rupg would use the creator's.
     let mut path =
         Vec::from_iter(runtime.search_path().into_iter().filter(|schema| *schema != crate::functions::own::NAMESPACE));
     if !path.contains(&PG_CATALOG) {
         path.insert(0, PG_CATALOG);
     }
-    // The expressions of an index have no caller's path.
+    // An index expression has no calling session, and so no caller's path.
     let has_other_path = (runtime.facts.user.has_search_path || runtime.host().authority().is_some())
         && known.and_then(|known| known.body.as_ref()).is_some_and(|body| body.path != path);
     if source.is_none()
@@ -109,7 +111,7 @@ fn script(runtime: &Runtime<'_>, function: u32) -> Result<Script> {
     script.ok_or_else(|| Error::internal("a function in SQL without statements"))
 }
 
-/// The statements of a function, with a query around the last statement. That query can cast all columns.
+/// Returns the statements of a function, with the last one wrapped in an outer query that can cast any column.
 fn with_outer_query(runtime: &Runtime<'_>, function: u32) -> Result<Script> {
     let mut script = script(runtime, function)?;
     if let Some((last, _)) = script.statements.last_mut()
@@ -123,7 +125,8 @@ fn with_outer_query(runtime: &Runtime<'_>, function: u32) -> Result<Script> {
     Ok(script)
 }
 
-/// A CREATE FUNCTION with BEGIN ATOMIC in the place of RETURN. That word may also be a name, so the parser decides.
+/// Rewrites a CREATE FUNCTION from a RETURN body to BEGIN ATOMIC. `return` may also be an identifier, so each
+/// occurrence is tried until one parses.
 fn with_atomic_body(text: &str) -> Option<String> {
     let mut lexer = Lexer::new(text);
     let tokens = std::iter::from_fn(|| lexer.next_token().ok().filter(|token| token.kind != 0));
@@ -133,7 +136,7 @@ fn with_atomic_body(text: &str) -> Option<String> {
     texts.find(|text| parse(text).is_ok())
 }
 
-/// A utility statement of a function in SQL. CREATE TABLE AS gets the values of the function's arguments.
+/// Prepares a utility statement of an SQL function: inlines the function's arguments into CREATE TABLE AS.
 pub(crate) fn with_arguments(
     runtime: &Runtime<'_>,
     function: u32,

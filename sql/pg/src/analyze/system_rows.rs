@@ -1,4 +1,4 @@
-//! The rows of PostgreSQL's own tables that FlareDB takes from rupg.
+//! The rows of the PostgreSQL system tables that FlareDB takes from rupg.
 
 use std::sync::Arc;
 
@@ -14,12 +14,12 @@ use crate::{
     runtime::Runtime,
 };
 
-/// The rows of one of PostgreSQL's own tables, with the objects of `names`, as columns of these names and types. `None` for a table that only
-/// the server can fill. `of_users`: only the rows whose first column has the oid of a user's object.
+/// Returns the rows of a system table, including the objects of `names`, projected to `columns`. `None` if rupg has no
+/// such table. With `of_users`, returns only the rows whose first column is the oid of a user-defined object.
 pub fn of(names: &Arc<Names>, table: &str, columns: &[(&str, u32)], of_users: bool) -> Result<Option<Rows>> {
     let Some(known) = rupg_pgcatalog::catalog(table) else { return Ok(None) };
     let column = |(name, oid): &(&str, u32)| match known.column(name) {
-        // Who may do what is not asked there.
+        // ACL columns are left NULL, because rupg does not know FlareDB's privileges.
         Some(_) if !name.ends_with("acl") => format!("{name}::{}", types::shown(*oid)),
         _ => format!("NULL::{}", types::shown(*oid)),
     };
@@ -46,7 +46,7 @@ pub fn of(names: &Arc<Names>, table: &str, columns: &[(&str, u32)], of_users: bo
                 }
                 !later_type(oid)
             }
-            // Such as casts from one, or by one.
+            // Drop the casts that involve a type or a function newer than PostgreSQL 15.
             "pg_cast" => {
                 !row.iter().any(|value| value.as_oid().is_some_and(|oid| later_type(oid) || later_function(oid)))
             }

@@ -1,4 +1,4 @@
-//! Tables and sequences of FlareDB among the names of a statement.
+//! Adds FlareDB's tables and sequences to the analyser catalog (`Names`).
 
 use rupg_catalog::{Column, NewRelation};
 use rupg_common::Result;
@@ -30,12 +30,13 @@ impl Names {
         self.note(namespace, schema, name)
     }
 
-    /// Adds a table, which has this id in FlareDB's catalog. `uniques` has its primary key, on which GROUP BY relies, and what else the statement may name.
+    /// Adds the table with this catalog id. `uniques` holds its primary key, which GROUP BY relies on, and the other
+    /// unique indexes that ON CONFLICT may use.
     pub fn add_table(&mut self, id: u32, name: (&str, &str), columns: &[NewColumn], uniques: &[Unique]) -> Result<()> {
         self.add(id, name, (columns, uniques), None)
     }
 
-    /// The same for a table whose rows are in its partitions. `by` is what stands behind PARTITION BY.
+    /// Adds a partitioned table, like `add_table`. `by` is the text after PARTITION BY.
     pub fn add_partitioned(
         &mut self,
         id: u32,
@@ -84,7 +85,7 @@ impl Names {
             self.make(definition)?;
         }
         for unique in uniques.iter().filter(|unique| unique.definition.is_none()) {
-            // A primary key first makes a NOT NULL constraint for each of its columns.
+            // rupg first uses one oid per primary key column, for its NOT NULL constraint.
             let before = if unique.primary { unique.columns.len() as u32 } else { 0 };
             self.catalog_mut().set_next_oid(unique.oid - before);
             let of: Vec<String> = unique.columns.iter().map(|at| quoted(&columns[*at].name)).collect();
@@ -109,9 +110,10 @@ impl Names {
         Ok(())
     }
 
-    /// Gives a table that is being added a key or a default. Any other statement copies the catalog, so n tables would take n² steps.
+    /// Adds a key or a default to a table in place. The general path, `make`, copies the catalog, so n tables would
+    /// take n² steps.
     fn extend(&mut self, text: &str) -> Result<()> {
-        // An alias may mean one of the tables that `before_tables` lacks.
+        // The shortcut is not valid with alias schemas, which may refer to a table that `before_tables` lacks.
         if let ([parsed], true) = (&mut parse(text)?[..], aliases::ids(text).is_empty()) {
             c_collation::mark_definition(&mut parsed.node);
             let (before, facts) = (self.before_tables(), Facts::without_path());
@@ -138,7 +140,7 @@ impl Names {
         Ok(())
     }
 
-    /// Adds an index that a statement makes.
+    /// Adds an index with this oid by running its CREATE INDEX `statement`.
     pub fn add_index(&mut self, oid: u32, statement: &str) -> Result<()> {
         let others = self.catalog().next_oid();
         self.catalog_mut().set_next_oid(oid);
@@ -147,25 +149,26 @@ impl Names {
         Ok(())
     }
 
-    /// Runs bound statements that make or change objects.
+    /// Applies bound DDL statements to this catalog.
     pub(crate) fn make(&mut self, text: &str) -> Result<()> {
         self.add_aliases(text)?;
         let facts = Facts::without_path().with_markers(text);
         parse(text)?.iter().try_for_each(|parsed| self.run(parsed, &facts).map(drop))
     }
 
-    /// Ends the adding of tables and objects. Afterwards only a statement's own expressions have locations.
+    /// Finishes building the catalog. Strips source locations from stored expressions, so that only a statement's own
+    /// have any.
     pub fn finish(mut self) -> Result<Self> {
         crate::compat::stored_locations::remove(self.catalog_mut(), c_collation::MARKS)?;
         Ok(self)
     }
 
-    /// There is no schema `public` any more.
+    /// Drops the schema `public`.
     pub fn drop_public(&mut self) -> Result<()> {
         self.make("DROP SCHEMA public")
     }
 
-    /// The statement that makes a table with generated columns, or a partitioned one.
+    /// Returns the CREATE TABLE statement for a table that has generated columns or is partitioned.
     fn definition(&self, (schema, name): (&str, &str), columns: &[NewColumn], by: Option<&str>) -> String {
         let facts = Facts::without_path();
         let runtime = Runtime::naming(&facts, self);

@@ -1,4 +1,5 @@
-//! Alias schemas, by which a stored definition names one function or operator among all overloads. PURE.
+//! Alias schemas: synthetic schemas with which a stored definition pins one function or operator among all overloads.
+//! PURE.
 //!
 //! ```text
 //!   pg_object_17.valid(v)            the function of object 17
@@ -6,14 +7,15 @@
 //!   'app.s' /*pg_object_19*/         a marker: the constant names relation 19
 //! ```
 //!
-//! A real schema and casts would not do: a later `f(int)` beats `f(anyelement)`, and IN, NULLIF or USING cannot qualify their operator.
-//! An alias schema exists only in the analyser's catalog. It holds the functions and operators of one object under their own oids.
+//! The real schema plus casts would not be enough: a later `f(int)` is preferred to `f(anyelement)`, and IN, NULLIF and
+//! USING cannot qualify their operator. An alias schema exists only in the analyser's catalog. It contains the
+//! functions and operators of one object, with their real oids.
 
 use std::{collections::BTreeSet, ops::Range};
 
 use crate::{Facts, oids::MAX_OBJECTS};
 
-/// Users cannot make a schema whose name begins with `pg_`.
+/// The name prefix of alias schemas. It cannot clash, because users cannot create schemas that start with `pg_`.
 const PREFIX: &str = "pg_object_";
 /// `pg_namespace.oid` of the alias schema of object 0.
 const FIRST_OID: u32 = 3_060_000_000;
@@ -23,7 +25,7 @@ pub(crate) fn schema(id: u32) -> String {
     format!("{PREFIX}{id}")
 }
 
-/// The comment that puts an object's alias schema on the search path of a text.
+/// Returns the marker: the SQL comment that puts an object's alias schema on a text's search path.
 pub fn marker(id: u32) -> String {
     format!("/*{PREFIX}{id}*/")
 }
@@ -38,7 +40,7 @@ pub(crate) fn object_of(namespace: u32) -> Option<u32> {
     namespace.checked_sub(FIRST_OID).filter(|id| *id <= MAX_OBJECTS)
 }
 
-/// An alias schema in a text.
+/// An occurrence of an alias schema in a text, as a qualifier or a marker.
 struct Occurrence {
     id: u32,
     is_marker: bool,
@@ -84,7 +86,7 @@ pub(crate) fn marked_ids(text: &str) -> BTreeSet<u32> {
     occurrences(text).iter().filter(|found| found.is_marker).map(|found| found.id).collect()
 }
 
-/// A bound text for a copy of its database, whose objects have other ids.
+/// Replaces the object ids in a bound text, for a copy of its database in which the objects have new ids.
 pub fn renumber(text: &str, new_id: impl Fn(u32) -> u32) -> String {
     replace(
         text,
@@ -92,23 +94,25 @@ pub fn renumber(text: &str, new_id: impl Fn(u32) -> u32) -> String {
     )
 }
 
-/// A bound text for clients. `qualifier` gives an object's real schema with a dot, or nothing.
+/// Removes the alias schemas and markers from a bound text, for display. `qualifier` returns an object's real schema
+/// with a dot, or an empty string.
 pub fn remove(text: &str, qualifier: impl Fn(u32) -> String) -> String {
     replace(text, |old| if old.is_marker { String::new() } else { qualifier(old.id) })
 }
 
-/// A deparsed text with the markers of the text that it was made from.
+/// Appends the markers of `original` to `text`, which was deparsed from it.
 pub fn with_markers_of(text: String, original: &str) -> String {
     marked_ids(original).into_iter().fold(text, |text, id| format!("{text} {}", marker(id)))
 }
 
 impl Facts {
-    /// UTC, ISO dates and an empty search path.
+    /// Returns the settings for analysing bound texts: UTC, ISO dates and an empty search path.
     pub fn without_path() -> Facts {
         Facts { schemas: Vec::new(), ..Facts::default() }
     }
 
-    /// The same facts with the operators that the markers of a text name. These hide built-in operators.
+    /// Puts the alias schemas of the markers in `text` at the front of the search path, so that their operators shadow
+    /// the built-in ones.
     pub fn with_markers(mut self, text: &str) -> Facts {
         let marked = marked_ids(text);
         if !marked.is_empty() && !self.schemas.iter().any(|schema| schema == "pg_catalog") {

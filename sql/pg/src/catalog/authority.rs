@@ -1,21 +1,22 @@
-//! The questions that a statement asks about its user. FlareDB's catalog answers them.
+//! The `Authority` trait, through which analysis checks the user's privileges. FlareDB's catalog implements it.
 //!
-//! [`crate::Names`] holds no owners and no privileges. The crates behind the door list what a statement reads and writes, and decide nothing.
+//! [`crate::Names`] holds no owners or privileges. rupg only lists what a statement reads and writes, and enforces
+//! nothing.
 
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
 use rupg_common::Result;
 use rupg_pgcatalog::roles::{self, Attrs, Role, Roles};
 
-/// The catalog as one user sees it. Every refusal is 42501.
+/// The privilege checks for one user. A failed check returns 42501.
 pub trait Authority: fmt::Debug + Send + Sync {
     /// `current_user`.
     fn user_name(&self) -> String;
     /// `session_user`.
     fn session_user_name(&self) -> String;
-    /// The schemas of the search path that the user may use, with `pg_catalog` only where that is not the first.
+    /// Returns the search path schemas that the user may use. `pg_catalog` is included only if it is not the first.
     fn schemas(&self) -> Vec<String>;
-    /// The search path names `pg_catalog` first. [`Authority::schemas`] leaves it out there.
+    /// Returns true if the search path names `pg_catalog` first, in which case [`Authority::schemas`] omits it.
     fn begins_with_builtins(&self) -> bool;
     /// The names of all roles.
     fn role_names(&self) -> RoleNames;
@@ -25,8 +26,8 @@ pub trait Authority: fmt::Debug + Send + Sync {
     fn check_schema_of(&self, oid: u32) -> Result<()>;
     /// Checks EXECUTE on a function.
     fn check_execute(&self, function: u32) -> Result<()>;
-    /// The policies that bind the reader of a table, in the order of their names. `None`: row security does not apply.
-    /// `through` is as in [`RelationUse::through`].
+    /// Returns the policies that apply to the reader of a table, ordered by name, or `None` if row security does not
+    /// apply. `through` is as in [`RelationUse::through`].
     fn policies(&self, table: u32, through: Option<u32>) -> Result<Option<Vec<Policy>>>;
 }
 
@@ -69,9 +70,9 @@ pub struct Policy {
 pub struct RoleNames(Arc<Roles>);
 
 impl RoleNames {
-    /// From oids and names.
+    /// Builds the list from the oid and name of each role.
     pub fn new<'a>(all: impl Iterator<Item = (u32, &'a str)>) -> Self {
-        // The crates behind the door see superusers only, so their own checks never refuse.
+        // Present every role to rupg as a superuser, so that its own checks always pass.
         let attrs = Attrs { superuser: true, ..Attrs::default() };
         let role = |(oid, name): (u32, &str)| Role {
             oid,
@@ -84,7 +85,7 @@ impl RoleNames {
         RoleNames(Arc::new(Roles { roles: all.map(role).collect(), members: Vec::new() }))
     }
 
-    /// Hands the names to this thread.
+    /// Installs the role names in rupg's thread-local state.
     pub(crate) fn install(self) {
         roles::use_roles(self.0);
     }

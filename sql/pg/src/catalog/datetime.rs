@@ -1,4 +1,4 @@
-//! Time zones, and the text of dates and timestamps where no statement is.
+//! Time zones, and the formatting of dates and timestamps outside a statement.
 
 use std::{
     fmt,
@@ -7,12 +7,12 @@ use std::{
 
 use rupg_types::{DateFormat, Value, date_out, timestamp_out, timestamptz_out, tz};
 
-/// A time zone: a name of the IANA data, a distance from UTC, or POSIX rules (`EST5EDT`).
+/// A time zone: an IANA name, a UTC offset, or POSIX rules (`EST5EDT`).
 #[derive(Clone)]
 pub struct Zone(Arc<tz::Zone>);
 
 impl Zone {
-    /// The zone of a name in any case, as `pg_tzset` finds it; `None` for no zone, and for one that counts leap seconds.
+    /// Looks up a zone by case-insensitive name, like `pg_tzset`. `None` if it is unknown or counts leap seconds.
     pub fn named(name: &str) -> Option<Zone> {
         tz::load(name).filter(|zone| zone.acceptable()).map(Zone)
     }
@@ -25,7 +25,7 @@ impl Zone {
     pub fn name(&self) -> &str {
         self.0.name()
     }
-    /// Seconds east of UTC at a time, which is in seconds since 1970.
+    /// Returns the zone's offset in seconds east of UTC, at a time given in seconds since 1970.
     pub fn offset_at(&self, seconds: i64) -> i32 {
         rupg_types::TimeZone::at(&*self.0, seconds).0
     }
@@ -46,7 +46,7 @@ impl PartialEq for Zone {
     }
 }
 
-/// The output function of a date, timestamp or timestamptz; nothing for other values, and for times before 4714 BC.
+/// Appends the text of a date, timestamp or timestamptz. Appends nothing for other values, or for times before 4714 BC.
 pub fn show(value: &Value, format: DateFormat, zone: &Zone, out: &mut String) {
     let mut text = Vec::with_capacity(32);
     let shown = match value {

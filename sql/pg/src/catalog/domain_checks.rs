@@ -1,14 +1,16 @@
-//! rupg evaluates the checks of a domain by itself, so they would call its own `lower` and regular expressions, which know only ASCII.
+//! Substitutes FlareDB's functions into domain checks. rupg evaluates these checks itself, and would otherwise use its
+//! own ASCII-only `lower` and regular expressions.
 
 use std::sync::OnceLock;
 
 use rupg_analyze::{Expr, node};
 use rupg_pgcatalog::builtin::SessionType;
 
-/// Puts the replacements into an expression. They are registered before the first statement is analysed, so before any domain exists.
+/// The hook that substitutes the functions in an expression. It is set before the first statement is analysed, and so
+/// before any domain exists.
 pub(crate) static REPLACE_CALLS: OnceLock<fn(&mut Expr)> = OnceLock::new();
 
-/// Has the checks of a domain call the functions that FlareDB replaces.
+/// Rewrites a domain's checks to call FlareDB's replacement functions.
 pub(crate) fn use_overrides(known: &mut SessionType) {
     let (SessionType::Domain(domain), Some(replace_calls)) = (known, REPLACE_CALLS.get()) else { return };
     for (_, stored) in &mut domain.checks {

@@ -1,4 +1,4 @@
-//! What a function may know of its session. Plain data: it crosses threads.
+//! `Facts`: the session state that functions can read. It is plain data that can be sent between threads.
 
 use std::{
     collections::BTreeMap,
@@ -12,11 +12,11 @@ use crate::{
     catalog::{authority::Authority, languages},
 };
 
-/// The PostgreSQL whose behaviour this is, as `server_version` says it.
+/// The PostgreSQL version that FlareDB emulates, as reported by `server_version`.
 pub const SERVER_VERSION: &str = "15.0";
-/// The same as a number.
+/// The emulated version as a number, as reported by `server_version_num`.
 pub const SERVER_VERSION_NUM: &str = "150000";
-/// What `version()` answers; drivers parse the number after `PostgreSQL`.
+/// The result of `version()`. Drivers parse the number after `PostgreSQL`.
 pub const VERSION: &str = concat!("PostgreSQL 15.0 (FlareDB ", env!("CARGO_PKG_VERSION"), ")");
 
 /// The clock of a session. Times are microseconds since 2000-01-01 UTC.
@@ -25,11 +25,11 @@ pub trait SessionClock: std::fmt::Debug + Send + Sync {
     fn now(&self) -> i64;
     /// The time of the last [`SessionClock::start_statement`].
     fn statement_start(&self) -> i64;
-    /// Records that a statement of the client begins.
+    /// Records the start of a client statement.
     fn start_statement(&self);
 }
 
-/// Settings, names and times of a session, as of one statement.
+/// A session's settings, user, database and times, as of one statement.
 #[derive(Clone, Debug)]
 pub struct Facts {
     /// `TimeZone`.
@@ -38,7 +38,7 @@ pub struct Facts {
     pub date_format: DateFormat,
     /// `IntervalStyle`.
     pub interval_style: IntervalStyle,
-    /// `extra_float_digits`: above 0 the shortest text that reads back as the same float.
+    /// `extra_float_digits`. Above 0, floats are shown as the shortest text that round-trips.
     pub extra_float_digits: i32,
     /// `bytea_output = escape`.
     pub bytea_escape: bool,
@@ -48,17 +48,17 @@ pub struct Facts {
     pub user: User,
     /// The database.
     pub database: String,
-    /// The schemas of `search_path` that exist, with `pg_catalog` only where that is not the first.
+    /// The schemas of `search_path` that exist. `pg_catalog` is included only if it is not the first.
     pub schemas: Vec<String>,
     /// When the transaction began, in microseconds since 2000-01-01 UTC.
     pub transaction_start: i64,
-    /// `None` outside of a session, where the time stands at `transaction_start`.
+    /// The session's clock. `None` outside a session, where the current time is always `transaction_start`.
     pub clock: Option<Arc<dyn SessionClock>>,
-    /// What stands for a process id.
+    /// The session id that is reported as the backend's process id.
     pub pid: i32,
-    /// `check_function_bodies`: what a new function says must stand.
+    /// `check_function_bodies`: validate the body of a new function.
     pub check_bodies: bool,
-    /// Settings with a point in their names that were set: those of extensions, and the client's own.
+    /// The custom settings (with a dot in their names) that the session has set, for extensions or the application.
     pub extensions: Arc<BTreeMap<String, String>>,
 }
 
@@ -83,7 +83,7 @@ impl Default for Facts {
     }
 }
 
-/// The settings that values are read and written with. A function may change them while its statement runs.
+/// The settings that control the input and output of values. A function may change them during a statement.
 #[derive(Clone, Debug)]
 pub struct ValueSettings {
     /// `TimeZone`.
@@ -111,12 +111,12 @@ pub struct User {
     pub session: Arc<str>,
     /// Checks the user's privileges. `None` for statements and expressions that FlareDB runs for itself.
     pub authority: Option<Arc<dyn Authority>>,
-    /// [`Facts::schemas`] is a session's search path. Otherwise a string body is read with the path of its creation.
+    /// [`Facts::schemas`] is a session's search path. If false, a function's string body uses the path of its creation.
     pub has_search_path: bool,
 }
 
 impl User {
-    /// The user that `authority` answers for.
+    /// Returns the user whose privileges `authority` checks.
     pub fn of(authority: Arc<dyn Authority>) -> Self {
         User {
             current: authority.user_name().into(),

@@ -1,6 +1,6 @@
-//! Text search for the languages that PostgreSQL 15 knows: a dictionary of stems and a configuration for each, as `initdb` makes them.
+//! The text search dictionaries and configurations for the languages of PostgreSQL 15, as `initdb` creates them.
 //!
-//! The stemmers and the lists of stop words are those of the crates behind the door. Oids are those of a PostgreSQL 15 server.
+//! The stemmers and stop word lists come from rupg. The oids match those of a PostgreSQL 15 server.
 
 use rupg_catalog::{Catalog, Function, ObjRef, PG_TS_CONFIG, PG_TS_DICT, TsConfig, TsDictionary, TsTemplate};
 use rupg_common::Result;
@@ -14,12 +14,12 @@ const FIRST: u32 = 13_148;
 const PARSER: u32 = 3722;
 /// `pg_ts_dict.oid` of `simple`.
 const SIMPLE: u32 = 3765;
-/// Token types of that parser: words of ASCII letters, other words, and what is kept as it is.
+/// The default parser's token types: ASCII words, other words, and tokens that are not stemmed.
 const ASCII_WORDS: [i32; 3] = [1, 11, 16];
 const WORDS: [i32; 3] = [2, 10, 17];
 const KEPT: [i32; 13] = [3, 4, 5, 6, 7, 8, 9, 15, 18, 19, 20, 21, 22];
 
-/// In the order of their oids. `true`: there is a list of stop words.
+/// The languages in oid order, each with whether it has a stop word list.
 const LANGUAGES: [(&str, bool); 28] = [
     ("arabic", false),
     ("armenian", false),
@@ -51,13 +51,13 @@ const LANGUAGES: [(&str, bool); 28] = [
     ("yiddish", false),
 ];
 
-/// Among text in these there are words in English.
+/// The languages whose ASCII words are stemmed as English.
 const BESIDE_ENGLISH: [&str; 2] = ["hindi", "russian"];
 
-/// What `default_text_search_config` is at first.
+/// The default value of `default_text_search_config`.
 pub const DEFAULT: &str = "pg_catalog.english";
 
-/// The configuration that a text names, as `default_text_search_config` keeps it: `pg_catalog.english`.
+/// Returns the canonical name of a text search configuration, such as `pg_catalog.english`; `None` if it is unknown.
 pub fn named(text: &str) -> Option<&'static str> {
     const SIMPLE_NAME: &str = "pg_catalog.simple";
     static KEPT_NAMES: std::sync::LazyLock<Vec<String>> =
@@ -71,7 +71,7 @@ pub fn named(text: &str) -> Option<&'static str> {
     KEPT_NAMES.get(at).map(String::as_str)
 }
 
-/// Adds them to a new catalog.
+/// Adds the dictionaries and configurations of all languages to a new catalog.
 pub(crate) fn add(catalog: &mut Catalog) -> Result<()> {
     catalog.set_next_oid(FIRST);
     for (function, arguments) in [("dsnowball_init", 1), ("dsnowball_lexize", 4)] {
@@ -86,7 +86,7 @@ pub(crate) fn add(catalog: &mut Catalog) -> Result<()> {
     LANGUAGES.iter().try_for_each(|language| add_language(catalog, template, language))
 }
 
-/// A function of one of PostgreSQL's libraries. It is listed in `pg_proc`, and no statement calls it.
+/// Describes a C function from one of PostgreSQL's libraries. It is only listed in `pg_proc`, and never called.
 pub(crate) fn function_in_c((name, library): (&str, &str), argtypes: Vec<u32>, rettype: u32) -> Function {
     Function {
         oid: 0,

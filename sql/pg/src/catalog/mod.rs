@@ -1,4 +1,4 @@
-//! What the analyser knows: the session's settings, and the relations, types and functions that names can mean.
+//! The analyser's inputs: the session's settings, and the relations, types and functions that names can resolve to.
 
 pub mod aliases;
 pub mod authority;

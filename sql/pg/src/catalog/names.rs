@@ -1,7 +1,8 @@
-//! What the names of a statement mean: the tables and sequences that it can read, as the analyser behind the door wants them.
+//! `Names`: the analyser catalog, which holds the relations and objects that a statement can reference in rupg's
+//! format.
 //!
-//! The oid of a relation hangs on its id in FlareDB's catalog alone ([`oid_of`]); clients see the same. The crates behind the door keep each
-//! row type that they are told of for good. [`Names::relation`] tells which object an oid means.
+//! A relation's oid depends only on its id in FlareDB's catalog ([`oid_of`]), and is the oid that clients see. rupg
+//! permanently retains every row type that is registered with it. [`Names::relation`] maps an oid back to its name.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,16 +19,18 @@ use crate::{
     oids::{INFORMATION_SCHEMA, INFORMATION_SCHEMA_NAME, OWNER, PUBLIC, id_of, object_of, oid_of},
 };
 
-/// `pg_proc.oid` of what PostgreSQL runs PL/pgSQL by: clients tell by them that users may write functions in it.
+/// The `pg_proc` oids of PL/pgSQL's handler, inline handler and validator. Clients use them to recognise a procedural
+/// language.
 const PLPGSQL_FUNCTIONS: [u32; 3] = [13_560, 13_561, 13_562];
-/// The relations and objects of one or more statements. Made once, then only read.
+/// The analyser catalog: the relations and objects that one or more statements can reference. Built once, then
+/// read-only.
 #[derive(Clone, Debug, Default)]
 pub struct Names {
     catalog: Arc<Catalog>,
     relations: BTreeMap<u32, (String, String)>,
-    /// Types and functions of the catalog, once somebody asks.
+    /// The catalog's types and functions, computed on first use.
     types: OnceLock<TypeList>,
-    /// The names before the tables that were added last.
+    /// A copy of this catalog from before the latest run of added tables.
     before_tables: Option<Arc<Names>>,
     /// The columns with the collation "C" or "POSIX": the table's oid, and the position from 0.
     c_columns: BTreeSet<(u32, usize)>,
@@ -42,46 +45,47 @@ pub struct NewColumn {
     pub oid: u32,
     /// `atttypmod`.
     pub type_mod: i32,
-    /// DEFAULT, an SQL expression. It may name sequences that are known already.
+    /// DEFAULT, as SQL text. It may reference sequences that were already added.
     pub default: Option<String>,
-    /// GENERATED … AS IDENTITY: whether it is ALWAYS.
+    /// `Some` for an identity column; the value is true for GENERATED ALWAYS.
     pub identity: Option<bool>,
     /// GENERATED ALWAYS AS (…) STORED: the expression.
     pub generated: Option<String>,
 }
 
-/// A unique constraint or index of a table. Rows are not held to it here: ON CONFLICT names it.
+/// A unique constraint or index of a table. It is not enforced here; the analyser needs it for ON CONFLICT.
 #[derive(Clone, Debug)]
 pub struct Unique {
-    /// The index's oid; behind it is that of its constraint.
+    /// The index's oid. Its constraint has the next oid.
     pub oid: u32,
     /// Its name.
     pub name: String,
     /// Positions of its columns.
     pub columns: Vec<usize>,
-    /// A constraint, not an index alone.
+    /// The index belongs to a constraint.
     pub constraint: bool,
     /// The primary key.
     pub primary: bool,
     /// DEFERRABLE.
     pub deferrable: bool,
-    /// The statement that makes it, for an index over expressions or of some rows; the rest says nothing then.
+    /// The CREATE INDEX statement of an expression or partial index. If set, all other fields except `oid` are ignored.
     pub definition: Option<String>,
 }
 
-/// The types and functions of a statement, with the aggregates that FlareDB replaces.
+/// Completes a list of types and functions with the aggregates that FlareDB replaces.
 pub(crate) fn type_list(mut types: Vec<SessionType>) -> TypeList {
     types.extend(crate::catalog::regression::aggregates(crate::oids::OWN_FUNCTIONS));
     types.into()
 }
 
 impl Names {
-    /// No relation yet.
+    /// Creates a catalog without user-defined relations.
     pub fn new() -> Self {
         static FIRST: LazyLock<Arc<Catalog>> = LazyLock::new(|| Names::first().catalog);
         Names { catalog: Arc::clone(&FIRST), ..Names::default() }
     }
-    /// What every database has, and the crates behind the door do not have by themselves.
+    /// Builds the objects that every database has but rupg lacks: PL/pgSQL, `information_schema` and the text search
+    /// languages.
     fn first() -> Self {
         let mut catalog = Catalog::new();
         let others = catalog.next_oid();
@@ -89,7 +93,7 @@ impl Names {
         let (name, owner) = ("plpgsql".to_owned(), OWNER);
         let [handler, inline, validator] = PLPGSQL_FUNCTIONS;
         let language = Language { oid: 0, name, owner, trusted: true, handler, inline, validator };
-        // Nothing has the names yet.
+        // These calls cannot fail, because the names are still free.
         drop(catalog.create_language(language));
         catalog.set_next_oid(handler);
         for (name, argument, gives) in [
@@ -122,7 +126,8 @@ impl Names {
         Ok(())
     }
 
-    /// Names with which the deparser writes the alias schemas that these have. The object `except` stays in its real schema.
+    /// Returns a copy with functions and operators moved into their alias schemas, so that the deparser writes those.
+    /// The object `except` stays in its real schema.
     pub fn deparsing_aliases(&self, except: Option<u32>) -> Result<Names> {
         let mut names = self.clone();
         let alias = |oid: u32| {
@@ -142,7 +147,7 @@ impl Names {
     pub(crate) fn catalog(&self) -> &Arc<Catalog> {
         &self.catalog
     }
-    /// To change what is no type and no function.
+    /// Returns the catalog for modification. Does not refresh the cached types and functions.
     pub(crate) fn catalog_mut(&mut self) -> &mut Catalog {
         Arc::make_mut(&mut self.catalog)
     }
@@ -151,7 +156,7 @@ impl Names {
         self.types.take();
     }
 
-    /// These names without the tables that were added since the last other change.
+    /// Returns this catalog as it was before the tables that were added since the last other change.
     pub(crate) fn before_tables(&mut self) -> Arc<Names> {
         let known = self.before_tables.clone().unwrap_or_else(|| Arc::new(self.clone()));
         Arc::clone(self.before_tables.insert(known))
@@ -164,47 +169,48 @@ impl Names {
         self.types = type_list(types).into();
     }
 
-    /// The catalog has other types than when they were looked up.
+    /// Discards the cached type list, after the catalog's types have changed.
     pub(crate) fn forget_types(&mut self) {
         self.types.take();
     }
-    /// Types and functions that PostgreSQL does not have by itself.
+    /// Returns the types and functions that are not built into rupg.
     pub(crate) fn types(&self) -> &TypeList {
         self.types.get_or_init(|| type_list(session_types::of(&self.catalog, false)))
     }
 
-    /// Tables, with their oids here.
+    /// Returns the oids of the user tables in this catalog.
     pub fn tables(&self) -> impl Iterator<Item = u32> {
         let is_table = |kind| matches!(kind, RelKind::Table | RelKind::Partitioned);
         let tables = self.catalog.relations().filter(move |relation| is_table(relation.kind));
         tables.map(|relation| relation.oid).filter(|oid| id_of(*oid).is_some() && self.relations.contains_key(oid))
     }
 
-    /// ROWS of a user's set-returning function.
+    /// Returns the ROWS estimate of a user-defined set-returning function.
     pub fn function_rows(&self, function: u32) -> Option<f64> {
         self.catalog.function(function).map(|known| f64::from(known.rows))
     }
 
-    /// The ids of the functions, types, views and schemas of users.
+    /// Returns the ids of the user-defined functions, types, views and schemas.
     pub fn object_ids(&self) -> BTreeSet<u32> {
         let catalog = &self.catalog;
         let oids = catalog.functions().map(|row| row.oid).chain(catalog.types().map(|row| row.oid));
         oids.chain(catalog.schemas().map(|row| row.oid)).filter_map(object_of).collect()
     }
 
-    /// A view or a policy reads a relation of this name. The analyser would give it a transition table in that relation's place.
+    /// Returns true if a view or policy may read a relation with this name, which the analyser would confuse with a
+    /// transition table of the same name.
     pub(crate) fn is_read_by_view(&self, name: &str) -> bool {
         let mut read = self.catalog.depends().iter().filter(|row| row.object.class == rupg_catalog::PG_REWRITE);
         name.starts_with("pg_")
             || read.any(|row| self.catalog.relation(row.referenced.oid).is_some_and(|relation| relation.name == name))
     }
 
-    /// An oid means the object of this name.
+    /// Records the schema and name of the relation with this oid.
     pub(crate) fn call(&mut self, oid: u32, schema: &str, name: &str) {
         self.relations.insert(oid, (schema.to_owned(), name.to_owned()));
     }
 
-    /// The schema and name of the object that an oid of this catalog means.
+    /// Returns the schema and name recorded for a relation's oid.
     pub fn relation(&self, oid: u32) -> Option<(&str, &str)> {
         self.relations.get(&oid).map(|(schema, name)| (schema.as_str(), name.as_str()))
     }
@@ -218,22 +224,23 @@ impl Names {
         }
     }
 
-    /// Adds a schema, if it is not there: that of temporary objects.
+    /// Adds a schema, such as a temporary one, unless it already exists.
     pub fn add_schema(&mut self, schema: &str) -> Result<()> {
         self.namespace(schema).map(drop)
     }
 
-    /// Adds the name of a relation that statements only speak of: `regclass` finds and shows it. Nothing happens where there is one of that name.
+    /// Adds a placeholder relation, so that `regclass` can resolve and show its name. Does nothing if the name or oid
+    /// exists.
     pub fn add_name(&mut self, oid: u32, schema: &str, name: &str) -> Result<()> {
         let namespace = self.namespace(schema)?;
         if self.catalog.relation_by_name(namespace, name).is_some() || self.catalog.relation(oid).is_some() {
             return Ok(());
         }
-        // The one kind of relation that has no type of its rows.
+        // Use a sequence as the placeholder, because it needs no row type.
         self.create_sequence(oid, (namespace, name), Vec::new())
     }
 
-    /// Adds a sequence. Its options and its values are FlareDB's business.
+    /// Adds a sequence with dummy options. FlareDB manages the real options and values.
     pub(crate) fn create_sequence(
         &mut self,
         oid: u32,
@@ -252,7 +259,7 @@ impl Names {
         Ok(())
     }
 
-    /// A sequence goes with a column of a table: its place from 1.
+    /// Makes a sequence owned by a table's column, given by its 1-based position.
     pub fn own_sequence(&mut self, (schema, name): (&str, &str), table: u32, column: i16) -> Result<()> {
         let namespace = self.namespace(schema)?;
         let Some(sequence) = self.catalog.relation_by_name(namespace, name).map(|known| known.oid) else {
@@ -262,7 +269,7 @@ impl Names {
         Ok(())
     }
 
-    /// The relation with this name is that of FlareDB, too.
+    /// Looks up a relation that was just created, and records its schema and name under its oid.
     pub(crate) fn note(&mut self, namespace: u32, schema: &str, name: &str) -> Result<()> {
         let found = self.catalog.relation_by_name(namespace, name);
         let oid = found.ok_or_else(|| Error::internal(format!("{schema}.{name} was not made")))?.oid;
@@ -270,12 +277,12 @@ impl Names {
         Ok(())
     }
 
-    /// The view with this oid has a boolean option on: `security_barrier`, `security_invoker`.
+    /// Returns true if the view has this boolean option on, such as `security_barrier` or `security_invoker`.
     pub fn view_has_option(&self, view: u32, option: &str) -> bool {
         self.catalog.relation(view).is_some_and(|view| rupg_analyze::option_on(&view.options, option))
     }
 
-    /// Gives the collation "C" to the visible column at a position, from 0, of the table with this id.
+    /// Sets the collation "C" on the visible column at the 0-based position `at` of the table with this id.
     pub fn set_c_collation(&mut self, id: u32, at: usize) {
         self.c_columns.insert((oid_of(id), at));
     }

@@ -1,7 +1,8 @@
-//! The aggregates of two variables (`corr`, `covar_…`, `regr_…`) with the digits of PostgreSQL 15 (manual, 9.21). PURE.
+//! The two-variable aggregates (`corr`, `covar_…`, `regr_…`), with exactly the results of PostgreSQL 15 (manual, 9.21).
+//! PURE.
 //!
-//! Later versions keep two more numbers in the state, to treat equal inputs apart, and round `corr` and `regr_r2` otherwise.
-//! So FlareDB has aggregates of its own, over the six numbers of version 15.
+//! Later versions, which rupg follows, keep two more numbers in the state to special-case equal inputs, and round
+//! `corr` and `regr_r2` differently. So FlareDB defines its own aggregates over the six numbers of version 15.
 
 use std::ops::RangeInclusive;
 
@@ -19,15 +20,15 @@ const ACCUMULATE: u32 = 2806;
 const COMBINE: u32 = 3342;
 /// `pg_type.oid` of `float8[]`.
 const STATE: u32 = 1022;
-/// Numbers of a state: N, Sx, Sxx, Sy, Syy, Sxy.
+/// The length of the state array: N, Sx, Sxx, Sy, Syy, Sxy.
 const NUMBERS: usize = 6;
 
-/// The function reads such a state.
+/// Returns true for the support functions that take this state array.
 pub(crate) fn has_state(function: u32) -> bool {
     matches!(function, ACCUMULATE | COMBINE) || FINALS.contains(&function)
 }
 
-/// The rows of `pg_aggregate`, with `offset` on the oids of all functions.
+/// Returns the `pg_aggregate` rows, with `offset` added to all function oids.
 pub(crate) fn aggregates(offset: u32) -> impl Iterator<Item = SessionType> {
     AGGREGATES.zip(FINALS).map(move |(aggregate, last)| {
         SessionType::Aggregate(SessionAggregate {
@@ -50,7 +51,7 @@ pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Resul
     if FINALS.contains(&function) {
         return Ok(result(function, state).map_or(Value::Null, Value::Float8));
     }
-    // NaN in the last two places says that the inputs have differed.
+    // Pad the state to rupg's eight numbers. NaN in the last two means that the inputs were not all equal.
     let widened = |argument: &Value| match argument {
         Value::Array(_) => Ok(array(numbers(argument)?.into_iter().chain([f64::NAN; 2]))),
         number => Ok(number.clone()),

@@ -1,17 +1,17 @@
-//! PostgreSQL 15's own relations, as statements see them: their columns are those of that version, whatever the crates behind the door have.
+//! The system relations with the columns of PostgreSQL 15, even where rupg defines them differently.
 //!
 //! ```text
 //!   FROM pg_database                      parsed
-//!   FROM "pg_catalog 15".pg_database      analysed: a table like a user's, in a schema that no statement can name
+//!   FROM "pg_catalog 15".pg_database      analysed: an ordinary table, in a schema that no statement can name
 //! ```
 //!
-//! Views are those of `views`.
+//! The system views are defined in `views`.
 //!
-//! Rows come from outside like all rows ([`crate::query::system`]).
+//! The caller supplies the rows, as for any other table ([`crate::query::system`]).
 
 use std::sync::LazyLock;
 
-/// One of them.
+/// A system table or view of PostgreSQL 15.
 #[derive(Debug)]
 pub struct SystemRelation {
     /// `pg_catalog` or `information_schema`.
@@ -20,7 +20,7 @@ pub struct SystemRelation {
     pub name: &'static str,
     /// `pg_class.oid`.
     pub oid: u32,
-    /// It is a view.
+    /// The relation is a view.
     pub is_view: bool,
     /// Names and types of its columns.
     pub columns: Vec<(&'static str, u32)>,
@@ -48,30 +48,30 @@ fn read(line: &'static str) -> Option<SystemRelation> {
     Some(SystemRelation { schema, name, oid: oid.parse().ok()?, is_view, columns })
 }
 
-/// All of them.
+/// Returns all system relations.
 pub fn all() -> &'static [SystemRelation] {
     &RELATIONS
 }
 
-/// The place of one among all.
+/// Returns the position of a system relation in `all()`.
 pub(crate) fn place(schema: &str, name: &str) -> Option<usize> {
     RELATIONS.iter().position(|known| known.name == name && known.schema == schema)
 }
 
-/// The one of this name.
+/// Looks up a system relation by schema and name.
 pub fn named(schema: &str, name: &str) -> Option<&'static SystemRelation> {
     place(schema, name).map(|at| &RELATIONS[at])
 }
 
-/// A table of this name stands in rupg's own catalog.
+/// Returns true if rupg's built-in catalog has a table with this name.
 pub fn is_known(name: &str) -> bool {
     rupg_pgcatalog::catalog(name).is_some()
 }
 
-/// The schema of tables that rupg has with other columns; no statement says it.
+/// The internal schema for the system tables that rupg defines with other columns. Statements cannot name it.
 pub(crate) const INSIDE: &str = "pg_catalog 15";
 
-/// The place of such a table.
+/// Returns the position in `all()` of a `pg_catalog` table that rupg also defines.
 pub(crate) fn place_inside(schema: Option<&str>, name: &str) -> Option<usize> {
     let is_there = schema.is_none_or(|schema| schema == PG_CATALOG) && is_known(name);
     place(PG_CATALOG, name).filter(|_| is_there)

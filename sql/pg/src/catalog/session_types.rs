@@ -1,4 +1,4 @@
-//! What users have made, in the form in which the crates behind the door look it up.
+//! Converts user-defined types, functions and operators to the `SessionType` entries that rupg looks up.
 
 use rupg_catalog::{Catalog, FIRST_NORMAL_OID, Function, Operator, RangePart, Type};
 use rupg_pgcatalog::builtin::{self, SessionType};
@@ -9,12 +9,13 @@ use crate::{
     oids::{C, SQL, object_of},
 };
 
-/// The types, functions and operators of a catalog as the crates behind the door look them up: to be run, or to be shown as they are.
+/// Returns the entries for a catalog's types, functions and operators. With `shown`, functions keep their real
+/// language, for display rather than execution.
 pub(crate) fn of(catalog: &Catalog, shown: bool) -> Vec<SessionType> {
     let user = |oid: u32| oid >= FIRST_NORMAL_OID;
     let mut all: Vec<SessionType> =
         catalog.types().filter(|row| user(row.oid)).filter_map(|row| session_type(catalog, row)).collect();
-    // A range's constructors come with it.
+    // Skip range constructors, which are part of the range's entry.
     let made_with: Vec<u32> = catalog
         .depends()
         .iter()
@@ -43,14 +44,14 @@ pub(crate) fn of(catalog: &Catalog, shown: bool) -> Vec<SessionType> {
     all
 }
 
-/// Repeats functions and operators in their [alias schemas](aliases). A look-up by oid finds the earlier row.
+/// Adds a second entry for each function and operator, in its [alias schema](aliases). A lookup by oid finds the first.
 fn add_aliases(all: &mut Vec<SessionType>, catalog: &Catalog, shown: bool) {
     let alias = |oid: u32, real: u32| {
         Some(catalog.schema(aliases::namespace(object_of(oid)?))?.oid).filter(|alias| *alias != real)
     };
     let operators = Vec::from_iter(all.iter().filter_map(|known| {
         let SessionType::Operator(row) = known else { return None };
-        // The comparisons of a text type have built-in oids.
+        // The comparison operators of an extension's text type have built-in oids, so use the type's alias schema.
         let namespace = alias(if row.oid < FIRST_NORMAL_OID { row.left } else { row.oid }, row.namespace)?;
         Some(SessionType::Operator(builtin::SessionOperator { namespace, ..row.clone() }))
     }));
@@ -69,8 +70,8 @@ fn function(catalog: &Catalog, function: &Function, shown: bool) -> builtin::Ses
         oid,
         name: function.name.clone(),
         namespace,
-        // Of what a function in SQL says, too, the session runs the statements: rupg would take other functions for those of `own`.
-        // Functions in C are those of extensions.
+        // Present SQL functions and C functions (those of extensions) as PL/pgSQL, so that rupg leaves their execution
+        // to the session. rupg's own execution would bypass the replacement functions in `own`.
         lang: if matches!(lang, SQL | C) && !shown { rupg_plpgsql::PLPGSQL_LANGUAGE } else { lang },
         strict,
         retset,
@@ -107,7 +108,7 @@ fn operator(row: &Operator) -> SessionType {
     })
 }
 
-/// `pg_language.oid` of functions of the server.
+/// `pg_language.oid` of the language `internal`.
 const INTERNAL: u32 = 12;
 fn session_type(catalog: &Catalog, row: &Type) -> Option<SessionType> {
     let array = catalog.type_by_oid(row.array)?;

@@ -1,8 +1,8 @@
-//! The types and functions of users that rupg knows on this thread.
+//! Manages rupg's thread-local list of user-defined types and functions.
 //!
-//! rupg keeps one list for each thread, and a change of that list costs time for each entry. A running statement alternates row by row
-//! between its own list, those of its functions and stored expressions, and that of the codecs. So while a statement runs, lists that do
-//! not contradict each other are merged.
+//! Replacing that list costs time for each entry. A running statement switches for every row between its own list,
+//! those of its functions and stored expressions, and that of the codecs. So while a statement runs, lists that do not
+//! conflict are merged instead of replaced.
 
 use std::{
     cell::{Cell, RefCell},
@@ -13,20 +13,20 @@ use std::{
 
 use rupg_pgcatalog::builtin::{self, SessionType};
 
-/// Types, functions and operators. A list is recognised by its address. An earlier entry hides a later one with the same oid.
+/// A list of types, functions and operators, identified by its address. An entry shadows later ones with the same oid.
 pub(crate) type TypeList = Arc<[SessionType]>;
 
-/// Lists that are merged at most. A procedure that changes the schema in a loop brings a new one each time.
+/// The maximum number of merged lists. A procedure that changes the schema in a loop adds a new list in each iteration.
 const MAX_MERGED: usize = 256;
 
 thread_local! {
     static INSTALLED: RefCell<Vec<TypeList>> = const { RefCell::new(Vec::new()) };
-    /// The address of the list in [`INSTALLED`] that was asked for last.
+    /// The address of the most recently requested list in [`INSTALLED`].
     static LAST: Cell<usize> = const { Cell::new(0) };
     static RETENTIONS: Cell<usize> = const { Cell::new(0) };
 }
 
-/// While one exists, [`include()`] keeps what the thread knows already.
+/// A guard. While one exists, [`include()`] merges with the installed lists instead of replacing them.
 pub(crate) struct Retention(PhantomData<*const ()>);
 
 impl Retention {
@@ -50,12 +50,12 @@ fn address(list: &TypeList) -> usize {
     list.as_ptr().addr()
 }
 
-/// The thread knows this list.
+/// Returns true if `list` is installed on this thread.
 pub(crate) fn has(list: &TypeList) -> bool {
     INSTALLED.with_borrow(|lists| lists.iter().any(|known| Arc::ptr_eq(known, list)))
 }
 
-/// Has the thread know this list and no other.
+/// Installs `list` as the only list on this thread.
 pub(crate) fn replace(list: &TypeList) {
     if !INSTALLED.with_borrow(|lists| matches!(&lists[..], [only] if Arc::ptr_eq(only, list))) {
         builtin::use_session_types(list.to_vec());
@@ -64,7 +64,7 @@ pub(crate) fn replace(list: &TypeList) {
     LAST.set(address(list));
 }
 
-/// Has the thread know at least this list.
+/// Ensures that `list` is installed on this thread.
 #[inline]
 pub(crate) fn include(list: &TypeList) {
     if LAST.replace(address(list)) != address(list) && !has(list) {
@@ -85,7 +85,7 @@ fn install(list: &TypeList) {
     }
 }
 
-/// The entries of all lists. `None` if two lists have different versions of one object.
+/// Merges the entries of all lists. Returns `None` if two lists have different versions of one object.
 fn merge(lists: &[TypeList]) -> Option<Vec<SessionType>> {
     let (mut first, mut merged) = (BTreeMap::new(), Vec::new());
     for (number, list) in lists.iter().enumerate() {
@@ -101,7 +101,7 @@ fn merge(lists: &[TypeList]) -> Option<Vec<SessionType>> {
     Some(merged)
 }
 
-/// The system table of an entry, its oid, and what tells its aliases apart.
+/// Returns an entry's identity: its kind, its oid, and the schema and operand type that distinguish its aliases.
 fn key(entry: &SessionType) -> (u8, u32, u32, u32) {
     match entry {
         SessionType::Domain(domain) => (0, domain.rows.oid, 0, 0),
@@ -114,7 +114,7 @@ fn key(entry: &SessionType) -> (u8, u32, u32, u32) {
     }
 }
 
-/// Runs `work`. If that replaces the list in use, as deparsing does, the list comes back.
+/// Runs `work`, and then reinstalls the current list if `work` replaced it, as deparsing does.
 pub(crate) fn restoring<T>(work: impl FnOnce() -> T) -> T {
     let before = INSTALLED.with_borrow(|lists| lists.iter().find(|list| address(list) == LAST.get()).cloned());
     let result = work();

@@ -1,7 +1,7 @@
-//! PostgreSQL's types: their rows in `pg_type`, and their text and binary forms.
+//! Type lookups: the `pg_type` rows of built-in types, and the registry of user-defined types.
 //!
-//! A value outside of this crate is either a [`Value`] or its binary form, PostgreSQL's own (`typsend`), which is also how tables keep
-//! the types that FlareDB has no representation of its own for.
+//! Outside this crate, a value is either a [`Value`] or PostgreSQL's binary format (`typsend`). Tables also store the
+//! binary format for types without a native representation in FlareDB.
 
 use std::{
     cell::RefCell,
@@ -27,22 +27,23 @@ use crate::{
 
 pub use rupg_pgcatalog::builtin::TypeRow;
 
-/// The types of users in one version of one database's catalog.
+/// The user-defined types in one version of one database's catalog.
 pub struct TypeSet {
-    /// Unique and even.
+    /// A unique id. Always even, unlike `GENERATION`.
     id: u64,
     database: u32,
     names: Arc<Names>,
-    /// Without functions and operators. The order matters: the row of an extension's type hides a later row.
+    /// The type entries, without functions and operators. The order matters: an extension type's row shadows a later
+    /// row.
     types: TypeList,
     oids: BTreeSet<u32>,
 }
 
-/// The types of all sets. Values are also read outside of sessions, and after their type has been dropped.
+/// The types of all registered sets. Values may also be decoded outside a session, or after their type was dropped.
 struct Registry {
-    /// The database of each type, and the form that was learned last.
+    /// The database of each type, and its most recently registered definition.
     types: Vec<(u32, SessionType)>,
-    /// The set that was learned last is the last one.
+    /// The live sets, in order of registration.
     sets: Vec<Weak<TypeSet>>,
 }
 
@@ -53,15 +54,15 @@ pub type SessionLookup = fn() -> Option<Arc<TypeSet>>;
 
 static SESSION_LOOKUP: OnceLock<SessionLookup> = OnceLock::new();
 
-/// Grows with each new set and each change of the registry. Always odd, unlike the id of a set.
+/// Increases with each new set and each change of the registry. Always odd, unlike the id of a set.
 static GENERATION: AtomicU64 = AtomicU64::new(1);
 
 thread_local! {
-    /// The result of [`all_learned`], with the registry's generation and the id of the session's set that it was made for.
+    /// The cached result of [`all_learned`], keyed by the registry's generation and the id of the session's set.
     static ALL_LEARNED: RefCell<Option<((u64, u64), TypeList)>> = const { RefCell::new(None) };
 }
 
-/// Has this thread know the types and functions of a statement, and no others.
+/// Installs exactly the types and functions of `names` on this thread.
 pub(crate) fn use_names(names: &Names) {
     thread_types::replace(names.types());
 }
@@ -71,7 +72,7 @@ pub(crate) fn use_types(types: Vec<SessionType>) {
 }
 
 impl Names {
-    /// No relation, and the types that users have made in a database.
+    /// Creates a catalog with the user-defined types of a database, and no relations.
     pub fn with_types(database: u32) -> Self {
         find_set(|set| set.database == database).map_or_else(Names::new, |set| Names::clone(&set.names))
     }
@@ -89,7 +90,7 @@ fn identity(known: &SessionType) -> Option<(u32, &str)> {
 }
 
 impl TypeSet {
-    /// The types of `names`, which are those of the database with this id.
+    /// Creates the set of the types in `names`, which belong to the database with this id.
     pub fn new(database: u32, names: Names) -> Self {
         let is_type = |known: &&SessionType| identity(known).is_some_and(|(oid, _)| object_of(oid).is_some());
         let types = TypeList::from_iter(names.types().iter().filter(is_type).cloned());
@@ -97,7 +98,7 @@ impl TypeSet {
         TypeSet { id: GENERATION.fetch_add(2, Ordering::AcqRel) + 1, database, names: Arc::new(names), types, oids }
     }
 
-    /// The set has a form of this type.
+    /// Returns true if the set has some version of this type.
     fn contains(&self, known: &SessionType) -> bool {
         identity(known).is_some_and(|(oid, _)| self.oids.contains(&oid))
     }
@@ -116,7 +117,7 @@ pub fn learn(set: &Arc<TypeSet>, lookup: SessionLookup) {
     let mut registry = REGISTRY.write().unwrap_or_else(PoisonError::into_inner);
     let mut live = Vec::from_iter(registry.sets.iter().filter_map(Weak::upgrade).filter(|other| other.id != set.id));
     live.push(Arc::clone(set));
-    // A dropped type is forgotten once its name is taken again.
+    // Forget a dropped type once its name is reused, unless a live set still has it.
     let taken = BTreeSet::from_iter(set.types.iter().filter_map(identity).map(|(_, name)| name));
     registry.types.retain(|(database, known)| {
         let is_replaced = *database == set.database && identity(known).is_some_and(|(_, name)| taken.contains(name));
@@ -131,7 +132,7 @@ fn session_set() -> Option<Arc<TypeSet>> {
     SESSION_LOOKUP.get().and_then(|lookup| lookup())
 }
 
-/// The session's set if it `fits`, otherwise the last such set of the registry.
+/// Returns the session's set if it `fits`, or else the most recently registered set that does.
 fn find_set(fits: impl Fn(&TypeSet) -> bool) -> Option<Arc<TypeSet>> {
     session_set().filter(|set| fits(set)).or_else(|| {
         let registry = REGISTRY.read().unwrap_or_else(PoisonError::into_inner);
@@ -139,18 +140,18 @@ fn find_set(fits: impl Fn(&TypeSet) -> bool) -> Option<Arc<TypeSet>> {
     })
 }
 
-/// The names that have this type; any names for a type that no user has made.
+/// Returns an analyser catalog that contains this type. For a built-in type, any registered catalog will do.
 pub(crate) fn names_of(oid: u32) -> Option<Arc<Names>> {
     let set = find_set(|set| object_of(oid).is_none() || set.names.catalog().type_by_oid(oid).is_some());
     set.map(|set| Arc::clone(&set.names))
 }
 
-/// Differs whenever the types that the caller sees differ.
+/// Returns a number that changes whenever the types visible to the caller change.
 pub fn generation() -> u64 {
     session_set().map_or_else(|| GENERATION.load(Ordering::Acquire), |set| set.id)
 }
 
-/// The session's types, and behind them all others of the registry.
+/// Returns the session's types, followed by all other types of the registry.
 fn all_learned(set: Option<&TypeSet>) -> TypeList {
     let wanted = (GENERATION.load(Ordering::Acquire), set.map_or(0, |set| set.id));
     let collect = || {
@@ -165,7 +166,7 @@ fn all_learned(set: Option<&TypeSet>) -> TypeList {
     })
 }
 
-/// The labels of the enum that an object is, in their order, with their oids.
+/// Returns the oid of the enum type with this object id, and its labels in order, each with its oid.
 pub fn labels(id: u32) -> Option<(u32, Vec<(u32, String)>)> {
     let of_enum = |known: &SessionType| match known {
         SessionType::Enum(made) if object_of(made.oid) == Some(id) => Some((made.oid, made.labels.clone())),
@@ -182,13 +183,14 @@ pub fn all() -> impl Iterator<Item = &'static TypeRow> {
     builtin::types().iter().filter(|row| row.kind != b'c' && !fifteen::later_type(row.oid))
 }
 
-/// The oid of the row type that the crates behind the door have for a system relation with this oid and name.
+/// Returns the oid of rupg's row type for the system relation with this oid and name.
 pub fn row_type_of(relation: u32, name: &str) -> Option<u32> {
     let oid = rupg_pgcatalog::catalog(name)?.rowtype_oid;
     builtin::type_by_oid(oid).filter(|row| row.relid == relation).map(|row| row.oid)
 }
 
-/// Has this thread know all types that values of a type can contain or name. A running statement keeps its own types and functions.
+/// Installs on this thread all types that a value of type `of` can contain or name. A running statement keeps its own
+/// types and functions.
 pub(crate) fn use_learned_for(of: u32) {
     use rupg_types::oid::{RECORD, RECORD_ARRAY, REGTYPE, REGTYPE_ARRAY};
     if of < rupg_catalog::FIRST_NORMAL_OID && !matches!(of, RECORD | RECORD_ARRAY | REGTYPE | REGTYPE_ARRAY) {
@@ -207,12 +209,12 @@ pub(crate) fn use_learned_for(of: u32) {
 /// A type's row.
 pub fn row(oid: u32) -> Option<&'static TypeRow> {
     use_learned_for(oid);
-    // The thread knows the row types of tables only at times.
+    // Exclude the row types of tables, which are installed on the thread only some of the time.
     let is_learned = oid < rupg_catalog::FIRST_NORMAL_OID || object_of(oid).is_some();
     builtin::type_by_oid(oid).filter(|row| is_learned && !fifteen::later_type(row.oid))
 }
 
-/// The type below a domain, and below domains over domains, with its modifier; any other type itself.
+/// Returns the base type and modifier of a possibly nested domain, or any other type unchanged.
 pub fn below_domains(oid: u32, type_mod: i32) -> (u32, i32) {
     use_learned_for(oid);
     let mut below = (oid, type_mod);
@@ -224,7 +226,7 @@ pub fn below_domains(oid: u32, type_mod: i32) -> (u32, i32) {
     below
 }
 
-/// True for a domain of a user.
+/// Returns true for a user-defined domain.
 pub fn is_domain(oid: u32) -> bool {
     object_of(oid).is_some() && below_domains(oid, -1).0 != oid
 }
@@ -235,13 +237,13 @@ pub fn is_of_extension(oid: u32) -> bool {
     base_type::below(oid).is_some()
 }
 
-/// An array type, of a table's rows too.
+/// Returns true for an array type, including an array of a table's row type.
 pub fn is_array(oid: u32) -> bool {
     use_learned_for(oid);
     builtin::type_by_oid(oid).is_some_and(|row| row.category == b'A')
 }
 
-/// The multirange that a range comes with, or an array of it.
+/// Returns true for a multirange type, or an array of one.
 pub fn is_multirange(oid: u32) -> bool {
     use_learned_for(oid);
     let element = builtin::type_by_oid(oid).map_or(0, |row| if row.category == b'A' { row.elem } else { oid });
@@ -257,7 +259,7 @@ pub fn shown(oid: u32) -> String {
 /// `pg_proc.oid` of `format_type`.
 const FORMAT_TYPE: u32 = 1081;
 
-/// The same with a modifier: `numeric(50,2)`, `interval(3)`.
+/// Returns a type's name with its modifier, such as `numeric(50,2)` or `interval(3)`.
 pub(crate) fn shown_with(oid: u32, type_mod: i32, session: &dyn Session) -> String {
     let (args, ret) = (&[rupg_types::oid::OID, rupg_types::oid::INT4], rupg_types::oid::TEXT);
     let call = rupg_func::Call { session, args, ret, variadic: false, want: None };

@@ -1,13 +1,13 @@
-//! PostgreSQL's system views: queries over the system tables, analysed like the views of users.
+//! PostgreSQL's system views: queries over the system tables, analysed like user-defined views.
 //!
 //! ```text
 //!   FROM pg_tables                       a view in pg_catalog
-//!        └─ FROM pg_class c LEFT JOIN …  tables of version 15, as `relations` has them
+//!        └─ FROM pg_class c LEFT JOIN …  tables of version 15, as defined in `relations`
 //! ```
 //!
-//! The queries stand in the scripts of `rupg-pgcatalog`, which are those of version 19: a view gives the columns that version 15 has, and those
-//! with another meaning stand in `views.sql`. Views over functions of the server, such as `pg_stat_wal`, are no views here: their rows come from
-//! outside like those of tables.
+//! The queries come from the scripts in `rupg-pgcatalog`, which are those of PostgreSQL 19. Each view is cut down to
+//! the columns of version 15, and `views.sql` overrides the views whose meaning differs. Views over server functions,
+//! such as `pg_stat_wal`, are treated as tables whose rows the caller supplies.
 
 use std::sync::{LazyLock, OnceLock};
 
@@ -19,16 +19,16 @@ use crate::{
     parse::{parsed::parse, walk::each_node},
 };
 
-/// A view.
+/// The definition of a system view.
 #[derive(Debug)]
 pub(crate) struct View {
-    /// The statement that makes it.
+    /// The CREATE VIEW statement.
     pub text: String,
-    /// The relations that its query names, by their places among all.
+    /// The system relations that the query references, as positions in `relations::all()`.
     pub names: Vec<usize>,
 }
 
-/// Of domains their base types: no client sees the difference.
+/// The domains of `information_schema`, and the base types that replace them. Clients cannot see the difference.
 const DOMAINS: [(&str, &str); 5] = [
     ("sql_identifier", "name"),
     ("character_data", "varchar"),
@@ -37,7 +37,7 @@ const DOMAINS: [(&str, &str); 5] = [
     ("time_stamp", "timestamptz(2)"),
 ];
 
-/// Functions that read a table or whole rows of one, written out.
+/// Calls of helper functions that read a table or take whole rows, and the inline expressions that replace them.
 const CALLS: [(&str, &str); 3] = [
     ("_pg_truetypid(a, t)", "CASE WHEN t.typtype = 'd' THEN t.typbasetype ELSE a.atttypid END"),
     ("_pg_truetypmod(a, t)", "CASE WHEN t.typtype = 'd' THEN t.typtypmod ELSE a.atttypmod END"),
@@ -47,19 +47,19 @@ const CALLS: [(&str, &str); 3] = [
     ),
 ];
 
-/// A column that later versions do not have; NULL in this one.
+/// The view and name of a column that later PostgreSQL versions removed. It is always NULL in version 15.
 const GONE: (&str, &str) = ("element_types", "domain_default");
 
-/// Each is read when a statement first names it.
+/// The view definitions, each built when a statement first references it.
 static VIEWS: LazyLock<Vec<OnceLock<Option<View>>>> =
     LazyLock::new(|| relations::all().iter().map(|_| OnceLock::new()).collect());
 
-/// The view with this place among PostgreSQL's relations; `None` for what is a table here.
+/// Returns the view at this position in `relations::all()`, or `None` if FlareDB treats that relation as a table.
 pub(crate) fn at(place: usize) -> Option<&'static View> {
     VIEWS.get(place)?.get_or_init(|| view(&relations::all()[place])).as_ref()
 }
 
-/// The text behind `AS` in the statement of a script that makes the view.
+/// Returns the query of the CREATE VIEW for `name` in a script.
 fn query_in(script: &'static str, name: &str) -> Option<&'static str> {
     let (_, rest) = script.split_once(&format!("\nCREATE VIEW {name} AS"))?;
     rest.split(";\n").next()
@@ -81,7 +81,7 @@ fn view(relation: &SystemRelation) -> Option<View> {
         Node::RangeVar(range) => {
             let of = |schema| relations::place(schema, range.relname.as_deref().unwrap_or_default());
             let known = of(INFORMATION_SCHEMA_NAME).filter(|_| is_standard).or_else(|| of(relations::PG_CATALOG));
-            // Some are of later versions.
+            // The query may reference a relation that exists only in later PostgreSQL versions.
             is_apart |= known.is_none();
             names.extend(known);
         }
@@ -98,7 +98,7 @@ fn view(relation: &SystemRelation) -> Option<View> {
     if gives.as_ref().is_some_and(|gives| gives.iter().map(String::as_str).eq(wanted.clone())) {
         return Some(View { text: format!("CREATE VIEW {name} AS {query}"), names });
     }
-    // Later versions have more columns.
+    // Project the query to the columns of version 15, because later versions have more.
     let column = |column: &str| match (name, column) == GONE {
         true => Some(format!("NULL::varchar AS {column}")),
         false if gives.as_ref().is_some_and(|gives| !gives.iter().any(|given| given == column)) => None,
@@ -108,7 +108,7 @@ fn view(relation: &SystemRelation) -> Option<View> {
     Some(View { text: format!("CREATE VIEW {name} AS SELECT {columns} FROM ({query}) AS {name}"), names })
 }
 
-/// The names of the columns that a query gives; `None` where a star stands among them.
+/// Returns the names of a query's output columns, or `None` if one has no explicit name, such as `*`.
 fn columns(query: &Node) -> Option<Vec<String>> {
     let Node::SelectStmt(select) = query else { return None };
     let mut first = &**select;
@@ -134,7 +134,7 @@ mod tests {
     use super::*;
     use crate::{Facts, Names, Statement};
 
-    /// Views whose rows come from outside, or that are empty.
+    /// The number of system views that are treated as tables, with rows from the caller or none at all.
     const APART: usize = 35;
 
     #[test]

@@ -1,7 +1,7 @@
-//! The types of one call of a user's function (manual, 38.2.5 and 38.5).
+//! Resolves the argument and result types of one call of a user-defined function (manual, 38.2.5 and 38.5).
 //!
-//! rupg leaves the default of a polymorphic parameter without a type, and mixes up the two polymorphic families in OUT parameters.
-//! It returns rows without their field names and type modifiers, and checks no row of type `record`.
+//! rupg leaves the default of a polymorphic parameter untyped, and confuses the two polymorphic families in OUT
+//! parameters. It also returns rows without field names and type modifiers, and does not check rows of type `record`.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ pub(crate) fn arguments(
     if function.nargdefaults == 0 || !function.argtypes.iter().any(|of| types::is_polymorphic(*of)) {
         return Ok(None);
     }
-    // The collation may follow the declared arguments.
+    // An extra argument that carries the collation may follow the declared ones.
     let (given, added) = given.split_at(function.argtypes.len().min(given.len()));
     let given = Vec::from_iter(given.iter().map(|of| if types::is_polymorphic(*of) { oid::UNKNOWN } else { *of }));
     let mut resolved = function.argtypes.clone();
@@ -73,9 +73,10 @@ fn declared_fields(function: &Function, (inputs, result): (&[u32], u32), env: &d
     Ok((fields.len() > 1).then_some(fields))
 }
 
-/// Brings the values of a call to its result type, or to its column definition `list`.
+/// Coerces the values that a call returned to its result type, or to its column definition `list`.
 ///
-/// A function in SQL casts each column by assignment (42P13 without such a cast). PL/pgSQL must return the types themselves (42804).
+/// An SQL function's columns get assignment casts (42P13 if there is none). PL/pgSQL must return the exact types
+/// (42804).
 pub(crate) fn coerce_results(
     values: &mut [Value],
     function: &Function,
@@ -83,7 +84,7 @@ pub(crate) fn coerce_results(
     list: Option<Vec<Field>>,
     session: &(impl Env + Session),
 ) -> Result<()> {
-    // rupg takes the result of such a call for the only column.
+    // For a non-set function with a one-column list, rupg expects the bare column value instead of a row.
     let is_bare = !function.retset && list.as_ref().is_some_and(|list| list.len() == 1);
     if function.lang != SQL && values.iter().any(Value::is_null) && types::base(call.1) != call.1 {
         rupg_exec::check_input(call.1, &Value::Null, session)?;

@@ -1,6 +1,7 @@
 //! The column definition list of a function in FROM: `f() AS t (a int, b text)`.
 //!
-//! rupg does not tell the function about the list, and reads any row as if it had those types. So the list becomes a last argument.
+//! rupg does not pass the list to the function, and assumes that any returned row has those types. So the list is
+//! passed as an extra last argument.
 
 use rupg_analyze::{Expr, ExprKind, Relation, types};
 use rupg_common::{Error, Result, SqlState};
@@ -17,7 +18,7 @@ pub(crate) struct Field {
     pub type_mod: i32,
 }
 
-/// Adds the argument to the calls of a relation whose function `takes_list`.
+/// Appends the column definition list to each call in `relation` that has one. 0A000 unless the function `takes_list`.
 pub(crate) fn attach(relation: &mut Relation, takes_list: impl Fn(u32) -> bool) -> Result<()> {
     let Some(function) = &mut relation.function else { return Ok(()) };
     let mut rest = relation.columns.as_slice();
@@ -53,7 +54,8 @@ pub(crate) fn of_call(function: u32, arguments: &[Value]) -> Option<Vec<Field>> 
     list.names.as_deref()?.chunks(2).zip(list.values.chunks(2)).map(field).collect()
 }
 
-/// The position of the first field that has another type. rupg calls some expressions over `citext` text.
+/// Returns the position of the first field with a different type. `citext` matches `text`, because rupg types some
+/// `citext` expressions as `text`.
 pub(crate) fn mismatch(returned: &[u32], expected: &[Field]) -> Option<usize> {
     let plain = |of: u32| match base_type::within(of) {
         Some((_, base)) if base.is_text && types::element(of) == 0 => oid::TEXT,
@@ -63,7 +65,7 @@ pub(crate) fn mismatch(returned: &[u32], expected: &[Field]) -> Option<usize> {
     returned.iter().zip(expected).position(|(of, field)| *of != field.oid && plain(*of) != plain(field.oid))
 }
 
-/// 42804 unless a row with fields of the types `returned` fits the list.
+/// Fails with 42804 unless a row with the field types `returned` matches the column definition list.
 pub(crate) fn check(returned: &[u32], list: &[Field]) -> Result<()> {
     let fits = |(of, field): (&u32, &Field)| rupg_analyze::is_binary_coercible(*of, field.oid);
     let detail = if returned.len() != list.len() {

@@ -1,4 +1,5 @@
-//! For `ON CONFLICT DO UPDATE SET c = DEFAULT` on a view, rupg falls back to the table's default. Only the view's default, or its type's, counts.
+//! Corrects `ON CONFLICT DO UPDATE SET c = DEFAULT` on a view. rupg falls back to the table's default, but PostgreSQL
+//! uses only the default of the view or of the column's type.
 
 use rupg_analyze::Env;
 use rupg_sql::nodes::{InsertStmt, Node};
@@ -26,7 +27,7 @@ pub(crate) fn assignments(insert: &InsertStmt) -> Vec<(&str, i32)> {
     found
 }
 
-/// Spells the value out where the view has no default of its own.
+/// Replaces DEFAULT with the type's default, or NULL, where the view column has no default of its own.
 pub(crate) fn correct(insert: &InsertStmt, env: &dyn Env, tokens: &Tokens<'_>, edits: &mut Edits) {
     for (column, location) in assignments(insert) {
         if let (Some(at), Some(value)) = (tokens.at(location), type_default(insert, column, env)) {

@@ -1,6 +1,6 @@
-//! What the crates behind the door know and PostgreSQL 15 does not.
+//! Hides the features and behaviour that rupg takes from PostgreSQL versions after 15.
 //!
-//! Oids read off a PostgreSQL 15 server: those of `pg_proc` and `pg_type` that it does not have.
+//! The oid lists name the `pg_proc` and `pg_type` rows that a real PostgreSQL 15 server lacks.
 
 use std::borrow::Cow;
 
@@ -14,10 +14,10 @@ use rupg_types::{Numeric, NumericSign, Value, numeric_in, numeric_out};
 
 use crate::parse::{number_syntax, walk::each_node};
 
-/// `pg_type.oid`, ascending.
+/// The oids of the types that PostgreSQL 15 lacks, ascending.
 const LATER_TYPES: [u32; 4] = [6437, 6442, 6490, 6491];
 
-/// `pg_proc.oid`, ascending: oids that it does not have, or under which another function stands.
+/// The function oids that PostgreSQL 15 lacks or uses for a different function, ascending.
 const LATER_FUNCTIONS: [u32; 229] = [
     1843, 2599, 2769, 2770, 2771, 3160, 3161, 3325, 3549, 3813, 4099, 4100, 4549, 6099, 6105, 6107, 6208, 6209, 6210,
     6211, 6212, 6213, 6214, 6215, 6216, 6217, 6218, 6219, 6220, 6221, 6222, 6223, 6273, 6274, 6275, 6276, 6277, 6278,
@@ -37,19 +37,20 @@ const LATER_FUNCTIONS: [u32; 229] = [
 const UNMATCHED_FUNCTION: &str =
     "No function matches the given name and argument types. You might need to add explicit type casts.";
 
-/// The type came after PostgreSQL 15.
+/// Returns true if the type was added after PostgreSQL 15.
 pub fn later_type(oid: u32) -> bool {
     LATER_TYPES.binary_search(&oid).is_ok()
 }
 
-/// The function came after PostgreSQL 15.
+/// Returns true if the function was added after PostgreSQL 15.
 pub fn later_function(oid: u32) -> bool {
     LATER_FUNCTIONS.binary_search(&oid).is_ok()
 }
 
-/// As [`worded`], for an error of a running statement that calls `functions`.
+/// Like [`worded`], for a run-time error of a statement that calls `functions`.
 pub(crate) fn raised(error: Error, functions: &[u32]) -> Error {
-    /// `json_object` and `jsonb_object`. The other JSON builders have got their SQLSTATE later.
+    /// `json_object` and `jsonb_object`, which keep rupg's SQLSTATE.
+    /// In PostgreSQL 15 the other JSON builders raise 22023.
     const FROM_ARRAYS: [u32; 4] = [3202, 3203, 3263, 3264];
     if error.message() == "null value not allowed for object key"
         && !FROM_ARRAYS.iter().any(|oid| functions.contains(oid))
@@ -59,7 +60,7 @@ pub(crate) fn raised(error: Error, functions: &[u32]) -> Error {
     worded(error)
 }
 
-/// An error as PostgreSQL 15 words it. Later versions say in a detail what 15 says in a hint.
+/// Rewords an error to match PostgreSQL 15. For example, later versions put in a detail what 15 puts in a hint.
 pub(crate) fn worded(error: Error) -> Error {
     if let Some(refusal) = crate::extensions::base_type::catalog::refusal(&error) {
         return refusal;
@@ -90,7 +91,7 @@ pub(crate) fn worded(error: Error) -> Error {
         let message = format!("unique constraint on partitioned table must include{rest}");
         return Error::new(error.state(), message).with_detail(error.detail().unwrap_or_default().to_owned());
     }
-    // The comparison that USING and NATURAL JOIN make has no place either.
+    // A missing `=` operator without a source position comes from USING or NATURAL JOIN.
     if error.position().is_none()
         && detail.starts_with("No operator of that name")
         && let Some(types) = error.message().strip_prefix("operator does not exist: ")
@@ -100,7 +101,7 @@ pub(crate) fn worded(error: Error) -> Error {
         let message = format!("JOIN/USING types {left} and {right} cannot be matched");
         return Error::new(SqlState::DATATYPE_MISMATCH, message);
     }
-    // CREATE and DROP name a function without a place in an expression.
+    // Only a call gets the hint. An unknown function in CREATE or DROP has no source position.
     let is_call = error.state() == SqlState::UNDEFINED_FUNCTION && error.position().is_some();
     if !is_call || error.hint().is_some_and(|hint| hint.starts_with("No ")) {
         return error;
@@ -123,7 +124,7 @@ pub(crate) fn worded(error: Error) -> Error {
     Error::new(error.state(), error.message()).with_hint(hint).with_position(error.position())
 }
 
-/// 42883 for a function that came later.
+/// Builds the "function does not exist" error (42883) for a function added after PostgreSQL 15.
 pub fn undefined(oid: u32) -> Error {
     let shown = match builtin::proc_by_oid(oid) {
         Some(row) => {
@@ -136,7 +137,7 @@ pub fn undefined(oid: u32) -> Error {
     Error::new(SqlState::UNDEFINED_FUNCTION, message).with_hint(UNMATCHED_FUNCTION)
 }
 
-/// 42846 for a cast that came later: between `bytea` and integers.
+/// Returns 42846 if the query uses a cast added after PostgreSQL 15: between `bytea` and an integer type.
 pub(crate) fn later_cast(query: &Query) -> Option<Error> {
     let is_later = |expr: &Expr, _| match &expr.kind {
         ExprKind::Func(call) if later_function(call.oid) && matches!(call.form, FuncForm::ExplicitCast) => {
@@ -149,11 +150,13 @@ pub(crate) fn later_cast(query: &Query) -> Option<Error> {
     query.all_exprs(0).into_iter().find_map(|(expr, depth)| expr.find(depth, &mut |expr, depth| is_later(expr, depth)))
 }
 
-/// 42846 for a cast between `bytea` and an integer in a statement whose analysis fails later on. PostgreSQL 15 stops at that cast.
+/// Returns 42846 if a statement that failed analysis has an earlier cast between `bytea` and an integer, where
+/// PostgreSQL 15 would have stopped.
 ///
-/// A failed analysis gives no types. So each such cast in turn is given a target that neither type has a cast to.
+/// A failed analysis yields no types. So each candidate cast in turn is redirected to `circle`, and the resulting error
+/// message reveals its source type.
 pub(crate) fn later_cast_before(node: &Node, fails: impl Fn(&Node) -> Option<Error>) -> Option<Error> {
-    /// Each trial is a whole analysis.
+    /// Limits the work, because each trial is a full analysis.
     const MAX_TRIALS: usize = 16;
     const TARGETS: [(&str, &str); 4] =
         [("int2", "smallint"), ("int4", "integer"), ("int8", "bigint"), ("bytea", "bytea")];
@@ -184,9 +187,10 @@ pub(crate) fn later_cast_before(node: &Node, fails: impl Fn(&Node) -> Option<Err
     None
 }
 
-/// Refuses the input forms that came later: 22P02 for `0x1F` and `1_000`, 22007 for an interval without end.
+/// Rejects number formats added after PostgreSQL 15, such as `0x1F` and `1_000` (22P02).
 ///
-/// Returns a text that later versions read as 15 reads `text`. They take an oid with a leading zero for octal.
+/// Returns a text that rupg parses as PostgreSQL 15 parses `text`. Later versions read an oid with a leading zero as
+/// octal.
 pub(crate) fn input_text(oid: u32, text: &str) -> Result<Cow<'_, str>> {
     let word = || text.trim().trim_start_matches(['+', '-']);
     number_syntax::check_number(oid, text)?;
@@ -199,7 +203,7 @@ pub(crate) fn input_text(oid: u32, text: &str) -> Result<Cow<'_, str>> {
     Ok(text.into())
 }
 
-/// A cast from text to the type of the call's result.
+/// Casts text to the call's result type, with the input syntax of PostgreSQL 15.
 pub(crate) fn number_input(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let [Value::Text(text)] = arguments else { return Err(Error::internal("a cast without its text")) };
     number_syntax::check_input(call.ret, text, call.session)?;
@@ -210,7 +214,8 @@ pub(crate) fn number_input(call: &Call<'_>, arguments: &[Value]) -> Result<Value
     Ok(value)
 }
 
-/// The difference of timestamps, and a multiple of an interval: 22008 where later versions give an infinite interval.
+/// Fails with 22008 where later versions return an infinite interval: timestamp subtraction and interval
+/// multiplication.
 pub(crate) fn check_finite(arguments: &[Value]) -> Result<Option<Value>> {
     let message = arguments.iter().find_map(|argument| match argument {
         Value::Timestamp(i64::MIN | i64::MAX) | Value::TimestampTz(i64::MIN | i64::MAX) => {
@@ -222,7 +227,7 @@ pub(crate) fn check_finite(arguments: &[Value]) -> Result<Option<Value>> {
     message.map_or(Ok(None), |message| Err(Error::new(SqlState::DATETIME_FIELD_OVERFLOW, message)))
 }
 
-/// A cast of `jsonb`: 15 refuses the value `null`, newer versions make NULL of it.
+/// Rejects the `jsonb` value `null` in a cast to `target`, as PostgreSQL 15 does. Later versions return NULL.
 pub(crate) fn check_json_null(arguments: &[Value], target: &str) -> Result<Option<Value>> {
     match arguments {
         [Value::Text(text)] if text == "null" => {
@@ -233,7 +238,8 @@ pub(crate) fn check_json_null(arguments: &[Value], target: &str) -> Result<Optio
     }
 }
 
-/// `width_bucket`: 15 refuses NaN as the operand too. For floats it multiplies before it divides, which rounds otherwise.
+/// `width_bucket` as in PostgreSQL 15, which also rejects a NaN operand, and for floats multiplies before dividing, so
+/// that it rounds differently.
 pub(crate) fn width_bucket(arguments: &[Value]) -> Result<Option<Value>> {
     let [values @ .., Value::Int4(count @ 1..)] = arguments else { return Ok(None) };
     let is_nan = |value: &Value| match value {
@@ -247,11 +253,12 @@ pub(crate) fn width_bucket(arguments: &[Value]) -> Result<Option<Value>> {
     let &[Value::Float8(operand), Value::Float8(from), Value::Float8(to)] = values else { return Ok(None) };
     let is_inside = if from < to { from <= operand && operand < to } else { to < operand && operand <= from };
     let bucket = f64::from(*count) * (operand - from) / (to - from) + 1.0;
-    // Where these steps overflow, 15 answers with no bucket's number.
+    // If these steps overflow, PostgreSQL 15's result is not a valid bucket, so leave that case to rupg.
     Ok((is_inside && (to - from).is_finite() && bucket.is_finite()).then_some(Value::Int4(bucket as i32)))
 }
 
-/// A field of an interval: 15 has no weeks, and counts the quarters of negative ones otherwise.
+/// Extracts a field of an interval as PostgreSQL 15 does: `week` is unsupported, and `quarter` differs for negative
+/// intervals.
 pub(crate) fn interval_field(arguments: &[Value], exact: bool) -> Result<Option<Value>> {
     let [Value::Text(field), Value::Interval(interval)] = arguments else { return Ok(None) };
     match field.to_ascii_lowercase().as_str() {
@@ -271,11 +278,11 @@ pub(crate) fn interval_field(arguments: &[Value], exact: bool) -> Result<Option<
     }
 }
 
-/// Places that the crates behind the door round to at most, before and behind the point; and those of PostgreSQL's numbers.
+/// The maximum number of places that rupg rounds to on either side of the point, and PostgreSQL's range of places.
 const THEIR_PLACES: i32 = 2000;
 const PLACES: (i32, i32) = (-131_072, 16_383);
 
-/// `round(numeric, places)`, or `trunc`, with more places than the crates behind the door take.
+/// Computes `round(numeric, places)` or `trunc` for more places than rupg supports.
 pub(crate) fn rescaled(arguments: &[Value], rounds: bool) -> Result<Option<Value>> {
     let [Value::Numeric(value), Value::Int4(places)] = arguments else { return Ok(None) };
     let digits = shown(value).replace('.', "");
@@ -301,7 +308,7 @@ fn shown(value: &Numeric) -> String {
     String::from_utf8(out).unwrap_or_default()
 }
 
-/// A number by its digits, so many of them behind the point.
+/// Builds a numeric from its digits, of which `scale` are after the decimal point.
 fn decimal(digits: &BigInt, negative: bool, scale: usize) -> Result<Numeric> {
     let shown = format!("{digits:0>width$}", width = scale + 1);
     let (before, after) = shown.split_at(shown.len() - scale);
@@ -310,14 +317,15 @@ fn decimal(digits: &BigInt, negative: bool, scale: usize) -> Result<Numeric> {
     numeric_in(&format!("{sign}{before}{point}{after}"), -1).map_err(rupg_func::type_error)
 }
 
-/// Most digits of an exact power that is computed here.
+/// The maximum number of digits for which a power is computed exactly.
 const MAX_POWER_DIGITS: u64 = 20_000;
 /// `NUMERIC_MIN_SIG_DIGITS` and `NUMERIC_MAX_DISPLAY_SCALE`.
 const POWER_SCALES: (u16, u16) = (16, 1000);
-/// Further places of a power that is not exact, so that its last place is rounded once.
+/// The extra decimal places used for an inexact power, to avoid double rounding of its last place.
 const GUARD_PLACES: u16 = 8;
 
-/// `numeric ^ integer`: 15 gives as many decimal places as the base has, and 16 at least; newer versions as many digits as count.
+/// `numeric ^ integer` with the result scale of PostgreSQL 15: that of the base, but at least 16. Later versions choose
+/// it by significant digits.
 pub(crate) fn power(arguments: &[Value]) -> Result<Option<Value>> {
     let [Value::Numeric(base), Value::Numeric(exponent)] = arguments else { return Ok(None) };
     let whole = exponent.trunc(0).map_err(rupg_func::type_error)?;
@@ -329,14 +337,14 @@ pub(crate) fn power(arguments: &[Value]) -> Result<Option<Value>> {
         return Ok(None);
     }
     let scale = u32::from(base.dscale().clamp(POWER_SCALES.0, POWER_SCALES.1));
-    // As many digits as the power has, places behind the point included.
+    // Estimate the digits of the exact power, including the fraction.
     if digits.len() as u64 * u64::from(times) > MAX_POWER_DIGITS {
-        // Newer versions give at least the places of the base.
+        // rupg's result has at least the scale of the base, so widen the base first.
         let precise = base.round(i32::from(base.dscale().max(POWER_SCALES.0) + GUARD_PLACES))?.power(&whole)?;
         return Ok(Some(Value::Numeric(precise.round(scale.cast_signed())?)));
     }
     let ten = |places: u32| BigInt::from(10).pow(places);
-    // The power is above ÷ below; twice that and one more, halved, is rounded away from zero.
+    // The power is above ÷ below. (2·above + below) ÷ (2·below) rounds it half away from zero.
     let (power, places) = (number.pow(times), ten(u32::from(base.dscale()) * times));
     let (above, below) = if exponent < 0 { (places, power) } else { (power, places) };
     let (negative, above, below) =

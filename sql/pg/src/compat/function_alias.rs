@@ -1,5 +1,5 @@
-//! The alias of a function in FROM means the function's value, unless that is a row (manual, 7.2.1.4). rupg makes a row of one field
-//! when the column has another name than the alias.
+//! Makes the alias of a scalar function in FROM refer to the function's value (manual, 7.2.1.4). rupg instead yields a
+//! one-field row if the column's name differs from the alias.
 //!
 //! ```text
 //!   SELECT e FROM jsonb_array_elements(j) e      →      SELECT e.value AS e FROM jsonb_array_elements(j) e
@@ -13,14 +13,14 @@ use rupg_types::oid;
 use super::source::scope::Scope;
 use crate::parse::tokens::{Edits, Tokens};
 
-/// Names the column where `alias` or `alias.*` stands for one value.
+/// Rewrites `alias` or `alias.*` to `alias.column` where it refers to a scalar function's value.
 pub(crate) fn correct(reference: &mut ColumnRef, scope: &Scope<'_>, tokens: &Tokens<'_>, edits: &mut Edits) {
     let (name, length) = match &reference.fields[..] {
         [Some(Node::String(name))] => (name, 1),
         [Some(Node::String(name)), Some(Node::A_Star(_))] => (name, 3),
         _ => return,
     };
-    // A column of any query level comes before a relation of the same name.
+    // A column of any query level takes precedence over a relation of the same name.
     if let Some(column) = scope.relation(name).and_then(|item| scope.scalar_column(item))
         && (length > 1 || (column != **name && !scope.has_column(name)))
         && let Some(at) = tokens.at(reference.location)
@@ -31,7 +31,7 @@ pub(crate) fn correct(reference: &mut ColumnRef, scope: &Scope<'_>, tokens: &Tok
     }
 }
 
-/// 0A000 for such an alias that was left in one query level, because the function's type was unknown before analysis.
+/// Fails with 0A000 for such an alias that was not rewritten, because the function's type was unknown before analysis.
 pub(crate) fn check(query: &Query) -> Result<()> {
     for (at, relation) in query.relations.iter().enumerate().filter(|(_, relation)| is_scalar(relation)) {
         let mut whole_row = |expr: &Expr, levels_up| {

@@ -1,9 +1,9 @@
-//! Items of GROUP BY that name an output column by its alias or position.
+//! Checks the GROUP BY items that refer to an output column by alias or position.
 
 use rupg_analyze::Query;
 use rupg_common::{Error, Result, SqlState};
 
-/// 42P20 for an output column with a window function. rupg looks only for aggregates there.
+/// Fails with 42P20 if a GROUP BY item contains a window function. rupg checks only for aggregates there.
 pub(crate) fn check(query: &Query) -> Result<()> {
     let window = query.group.iter().find_map(|key| query.targets[key.target].expr.first_window());
     window.map_or(Ok(()), |window| {

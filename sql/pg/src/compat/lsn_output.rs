@@ -1,6 +1,6 @@
 //! rupg pads the second half of a `pg_lsn` with zeros, as versions after PostgreSQL 15 do.
 //!
-//! So such a value becomes a text before rupg shows it, also within an array or a row.
+//! So a `pg_lsn` is converted to text before rupg formats it, even inside an array or a row.
 
 use std::borrow::Cow;
 
@@ -9,7 +9,7 @@ use rupg_func::{base_type, is_row_type};
 use rupg_pgcatalog::builtin::{self, ProcRow};
 use rupg_types::{Value, oid};
 
-/// The function puts the text of its arguments of any type into its result, and these types may contain a `pg_lsn`.
+/// Returns true if the function formats arguments of any type into its result, and `types` may contain a `pg_lsn`.
 pub(crate) fn applies(function: &ProcRow, types: &[u32]) -> bool {
     let is_pseudo_type = |of: &u32| builtin::type_by_oid(*of).is_some_and(|row| row.kind == b'p');
     function.oid < rupg_catalog::FIRST_NORMAL_OID
@@ -23,7 +23,7 @@ fn may_contain(type_oid: u32) -> bool {
     of == oid::PG_LSN || is_row_type(of) || (element(of) != 0 && may_contain(element(of)))
 }
 
-/// A type and a value that rupg shows as PostgreSQL 15 shows this one.
+/// Returns the type and value with each `pg_lsn` replaced by its text in the format of PostgreSQL 15.
 #[inline]
 pub(crate) fn printable(type_oid: u32, value: &Value) -> (u32, Cow<'_, Value>) {
     if !contains(type_oid, value) {
@@ -33,7 +33,7 @@ pub(crate) fn printable(type_oid: u32, value: &Value) -> (u32, Cow<'_, Value>) {
     (substitute(type_oid, &mut value), Cow::Owned(value))
 }
 
-/// The same for the arguments of a call. `None` if they contain no `pg_lsn`.
+/// Like `printable`, for the arguments of a call. `None` if they contain no `pg_lsn`.
 pub(crate) fn printable_arguments(types: &[u32], arguments: &[Value]) -> Option<(Vec<u32>, Vec<Value>)> {
     let typed = || types.iter().zip(arguments);
     let changed = typed().map(|(of, value)| printable(*of, value)).map(|(of, value)| (of, value.into_owned()));
@@ -52,7 +52,7 @@ fn contains(type_oid: u32, value: &Value) -> bool {
     }
 }
 
-/// Returns the type of the changed value.
+/// Replaces each `pg_lsn` in `value` with its text, and returns the value's new type.
 fn substitute(type_oid: u32, value: &mut Value) -> u32 {
     let of = base_type(type_oid);
     match value {

@@ -1,4 +1,5 @@
-//! rupg's deparser numbers equal USING columns of two full joins, but writes the references to them without the number.
+//! Works around rupg's deparser, which adds a number to same-named USING columns of two full joins, but not to the
+//! references to them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +7,7 @@ use rupg_analyze::{FromItem, Query};
 
 use crate::parse::walk::visit_mut;
 
-/// Gives such columns their numbers before a query is deparsed.
+/// Adds the numeric suffixes to such columns before a query is deparsed.
 pub(crate) fn make_unique(query: &mut Query) {
     visit_mut(query, &mut |query| {
         if query.from.iter().any(has_computed_column) {
@@ -21,7 +22,7 @@ fn has_computed_column(item: &FromItem) -> bool {
     (join.alias.is_none() && !join.plain_using) || has_computed_column(&join.left) || has_computed_column(&join.right)
 }
 
-/// `outer` has the old and the new names of the columns that the joins around `item` merge.
+/// Makes the USING columns in `item` unique. `outer` maps the old to the new names for the enclosing joins.
 fn number(item: &mut FromItem, mut outer: BTreeMap<String, String>, taken: &mut BTreeSet<String>) {
     let FromItem::Join(join) = item else { return };
     if join.alias.is_some() {

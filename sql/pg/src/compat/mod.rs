@@ -1,7 +1,7 @@
-//! Corrections of rupg where it differs from PostgreSQL 15, one file each.
+//! Workarounds ("corrections") for the differences between rupg and PostgreSQL 15, one per file.
 //!
-//! rupg parses views, rules and function bodies by itself. So a correction that must precede analysis edits the text, through
-//! [`source`]. The other corrections change the analysed tree, or the values of a call.
+//! rupg parses views, rules and function bodies itself. So a correction that must precede analysis edits the SQL text,
+//! through [`source`]. The other corrections change the analysed tree, or the values of a call.
 
 pub(crate) mod call_types;
 pub(crate) mod column_definitions;

@@ -1,8 +1,8 @@
-//! The constraints of domains inside of composite values, arrays and ranges.
+//! Enforces the constraints of domains nested in composite values, arrays and ranges.
 //!
-//! PostgreSQL's input functions check each part of a value (`domain_in`). rupg's read the parts as their base types.
-//! So a value that comes from a literal or from a cast of text gets a call around it that checks all parts.
-//! PL/pgSQL casts by itself. Its values are checked when they leave it: as results, or as parameters of a write.
+//! PostgreSQL's input functions check each part of a value (`domain_in`), but rupg's parse the parts as their base
+//! types. So a literal or a cast from text is wrapped in a call that checks all parts. PL/pgSQL does its own casts, so
+//! its values are checked when they leave it, as results or as parameters of a write.
 
 use rupg_analyze::{Expr, ExprKind, Func, FuncForm, Query};
 use rupg_catalog::{Catalog, FIRST_NORMAL_OID};
@@ -11,7 +11,7 @@ use rupg_func::{Call, Session};
 use rupg_pgcatalog::builtin;
 use rupg_types::{Range, Value};
 
-/// `record_in`. Its replacement takes a value that has been read, checks it and returns it.
+/// The oid of `record_in`, whose replacement takes an already parsed value, checks it and returns it.
 pub(crate) const CHECK_FUNCTION: u32 = 2290;
 
 /// The types of the fields, elements or bounds of a type.
@@ -59,14 +59,15 @@ pub(crate) fn violation(of: u32, value: &Value, session: &dyn Session) -> Result
     if builtin::domain_by_oid(of).is_some() { rupg_exec::input_failure(of, value, session) } else { Ok(None) }
 }
 
-/// Checks what PL/pgSQL has returned, each value with its type.
+/// Checks the nested domains in the values that PL/pgSQL returned, each given with its type.
 pub(crate) fn check_results<'a>(results: impl Iterator<Item = (u32, &'a Value)>, session: &dyn Session) -> Result<()> {
     results
         .filter(|(of, _)| session.catalog().is_some_and(|catalog| has_constrained_part(*of, catalog)))
         .try_for_each(|(of, value)| violation(of, value, session)?.map_or(Ok(()), Err))
 }
 
-/// Checks a literal during analysis. A constraint that calls a user's function cannot run then, and is left to [`put_in`].
+/// Checks a literal during analysis. A constraint that calls a user-defined function cannot run yet, and is left to
+/// [`put_in`].
 pub(crate) fn check_literal(of: u32, value: &Value, session: &dyn Session) -> Result<()> {
     match check_results(std::iter::once((of, value)), session) {
         Err(error) if error.state() == SqlState::FEATURE_NOT_SUPPORTED => Ok(()),
@@ -84,7 +85,7 @@ pub(crate) fn check(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     violation(call.ret, value, call.session)?.map_or_else(|| Ok(value.clone()), Err)
 }
 
-/// Puts the checks into a query.
+/// Wraps the literals, text casts and write parameters of a query in domain checks where needed.
 pub(crate) fn put_in(query: &mut Query, catalog: &Catalog) {
     let writes = query.write.is_some();
     query.each_expr_mut(0, &mut |expr, _| wrap(expr, catalog, writes));

@@ -1,4 +1,4 @@
-//! The keys of partitions. rupg has no hash function for enums, and compares `jsonb` in bounds as text.
+//! Hashing and comparison of partition keys. rupg has no hash function for enums, and compares `jsonb` bounds as text.
 
 use std::cmp::Ordering;
 
@@ -8,13 +8,13 @@ use rupg_func::{Call, Session, base_type};
 use rupg_pgcatalog::builtin;
 use rupg_types::{Array, Value, oid};
 
-/// The hash of a key, whose values come with their types. As in PostgreSQL, an enum has the hash of its label's oid.
+/// Hashes a partition key, given as (type, value) pairs. As in PostgreSQL, an enum hashes as its label's oid.
 pub(crate) fn hash(mut key: Vec<(u32, Value)>) -> Result<u64> {
     key.iter_mut().for_each(|(of, value)| *of = hashed_type(*of, value));
     rupg_func::partition_hash(&key)
 }
 
-/// The type as which a value is hashed. The fields of its rows get theirs.
+/// Returns the type as which a value is hashed, and replaces the field types of nested rows likewise.
 fn hashed_type(of: u32, value: &mut Value) -> u32 {
     let (of, is_enum) = (base_type(of), |of| builtin::enum_labels(base_type(of)).is_some());
     match value {
@@ -27,7 +27,7 @@ fn hashed_type(of: u32, value: &mut Value) -> u32 {
     of
 }
 
-/// Compares two values of bounds, for the checks of a new partition.
+/// Compares two partition bound values, for validating a new partition.
 pub(crate) fn compare(of: u32, left: &Value, right: &Value, session: &dyn Session) -> Result<Ordering> {
     const JSONB_CMP: u32 = 4044;
     if let (Value::Array(left), Value::Array(right), false) = (left, right, base_type(of) == oid::OIDVECTOR) {
@@ -40,7 +40,7 @@ pub(crate) fn compare(of: u32, left: &Value, right: &Value, session: &dyn Sessio
     Ok(kernel(&call, &[left.clone(), right.clone()])?.as_i64().cmp(&Some(0)))
 }
 
-/// The elements decide, with NULL last, and then the shape (manual, 9.19).
+/// Compares arrays by their elements, with NULL last, and then by their dimensions (manual, 9.19).
 fn compare_arrays(of: u32, left: &Array<Value>, right: &Array<Value>, session: &dyn Session) -> Result<Ordering> {
     for pair in left.values.iter().zip(&right.values) {
         let order = match pair {

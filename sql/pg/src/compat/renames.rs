@@ -1,12 +1,13 @@
-//! rupg refuses to rename what a rule or a function's body names, because it cannot write their texts again. [Binding](crate::analyze::binding) can.
+//! Allows renaming an object that a rule or a function body references. rupg refuses, because it cannot rewrite their
+//! texts, but [binding](crate::analyze::binding) can.
 
 use rupg_catalog::{Catalog, DepKind, NewRule, ObjRef, PG_NAMESPACE, PG_PROC, PG_REWRITE, Rule};
 use rupg_common::Result;
 
-/// Rules and functions, with the dependencies that have been taken from them.
+/// Rules and functions, each with the dependencies that were temporarily removed from the catalog.
 pub(crate) struct DetachedDependencies(Vec<(ObjRef, Vec<ObjRef>)>);
 
-/// Takes the dependencies of rules and functions out of the catalog.
+/// Removes the dependencies of rules and functions from the catalog, and returns them.
 pub(crate) fn detach(catalog: &mut Catalog) -> DetachedDependencies {
     let rules = catalog.rules().filter(|rule| catalog.view_of_rule(rule.oid).is_none());
     let calls = catalog.depends().iter().filter(|row| row.object.class == PG_PROC && row.referenced.class == PG_PROC);
@@ -20,7 +21,7 @@ pub(crate) fn detach(catalog: &mut Catalog) -> DetachedDependencies {
 }
 
 impl DetachedDependencies {
-    /// Puts the dependencies back.
+    /// Restores the removed dependencies.
     pub(crate) fn attach(self, catalog: &mut Catalog) -> Result<()> {
         for (user, used) in self.0 {
             if let Some(rule) = catalog.rule(user.oid).cloned() {

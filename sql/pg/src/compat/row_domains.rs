@@ -1,11 +1,12 @@
-//! A function in FROM that returns a domain over a composite type has the type's fields as columns. rupg gives it one column.
+//! In PostgreSQL, a function in FROM that returns a domain over a composite type has one column per field. rupg gives
+//! it a single column.
 
 use rupg_analyze::{ExprKind, Query, types};
 use rupg_common::Result;
 
 use crate::parse::parsed::not_yet;
 
-/// 0A000 where one query level outputs that column, as `SELECT *` does.
+/// Fails with 0A000 if the query outputs that single column, as `SELECT *` does.
 pub(crate) fn check(query: &Query) -> Result<()> {
     for target in &query.targets {
         let of = target.expr.ty;

@@ -1,12 +1,12 @@
-//! `row.*` in VALUES stands for the row's fields (manual, 8.16.5). rupg takes it as one value. It also cannot expand a record
-//! variable, or an argument of a function in SQL.
+//! Expands `row.*` in VALUES to the row's fields (manual, 8.16.5). rupg treats it as one value, and also cannot expand
+//! a record variable or an argument of an SQL function.
 //!
 //! ```text
 //!   VALUES (DEFAULT, NEW.*)            →   VALUES (DEFAULT, NEW.a, NEW.b)      the fields are known
 //!   INSERT INTO t VALUES (1, $1.*)     →   INSERT INTO t SELECT 1, $1.*        only the analyser knows them
 //! ```
 //!
-//! Any other form is written so that the analyser answers 0A000, `row expansion via "*" is not supported here`.
+//! Any other form is rewritten so that the analyser fails with 0A000, `row expansion via "*" is not supported here`.
 
 use std::{collections::BTreeSet, ops::Range};
 
@@ -58,7 +58,7 @@ pub(super) fn write_as_select(keyword: usize, tokens: &Tokens<'_>, edits: &mut E
     }
 }
 
-/// All columns are known, and their names differ.
+/// Returns true if all columns are known and have distinct names.
 fn are_nameable(columns: &Columns) -> bool {
     !columns.is_empty() && BTreeSet::from_iter(columns.iter().flatten()).len() == columns.len()
 }
@@ -71,7 +71,8 @@ fn expand(star: Range<usize>, columns: &Columns, tokens: &Tokens<'_>, edits: &mu
     edits.replace(tokens.span(star), text);
 }
 
-/// The keyword and the items of a VALUES that has a wanted item. The parse tree has a location for neither.
+/// Returns the token positions of the keyword and the items of a VALUES list, if `is_wanted` accepts one of its items.
+/// The parse tree has no location for either.
 pub(super) fn locate(
     rows: &mut [List],
     is_wanted: impl Fn(&mut Node) -> bool,

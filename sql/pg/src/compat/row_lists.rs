@@ -1,16 +1,16 @@
-//! `(a, b) IN ((1, 2), (3, 4))` compares field by field. rupg compares whole records, for which NULL equals NULL.
+//! Makes `(a, b) IN ((1, 2), (3, 4))` compare field by field. rupg compares whole records, for which NULL equals NULL.
 //!
-//! This is the textual form of [`crate::parse::lists`], for the bodies of functions.
+//! This is the text-level equivalent of [`crate::parse::lists`], for function bodies.
 
 use rupg_sql::nodes::Node;
 
 use crate::parse::tokens::{Edits, Tokens};
 
-/// The tokens behind which a parenthesis begins an operand of IN.
+/// The tokens after which a parenthesis can start the left operand of IN.
 const BEFORE_OPERAND: &str =
     "( , := if elsif while when then else return perform assert select where having on and or not";
 
-/// Writes each such list as comparisons.
+/// Rewrites each IN list of rows as row comparisons joined by OR, or by AND for NOT IN.
 pub(crate) fn spell_out(tokens: &Tokens<'_>, edits: &mut Edits) {
     let before = Vec::from_iter(BEFORE_OPERAND.split(' '));
     let text = |start: usize, end: usize| &tokens.text[tokens.span(start..end)];

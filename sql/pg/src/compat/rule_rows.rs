@@ -1,23 +1,25 @@
-//! rupg computes the whole row NEW once for a rule's action. PostgreSQL computes a column wherever the action reads it, and nowhere else.
+//! Makes a rule's action evaluate a column of NEW at each reference and nowhere else, as PostgreSQL does. rupg
+//! evaluates the whole row once.
 
 use rupg_analyze::{Expr, ExprKind, Query, Relation};
 use rupg_types::Value;
 
 use crate::parse::walk::visit_mut;
 
-/// The name of the subquery that gives NEW and OLD.
+/// The name of the subquery that supplies NEW and OLD.
 pub(crate) const NAME: &str = "*rule*";
 
-/// The relation is that subquery. It holds the statement that has fired the rule.
+/// Returns true for the subquery that supplies NEW and OLD. It contains the statement that fired the rule.
 pub(crate) fn is_rule_rows(relation: &Relation) -> bool {
     relation.name == NAME && relation.oid == 0 && relation.alias.is_none() && relation.cte.is_none()
 }
 
-/// Corrects an analysed action.
+/// Moves the expressions of NEW to their references in an analysed rule action.
 pub(crate) fn compute_where_read(action: &mut Query) {
     visit_mut(action, &mut |query| {
         let Some(at) = query.relations.iter().position(is_rule_rows) else { return };
-        // The rows of INSERT have an outer query for generated columns. UPDATE and DELETE read their table.
+        // The rows of an INSERT are wrapped in an outer query for generated columns. UPDATE and DELETE read their table
+        // directly.
         let of_insert = |query: &mut Query| {
             if let Some(rows) = query.relations[at].subquery.as_deref_mut()
                 && rows.relations.first().is_some_and(|first| first.oid == 0)
@@ -31,7 +33,8 @@ pub(crate) fn compute_where_read(action: &mut Query) {
     });
 }
 
-/// Moves the calls of subquery `at` that depend on no row, such as defaults, to their readers. Columns without readers become NULL.
+/// Inlines the row-independent columns of subquery `at`, such as defaults, at their references. Unreferenced columns
+/// become NULL.
 fn pull_up(query: &mut Query, at: usize) {
     let Some(mut rows) = query.relations[at].subquery.take() else { return };
     let is_movable = |value: &Expr| {

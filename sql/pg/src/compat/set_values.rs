@@ -1,10 +1,10 @@
-//! The only row of an INSERT's VALUES may call set-returning functions, as a select list may. rupg answers 0A000.
+//! Allows set-returning functions in the single VALUES row of an INSERT, as PostgreSQL does. rupg fails with 0A000.
 //!
 //! ```text
 //!   INSERT INTO t VALUES (generate_series(1, 3), 'a')     →     INSERT INTO t SELECT generate_series(1, 3), 'a'
 //! ```
 //!
-//! A select list has no DEFAULT, so a row with that keyword keeps rupg's answer.
+//! A select list cannot contain DEFAULT, so a row with that keyword still fails.
 
 use rupg_pgcatalog::builtin;
 use rupg_sql::nodes::{InsertStmt, List, Node};
@@ -15,12 +15,12 @@ use crate::parse::{
     tokens::{Edits, Tokens},
 };
 
-/// The statement's row calls some function. Only the catalog knows whether that returns a set.
+/// Returns true if the INSERT's single row calls any function. Whether that returns a set is checked later.
 pub(crate) fn has_call(insert: &mut InsertStmt) -> bool {
     only_row(insert).is_some_and(|row| row.iter_mut().flatten().any(|item| calls(item, |_| true)))
 }
 
-/// Makes a SELECT of a row that may call a set-returning function.
+/// Rewrites the VALUES row as a SELECT if it may call a set-returning function.
 pub(crate) fn correct(insert: &mut InsertStmt, tokens: &Tokens<'_>, edits: &mut Edits) {
     let may_return_set =
         |item: &mut Node| calls(item, |name| builtin::procs_named(name).any(|function| function.retset));
@@ -37,7 +37,7 @@ fn only_row(insert: &mut InsertStmt) -> Option<&mut List> {
     (!row.iter().any(|item| matches!(item, Some(Node::SetToDefault(_))))).then_some(row)
 }
 
-/// Outside of its subqueries, an expression calls a function with a wanted name.
+/// Returns true if the expression, excluding its subqueries, calls a function whose name `is_wanted` accepts.
 fn calls(expression: &mut Node, is_wanted: fn(&str) -> bool) -> bool {
     let mut open = vec![expression];
     while let Some(node) = open.pop() {

@@ -1,10 +1,12 @@
-//! rupg stores defaults and checks with their locations in the defining statement. In another statement they then look like its own text.
+//! rupg stores defaults and checks with their source locations in the defining statement. Embedded in another
+//! statement, they would look like that statement's own text.
 
 use rupg_analyze::node;
 use rupg_catalog::Catalog;
 use rupg_common::Result;
 
-/// Removes those locations, as PostgreSQL does when it reads a stored expression. Only the bits of `marks` stay.
+/// Removes the locations from all stored expressions, as PostgreSQL does on reading them. Keeps only the bits in
+/// `marks`.
 pub(crate) fn remove(catalog: &mut Catalog, marks: usize) -> Result<()> {
     catalog.change_stored_exprs(&mut |stored, _| {
         let Ok(mut expr) = node::read(stored) else { return Ok(None) };

@@ -1,4 +1,5 @@
-//! What rupg does without the corrections. Each test has the name of a correction, and fails once rupg no longer needs that.
+//! Pins rupg's behaviour without the workarounds. Each test is named after a workaround, and fails once rupg no longer
+//! needs it.
 
 use std::{cell::RefCell, sync::Arc};
 
@@ -21,7 +22,7 @@ fn tree(text: &str) -> Node {
     raw.stmt.unwrap()
 }
 
-/// Calls `test` in a catalog that rupg has made of `definitions`.
+/// Calls `test` with a catalog that rupg alone has built from `definitions`.
 fn with<T>(definitions: &[&str], test: impl FnOnce(&Runtime<'_>) -> Result<T>) -> Result<T> {
     let (mut names, facts) = (Names::new(), Facts::default());
     for text in definitions {
@@ -30,7 +31,7 @@ fn with<T>(definitions: &[&str], test: impl FnOnce(&Runtime<'_>) -> Result<T>) -
         names.set_catalog(catalog);
     }
     let runtime = Runtime::naming(&facts, &names);
-    // So rupg runs functions in SQL by itself.
+    // Keep the functions' real languages, so that rupg runs SQL functions itself.
     types::use_types(crate::catalog::session_types::of(names.catalog(), true));
     test(&runtime)
 }
@@ -43,7 +44,7 @@ fn or_state(result: Result<String>) -> String {
     result.unwrap_or_else(|error| error.state().as_str().to_owned())
 }
 
-/// All values of a query with `|` between them, or the SQLSTATE.
+/// Runs a query, and returns all its values joined by `|`, or the SQLSTATE of its error.
 fn answer(definitions: &[&str], text: &str) -> String {
     or_state(with(definitions, |runtime| {
         let plan = rupg_exec::prepare(analyze(text, runtime)?, runtime)?.unchecked();
@@ -59,7 +60,8 @@ fn deparse(definitions: &[&str], text: &str) -> String {
     with(definitions, |runtime| rupg_func::view_statement(&analyze(text, runtime)?, "v", &[], runtime)).unwrap()
 }
 
-/// What a block of PL/pgSQL hands over, with `|` between: utility statements and constant first columns. Or the SQLSTATE.
+/// Runs a PL/pgSQL block, and returns the utility statements and constant first columns that it executed, joined by
+/// `|`, or the SQLSTATE of its error.
 fn interpret(definitions: &[&str], block: &str) -> String {
     or_state(with(definitions, |runtime| {
         let recorder = Recorder { runtime, cache: Cache::default(), log: RefCell::default() };
@@ -295,7 +297,7 @@ fn utility_parameters() {
     assert_eq!(interpret(&[], "DECLARE n int; BEGIN CREATE TABLE t AS SELECT n; END"), "CREATE TABLE t AS SELECT n");
 }
 
-/// Two groups that show one key have had it computed again.
+/// rupg's folding replaces a window's sort key with NULL if the outer query does not read that column.
 #[test]
 fn plpgsql_query() {
     let text = "SELECT n FROM (SELECT b, rank() OVER (ORDER BY b) AS n FROM t) AS ranked";

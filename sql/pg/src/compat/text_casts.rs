@@ -1,6 +1,8 @@
-//! A written cast to `text` decides whether `citext` ignores case: `c IN ('a'::text, 'b')`. rupg keeps no trace of such a cast.
+//! Preserves explicit casts to `text`, which decide whether a `citext` comparison ignores case: `c IN ('a'::text,
+//! 'b')`. rupg drops such casts.
 //!
-//! In the body of a function the cast is led through `citext`. Constant folding keeps that detour, because the type has a constraint.
+//! In a function body, the cast is routed through `citext`. Constant folding keeps that detour, because the type has a
+//! constraint.
 
 use rupg_analyze::Env;
 use rupg_sql::token;
@@ -13,7 +15,7 @@ use crate::{
     },
 };
 
-/// Marks the casts of literals and of results, if the statement can meet `citext`.
+/// Adds the detour to the `text` casts of literals and parenthesized expressions, if the catalog has `citext`.
 pub(crate) fn mark(text: &str, env: &dyn Env, edits: &mut Edits) {
     let Some(catalog) = env.catalog() else { return };
     let is_citext = |of: u32| base_type::exactly(of).is_some_and(|base| base.is_text);
@@ -22,7 +24,7 @@ pub(crate) fn mark(text: &str, env: &dyn Env, edits: &mut Edits) {
     let (tokens, detour) = (Tokens::new(text), format!("::{}::text ", qualified(schema, &citext.name)));
     let mut is_definition = false;
     for at in 0..tokens.all.len() {
-        // The session marks a definition when it stores it.
+        // Skip DDL, whose casts are marked when the session stores the definition.
         is_definition = tokens.is(at, &["create", "alter"]) || (is_definition && tokens.word(at) != ";");
         let (name, last) = match tokens.word(at) {
             _ if is_definition => continue,

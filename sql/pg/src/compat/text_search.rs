@@ -1,6 +1,7 @@
-//! Text search under `LC_CTYPE` "C.UTF-8". rupg's parser takes every character beyond ASCII for a letter without a case.
+//! Text search under `LC_CTYPE` "C.UTF-8". rupg's parser treats every non-ASCII character as a letter without case.
 //!
-//! So texts are folded first: letters to lower case, and punctuation to a separator. A headline gets its characters back afterwards.
+//! So texts are folded first: letters to lower case, and punctuation to a separator. The original characters are
+//! restored in a headline afterwards.
 
 use std::collections::BTreeMap;
 
@@ -8,25 +9,25 @@ use rupg_common::{Error, Result};
 use rupg_func::Call;
 use rupg_types::{Record, Value, oid, unicode::zero_width};
 
-/// Separates words, and has no meaning in a query, a URL or JSON.
+/// A character that separates words and has no meaning in a query, a URL or JSON.
 const SEPARATOR: char = '\x7f';
-/// The neighbours on each side by which a piece of a headline is found in its document.
+/// The number of neighbouring pieces on each side that are compared to locate a piece of a headline in its document.
 const CONTEXT_PIECES: usize = 8;
-/// The most places of a document that are compared for one piece.
+/// The maximum number of document positions that are compared for one piece.
 const MAX_CANDIDATES: usize = 256;
 
-/// What a function reads.
+/// The kind of text that a text search function takes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Input {
     /// Documents and queries.
     Text,
-    /// A document, of which it returns parts.
+    /// A document, of which the function returns excerpts.
     Headline,
     /// One word.
     Word,
 }
 
-/// By `pg_proc.oid`; `None` for a function that uses neither the parser nor a dictionary.
+/// Returns the input kind of the function with this oid, or `None` if it uses neither the parser nor a dictionary.
 pub(crate) fn input_of(function: u32) -> Option<Input> {
     match function {
         // `to_tsvector`, `to_tsquery` and their variants, and `@@` of a text.
@@ -38,7 +39,7 @@ pub(crate) fn input_of(function: u32) -> Option<Input> {
     }
 }
 
-/// `towlower`, which gives one character and ignores its neighbours.
+/// Converts to lower case like `towlower`: one character, regardless of context.
 pub(crate) fn lower(letter: char) -> char {
     letter.to_lowercase().next().unwrap_or(letter)
 }
@@ -55,7 +56,7 @@ fn fold(sign: char, input: Input) -> char {
     }
 }
 
-/// Runs a function of [`input_of`].
+/// Runs a text search function that [`input_of`] knows, on folded arguments.
 pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let known = rupg_func::kernel(function).zip(input_of(function));
     let (kernel, input) = known.ok_or_else(|| Error::internal(format!("function {function} has no body")))?;
@@ -69,20 +70,21 @@ pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Resul
             let new = text.chars().map(|sign| fold(sign, input)).collect();
             document = Some(std::mem::replace(text, new));
         }
-        // The options of a headline stay as they are.
+        // Fold only the document, not the headline options.
         if input == Input::Headline {
             break;
         }
     }
     match (kernel(call, &folded), document) {
         (Ok(Value::Text(headline)), Some(document)) => Ok(Value::Text(unfold(&headline, &document))),
-        // A message quotes the text as it was written.
+        // Rerun on the original arguments, so that the error message quotes the text as written.
         (Err(error), Some(_)) => kernel(call, arguments).and(Err(error)),
         (result, _) => result,
     }
 }
 
-/// The rows of `ts_parse`. Tokens keep their case. No separator is in two tokens, so the separators are restored in their order.
+/// Returns the rows of `ts_parse`. Tokens keep their case. No separator occurs in two tokens, so the original
+/// characters can be restored in order.
 pub(crate) fn tokens(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Vec<Value>> {
     let (Some(kernel), [parser @ (Value::Oid(_) | Value::Text(_)), Value::Text(text)]) =
         (rupg_func::set_kernel(function), arguments)
@@ -103,7 +105,7 @@ pub(crate) fn tokens(function: u32, call: &Call<'_>, arguments: &[Value]) -> Res
     Ok(rows)
 }
 
-/// Valid JSON, with the characters beyond ASCII in the place of their escapes.
+/// Replaces the `\u` escapes of non-ASCII characters in valid JSON with the characters themselves.
 fn without_unicode_escapes(mut json: &str) -> String {
     let unit = |text: &str| u16::from_str_radix(text.strip_prefix("\\u")?.get(..4)?, 16).ok();
     let mut plain = String::new();
@@ -140,7 +142,8 @@ fn pieces(text: &[char]) -> Vec<(usize, &[char])> {
     found
 }
 
-/// Gives each piece of a headline the characters of that later place in the document whose neighbours agree best.
+/// Restores the original characters in a headline, by matching each piece to the document position whose neighbours
+/// agree best.
 fn unfold(headline: &str, document: &str) -> String {
     let (original, headline) = (Vec::from_iter(document.chars()), Vec::from_iter(headline.chars()));
     let folded = Vec::from_iter(document.chars().map(|sign| fold(sign, Input::Headline)));
@@ -149,7 +152,7 @@ fn unfold(headline: &str, document: &str) -> String {
     for (place, (_, piece)) in source.iter().enumerate() {
         places.entry(*piece).or_default().push(place);
     }
-    // The other pieces belong to the markers.
+    // Pieces that do not occur in the document belong to the highlight markers.
     shown.retain(|(_, piece)| places.contains_key(piece));
     let (mut result, mut next) = (headline.clone(), 0);
     for (at, (offset, piece)) in shown.iter().enumerate() {

@@ -1,4 +1,5 @@
-//! In a write through a view, rupg takes the column names from the view's query. They differ after `CREATE VIEW v (a)` and RENAME COLUMN.
+//! Fixes writes through a view with renamed columns. rupg takes the column names from the view's query, which differ
+//! after `CREATE VIEW v (a)` or RENAME COLUMN.
 
 use rupg_analyze::{Env, Query};
 use rupg_catalog::{Relation, ViewInfo};
@@ -10,7 +11,7 @@ use crate::parse::{
     tokens::{Edits, Tokens},
 };
 
-/// The oid of the view whose columns `statement` has just named, and a definition whose query has those names.
+/// Returns the oid of the view whose columns `statement` has just named, and a definition whose query uses those names.
 ///
 /// `None` for another statement, and for a view that is not automatically updatable.
 pub(crate) fn corrected<E: Env>(statement: &Node, env: impl FnOnce() -> E) -> Option<(u32, ViewInfo)> {
@@ -54,7 +55,7 @@ fn edits(tokens: &Tokens<'_>, select: &SelectStmt, query: &Query, view: &Relatio
             }
         }
     }
-    // A bare name in ORDER BY prefers an output column.
+    // Rewrite bare names in ORDER BY, which resolve to output columns first and so are affected by the new aliases.
     for key in select.sortClause.iter().flatten() {
         if let Node::SortBy(key) = key
             && let Some(Node::ColumnRef(column)) = &key.node

@@ -1,6 +1,7 @@
-//! rupg wants a view to be writable when a rule or a BEGIN ATOMIC body that writes it is defined. PostgreSQL asks when the write runs.
+//! rupg requires a view to be writable already when a rule or a BEGIN ATOMIC body that writes it is defined. PostgreSQL
+//! checks only when the write runs.
 //!
-//! So the view may rely on rules, and its triggers may come later, as they do in a dump.
+//! The view may therefore rely on rules, or get its triggers later, as it does in a dump.
 
 use rupg_catalog::{Catalog, NewTrigger, TRIGGER_DELETE, TRIGGER_INSERT, TRIGGER_INSTEAD, TRIGGER_ROW, TRIGGER_UPDATE};
 use rupg_common::Result;

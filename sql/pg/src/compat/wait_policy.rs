@@ -1,7 +1,7 @@
 //! NOWAIT and SKIP LOCKED, which rupg's analyser drops: its `RowMark` has a strength and no wait policy.
 //!
-//! After analysis each row mark is matched with its FROM item in the parse tree of the statement, or of the view that it is in.
-//! The policy is kept in the upper bits of the mark's strength, so that it follows the mark through all rewrites.
+//! After analysis, each row mark is matched to its FROM item in the parse tree of the statement or of the enclosing
+//! view. The policy is stored in the upper bits of the mark's strength, so that it survives all rewrites.
 
 use rupg_analyze::{ExprKind, Query};
 use rupg_catalog::Catalog;
@@ -16,10 +16,11 @@ use crate::parse::{
 /// The bits of a `LockClauseStrength` that rupg uses.
 const STRENGTH_BITS: i32 = 4;
 
-/// What a locking clause does at a row that another transaction has locked. Of several clauses for one table the greatest counts.
+/// What a locking clause does when another transaction holds the row lock. If several clauses cover a table, the
+/// greatest applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum WaitPolicy {
-    /// Waits.
+    /// Wait for the lock.
     Block,
     /// SKIP LOCKED.
     Skip,
@@ -40,8 +41,8 @@ fn policy_of(parsed: LockWaitPolicy) -> WaitPolicy {
     }
 }
 
-/// Gives the row marks of `query` the wait policies of `source`, which it was analysed from. 0A000 when two query blocks of the
-/// same shape lock one name with different policies.
+/// Copies the wait policies from the parse tree `source` to the row marks of its analysed `query`. 0A000 if two query
+/// blocks of the same shape lock the same name with different policies.
 pub(crate) fn restore(mut query: Query, source: &Node, catalog: &Catalog) -> Result<Query> {
     if has_marks(&query) {
         assign(&mut query, &from_items(source.clone()), None, catalog)?;
@@ -59,12 +60,12 @@ pub(crate) fn has_marks(query: &Query) -> bool {
 struct FromItem {
     /// Its alias, or else its name.
     name: String,
-    /// `None`: no locking clause of its own block covers it.
+    /// The wait policy; `None` if no locking clause of the item's own block covers it.
     policy: Option<WaitPolicy>,
     shape: Shape,
 }
 
-/// Tells query blocks apart that have a name in common: whether each has LIMIT, ORDER BY, OFFSET and WHERE.
+/// Whether a query block has LIMIT, ORDER BY, OFFSET and WHERE. This distinguishes blocks that use the same table name.
 type Shape = [bool; 4];
 
 fn from_items(source: Node) -> Vec<FromItem> {
@@ -118,7 +119,8 @@ fn items_of_view(relation: &rupg_catalog::Relation) -> Vec<FromItem> {
     statements.flat_map(|statement| from_items(statement.node)).collect()
 }
 
-/// Sets the policies in a query and all that it consists of. `outer` is the policy of a clause above that covers the query.
+/// Sets the wait policies in a query and all its subqueries. `outer` is the policy of an enclosing clause that covers
+/// it.
 fn assign(query: &mut Query, items: &[FromItem], mut outer: Option<WaitPolicy>, catalog: &Catalog) -> Result<()> {
     let mut result = Ok(());
     each_query(query, &mut |block| {
@@ -136,7 +138,7 @@ fn assign_block(query: &mut Query, items: &[FromItem], outer: Option<WaitPolicy>
         if let Some(mark) = query.row_marks.iter_mut().find(|mark| mark.relation == at) {
             policy = find_policy(items, &relation.name, shape, outer)?.or(outer);
             if policy.is_none() {
-                // A write to a view has the subqueries of that view's conditions as its own.
+                // A write to a view embeds the subqueries of the view's conditions, so search the view definitions too.
                 let of_views = Vec::from_iter(catalog.relations().flat_map(items_of_view));
                 policy = find_policy(&of_views, &relation.name, shape, None)?;
             }

@@ -1,4 +1,5 @@
-//! Statements about privileges and owners, as data: GRANT, REVOKE, ALTER DEFAULT PRIVILEGES, OWNER TO, REASSIGN OWNED and their kin.
+//! Typed forms of the statements about privileges and owners, such as GRANT, REVOKE, ALTER DEFAULT PRIVILEGES, OWNER TO
+//! and REASSIGN OWNED.
 
 use rupg_common::Result;
 use rupg_sql::{
@@ -40,7 +41,7 @@ pub enum Class {
     Database,
 }
 
-/// Each class in the grammar, and the tag of its ALTER.
+/// Each class with its grammar object type and the command tag of its ALTER, in the order of `Class`.
 const CLASSES: [(Class, ObjectType, &str); 16] = [
     (Class::View, ObjectType::OBJECT_VIEW, "ALTER VIEW"),
     (Class::MaterializedView, ObjectType::OBJECT_MATVIEW, "ALTER MATERIALIZED VIEW"),
@@ -66,7 +67,7 @@ impl Class {
         CLASSES[self as usize].2
     }
 
-    /// The class as messages name it.
+    /// Returns the noun that messages use for the class, such as "materialized view".
     pub fn noun(self) -> String {
         self.alter_tag().trim_start_matches("ALTER ").to_lowercase()
     }
@@ -107,7 +108,7 @@ pub struct TypedName {
 pub struct AclChange {
     /// GRANT; otherwise REVOKE.
     pub grants: bool,
-    /// The class that the statement says.
+    /// The kind of object that the statement names.
     pub class: Class,
     /// Each privilege in lower case, `None` for ALL, with its columns.
     pub privileges: Vec<(Option<String>, Vec<String>)>,
@@ -137,7 +138,7 @@ pub enum AccessChange {
     },
     /// ALTER … OWNER TO.
     Owner {
-        /// The class that the statement says.
+        /// The kind of object that the statement names.
         class: Class,
         /// The object.
         name: ObjectName,
@@ -148,27 +149,27 @@ pub enum AccessChange {
     },
     /// REASSIGN OWNED BY these roles TO that role.
     Reassign(Vec<RoleName>, RoleName),
-    /// The part of DROP OWNED that takes all privileges from these roles.
+    /// The part of DROP OWNED that revokes all privileges from these roles.
     RevokeAll(Vec<RoleName>),
     /// A statement about a policy.
     Policy(PolicyStatement),
 }
 
-/// A statement of this module.
+/// A statement about owners, privileges or policies.
 #[derive(Clone, Debug)]
 pub enum AccessStatement {
-    /// One change.
+    /// A statement that makes a single change.
     Change(AccessChange),
     /// DROP OWNED.
     DropOwned {
-        /// BY.
+        /// The roles after BY.
         roles: Vec<RoleName>,
         /// CASCADE.
         cascade: bool,
     },
     /// CREATE SCHEMA with AUTHORIZATION or with statements inside.
     CreateSchema {
-        /// `None`: the owner's name.
+        /// The schema's name. If `None`, the schema is named after its owner.
         name: Option<String>,
         /// AUTHORIZATION.
         owner: RoleName,
@@ -192,7 +193,8 @@ fn object_name(node: &Node, statement: &str) -> ObjectName {
 }
 
 impl AccessStatement {
-    /// Reads one statement; `None` for another statement. 0A000 for classes that FlareDB lacks.
+    /// Converts a parsed statement, or returns `None` if it is of another kind. 0A000 for object kinds that FlareDB
+    /// lacks.
     pub fn of(parsed: &Parsed) -> Result<Option<Self>> {
         let text = parsed.text();
         let change = match &parsed.node {
@@ -262,7 +264,7 @@ fn defaults(alter: &AlterDefaultPrivilegesStmt) -> Result<Option<AccessChange>> 
     Ok(change.map(|change| AccessChange::Defaults { roles, schemas, change }))
 }
 
-/// ALTER TABLE and its kin with OWNER TO as the only change.
+/// Converts an ALTER of a relation whose only subcommand is OWNER TO.
 fn relation_owner(alter: &AlterTableStmt) -> Result<Option<AccessChange>> {
     match (&alter.cmds[..], &alter.relation) {
         ([Some(Node::AlterTableCmd(only))], Some(relation)) if only.subtype == AlterTableType::AT_ChangeOwner => {
@@ -277,7 +279,7 @@ fn relation_owner(alter: &AlterTableStmt) -> Result<Option<AccessChange>> {
     }
 }
 
-/// The statements inside of CREATE SCHEMA. A kind of statement runs before the kinds that may refer to it.
+/// Splits out the statements inside CREATE SCHEMA, ordered so that sequences, tables and views precede their users.
 fn schema_elements(text: &str) -> Result<Vec<String>> {
     let mut lexer = Lexer::new(text);
     let (mut starts, mut last) = (Vec::new(), lexer.next_token()?);

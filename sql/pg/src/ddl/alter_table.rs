@@ -31,7 +31,7 @@ use crate::{
 /// ALTER of a relation.
 #[derive(Clone, Debug)]
 pub struct AlterTable {
-    /// The kind behind ALTER. ALTER TABLE may also name a relation of another kind.
+    /// The kind of relation named after ALTER. ALTER TABLE may also be used on other kinds.
     pub class: Class,
     /// The relation.
     pub name: RelationName,
@@ -91,7 +91,7 @@ pub enum AlterAction {
     Hint(Hint),
 }
 
-/// What ALTER COLUMN does.
+/// The action of ALTER COLUMN.
 #[derive(Clone, Debug)]
 #[allow(missing_docs, reason = "the variants' fields have the names of their clauses")]
 pub enum ColumnAction {
@@ -130,7 +130,7 @@ pub enum Hint {
     ReplicaIdentity(char, Option<String>),
     /// SET UNLOGGED, or SET LOGGED with `false`.
     Unlogged(bool),
-    /// A hint that the catalog does not show, with its column.
+    /// A hint that the system tables do not show, with its column if it has one.
     Other(Option<String>),
 }
 
@@ -157,7 +157,7 @@ pub enum TriggerSelection {
 }
 
 impl AlterAction {
-    /// The partition or the parent that the subcommand names.
+    /// Returns the partition or the parent that the subcommand names.
     pub fn relative(&self) -> Option<&RelationName> {
         match self {
             Self::Attach(other, _)
@@ -169,7 +169,7 @@ impl AlterAction {
         }
     }
 
-    /// Without ONLY, the subcommand may also change the table's partitions and heirs.
+    /// Returns true if, without ONLY, the subcommand may also change the table's partitions and inheritance children.
     pub fn recurses(&self) -> bool {
         let is_local = matches!(
             self,
@@ -238,7 +238,7 @@ impl ColumnAction {
 }
 
 impl AlterTable {
-    /// `None` for another statement.
+    /// Converts a parse tree, or returns `None` if it is not such an ALTER.
     pub(super) fn read(node: &Node, source: &Source<'_>) -> Result<Option<Self>> {
         let (kind, relation, if_exists) = match node {
             Node::AlterTableStmt(alter) => (alter.objtype, &alter.relation, alter.missing_ok),
@@ -272,7 +272,7 @@ fn renaming(rename: &RenameStmt) -> Result<AlterAction> {
     })
 }
 
-/// `tokens` are those of the subcommand.
+/// Converts one subcommand, which spans `tokens`.
 fn action(command: &AlterTableCmd, table: &str, tokens: Range<usize>, source: &Source<'_>) -> Result<AlterAction> {
     use AlterAction as A;
     let name = owned(&command.name).unwrap_or_default();
@@ -352,7 +352,7 @@ fn column_action(command: &AlterTableCmd, tokens: Range<usize>, source: &Source<
     }))
 }
 
-/// 0A000 for a subcommand that is no hint.
+/// Converts a storage or planner subcommand. 0A000 for any other subcommand.
 fn hint(command: &AlterTableCmd) -> Result<Hint> {
     let name = owned(&command.name);
     Ok(match (command.subtype, &command.def) {

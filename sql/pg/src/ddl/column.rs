@@ -21,7 +21,7 @@ use crate::parse::parsed::not_yet;
 pub struct ColumnDefinition {
     /// The name.
     pub name: String,
-    /// `None` in PARTITION OF. A serial type is read as its integer type and [`ColumnValue::Serial`].
+    /// The type; `None` in PARTITION OF. A serial type becomes its integer type plus [`ColumnValue::Serial`].
     pub type_name: Option<TypeName>,
     /// COLLATE.
     pub collation: Option<RelationName>,
@@ -29,7 +29,7 @@ pub struct ColumnDefinition {
     pub storage: Option<String>,
     /// NOT NULL, also where a serial type or an identity implies it.
     pub not_null: bool,
-    /// Where the column's values come from.
+    /// The column's default, identity or generation expression.
     pub value: Option<ColumnValue>,
 }
 
@@ -115,7 +115,7 @@ impl ColumnDefinition {
         Ok((column, constraints))
     }
 
-    /// Reads all but the list of constraints.
+    /// Reads everything of a column definition except its constraints.
     fn read_head(node: &ColumnDef, source: &Source<'_>) -> Result<Self> {
         let name = required(owned(&node.colname))?;
         storage::check_compression(node.compression.as_deref())?;
@@ -162,7 +162,8 @@ fn value_conflict(first: &ColumnValue, second: &ColumnValue) -> &'static str {
     }
 }
 
-/// The constraints of a column. The grammar lists DEFERRABLE and INITIALLY as items of their own; here they join the constraint before them.
+/// Returns a column's constraints, with DEFERRABLE and INITIALLY merged into the preceding constraint. The grammar
+/// lists them as separate items.
 fn with_attributes(column: &ColumnDef) -> Result<Vec<nodes::Constraint>> {
     const DEFERRABILITY: &str = "DEFERRABLE/NOT DEFERRABLE";
     const TIMING: &str = "INITIALLY IMMEDIATE/DEFERRED";

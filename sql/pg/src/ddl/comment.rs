@@ -4,7 +4,7 @@ use rupg_sql::nodes::{Node, ObjectType};
 
 use crate::{Parsed, TableName, ddl::access::Class};
 
-/// What a comment is about.
+/// The object that a COMMENT statement refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Commented {
     /// A table, a materialized view, an index or a sequence.
@@ -18,7 +18,7 @@ pub enum Commented {
 }
 
 impl Parsed {
-    /// The subject and the text of such a comment. NULL is the empty text. `None` for any other statement.
+    /// Returns the object and the text of such a COMMENT, with NULL as an empty text. `None` for any other statement.
     pub fn comment(&self) -> Option<(Commented, String)> {
         let Node::CommentStmt(comment) = &self.node else { return None };
         let name = |part: &Node| if let Node::String(name) = part { Some(name.to_string()) } else { None };

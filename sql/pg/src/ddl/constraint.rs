@@ -1,4 +1,4 @@
-//! Table constraints. A column constraint is read as the table constraint that means the same.
+//! Table constraints. A column constraint is converted to the equivalent table constraint.
 
 use rupg_common::Result;
 use rupg_sql::nodes::{self, ConstrType};
@@ -25,7 +25,7 @@ pub enum Constraint {
 /// PRIMARY KEY or UNIQUE.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyClause {
-    /// The name behind CONSTRAINT.
+    /// The name given with CONSTRAINT.
     pub name: Option<String>,
     /// PRIMARY KEY.
     pub primary: bool,
@@ -46,7 +46,7 @@ pub struct KeyClause {
 /// CHECK.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckClause {
-    /// The name behind CONSTRAINT.
+    /// The name given with CONSTRAINT.
     pub name: Option<String>,
     /// The source text of the condition.
     pub expr: String,
@@ -57,13 +57,13 @@ pub struct CheckClause {
 /// FOREIGN KEY.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForeignKeyClause {
-    /// The name behind CONSTRAINT.
+    /// The name given with CONSTRAINT.
     pub name: Option<String>,
     /// The referencing columns.
     pub columns: Vec<String>,
     /// The referenced table.
     pub parent: RelationName,
-    /// The referenced columns; none for the primary key.
+    /// The referenced columns; empty means the primary key.
     pub referenced: Vec<String>,
     /// MATCH FULL.
     pub match_full: bool,
@@ -77,13 +77,14 @@ pub struct ForeignKeyClause {
     pub deferral: Deferral,
 }
 
-/// What happens to referencing rows when the referenced row is deleted or gets another key. Records store the numbers.
+/// The action on referencing rows when the referenced row is deleted or its key changes. The discriminants are part of
+/// the stored format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReferentialAction {
-    /// The rows must be gone, or have another parent, when the constraint is checked.
+    /// NO ACTION: when the constraint is checked, the rows must be gone or have another parent.
     #[default]
     NoAction = 0,
-    /// There must be no such rows.
+    /// RESTRICT: there must be no referencing rows.
     Restrict = 1,
     /// The rows are deleted or updated, too.
     Cascade = 2,
@@ -94,15 +95,15 @@ pub enum ReferentialAction {
 }
 
 impl ReferentialAction {
-    /// All actions, by their numbers.
+    /// All actions, indexed by discriminant.
     pub const ALL: [Self; 5] = [Self::NoAction, Self::Restrict, Self::Cascade, Self::SetNull, Self::SetDefault];
 
-    /// The action in SQL.
+    /// Returns the action's SQL keywords.
     pub fn words(self) -> &'static str {
         ["NO ACTION", "RESTRICT", "CASCADE", "SET NULL", "SET DEFAULT"][self as usize]
     }
 
-    /// The action in `pg_constraint`.
+    /// Returns the action's code in `pg_constraint`.
     pub fn letter(self) -> &'static str {
         ["a", "r", "c", "n", "d"][self as usize]
     }
@@ -133,24 +134,24 @@ impl Deferral {
         }
     }
 
-    /// The end of a constraint's definition, with a leading space.
+    /// Returns the DEFERRABLE clause of a constraint definition with a leading space, or an empty string.
     pub fn words(self) -> &'static str {
         ["", " DEFERRABLE", " DEFERRABLE INITIALLY DEFERRED"][self as usize]
     }
 
-    /// The number that records store.
+    /// Returns the number that represents this value in stored records.
     pub fn number(self) -> u32 {
         self as u32
     }
 
-    /// The reverse of [`Self::number`]; `None` for a number that no build writes.
+    /// The inverse of [`Self::number`]. Returns `None` for an unknown number.
     pub fn numbered(number: u32) -> Option<Self> {
         [Deferral::Never, Deferral::Immediate, Deferral::Deferred].get(number as usize).copied()
     }
 }
 
 impl Constraint {
-    /// `column` is the column in whose definition the constraint stands.
+    /// Converts a constraint node. For a column constraint, `column` is the column that it is attached to.
     pub(super) fn read(node: &nodes::Constraint, column: Option<&str>, source: &Source<'_>) -> Result<Self> {
         let (name, deferral) = (owned(&node.conname), Deferral::new(node.deferrable, node.initdeferred));
         let columns = |list| column.map_or_else(|| words(list), |column| vec![column.to_owned()]);

@@ -42,7 +42,7 @@ pub struct CreateIndex {
     pub nulls_not_distinct: bool,
     /// WITH.
     pub parameters: Vec<Parameter>,
-    /// The source text behind WHERE.
+    /// The source text of the WHERE condition.
     pub predicate: Option<String>,
 }
 
@@ -62,7 +62,7 @@ pub struct IndexKey {
 }
 
 impl CreateIndex {
-    /// Parses the definition that a descriptor stores. 42601.
+    /// Parses the index definition that a descriptor stores. 42601 for a syntax error.
     pub fn parse(definition: &str) -> Result<Self> {
         let parsed = required(parse(definition)?.pop())?;
         let Node::IndexStmt(node) = &parsed.node else { return required(None) };
@@ -129,7 +129,7 @@ fn elements(list: &List) -> impl Iterator<Item = &IndexElem> {
     list.iter().filter_map(|node| if let Some(Node::IndexElem(element)) = node { Some(&**element) } else { None })
 }
 
-/// A column of INCLUDE. 0A000 for an expression, 42P17 for the clauses of a key.
+/// Returns the name of an INCLUDE column. 0A000 for an expression, 42P17 for clauses that only a key may have.
 fn included(node: &IndexElem) -> Result<String> {
     let clauses = [
         (!node.collation.is_empty(), "a collation"),

@@ -28,7 +28,7 @@ pub struct CreateTable {
     pub if_not_exists: bool,
     /// The columns.
     pub columns: Vec<ColumnDefinition>,
-    /// The constraints of the columns and of the table, in the order of the text. NOT VALID means nothing for a table without rows.
+    /// The column and table constraints, in source order. NOT VALID is ignored, because a new table has no rows.
     pub constraints: Vec<Constraint>,
     /// The LIKE clauses.
     pub likes: Vec<Like>,
@@ -36,7 +36,7 @@ pub struct CreateTable {
     pub parents: Vec<RelationName>,
     /// The source text of a partition's bound: `FOR VALUES …` or `DEFAULT`.
     pub bound: Option<String>,
-    /// The source text behind PARTITION BY.
+    /// The source text after PARTITION BY.
     pub partition_key: Option<String>,
     /// WITH.
     pub parameters: Vec<Parameter>,
@@ -55,7 +55,7 @@ pub enum CommitAction {
     Drop,
 }
 
-/// One LIKE clause. No table has extended statistics or a compression method to include.
+/// One LIKE clause. STATISTICS and COMPRESSION are ignored, because no table has them.
 #[derive(Clone, Debug, Default)]
 pub struct Like {
     /// The relation whose columns are copied.
@@ -79,7 +79,7 @@ pub struct Like {
 }
 
 impl CreateTable {
-    /// A table without columns, with the clauses that CREATE TABLE AS has, too.
+    /// Creates a definition without columns, from the clauses that CREATE TABLE shares with CREATE TABLE AS.
     pub(super) fn empty(
         relation: Option<&RangeVar>,
         options: &List,

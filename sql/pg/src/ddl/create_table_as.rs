@@ -21,9 +21,9 @@ use crate::{
 pub struct CreateTableAs {
     /// The new relation, without columns.
     pub table: CreateTable,
-    /// The names of the first columns.
+    /// The explicit column names, which may cover only the first columns.
     pub columns: Vec<String>,
-    /// The source text of the query or of EXECUTE. Blanks stand in the place of INTO.
+    /// The source text of the query or the EXECUTE, with any INTO clause blanked out.
     pub query: String,
     /// The number of characters before the query.
     pub query_at: usize,
@@ -39,7 +39,7 @@ impl CreateTableAs {
         Ok(CreateTableAs { table, columns: words(&into.colNames), query, query_at, with_data: !into.skipData })
     }
 
-    /// The INSERT that fills the table with this quoted name. A WITH clause that writes must stay at the top level.
+    /// Returns the INSERT that fills `table`, a quoted name. A data-modifying WITH clause is kept at the top level.
     pub fn insert_statement(&self, table: &str) -> Result<String> {
         let writes =
             |cte: &Node| matches!(cte, Node::CommonTableExpr(it) if !matches!(it.ctequery, Some(Node::SelectStmt(_))));

@@ -8,12 +8,12 @@ use crate::parse::{
     parsed::{Parsed, not_yet},
 };
 
-/// One of them.
+/// A statement about a database.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DatabaseStatement {
     /// CREATE.
     Create {
-        /// The new one's name.
+        /// The name of the new database.
         name: String,
         /// OWNER.
         owner: Option<String>,
@@ -30,7 +30,7 @@ pub enum DatabaseStatement {
     },
     /// DROP.
     Drop {
-        /// Its name.
+        /// The database to drop.
         name: String,
         /// IF EXISTS.
         if_exists: bool,
@@ -39,23 +39,23 @@ pub enum DatabaseStatement {
     },
     /// RENAME TO.
     Rename {
-        /// Its name.
+        /// The current name.
         name: String,
-        /// The new one.
+        /// The new name.
         to: String,
     },
     /// ALTER with options.
     Alter {
-        /// Its name.
+        /// The database to alter.
         name: String,
         /// CONNECTION LIMIT.
         connection_limit: Option<i32>,
     },
     /// COMMENT.
     Comment {
-        /// Its name.
+        /// The commented database.
         name: String,
-        /// Empty for NULL.
+        /// The comment; empty for NULL.
         text: String,
     },
 }
@@ -69,7 +69,8 @@ fn word(node: &Option<Node>) -> String {
 }
 
 impl DatabaseStatement {
-    /// `None` for another statement. 42601 with the position in bytes, 0A000 for what has to wait.
+    /// Converts a parsed statement, or returns `None` if it is of another kind. 42601 (with a byte position) for an
+    /// invalid option, 0A000 for an unsupported one.
     pub fn of(statement: &Parsed) -> Result<Option<Self>> {
         Ok(Some(match &statement.node {
             Node::CreatedbStmt(create) => Self::create(text(&create.dbname), &create.options)?,
@@ -103,7 +104,7 @@ impl DatabaseStatement {
         let mut owner = None;
         let (mut template, mut encoding, mut collation, mut is_template) = (None, None, None, false);
         for said in options.iter().flatten().filter_map(option) {
-            // DEFAULT is the same as nothing.
+            // DEFAULT is equivalent to omitting the option.
             let value = if let Said::Text(text) = said.said { Some(text) } else { None };
             match said.name.as_str() {
                 "template" => template = value,
@@ -131,7 +132,7 @@ impl DatabaseStatement {
     }
 }
 
-/// CONNECTION LIMIT, if it is said; −1 for no limit. 22023 below that.
+/// Returns the CONNECTION LIMIT if it is given; −1 means no limit. 22023 for a lower value.
 fn connection_limit(options: &[Option<Node>]) -> Result<Option<i32>> {
     let Some(Node::DefElem(said)) = options.iter().flatten().find(|node| is_named(node, "connection_limit")) else {
         return Ok(None);

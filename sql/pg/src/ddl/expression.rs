@@ -14,18 +14,18 @@ use crate::{
 pub struct Expression {
     /// The source text, from the first token to the last.
     pub text: String,
-    /// What the top of the parse tree is.
+    /// The kind of the expression's top node.
     pub form: ExpressionForm,
 }
 
-/// The forms of an expression that DDL tells apart.
+/// The kinds of expression that DDL treats specially.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ExpressionForm {
     /// NULL, or a cast of NULL.
     Null,
     /// The column with this name.
     Column(String),
-    /// One cast of the column with this name.
+    /// A single cast of the column with this name.
     ColumnCast(String),
     /// `nextval` of this string constant.
     NextValue(String),
@@ -45,7 +45,7 @@ impl Expression {
         Expression { text: quoted(name), form: ExpressionForm::Column(name.to_owned()) }
     }
 
-    /// Parses the text that a descriptor stores. 42601.
+    /// Parses the expression text that a descriptor stores. 42601 for a syntax error.
     pub fn parse(text: &str) -> Result<Self> {
         let target = match parse(&format!("SELECT ({text})"))?.pop().map(|parsed| parsed.node) {
             Some(Node::SelectStmt(mut select)) => select.targetList.pop().flatten(),

@@ -1,11 +1,12 @@
-//! DDL and its neighbours LOCK and SET CONSTRAINTS, as typed statements (manual, SQL Commands).
+//! Typed forms of DDL statements, LOCK and SET CONSTRAINTS (manual, SQL Commands).
 //!
 //! ```text
-//!   Parsed ── Utility::of ──► CreateTable, AlterTable, CreateIndex …     names unresolved; expressions and queries as source text
+//!   Parsed ── Utility::of ──► CreateTable, AlterTable, CreateIndex …     names unresolved; expressions as text
 //! ```
 //!
-//! A clause of the parse tree becomes a field or an error. The exceptions tune PostgreSQL's storage: the default tablespace, the access
-//! method `heap`, a column's compression, and UNLOGGED of a sequence. Error positions are bytes of the parsed text.
+//! Every clause of the parse tree becomes a field or an error. Only clauses that tune PostgreSQL's storage are ignored:
+//! the default tablespace, the access method `heap`, column compression, and UNLOGGED on a sequence. Error positions
+//! are byte offsets into the parsed text.
 
 pub mod access;
 mod alter_table;
@@ -43,7 +44,7 @@ pub use self::{
 use crate::parse::parsed::Parsed;
 use source::Source;
 
-/// A statement of this module.
+/// A DDL, LOCK or SET CONSTRAINTS statement.
 #[derive(Clone, Debug)]
 pub enum Utility {
     /// One change of tables, indexes or sequences.
@@ -153,9 +154,9 @@ impl Ddl {
 }
 
 impl Utility {
-    /// Reads a statement of a session in `database`. `None` for a statement of another module.
+    /// Converts a statement of a session in `database`. Returns `None` for any other kind of statement.
     ///
-    /// 0A000 names a statement or a clause that FlareDB lacks. 42601 and others report clauses that contradict each other.
+    /// 0A000 for a statement or clause that FlareDB lacks. 42601 and other codes for contradictory clauses.
     pub fn of(parsed: &Parsed, database: &str) -> Result<Option<Self>> {
         let source = &Source::new(parsed, database)?;
         let ddl = |ddl| Utility::Ddl(Box::new(ddl));

@@ -1,4 +1,4 @@
-//! Names of relations and types, as a statement has them.
+//! Unresolved names of relations and types, as written in a statement.
 
 use std::fmt;
 
@@ -14,7 +14,7 @@ use crate::{
 /// The name of an object in a schema. It is displayed as SQL, with quotes where they are needed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RelationName {
-    /// `None`: the search path decides.
+    /// The schema. If `None`, the name is resolved through the search path.
     pub schema: Option<String>,
     /// The name within the schema.
     pub name: String,
@@ -26,7 +26,7 @@ impl RelationName {
         RelationName { schema: Some(schema.to_owned()), name: name.to_owned() }
     }
 
-    /// The name as messages have it, without quotes.
+    /// Returns the name as messages show it, without quotes.
     pub fn shown(&self) -> String {
         self.schema.as_ref().map_or_else(|| self.name.clone(), |schema| format!("{schema}.{}", self.name))
     }
@@ -47,13 +47,13 @@ impl fmt::Display for RelationName {
 /// The type of a column.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TypeName {
-    /// A type that a statement names. The grammar makes `integer` into `pg_catalog.int4`.
+    /// A type given by name. The grammar turns `integer` into `pg_catalog.int4`.
     Named {
         /// The type, or the type of the array's elements.
         name: RelationName,
         /// The constants in parentheses, as SQL.
         modifiers: Vec<String>,
-        /// Brackets or ARRAY follow.
+        /// The name is followed by brackets or ARRAY.
         is_array: bool,
     },
     /// The oid and the `atttypmod` of a column that is copied from a relation or a query.
@@ -65,7 +65,7 @@ fn other_database(name: &str) -> Error {
 }
 
 impl Source<'_> {
-    /// 0A000 for a relation of another database.
+    /// Converts a relation's name. 0A000 if it names another database.
     pub fn relation(&self, relation: Option<&RangeVar>) -> Result<RelationName> {
         let relation = required(relation)?;
         let name = RelationName { schema: owned(&relation.schemaname), name: required(owned(&relation.relname))? };
@@ -75,7 +75,7 @@ impl Source<'_> {
         }
     }
 
-    /// A name that the grammar gives as a list. 0A000 for another database, 42601 for more than three parts.
+    /// Converts a dotted name from its list of parts. 0A000 for another database, 42601 for more than three parts.
     pub fn name(&self, parts: &[Option<Node>]) -> Result<RelationName> {
         match &words(parts)[..] {
             [name] => Ok(RelationName { schema: None, name: name.clone() }),

@@ -1,4 +1,4 @@
-//! CREATE, ALTER and DROP POLICY, and COMMENT ON POLICY, as data.
+//! Typed forms of CREATE, ALTER and DROP POLICY, and COMMENT ON POLICY.
 
 use rupg_sql::{
     Lexer,
@@ -27,14 +27,14 @@ pub struct PolicyStatement {
 pub enum PolicyAction {
     /// CREATE.
     Create {
-        /// As in [`crate::catalog::authority::Policy::command`].
+        /// The `polcmd` character; see [`crate::catalog::authority::Policy::command`].
         command: u8,
         /// PERMISSIVE.
         permissive: bool,
         /// Roles and conditions.
         clauses: PolicyClauses,
     },
-    /// ALTER; a clause that is left out stays.
+    /// ALTER. Omitted clauses keep their current values.
     Alter(PolicyClauses),
     /// RENAME TO.
     Rename(String),
@@ -72,7 +72,7 @@ pub(crate) fn words(list: &[Option<Node>]) -> Vec<String> {
 }
 
 impl PolicyStatement {
-    /// `None` for another statement.
+    /// Converts a parsed statement, or returns `None` if it is not about a policy.
     pub(crate) fn of(parsed: &Parsed) -> Option<Self> {
         let clauses = |roles: &[Option<Node>]| {
             let [using, check] = [token::USING, token::CHECK].map(|word| behind(parsed.text(), word));
@@ -110,7 +110,7 @@ impl PolicyStatement {
         Some(PolicyStatement { name: text(name), table: table_name(table.as_deref()?), action })
     }
 
-    /// `object` lists schema, table and policy.
+    /// Builds the statement from `object`, a list of the optional schema, the table and the policy name.
     fn listed(object: &Option<Node>, action: PolicyAction) -> Option<Self> {
         let Some(Node::List(list)) = object else { return None };
         let mut words = words(list);
@@ -119,7 +119,7 @@ impl PolicyStatement {
     }
 }
 
-/// The text in parentheses behind a keyword that stands in no parentheses itself.
+/// Returns the parenthesized text after the first top-level occurrence of `keyword`.
 fn behind(text: &str, keyword: u16) -> Option<String> {
     let mut lexer = Lexer::new(text);
     let (mut depth, mut last, mut start) = (0, 0, None);

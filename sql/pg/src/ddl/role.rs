@@ -1,4 +1,5 @@
-//! Statements about roles: CREATE, ALTER and DROP of ROLE, USER and GROUP, memberships, settings; and texts without their passwords.
+//! Typed forms of the statements about roles, memberships and role settings, and the removal of passwords from SQL
+//! text.
 
 use std::fmt;
 
@@ -11,23 +12,23 @@ use rupg_sql::{
 
 use crate::parse::{parsed::Parsed, settings::Assignment};
 
-/// What PASSWORD says.
+/// The value of a PASSWORD clause.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Password {
-    /// NULL: the role has none any more.
+    /// PASSWORD NULL, which removes the password.
     Removed,
     /// The password itself, or a hash of it.
     Said(String),
 }
 
-/// Statements end up in logs; passwords must not.
+/// Hides the password, because statements end up in logs.
 impl fmt::Debug for Password {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if *self == Password::Removed { "Removed" } else { "Said(…)" })
     }
 }
 
-/// Options of CREATE and ALTER ROLE; `None` for those that are not said.
+/// The options of CREATE ROLE and ALTER ROLE. Omitted options are `None`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RoleOptions {
     /// SUPERUSER.
@@ -38,7 +39,7 @@ pub struct RoleOptions {
     pub create_role: Option<bool>,
     /// CREATEDB.
     pub create_db: Option<bool>,
-    /// LOGIN. CREATE always says it: USER means LOGIN, ROLE and GROUP do not.
+    /// LOGIN. Always set for CREATE: it defaults to true for USER, and to false for ROLE and GROUP.
     pub can_login: Option<bool>,
     /// REPLICATION.
     pub replication: Option<bool>,
@@ -50,7 +51,7 @@ pub struct RoleOptions {
     pub password: Option<Password>,
     /// VALID UNTIL, a timestamp as text.
     pub valid_until: Option<String>,
-    /// SYSID, which PostgreSQL reads and does not follow.
+    /// SYSID was given. PostgreSQL accepts and ignores it.
     pub has_sysid: bool,
     /// IN ROLE: the roles that the role becomes a member of.
     pub member_of: Vec<RoleName>,
@@ -63,7 +64,7 @@ pub struct RoleOptions {
 /// A role as a statement names it. PUBLIC is the name `public`, which no role can have.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RoleName {
-    /// By its name.
+    /// A role given by name.
     Named(String),
     /// CURRENT_ROLE, CURRENT_USER.
     Current,
@@ -86,21 +87,21 @@ pub struct MembershipChange {
     pub grantor: Option<RoleName>,
 }
 
-/// One of these statements.
+/// A statement about roles.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RoleStatement {
     /// CREATE ROLE.
     Create {
         /// The new role.
         name: String,
-        /// What is said of it.
+        /// The role's options.
         options: RoleOptions,
     },
     /// ALTER ROLE with options.
     Alter {
         /// The role.
         role: RoleName,
-        /// What changes.
+        /// The options to change.
         options: RoleOptions,
     },
     /// ALTER ROLE … RENAME TO.
@@ -114,9 +115,9 @@ pub enum RoleStatement {
     Membership(MembershipChange, &'static str),
     /// ALTER ROLE … SET and ALTER DATABASE … SET: a default for new sessions.
     Set {
-        /// `None`: all roles.
+        /// The role; `None` for all roles.
         role: Option<RoleName>,
-        /// `None`: all databases.
+        /// The database; `None` for all databases.
         database: Option<String>,
         /// The change.
         assignment: Assignment,
@@ -127,16 +128,16 @@ pub enum RoleStatement {
     Comment {
         /// The role.
         role: String,
-        /// `None` removes the comment.
+        /// The comment; `None` removes it.
         text: Option<String>,
     },
     /// ALTER SYSTEM SET hba: the text of the login rules. `None`: the default rules.
     LoginRules(Option<String>),
-    /// ALTER SYSTEM SET of another setting than hba.
+    /// ALTER SYSTEM SET of a setting other than hba.
     SystemSetting {
         /// The setting, in lower case.
         name: String,
-        /// `None`: RESET.
+        /// The value; `None` for RESET.
         value: Option<String>,
     },
     /// DROP ROLE.
@@ -149,7 +150,8 @@ pub enum RoleStatement {
 }
 
 impl RoleStatement {
-    /// `None` for another statement. 42601 with the position in bytes.
+    /// Converts a parsed statement, or returns `None` if it is of another kind. 42601 (with a byte position) for
+    /// conflicting options.
     pub fn of(statement: &Parsed) -> Result<Option<Self>> {
         let said = |name: &Option<rupg_sql::nodes::Str>| name.as_deref().unwrap_or_default().to_owned();
         Ok(Some(match &statement.node {
@@ -228,7 +230,7 @@ impl MembershipChange {
                 "column names cannot be included in GRANT/REVOKE ROLE",
             )),
         };
-        // The grammar also takes the options of PostgreSQL 16.
+        // rupg's grammar also accepts the membership options of PostgreSQL 16, which must be rejected.
         let is_admin = |node: &Node| matches!(node, Node::DefElem(said) if said.defname.as_deref() == Some("admin") && said.arg == Some(Node::Boolean(grant.is_grant)));
         if !grant.opt.iter().flatten().all(is_admin) {
             return Err(missing("an option of a membership other than ADMIN OPTION"));
@@ -292,7 +294,7 @@ pub(crate) fn role_names(list: &[Option<Node>]) -> Vec<RoleName> {
 pub(crate) fn role_name(role: &RoleSpec) -> RoleName {
     match role.roletype {
         RoleSpecType::ROLESPEC_CSTRING => RoleName::Named(role.rolename.as_deref().unwrap_or_default().to_owned()),
-        // There is no role of that name, and none can be made.
+        // `public` is a reserved name, so it cannot clash with a real role.
         RoleSpecType::ROLESPEC_PUBLIC => RoleName::Named("public".to_owned()),
         RoleSpecType::ROLESPEC_SESSION_USER => RoleName::Session,
         _ => RoleName::Current,
@@ -307,7 +309,8 @@ fn is_role(kind: u16) -> bool {
     matches!(kind, token::ROLE | token::USER | token::GROUP_P)
 }
 
-/// `text` up to the first password that a statement about roles says in it: what others may see of it. The text may be cut off.
+/// Returns `text` cut off before the first password in a role statement, so that it is safe to show to others. `text`
+/// may itself be truncated.
 pub fn without_passwords(text: &str) -> &str {
     if !text.as_bytes().windows(8).any(|word| word.eq_ignore_ascii_case(b"password")) {
         return text;

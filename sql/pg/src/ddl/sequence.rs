@@ -79,12 +79,13 @@ impl AlterSequence {
 }
 
 impl SequenceOptions {
-    /// The options of a new identity column, whose sequence has the column's type.
+    /// Reads the options of a new identity column, whose sequence has the column's type.
     pub(super) fn of_identity(list: &List, source: &Source<'_>) -> Result<Self> {
         Self::read(list, true, source)
     }
 
-    /// 42601 for an option that is repeated or out of place; 22P02 and 22003 for a number that is no bigint.
+    /// Reads sequence options. 42601 for a repeated or misplaced option; 22P02 or 22003 for a number that is not a
+    /// bigint.
     pub(super) fn read(list: &List, is_new_identity: bool, source: &Source<'_>) -> Result<Self> {
         let (mut options, mut seen) = (SequenceOptions::default(), Vec::from_iter(is_new_identity.then_some("as")));
         for node in list.iter().flatten() {

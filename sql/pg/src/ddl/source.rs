@@ -1,4 +1,4 @@
-//! The tokens of a parsed statement. The parse tree says where a clause begins; the tokens say where it ends.
+//! The tokens of a parsed statement, for extracting source text. The parse tree records only where a clause starts.
 
 use std::ops::Range;
 
@@ -14,11 +14,11 @@ struct Token {
     depth: usize,
 }
 
-/// A statement's tokens. Methods take and return token indexes; the number of tokens stands for "not found".
+/// A statement's tokens. Methods take and return token indexes; the token count means "not found".
 pub(super) struct Source<'a> {
     text: &'a str,
     tokens: Vec<Token>,
-    /// The only database that may qualify a name.
+    /// The current database, which is the only one that may qualify a name.
     pub database: &'a str,
 }
 
@@ -49,7 +49,7 @@ impl<'a> Source<'a> {
         self.tokens.get(at).is_some_and(|token| Some(token.kind) == character(sign))
     }
 
-    /// A keyword behind a period is a name.
+    /// Returns true if token `at` is this keyword. After a period, a keyword counts as an identifier.
     pub fn is_keyword(&self, at: usize, keyword: u16) -> bool {
         self.tokens.get(at).is_some_and(|token| token.kind == keyword) && !(at > 0 && self.is_sign(at - 1, b'.'))
     }
@@ -58,7 +58,7 @@ impl<'a> Source<'a> {
         (from..self.end()).find(|at| is_wanted(*at)).unwrap_or(self.end())
     }
 
-    /// The token behind the next such keyword at the depth of `from`.
+    /// Returns the token after the next `keyword` at the same nesting depth as `from`.
     pub fn behind(&self, from: usize, keyword: u16) -> usize {
         self.find(from, |at| self.tokens[at].depth == self.tokens[from].depth && self.is_keyword(at, keyword)) + 1
     }
@@ -101,7 +101,7 @@ pub(super) fn error_at(state: SqlState, message: impl Into<String>, location: i3
     Error::new(state, message).with_position(usize::try_from(location).ok())
 }
 
-/// A node that the grammar always sets.
+/// Unwraps a node that the grammar always sets. An internal error if it is missing.
 pub(super) fn required<T>(node: Option<T>) -> Result<T> {
     node.ok_or_else(|| Error::internal("the parse tree lacks a node"))
 }

@@ -8,7 +8,7 @@ use crate::ddl::policy::words;
 /// The name of a storage parameter, and its value. RESET has no value.
 pub type Parameter = (String, Option<String>);
 
-/// The list of WITH or SET. A parameter without a value is `true`.
+/// Converts the parameter list of WITH or SET. A parameter without a value gets `true`.
 pub(super) fn parameters(list: &List) -> Vec<Parameter> {
     let parameter = |node: &Node| {
         let Node::DefElem(option) = node else { return None };
@@ -27,7 +27,7 @@ pub(super) fn parameters(list: &List) -> Vec<Parameter> {
     list.iter().flatten().filter_map(parameter).collect()
 }
 
-/// 42704 for an unknown tablespace, 22023 for `pg_global`.
+/// Accepts only the default tablespace. 42704 for an unknown one, 22023 for `pg_global`.
 pub(super) fn check_tablespace(name: Option<&str>) -> Result<()> {
     match name {
         None | Some("pg_default") => Ok(()),
@@ -39,7 +39,7 @@ pub(super) fn check_tablespace(name: Option<&str>) -> Result<()> {
     }
 }
 
-/// 42704 for an unknown table access method.
+/// Accepts only the table access method `heap`. 42704 for any other.
 pub(super) fn check_access_method(name: Option<&str>) -> Result<()> {
     match name {
         None | Some("heap") => Ok(()),
@@ -47,7 +47,7 @@ pub(super) fn check_access_method(name: Option<&str>) -> Result<()> {
     }
 }
 
-/// 22023 for an unknown compression method.
+/// Validates a compression method. 22023 for an unknown one.
 pub(super) fn check_compression(name: Option<&str>) -> Result<()> {
     match name {
         None | Some("default" | "pglz" | "lz4") => Ok(()),

@@ -1,4 +1,4 @@
-//! The command tags of CREATE, ALTER and DROP, by the statement's node.
+//! Derives the command tags of CREATE, ALTER and DROP from the parse tree.
 
 use rupg_common::Result;
 use rupg_sql::nodes::{Node, ObjectType as O, RenameStmt};
@@ -41,7 +41,7 @@ const SUPPORTED: &[(O, Tags)] = &[
     (O::OBJECT_MATVIEW, tags!("MATERIALIZED VIEW")),
 ];
 
-/// The kinds whose statements answer 0A000.
+/// The kinds of objects whose statements fail with 0A000.
 const UNSUPPORTED: &[(O, Tags)] = &[
     (O::OBJECT_ACCESS_METHOD, tags!("ACCESS METHOD")),
     (O::OBJECT_CAST, tags!("CAST")),
@@ -66,7 +66,7 @@ const UNSUPPORTED: &[(O, Tags)] = &[
     (O::OBJECT_USER_MAPPING, tags!("USER MAPPING")),
 ];
 
-/// The tag of a definition; `None` for another statement. 0A000 with the statement's name for one that FlareDB lacks.
+/// Returns the command tag of a DDL statement, or `None` for any other statement. 0A000 for DDL that FlareDB lacks.
 pub(super) fn of_definition(node: &Node) -> Result<Option<&'static str>> {
     let tag = |kinds: &[(O, Tags)]| {
         let (verb, kind) = verb_and_kind(node)?;
@@ -85,7 +85,7 @@ pub(super) fn of_definition(node: &Node) -> Result<Option<&'static str>> {
     missing.map_or_else(|| Ok(tag(SUPPORTED)), |name| Err(not_yet(name)))
 }
 
-/// The kind behind ALTER in a RENAME, also in that of a column or a constraint.
+/// Returns the object kind named after ALTER in a RENAME, even if a column or constraint is being renamed.
 pub(super) fn renamed_kind(rename: &RenameStmt) -> O {
     match rename.renameType {
         O::OBJECT_COLUMN | O::OBJECT_ATTRIBUTE => rename.relationType,

@@ -1,5 +1,5 @@
-//! Statements that make objects, written from what the objects are and not from what was said: what `pg_get_viewdef` and its kin show, and
-//! what is kept of an object when a table or another object that it is made of gets other names.
+//! Deparses object definitions from the catalog, for `pg_get_viewdef` and similar functions, and derives the catalog
+//! after a rename.
 
 use rupg_analyze::view_query;
 use rupg_catalog::{Column, RelKind};
@@ -23,7 +23,7 @@ use crate::{
     runtime::Runtime,
 };
 
-/// Functions that show a definition, with `pg_proc.oid` of the form that takes the object's oid alone.
+/// A function that shows a definition. The discriminant is the `pg_proc.oid` of the overload that takes only an oid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub enum Shown {
@@ -54,24 +54,24 @@ pub enum Shown {
 /// An index as `pg_get_indexdef` and `pg_get_expr` show it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShownIndex {
-    /// CREATE INDEX.
+    /// The CREATE INDEX statement.
     pub definition: ShownExpression,
-    /// Its keys.
+    /// The text of each key.
     pub columns: Vec<String>,
-    /// Keys that are no columns.
+    /// The keys that are expressions rather than columns.
     pub expressions: Option<ShownExpression>,
-    /// Which rows it has; `None`: all.
+    /// The WHERE condition of a partial index.
     pub predicate: Option<ShownExpression>,
 }
 
-/// A rule that changes statements which write rows: a row of `pg_rewrite`.
+/// A rewrite rule on INSERT, UPDATE or DELETE: a row of `pg_rewrite`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rule {
     /// Its oid.
     pub oid: u32,
     /// Its name.
     pub name: String,
-    /// `pg_class.oid` of the table or view that it is of.
+    /// `pg_class.oid` of the rule's table or view.
     pub relation: u32,
     /// `ev_type`: `2` UPDATE, `3` INSERT, `4` DELETE.
     pub event: char,
@@ -82,30 +82,30 @@ pub struct Rule {
 /// An expression of a table as `pg_get_expr` shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShownExpression {
-    /// With all parentheses.
+    /// The fully parenthesized form.
     pub plain: String,
-    /// With those that are needed.
+    /// The pretty form, with only the necessary parentheses.
     pub pretty: String,
 }
 
-/// What ALTER TABLE has made of a table's names.
+/// The name changes that an ALTER TABLE makes to a table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Altered {
-    /// Its id.
+    /// The table's id.
     pub table: u32,
-    /// Its schema and name from now on.
+    /// The table's new schema and name.
     pub name: (String, String),
-    /// New names of the visible columns that were there, in their order; `None` for one that is gone.
+    /// The new name of each existing visible column, in order; `None` for a dropped column.
     pub columns: Vec<Option<String>>,
-    /// Names of the new columns. USING and NATURAL JOIN must keep their meaning beside them.
+    /// The names of the added columns, which must not change the meaning of USING and NATURAL JOIN.
     pub added: Vec<String>,
     /// Old and new names of its renamed unique constraints.
     pub constraints: Vec<(String, String)>,
 }
 
 impl Names {
-    /// What PostgreSQL's function shows of the object with this oid; `None` where there is no such object. `schemas`: the search path, by which
-    /// names are said without their schema. `pretty`: the function's second argument.
+    /// Returns the output of the function `what` for the object with this oid, or `None` if there is no such object.
+    /// Names in the search path `schemas` are unqualified. `pretty` is the function's second argument.
     pub fn shown(&self, what: Shown, oid: u32, (schemas, pretty): (&[String], bool)) -> Result<Option<String>> {
         let facts = Facts { schemas: schemas.to_vec(), ..Facts::default() };
         match self.catalog().rule(oid).filter(|rule| what == Shown::Rule && rule.event != oids::VIEWS) {
@@ -114,7 +114,7 @@ impl Names {
         }
     }
 
-    /// The value of one of PostgreSQL's functions about the catalog, by its `pg_proc.oid`.
+    /// Calls one of PostgreSQL's catalog information functions, given by its `pg_proc.oid`.
     pub fn inquire(&self, function: u32, arguments: &[Value], schemas: &[String]) -> Result<Value> {
         let facts = Facts { schemas: schemas.to_vec(), ..Facts::default() };
         let runtime = Runtime::naming(&facts, self);
@@ -126,7 +126,7 @@ impl Names {
         )
     }
 
-    /// The defaults of a function's arguments, with commas between. `None` for an oid of anything else.
+    /// Returns the comma-separated argument defaults of a function, or `None` if the oid is not a function.
     pub fn shown_argument_defaults(&self, function: u32, schemas: &[String]) -> Result<Option<String>> {
         let made = self.catalog().function(function).map(|known| known.argtypes.len().max(known.allargtypes.len()));
         let own = || builtin::proc_by_oid(function).map(|row| row.allargtypes.unwrap_or(row.argtypes).len());
@@ -136,14 +136,14 @@ impl Names {
         Ok(Some(defaults.collect::<Result<Vec<_>>>()?.join(", ")))
     }
 
-    /// What DEFAULT and GENERATED of a relation's columns say, with the columns' places among the visible ones, from 1.
-    /// `schemas`: the search path, by which types and functions are said without their schema.
+    /// Deparses the DEFAULT and GENERATED expressions of a relation, each with its column's 1-based visible position.
+    /// Types and functions in the search path `schemas` are unqualified.
     pub fn shown_defaults(&self, oid: u32, schemas: &[String]) -> Result<Vec<(i16, ShownExpression)>> {
         let own = self.catalog().defaults().filter(|default| default.relation == oid);
         own.map(|default| Ok((default.column, self.shown_expression(&default.expr, oid, schemas)?))).collect()
     }
 
-    /// What CHECK of a table says; `expr` is what the user has said.
+    /// Deparses a table's CHECK condition, given as the SQL text `expr`.
     pub fn shown_check(&self, table: u32, expr: &str, schemas: &[String]) -> Result<ShownExpression> {
         const NAME: &str = "shown";
         let (oid, mut names) = (oid_of(table), self.clone());
@@ -155,7 +155,7 @@ impl Names {
         names.shown_expression(&stored, oid, schemas)
     }
 
-    /// The same of an expression of any type.
+    /// Like `shown_check`, for an expression of any type.
     pub fn shown_value(&self, table: u32, expr: &str, schemas: &[String]) -> Result<ShownExpression> {
         let ShownExpression { plain, pretty } = self.shown_check(table, &format!("num_nulls({expr}) = 0"), schemas)?;
         let argument = |text: &str| {
@@ -165,7 +165,7 @@ impl Names {
         Ok(ShownExpression { plain: argument(&plain)?, pretty: argument(&pretty)? })
     }
 
-    /// An index that `statement` makes, unless it is there.
+    /// Deparses the index `name`, first creating it with `statement` if this catalog lacks it.
     pub fn shown_index(&self, name: &str, statement: &str, schemas: &[String]) -> Result<ShownIndex> {
         const PG_GET_INDEXDEF: u32 = 2507;
         let found = |names: &Names| {
@@ -199,7 +199,7 @@ impl Names {
         })
     }
 
-    /// `stored`: the expression as the crates behind the door keep it.
+    /// Deparses an expression of `table`. `stored` is the expression in rupg's serialized node format.
     pub(crate) fn shown_expression(&self, stored: &str, table: u32, schemas: &[String]) -> Result<ShownExpression> {
         const PG_GET_EXPR: u32 = 2509;
         let mut display = Display::new(self, schemas);
@@ -229,10 +229,10 @@ impl Names {
         }
     }
 
-    /// The statements that make the operators of an object, as they are now; none when all are gone.
+    /// Returns the CREATE OPERATOR statements for the current operators of an object. Empty if all were dropped.
     pub fn operators_of(&self, id: u32) -> Result<Vec<String>> {
         let (room, facts) = (oids::of_object(id), Facts { schemas: Vec::new(), ..Facts::default() });
-        // Without a search path every name has its schema.
+        // With an empty search path, every name is schema-qualified.
         let shown =
             |kind: u32, oid: u32| Ok::<_, Error>(self.output(kind, &Value::Oid(oid), &facts)?.unwrap_or_default());
         let named = |oid: u32| {
@@ -267,12 +267,12 @@ impl Names {
         Ok(statements)
     }
 
-    /// All comments. A table's column has its place among the visible columns, from 1.
+    /// Returns all comments. A table column is numbered by its 1-based position among the visible columns.
     pub fn comments(&self) -> impl Iterator<Item = (Address, &str)> {
         self.catalog().descriptions().map(|(of, text)| (Address::of(of), text))
     }
 
-    /// All rules that change statements.
+    /// Returns all rewrite rules on INSERT, UPDATE and DELETE.
     pub fn rules(&self) -> Vec<Rule> {
         let rules = self.catalog().rules().filter(|rule| rule.event != oids::VIEWS);
         let rule = |rule: &rupg_catalog::Rule| Rule {
@@ -285,7 +285,7 @@ impl Names {
         rules.map(rule).collect()
     }
 
-    /// `reloptions` of a view; none for another object.
+    /// Returns the `reloptions` of a view. Empty for any other object.
     pub fn options_of_view(&self, id: u32) -> Vec<String> {
         let view = self.oid_of_object(id).and_then(|oid| self.catalog().relation(oid));
         view.map(|view| view.options.clone()).unwrap_or_default()
@@ -302,7 +302,7 @@ impl Names {
             .collect()
     }
 
-    /// Names, types and type modifiers of the columns of a view; none for another object.
+    /// Returns the name, type and type modifier of each column of a view. Empty for any other object.
     pub fn columns_of_view(&self, id: u32) -> Vec<(String, u32, i32)> {
         let view = self.oid_of_object(id).and_then(|oid| self.catalog().relation(oid));
         let columns = view.into_iter().flat_map(|view| &view.columns);
@@ -317,7 +317,7 @@ impl Names {
         Some(columns.map(|column| (column.name.clone(), column.ty, column.typmod)).collect())
     }
 
-    /// `attnum` and type of each attribute of a composite type; none for another object.
+    /// Returns the `attnum` and type of each attribute of a composite type. Empty for any other object.
     pub fn attributes(&self, id: u32) -> Vec<(usize, u32)> {
         let room = oids::of_object(id);
         let own = self.catalog().relations().filter(|own| own.kind == RelKind::Composite && room.contains(&own.oid));
@@ -325,7 +325,7 @@ impl Names {
         columns.filter(|(_, column)| !column.dropped).map(|(number, column)| (number, column.ty)).collect()
     }
 
-    /// The oid here of a view, function or trigger.
+    /// Returns the oid of the view, function or trigger with this object id.
     pub fn oid_of_object(&self, id: u32) -> Option<u32> {
         let (catalog, room) = (self.catalog(), oids::of_object(id));
         let views = catalog.relations().filter(|relation| relation.kind == RelKind::View).map(|view| view.oid);
@@ -365,12 +365,12 @@ impl Names {
         let gone = || Error::internal(format!("the condition {id} of a policy is missing"));
         let query = view_query(&runtime, oids::oid_of_relation(id))?.ok_or_else(gone)?;
         let text = rupg_func::view_statement(&query, "v", &[], &runtime)?;
-        // A subquery is indented by one level less in an expression than in a query.
+        // A subquery is indented one level less in an expression than in a query.
         let condition = text.split_once("\n  WHERE").ok_or_else(gone)?.1;
         Ok(condition.strip_prefix(' ').unwrap_or(condition).replace("\n        ", "\n"))
     }
 
-    /// The query of one of PostgreSQL's own views, by its `pg_class.oid`; `None` for another relation.
+    /// Returns the query of the system view with this `pg_class.oid`, or `None` for any other relation.
     pub fn query_of_system_view(oid: u32) -> Result<Option<String>> {
         let Some(place) = relations::all().iter().position(|known| known.oid == oid) else { return Ok(None) };
         let mut names = Names::new();
@@ -386,7 +386,7 @@ impl Names {
             .map_or(Ok(false), |query| self.needs_preparation(&query, facts))
     }
 
-    /// The same for any query.
+    /// Returns true if rupg would deparse this query incorrectly without preparation.
     pub(super) fn needs_preparation(&self, query: &rupg_analyze::Query, facts: &Facts) -> Result<bool> {
         let mut display = Display::new(self, &facts.schemas);
         let mut prepared = query.clone();
@@ -396,7 +396,7 @@ impl Names {
         Ok(prepared != *query)
     }
 
-    /// The query of a view, with the names of `now`.
+    /// Deparses the query of a view, using the names of the catalog `now`.
     pub(crate) fn query_of_view(&self, oid: u32, (now, facts): (&Names, &Facts)) -> Result<Option<String>> {
         let Some(view) = now.catalog().relation(oid).filter(|relation| relation.kind == RelKind::View) else {
             return Ok(None);
@@ -407,7 +407,8 @@ impl Names {
         crate::compat::merged_columns::make_unique(&mut query);
         let now = display.finish()?;
         let only = only::mark(&mut query, &Runtime::naming(facts, &now))?;
-        // PostgreSQL 15 has the view itself among the relations of its query, so that columns are said with their table's name.
+        // In PostgreSQL 15 a view's range table also contains the view itself, so columns are always qualified. Imitate
+        // that.
         if let [only] = query.relations.as_slice() {
             query.relations.push(only.clone());
         }
@@ -417,7 +418,7 @@ impl Names {
         query.map(|query| now.with_aggregates(&query, &facts.schemas)).transpose()
     }
 
-    /// A query with the schemas of the aggregates that the search path lacks. rupg writes them without.
+    /// Qualifies the calls of aggregates that are not on the search path. rupg writes them unqualified.
     pub(super) fn with_aggregates(&self, query: &str, schemas: &[String]) -> Result<String> {
         let aggregates = self.catalog().functions().filter(|function| function.kind == b'a');
         let objects = aggregates.filter_map(|function| self.object(object_of(function.oid)?));
@@ -433,7 +434,7 @@ impl Names {
         Ok(out + &query[copied..])
     }
 
-    /// The same names after ALTER TABLE.
+    /// Returns a copy of this catalog with the name changes of an ALTER TABLE applied.
     pub fn altered(&self, altered: &Altered) -> Result<Names> {
         let mut names = self.clone();
         let oid = oid_of(altered.table);
@@ -448,7 +449,7 @@ impl Names {
             catalog.rename_relation(oid, name)?;
         }
         for (number, column) in (1..).zip(&altered.columns) {
-            // A dropped column keeps its place, with an empty name.
+            // A dropped column keeps its position, with an empty name.
             catalog.rename_column(oid, number, column.as_deref().unwrap_or_default())?;
         }
         for (old, new) in &altered.constraints {
@@ -456,7 +457,7 @@ impl Names {
                 catalog.rename_constraint(constraint.oid, new)?;
             }
         }
-        // No statement reads them yet, so their types do not matter.
+        // No statement reads the added columns yet, so their types do not matter.
         for name in &altered.added {
             catalog.add_column(oid, Column::new(name.as_str(), rupg_types::oid::INT4, -1, 0))?;
         }
@@ -466,7 +467,7 @@ impl Names {
     }
 }
 
-/// A statement about a function without its body, if the body is a string. Such a body is not read before the function runs.
+/// Removes the string body from a function's definition. Such a body is not analysed until the function runs.
 pub fn without_body(text: &str) -> String {
     let (mut lexer, mut before) = (Lexer::new(text), 0);
     while let Some(token) = lexer.next_token().ok().filter(|token| token.kind != 0) {
@@ -478,13 +479,13 @@ pub fn without_body(text: &str) -> String {
     text.to_owned()
 }
 
-/// The statement is COMMENT ON.
+/// Returns true for a COMMENT ON statement.
 pub fn is_comment(statement: &str) -> bool {
     statement.get(..7).is_some_and(|word| word.eq_ignore_ascii_case("comment"))
 }
 
-/// A view's query as `pretty` shows it, with the names of tables before columns that `plain` has: PostgreSQL 15 says them in both forms. The
-/// two differ in these names and in parentheses alone.
+/// Copies the column qualifiers from the `plain` form of a view's query into its `pretty` form, since PostgreSQL 15
+/// shows them in both. The two texts differ only in these qualifiers and in parentheses.
 fn with_tables(plain: &str, pretty: &str) -> String {
     let words = |text: &str| {
         let (mut lexer, mut found) = (Lexer::new(text), Vec::new());

@@ -1,7 +1,8 @@
-//! Prepares expressions for `pg_get_viewdef` and its kin, so that a dump means the same when it is restored.
+//! Prepares expressions for `pg_get_viewdef` and similar functions, so that a dump keeps its meaning when restored.
 //!
-//! The `rupg` crates write every operator without its schema. `pg_dump` restores with an empty search path, where `=` compares `citext` as `text`.
-//! Each operator outside of the search path is therefore replaced by a stand-in with the name `OPERATOR(schema.name)`.
+//! rupg writes every operator unqualified, but `pg_dump` restores with an empty search path, where `=` compares
+//! `citext` as `text`. So each operator outside the search path is replaced by a stand-in operator named
+//! `OPERATOR(schema.name)`.
 
 use std::borrow::Cow;
 
@@ -19,7 +20,7 @@ use crate::{
     parse::walk::visit_mut,
 };
 
-/// Collects the stand-ins of one definition.
+/// Collects the stand-in operators for one definition.
 pub(crate) struct Display<'a> {
     names: &'a Names,
     /// The search path.
@@ -28,7 +29,7 @@ pub(crate) struct Display<'a> {
     operators: Vec<String>,
 }
 
-/// Stand-ins have the oids of an object that no database reaches.
+/// Returns the oid of a stand-in operator, from the range of an object id that is never allocated.
 fn stand_in(place: usize) -> u32 {
     oids::of_object(MAX_OBJECTS - 3).start + place as u32
 }
@@ -39,7 +40,7 @@ impl<'a> Display<'a> {
         Display { names, schemas, operators: Vec::new() }
     }
 
-    /// False when the catalog has nothing that the crates would show wrongly.
+    /// Returns false if the catalog has nothing that rupg would deparse incorrectly.
     pub(crate) fn is_needed(&self) -> bool {
         let catalog = self.names.catalog();
         catalog.operators().next().is_some() || base_type::installed(catalog).next().is_some()
@@ -67,7 +68,7 @@ impl<'a> Display<'a> {
         }
     }
 
-    /// The names by which to show what was prepared. All their stored expressions are prepared too.
+    /// Returns the catalog to deparse with: it has the stand-in operators, and all its stored expressions are prepared.
     pub(crate) fn finish(mut self) -> Result<Cow<'a, Names>> {
         if !self.is_needed() {
             return Ok(Cow::Borrowed(self.names));
@@ -103,7 +104,7 @@ impl<'a> Display<'a> {
                 ExprKind::ScalarArrayOp { func, any, args } => {
                     let behind = if *any { " ANY" } else { " ALL" };
                     if let Some(operator) = of_base_type(*func, args).and_then(|own| self.qualified(own, behind)) {
-                        // COALESCE gives the list its parentheses, and `tidied` takes the word away.
+                        // COALESCE makes the deparser parenthesize the list; `tidied` then removes the keyword.
                         let (mut args, form) = (std::mem::take(args), FuncForm::Operator(operator));
                         args[1].kind = ExprKind::Coalesce(vec![args[1].clone()]);
                         expr.kind = ExprKind::Func(Func { oid: *func, args, form, variadic: false, retset: false });
@@ -129,7 +130,7 @@ impl<'a> Display<'a> {
     }
 }
 
-/// The replacement of a trigger that is no constraint trigger.
+/// Returns a copy of a non-constraint trigger with a new WHEN condition.
 fn with_condition(trigger: Trigger, condition: String) -> NewTrigger {
     let Trigger { name, relation, function, kind, args, columns, old_table, new_table, parent, enabled, .. } = trigger;
     NewTrigger {
@@ -157,7 +158,7 @@ fn of_base_type(function: u32, args: &[Expr]) -> Option<(u32, &'static str)> {
     Some((builtin::type_by_oid(base)?.namespace, base_type::own_operator(function)?))
 }
 
-/// The final text of a prepared definition.
+/// Removes the helper COALESCE keywords from a deparsed definition.
 pub(crate) fn tidied(text: &str) -> String {
     text.replace(") ANY COALESCE(", ") ANY (").replace(") ALL COALESCE(", ") ALL (")
 }

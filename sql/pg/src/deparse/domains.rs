@@ -1,4 +1,4 @@
-//! ALTER DOMAIN. A domain is kept as the statement that makes it, so each change writes a new CREATE DOMAIN.
+//! ALTER DOMAIN. A domain is stored as its CREATE DOMAIN statement, so each change generates a new one.
 
 use rupg_catalog::ConKind;
 use rupg_common::{Error, Result, SqlState};
@@ -15,7 +15,7 @@ use crate::{
     runtime::Runtime,
 };
 
-/// What ALTER DOMAIN does.
+/// The action of an ALTER DOMAIN.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DomainChange {
     /// SET DEFAULT with its expression, or DROP DEFAULT.
@@ -26,7 +26,8 @@ pub enum DomainChange {
     Add(Option<String>, String),
     /// DROP CONSTRAINT; `true` with IF EXISTS.
     Drop(String, bool),
-    /// RENAME CONSTRAINT. VALIDATE CONSTRAINT is one to the same name, because every constraint is valid.
+    /// RENAME CONSTRAINT. VALIDATE CONSTRAINT is represented as a rename to the same name, because every constraint is
+    /// already valid.
     Rename(String, String),
 }
 
@@ -35,11 +36,11 @@ pub enum DomainChange {
 pub struct AlterDomain {
     /// The domain.
     pub name: TableName,
-    /// What happens.
+    /// The action.
     pub change: DomainChange,
 }
 
-/// The text behind the first token of a kind, up to the statement's last token.
+/// Returns the text after the first token of this kind, up to the end of the statement.
 fn behind(text: &str, kind: u16) -> Result<String> {
     let (mut lexer, mut range) = (Lexer::new(text), None::<(usize, usize)>);
     loop {
@@ -53,7 +54,7 @@ fn behind(text: &str, kind: u16) -> Result<String> {
 }
 
 impl AlterDomain {
-    /// `None` for another statement. 0A000 for NOT VALID.
+    /// Converts a parsed statement, or returns `None` if it is not ALTER DOMAIN. 0A000 for NOT VALID.
     pub fn of(statement: &Parsed) -> Result<Option<Self>> {
         let owned = |name: Option<&str>| name.unwrap_or_default().to_owned();
         let (name, change) = match &statement.node {
@@ -90,7 +91,8 @@ impl AlterDomain {
 }
 
 impl Names {
-    /// A CREATE DOMAIN without a default over a domain with a default, with that default. The analyser does not copy it.
+    /// Adds the base domain's default to a CREATE DOMAIN that has none of its own, because rupg does not inherit it.
+    /// Returns `None` if there is nothing to add.
     pub(crate) fn with_base_default(&self, statement: &Node, facts: &Facts) -> Option<Node> {
         let Node::CreateDomainStmt(create) = statement else { return None };
         let is_default =
@@ -123,10 +125,11 @@ impl Names {
         own.find_map(|row| row.domain.as_ref()).map(|domain| (domain.base, domain.typmod))
     }
 
-    /// What follows the name in the CREATE DOMAIN of object `id` after a change. 42809 for another type; 42704 and 42710 for constraints.
+    /// Returns the text after the name in the CREATE DOMAIN of object `id`, with `change` applied. 42809 if it is not a
+    /// domain, 42704 for an unknown constraint.
     pub fn altered_domain(&self, id: u32, change: &DomainChange) -> Result<String> {
         const FORMAT_TYPE: u32 = 1081;
-        // Without a search path every name has its schema.
+        // With an empty search path, every name is schema-qualified.
         let (catalog, facts) = (self.catalog(), Facts { schemas: Vec::new(), ..Facts::default() });
         let mut types = catalog.types().filter(|row| oids::object_of(row.oid) == Some(id));
         let Some((row, domain)) = types.find_map(|row| Some((row, row.domain.as_ref()?))) else {

@@ -1,4 +1,4 @@
-//! Analysed objects and expressions as text: definitions for dumps, and expressions for EXPLAIN.
+//! Deparsing: turns analysed objects and expressions back into SQL text, for dumps and for EXPLAIN.
 
 pub mod definitions;
 pub(crate) mod display;

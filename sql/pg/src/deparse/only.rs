@@ -1,4 +1,5 @@
-//! rupg's deparser leaves out ONLY. Such a table is deparsed as a WITH query with a reserved name, which is then replaced.
+//! Preserves ONLY, which rupg's deparser omits. Such a table is deparsed as a WITH query with a placeholder name, which
+//! is then replaced in the text.
 
 use rupg_analyze::{CteRef, Query};
 use rupg_common::Result;
@@ -9,15 +10,16 @@ use crate::{
     runtime::Runtime,
 };
 
-/// The tables with ONLY, in the order of their stand-ins: the name to write, and the alias that would be redundant.
+/// The tables with ONLY, by placeholder number: the name to write, and the redundant alias to remove.
 pub(crate) struct OnlyTables(Vec<(String, Option<String>)>);
 
-/// No statement can hold a NUL.
+/// Returns a placeholder name. It contains a NUL, so that it cannot occur in a statement.
 fn stand_in(number: usize) -> String {
     format!("\0{number}")
 }
 
-/// Prepares a query for the deparser. The queries of the views that it reads are dropped.
+/// Replaces the ONLY tables of a query with placeholders. If there are any, also drops the subqueries of referenced
+/// views.
 pub(crate) fn mark(query: &mut Query, runtime: &Runtime<'_>) -> Result<OnlyTables> {
     let mut marked = Vec::new();
     let mut copy = query.clone();
@@ -42,7 +44,7 @@ pub(crate) fn mark(query: &mut Query, runtime: &Runtime<'_>) -> Result<OnlyTable
 }
 
 impl OnlyTables {
-    /// The final text of the deparsed query.
+    /// Replaces the placeholders in the deparsed `text` with `ONLY table`.
     pub(crate) fn write(&self, mut text: String) -> String {
         for (number, (name, alias)) in self.0.iter().enumerate() {
             let Some((before, behind)) = text.split_once(&quoted(&stand_in(number))) else { continue };

@@ -1,4 +1,4 @@
-//! The expressions of a plan as EXPLAIN shows them. rupg's deparser knows neither registers nor our own functions.
+//! Formats a plan's expressions for EXPLAIN. rupg's deparser supports neither registers nor FlareDB's own functions.
 
 use rupg_analyze::{Aggref, BoolOp, BoolTest, Case, Expr, ExprKind, Func, FuncForm, Subscript, node};
 use rupg_pgcatalog::builtin;
@@ -15,13 +15,13 @@ use crate::{
 
 /// Writes expressions as text.
 pub struct ExprPrinter<'a> {
-    /// Shows constants and types.
+    /// The runtime, for formatting constants and types.
     pub runtime: &'a Runtime<'a>,
-    /// The text of a register or of a subplan.
+    /// Returns the text for a register or subplan reference.
     pub reference: &'a dyn Fn(&Expr) -> String,
 }
 
-/// The name of the function with an oid of a tree.
+/// Returns the name of the function with this oid. A replacement function has the name of its original.
 pub fn function_name(oid: u32) -> &'static str {
     builtin::proc_by_oid(own::original(oid)).or_else(|| builtin::proc_by_oid(oid)).map_or("?", |row| row.name)
 }
@@ -77,7 +77,7 @@ impl ExprPrinter<'_> {
         Vec::from_iter(exprs.into_iter().map(|expr| self.text(expr))).join(separator)
     }
 
-    /// An anonymous record has no stored form.
+    /// Formats a constant. Falls back to `?::type` for an anonymous record, which rupg cannot serialize.
     fn constant(&self, expr: &Expr) -> String {
         let text = node::write(expr).and_then(|stored| rupg_func::deparse_expression(&stored, self.runtime));
         text.unwrap_or_else(|_| format!("?::{}", rupg_func::type_message_name(expr.ty, self.runtime)))

@@ -1,4 +1,5 @@
-//! Deparses the statements of an object, after a change that [binding](crate::analyze::binding) cannot write into their text.
+//! Deparses the statements of an object after a change that [binding](crate::analyze::binding) cannot apply to their
+//! text.
 
 use rupg_catalog::{RangePart, RelKind};
 use rupg_common::{Error, Result};
@@ -15,7 +16,8 @@ use crate::{
 };
 
 impl Names {
-    /// The bound statements that make an object with the names of `now`. These names have made it of `stored`. 0A000 for an aggregate and a rule.
+    /// Returns bound statements that define object `id` with the names of the catalog `now`. `self` contains the object
+    /// as built from `stored`. 0A000 for an aggregate or a rule.
     pub fn restated(&self, id: u32, stored: &[String], now: &Names) -> Result<Vec<String>> {
         let found = self.object(id).ok_or_else(|| Error::internal(format!("object {id} has gone")))?;
         let aliased = now.deparsing_aliases(Some(id))?;
@@ -23,7 +25,7 @@ impl Names {
             (ObjectKind::View, Some(oid)) => self.view_statements(oid, &aliased)?,
             (ObjectKind::Trigger, Some(oid)) => aliased.trigger_statements(oid)?,
             (ObjectKind::Function, Some(oid)) if now.catalog().function(oid).is_some_and(|own| own.kind != b'a') => {
-                // A body in standard SQL is read again, and may lack its old names.
+                // This may fail: a standard SQL body is analysed again, and its old names may no longer resolve.
                 aliased.shown(Shown::Function, oid, (&[], false)).ok().flatten().map(|text| vec![text])
             }
             (ObjectKind::Operator, _) => Some(now.operators_of(id)?),
@@ -36,7 +38,7 @@ impl Names {
         Ok(marked.chain(now.comment_statements(id)).collect())
     }
 
-    /// The statements that give an object and its parts their comments.
+    /// Returns the COMMENT statements for an object and its parts.
     pub(crate) fn comment_statements(&self, id: u32) -> Vec<String> {
         let own = self.comments().filter(|(address, _)| object_of(address.oid) == Some(id));
         own.filter_map(|(address, text)| self.comment_statement(address, text)).collect()
@@ -71,7 +73,8 @@ impl Names {
         Ok(Some(std::iter::once(text).chain(switch).collect()))
     }
 
-    /// `None` for an enum, which is made of nothing, and for a range with functions.
+    /// Deparses the CREATE statement of a type. `None` for an enum, which has no dependencies, and for a range with
+    /// functions.
     fn type_statement(&self, id: u32) -> Result<Option<String>> {
         let catalog = self.catalog();
         let row = self.addresses(id).first().and_then(|address| catalog.type_by_oid(address.oid));

@@ -1,4 +1,4 @@
-//! `pg_get_ruledef`. rupg deparses only queries, so the parts of a write are deparsed as a query and then put back in their places.
+//! `pg_get_ruledef`. rupg deparses only queries, so the parts of a write are deparsed as a SELECT and then reassembled.
 //!
 //! ```text
 //!   UPDATE t SET a = 'x' FROM u WHERE c      SELECT 'x'::date AS value FROM t, u WHERE c
@@ -25,9 +25,9 @@ use crate::{
 pub(super) struct RuleDeparser<'a> {
     pub names: &'a Names,
     pub rule: &'a Rule,
-    /// Has the search path of the reader.
+    /// The settings with the caller's search path.
     pub facts: &'a Facts,
-    /// Leaves out needless parentheses.
+    /// Omit unnecessary parentheses.
     pub pretty: bool,
 }
 
@@ -36,9 +36,9 @@ struct Action<'a> {
     deparser: &'a RuleDeparser<'a>,
     tokens: &'a Tokens<'a>,
     table: &'a Relation,
-    /// The source of its WITH clause, or nothing.
+    /// The source text of the action's WITH clause; empty if it has none.
     with: &'a str,
-    /// The FROM clause under which its expressions are read.
+    /// The FROM clause with which the action's expressions are analysed.
     from: String,
 }
 
@@ -57,18 +57,18 @@ fn items(tokens: &Tokens<'_>, start: usize) -> Vec<Range<usize>> {
         .collect()
 }
 
-/// The token is a constant without a type.
+/// Returns true if token `at` is an untyped constant: a string or NULL.
 fn is_literal(tokens: &Tokens<'_>, at: usize) -> bool {
     tokens.all.get(at).is_some_and(|own| own.kind == token::SCONST) || tokens.is(at, &["null"])
 }
 
-/// An expression without the parentheses around it, if it is one token.
+/// Returns the token of an expression that is a single token, ignoring enclosing parentheses.
 fn only_token(tokens: &Tokens<'_>, range: Range<usize>) -> Option<usize> {
     let depth = range.clone().take_while(|at| tokens.word(*at) == "(").count();
     (range.len() == 2 * depth + 1).then_some(range.start + depth)
 }
 
-/// Appends an expression. One that begins a line takes the blank before it away.
+/// Appends an expression. If it starts with a newline, trailing whitespace is trimmed first.
 fn append(text: &mut String, expression: &str) {
     if expression.starts_with('\n') {
         text.truncate(text.trim_end().len());
@@ -77,7 +77,7 @@ fn append(text: &mut String, expression: &str) {
 }
 
 impl RuleDeparser<'_> {
-    /// 0A000 where rupg would leave out a clause or the schema of an operator.
+    /// Returns the rule's CREATE RULE statement. 0A000 where rupg would omit a clause or an operator's schema.
     pub fn definition(&self) -> Result<String> {
         let tokens = Tokens::new(&self.rule.text);
         let locks = |at: usize| tokens.is(at, &["for"]) && tokens.is(at + 1, &["update", "share", "no", "key"]);
@@ -105,7 +105,7 @@ impl RuleDeparser<'_> {
             all => format!("({};\n)", all.join(";\n")),
         };
         let text = format!("{}{actions};", head.strip_suffix("NOTHING;").ok_or_else(unsupported)?);
-        // Subscripts and the keys of ON CONFLICT are copied from the bound text.
+        // Subscripts and ON CONFLICT keys are copied from the bound text, and may still contain alias schemas.
         if aliases::ids(&text).is_empty() {
             self.names.with_aggregates(&text, &self.facts.schemas)
         } else {
@@ -113,7 +113,7 @@ impl RuleDeparser<'_> {
         }
     }
 
-    /// What rupg shows of the rule if it has this text.
+    /// Returns rupg's deparsed form of this rule with its definition replaced by `text`.
     fn variant(&self, text: String) -> Result<String> {
         let Rule { oid, name, relation, event, instead, qualified, path, .. } = self.rule.clone();
         let mut names = self.names.clone();
@@ -149,7 +149,7 @@ impl RuleDeparser<'_> {
             _ => return self.query(tokens.text),
         };
         let is_only = tokens.is(verb + words, &["only"]);
-        // A bound text names the schema.
+        // A bound text always qualifies the table, so its name is three tokens.
         let first = verb + words + usize::from(is_only);
         let (name, mut next) = (source(tokens, first..first + 3), first + 3);
         let table = self.names.input(oid::REGCLASS, name, self.facts)?.as_oid();
@@ -184,7 +184,7 @@ impl Action<'_> {
         self.deparser.query(&format!("{} SELECT {list} {} {rest}", self.with, self.from))
     }
 
-    /// The value that is assigned to a column, or to a part of one.
+    /// Deparses the value that is assigned to `target`, a column or a part of one.
     fn value(&self, range: Range<usize>, target: &str) -> Result<String> {
         let (mut text, only) = (source(self.tokens, range.clone()).to_owned(), only_token(self.tokens, range));
         if only.is_some_and(|at| self.tokens.is(at, &["default"])) {
@@ -206,7 +206,7 @@ impl Action<'_> {
         Ok(expression.strip_prefix(' ').unwrap_or(expression).to_owned())
     }
 
-    /// A query below the action. The result begins with a blank.
+    /// Deparses a subquery of the action. The result begins with a blank.
     fn subquery(&self, range: Range<usize>) -> Result<String> {
         let shown = self.select(&format!("EXISTS ({})", source(self.tokens, range)), "")?;
         let tokens = Tokens::new(&shown);
@@ -219,7 +219,7 @@ impl Action<'_> {
         quoted(&self.tokens.name(range.start)) + source(self.tokens, range.start + 1..range.end)
     }
 
-    /// Appends the columns and the rows of an INSERT. Returns the token behind them.
+    /// Appends the columns and the rows of an INSERT. Returns the token after them.
     fn insert(&self, mut at: usize, text: &mut String) -> Result<usize> {
         let tokens = self.tokens;
         let mut columns = Vec::from_iter(self.table.columns.iter().map(|column| quoted(&column.name)));
@@ -265,7 +265,7 @@ impl Action<'_> {
         Ok(width)
     }
 
-    /// Appends the query of an INSERT, whose literals must stay without types. Returns the number of columns.
+    /// Appends the query of an INSERT, keeping its literals untyped. Returns the number of columns.
     fn inserted_query(&self, range: Range<usize>, text: &mut String) -> Result<usize> {
         let select_list = |tokens: &Tokens<'_>, start: usize| {
             let start = (start..tokens.all.len()).find(|at| tokens.word(*at) != "(").unwrap_or(start);

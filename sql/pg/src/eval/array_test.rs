@@ -1,4 +1,4 @@
-//! `x op ANY (array)` and `x op ALL (array)`, which IN and NOT IN lists become too (manual, 9.24).
+//! `x op ANY (array)` and `x op ALL (array)`, which also implement IN and NOT IN lists (manual, 9.24).
 
 use std::{
     cmp::Ordering,
@@ -22,13 +22,13 @@ use super::{
 };
 use crate::Runtime;
 
-/// An array is sorted once it has more elements, and has been searched more often, than this.
+/// An array is sorted for binary search once both its length and its number of searches exceed this limit.
 const LINEAR_SEARCH_LIMIT: u32 = 8;
 
 struct ArrayTest {
     operator: Function,
     is_any: bool,
-    /// It is `= ANY` or `<> ALL`, with the equality of [`compare`].
+    /// The test is `= ANY` or `<> ALL` with the equality of [`compare`], so binary search applies.
     is_membership: bool,
 }
 
@@ -36,7 +36,7 @@ struct ArrayTest {
 struct SharedArray {
     array: Value,
     searches: AtomicU32,
-    /// The elements that are not NULL.
+    /// The non-NULL elements in sorted order, built on demand.
     sorted: OnceLock<Vec<Value>>,
 }
 

@@ -9,7 +9,7 @@ use rupg_types::{Value, oid};
 use super::{RowEnvironment, Scalar, compiler::Compiler, constructor::as_element, node::Node};
 use crate::{compat::fifteen, functions::own};
 
-/// A cast between binary-compatible types. Only `integer` and the oid types differ in their [`Value`].
+/// Compiles a cast between binary-compatible types. Only `integer` and the oid types need their [`Value`] converted.
 pub(super) fn relabel(node: Node, from: u32, to: u32) -> Node {
     let holds_integers = |of| {
         let base = base_type(of);
@@ -74,7 +74,8 @@ impl Compiler<'_> {
         }))
     }
 
-    /// Tests NOT NULL first, then the checks from the innermost domain outwards, each domain's by name.
+    /// Compiles a cast to a domain. It tests NOT NULL first, then the checks from the innermost domain outwards, in
+    /// name order within each domain.
     pub fn cast_to_domain(self, operand: &Expr, domain: u32) -> Result<Node> {
         let (mut level, mut not_null, mut stored) = (domain, false, Vec::new());
         while let Some(row) = builtin::type_by_oid(level).filter(|row| row.kind == b'd') {
@@ -111,7 +112,7 @@ impl Compiler<'_> {
     }
 }
 
-/// 23514 for a check, 23502 without one.
+/// Builds the error for a domain violation: 23514 for the check `check`, or 23502 for NOT NULL.
 fn violation(domain: u32, check: Option<&String>, session: &dyn Session) -> Error {
     let name = rupg_func::type_message_name(domain, session);
     let Some(check) = check else {

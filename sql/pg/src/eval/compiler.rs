@@ -1,4 +1,4 @@
-//! From an expression to its [`Node`]: the dispatch on its kind, calls, and subexpressions that are computed once.
+//! Compiles an expression to a [`Node`]: the dispatch on its kind, function calls, and memoized subexpressions.
 
 use rupg_analyze::{Expr, ExprKind, Func, FuncForm, JsonCtorKind, SqlValue};
 use rupg_catalog::FIRST_NORMAL_OID;
@@ -16,11 +16,11 @@ use super::{
 };
 use crate::{Runtime, functions::own, parse::parsed::not_yet, tree::Volatility};
 
-/// The position within an expression that is being compiled.
+/// The compiler's state for one subexpression.
 #[derive(Clone, Copy)]
 pub(super) struct Compiler<'a> {
     pub runtime: &'a Runtime<'a>,
-    /// No enclosing expression is the same for all rows.
+    /// Subexpressions may be memoized, because no enclosing expression is constant across rows.
     memoizes: bool,
 }
 
@@ -40,7 +40,7 @@ impl<'a> Compiler<'a> {
         })
     }
 
-    /// The node, and a key for the memo if its value is the same for all rows.
+    /// Compiles an expression. Also returns a memo key if its value is the same for all rows.
     pub fn compile_with_key(self, expr: &Expr) -> Result<(Node, Option<MemoKey>)> {
         match self.memoizes.then(|| variability(expr, 0)) {
             None | Some(Volatility::Volatile) => Ok((self.dispatch(expr)?, None)),
@@ -55,7 +55,7 @@ impl<'a> Compiler<'a> {
         exprs.into_iter().map(|expr| self.compile(expr)).collect()
     }
 
-    /// A function of two operands, with these operands.
+    /// Looks up a binary function and compiles its two operands.
     pub fn operator(self, function: u32, operands: &[Expr], result: u32) -> Result<(Function, [Node; 2])> {
         let [left, right] = operands else { return Err(malformed("an operator without two operands")) };
         let function = Function::new(function, vec![left.ty, right.ty], result, self.runtime)?;
@@ -71,7 +71,7 @@ impl<'a> Compiler<'a> {
                 Ok(Node::computation(move |scope| scope.environment.subplan(SubplanId(id as u32))))
             }
             ExprKind::CaseTest => Ok(Node::Placeholder),
-            // The check of a domain runs over a row that has only the value.
+            // A domain check is evaluated over a row whose only column is the value.
             ExprKind::DomainValue => Ok(Node::Register(0)),
             ExprKind::Func(call) => self.call(call, expr.ty),
             ExprKind::NamedArg(named) => self.compile(&named.arg),
@@ -97,7 +97,7 @@ impl<'a> Compiler<'a> {
             ExprKind::FieldSelect(row, field) => self.field(row, *field),
             ExprKind::FieldStore(store) => self.field_store(store),
             ExprKind::Xml(xml) => self.xml(xml),
-            // In PostgreSQL 15, `json(x)` is a cast in the form of a call. rupg reads it as SQL/JSON.
+            // In PostgreSQL 15, `json(x)` is a function-style cast, but rupg parses it as SQL/JSON.
             ExprKind::JsonValue(value) => self.compile(&value.formatted),
             ExprKind::JsonCtor(json) if json.kind == JsonCtorKind::Parse && !json.unique && json.args.len() == 1 => {
                 self.compile(&json.args[0])
@@ -116,7 +116,7 @@ impl<'a> Compiler<'a> {
             let message = "set-valued function called in context that cannot accept a set";
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
-        // A cast's function may give a binary-compatible type: `int4(int2)` casts to `oid`.
+        // A cast function may return a binary-compatible type: the cast to `oid` uses `int4(int2)`.
         let declared = function::catalog_row(call.oid, self.runtime)?.rettype;
         let is_cast = matches!(call.form, FuncForm::ExplicitCast | FuncForm::ImplicitCast);
         let returned = if is_cast && declared == oid::INT4 { declared } else { result };
@@ -149,15 +149,15 @@ fn call_node(function: Function, arguments: Vec<Node>) -> Node {
     }
 }
 
-/// Integer arithmetic on parameters costs less than a look into the memo.
+/// Returns true for pure integer arithmetic, which is cheaper to recompute than to look up in the memo.
 fn is_cheap(expr: &Expr) -> bool {
     matches!(expr.ty, oid::INT2 | oid::INT4 | oid::INT8) && expr.children().into_iter().all(is_cheap)
 }
 
-/// Within one execution: immutable if the value is fixed, stable if only settings can change it, and volatile for all else.
-/// Users' functions count as volatile, because their calls can be observed.
+/// Classifies an expression within one execution: immutable if its value is fixed, stable if only settings can change
+/// it, and volatile otherwise. User-defined functions count as volatile, because their calls are observable.
 fn variability(expr: &Expr, depth: usize) -> Volatility {
-    /// Each level of an expression asks again. This keeps the total linear.
+    /// The function is called again at each level of an expression. The depth limit keeps the total cost linear.
     const MAX_DEPTH: usize = 8;
     let own_level = match &expr.kind {
         ExprKind::Const(_) | ExprKind::Param(_) => return Volatility::Immutable,

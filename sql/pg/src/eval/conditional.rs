@@ -11,7 +11,7 @@ use super::{
     node::{Node, Scope, inspect_pair, malformed},
 };
 
-/// OR of three-valued results if `decisive` is true, else AND. Stops at the first decisive result.
+/// Computes the three-valued OR of `results` if `decisive` is true, else their AND. Stops at the first decisive result.
 #[inline]
 pub(super) fn combine(decisive: bool, results: impl Iterator<Item = Result<Option<bool>>>) -> Result<Option<bool>> {
     let mut outcome = Some(!decisive);
@@ -34,7 +34,7 @@ impl Compiler<'_> {
         }))
     }
 
-    /// A row passes if each of its fields does.
+    /// Compiles IS NULL or IS NOT NULL. A row passes the test if each of its fields does.
     pub fn null_test(self, operand: &Expr, wants_null: bool) -> Result<Node> {
         let operand = self.compile(operand)?;
         Ok(Node::predicate(move |scope| {
@@ -80,7 +80,7 @@ impl Compiler<'_> {
         }))
     }
 
-    /// GREATEST or LEAST. Of equal operands the first wins.
+    /// Compiles GREATEST or LEAST. Among equal operands, the first is returned.
     pub fn extreme(self, is_greatest: bool, less: u32, operands: &[Expr], type_oid: u32) -> Result<Node> {
         let less = Function::new(less, vec![type_oid; 2], oid::BOOL, self.runtime)?;
         let operands = self.compile_all(operands)?;
@@ -116,7 +116,7 @@ impl Compiler<'_> {
         }))
     }
 
-    /// The first pair of fields that is unequal or has a NULL decides.
+    /// Compiles a row comparison. The first pair of fields that is unequal or has a NULL decides the result.
     pub fn row_comparison(self, comparison: &RowCompare) -> Result<Node> {
         let (mut fields, kind) = (Vec::new(), comparison.kind);
         for (operator, compare) in comparison.ops.iter().zip(&comparison.compares) {

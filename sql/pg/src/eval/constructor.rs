@@ -12,7 +12,7 @@ use super::{
     node::{Node, malformed, values},
 };
 
-/// A value as an array holds it.
+/// Converts a value to an array element, where NULL is `None`.
 pub(super) fn as_element(value: Value) -> Option<Value> {
     Some(value).filter(|value| !value.is_null())
 }
@@ -22,7 +22,8 @@ pub fn record_of(types: Vec<u32>, values: Vec<Value>) -> Value {
     Value::Record(Box::new(Record::new(types, values)))
 }
 
-/// The result of `ARRAY(SELECT …)` over values of one type. Arrays are stacked: 22004 for a NULL, 2202E for unequal shapes.
+/// Builds the result of `ARRAY(SELECT …)` from values of one type. Array values become subarrays: 22004 for a NULL,
+/// 2202E for different dimensions.
 pub fn array_of(values: Vec<Value>, type_oid: u32) -> Result<Value> {
     if !builtin::type_by_oid(type_oid).is_some_and(|row| row.elem != 0 && row.array == 0) {
         return Ok(list_of(values));
@@ -36,7 +37,7 @@ fn list_of(values: Vec<Value>) -> Value {
     Value::Array(Box::new(Array::one(values.into_iter().map(as_element).collect())))
 }
 
-/// Adds an array to a stack of arrays, which has one more dimension.
+/// Appends an array as a subarray of `stack`, which has one more dimension.
 pub(crate) fn append_subarray(stack: &mut Array<Value>, value: Value) -> Result<()> {
     let Value::Array(array) = value else {
         return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "cannot accumulate null arrays"));
@@ -56,7 +57,7 @@ pub(crate) fn append_subarray(stack: &mut Array<Value>, value: Value) -> Result<
     Ok(())
 }
 
-/// `ARRAY[…]` of arrays. NULL counts as an empty array.
+/// Evaluates `ARRAY[…]` whose elements are arrays. NULL counts as an empty array.
 fn stack_of(arrays: Vec<Value>) -> Result<Value> {
     fn shape(value: &Value) -> &[ArrayDim] {
         if let Value::Array(array) = value { &array.dims } else { &[] }
@@ -103,7 +104,7 @@ impl Compiler<'_> {
         }))
     }
 
-    /// `SET row.field = …`. A new value reads the old one as `CaseTest`.
+    /// Compiles `SET row.field = …`. The new value's expression reads the old value as `CaseTest`.
     pub fn field_store(self, store: &FieldStore) -> Result<Node> {
         let (row, types) = (self.compile(&store.arg)?, store.types.clone());
         let positions = Vec::from_iter(store.fields.iter().map(|(at, _)| *at));

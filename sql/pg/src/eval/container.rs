@@ -1,4 +1,4 @@
-//! Comparisons of rows and arrays with parts that rupg cannot compare (manual, 9.19 and 9.24.6).
+//! Comparisons of rows and arrays that contain values which rupg cannot compare (manual, 9.19 and 9.24.6).
 //!
 //! rupg compares `jsonb` elements as text. It refuses `jsonb` fields, and fields of a row type that are NULL.
 
@@ -10,7 +10,7 @@ use rupg_types::{Value, oid};
 
 use super::key_encoding::KeyEncoding;
 
-/// The function only compares its arguments, and these may have such parts.
+/// Returns true if the function only compares its arguments, and these may contain `jsonb` values or rows.
 pub(super) fn needs_substitutes(function: &ProcRow, types: &[u32]) -> bool {
     let compares = match function.src.split_once('_') {
         Some(("record" | "array", operation)) => {
@@ -26,7 +26,8 @@ fn has_such_parts(type_oid: u32) -> bool {
     of == oid::JSONB || is_row_type(of) || (element(of) != 0 && has_such_parts(element(of)))
 }
 
-/// Replaces these parts by values of the same order. Returns the type under which a field with the value compares.
+/// Replaces nested `jsonb` values with their sort keys. Returns the type under which a field with this value is
+/// compared.
 pub(super) fn substitute(type_oid: u32, value: &mut Value) -> Result<u32> {
     let of = base_type(type_oid);
     match value {

@@ -1,4 +1,5 @@
-//! Exact arithmetic without allocation, for the values of `numeric` that fit into 128 bits. `None` means "does not fit".
+//! Exact, allocation-free arithmetic for `numeric` values that fit in 128 bits. Functions return `None` if a value does
+//! not fit.
 
 use rupg_types::{Numeric, NumericSign, Value};
 
@@ -21,7 +22,7 @@ pub(crate) struct Decimal {
 }
 
 impl Decimal {
-    /// An integer, or a finite `numeric`.
+    /// Converts an integer or a finite `numeric`.
     #[inline]
     pub fn of(value: &Value) -> Option<Self> {
         match value {
@@ -40,7 +41,8 @@ impl Decimal {
         };
         let Some((last, leading)) = digits.split_last() else { return Some(Decimal { units: 0, scale }) };
         let leading = leading.iter().fold(0, |sum, digit| sum * 10_000 + i128::from(*digit));
-        // A digit has four decimal places, so the last one may end in up to three zeros beyond the scale.
+        // Each base-10,000 digit holds four decimal places, so the last one may end in up to three zeros beyond the
+        // scale.
         let units = match 4 * (i32::from(number.weight()) + 1 - digits.len() as i32) + i32::from(scale) {
             -3 => leading * 10 + i128::from(last / 1_000),
             -2 => leading * 100 + i128::from(last / 100),
@@ -66,7 +68,8 @@ impl Decimal {
         Some(Decimal { units: self.units.checked_mul(other.units)?, scale })
     }
 
-    /// The nearest double. One division rounds correctly if both operands are exact (Clinger, PLDI 1990).
+    /// Returns the nearest `f64`, if one division suffices: it rounds correctly when both operands are exact (Clinger,
+    /// PLDI 1990).
     pub fn to_f64(self) -> Option<f64> {
         let is_exact = self.units.unsigned_abs() < 1 << f64::MANTISSA_DIGITS && self.scale <= 18;
         is_exact.then(|| self.units as i64 as f64 / POWERS_OF_TEN[usize::from(self.scale)] as i64 as f64)

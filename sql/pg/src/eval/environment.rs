@@ -10,7 +10,7 @@ use rupg_types::Value;
 
 use crate::Runtime;
 
-/// The number of a register.
+/// The number of a register: a slot that holds one column of the current row during execution.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ColumnId(pub u32);
 
@@ -44,7 +44,8 @@ pub trait Environment {
     fn runtime(&self) -> &Runtime<'_>;
     /// The value of a subquery for the current row.
     fn subplan(&mut self, id: SubplanId) -> Result<Value>;
-    /// Storage that lives no longer than the statement and its parameters. Without it, everything is computed for each row.
+    /// Returns the cache for row-independent subexpressions, which must not outlive the statement and its parameters.
+    /// Without one, everything is recomputed for each row.
     fn memo(&mut self) -> Option<&mut Memo> {
         None
     }
@@ -58,7 +59,7 @@ pub struct RowEnvironment<'a> {
 }
 
 impl<'a> RowEnvironment<'a> {
-    /// Register n is `registers[n]`.
+    /// Creates an environment in which register n is `registers[n]`.
     pub fn new(registers: &'a [Value], parameters: &'a [Value], runtime: &'a Runtime<'a>) -> Self {
         RowEnvironment { registers, parameters, runtime }
     }
@@ -88,7 +89,7 @@ pub struct Memo {
     entries: Vec<(MemoKey, Box<dyn Any + Send + Sync>)>,
 }
 
-/// Names one compiled subexpression.
+/// Identifies one compiled subexpression in the memo.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) struct MemoKey {
     id: u64,
@@ -103,7 +104,7 @@ impl MemoKey {
 }
 
 impl Memo {
-    /// The search is linear.
+    /// The capacity of the memo. It is small, because lookups are linear.
     const MAX_ENTRIES: usize = 64;
 
     /// Drops the results that depend on settings such as the time zone, after code has run that may have changed them.

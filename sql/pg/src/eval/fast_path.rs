@@ -1,6 +1,7 @@
-//! The common cases of common functions, over borrowed values.
+//! Fast paths for the common cases of common functions, working on borrowed values.
 //!
-//! A fast path answers `None` for NULL, for every error and for every case that it does not know. The function's kernel runs then.
+//! A fast path returns `None` for NULL, for any error and for any case that it does not handle. The function's kernel
+//! (its general implementation in rupg) then runs instead.
 
 use std::cmp::Ordering;
 
@@ -12,10 +13,10 @@ use rupg_types::{
 
 use super::{decimal::Decimal, jsonb, regex_match};
 
-/// The last parameter of a function is the type of the result.
+/// A fast implementation of a function. The last parameter of `Unary` and `Binary` is the result type's oid.
 #[derive(Clone, Copy)]
 pub(crate) enum FastPath {
-    /// The result when [`compare`] says less, equal and greater.
+    /// A comparison operator, as its results when [`compare`] returns less, equal and greater.
     Comparison([bool; 3]),
     Unary(fn(&Value, u32) -> Option<Value>),
     Binary(fn(&Value, &Value, u32) -> Option<Value>),
@@ -68,7 +69,7 @@ fn of_function(function: &ProcRow) -> Option<FastPath> {
         ("int2" | "int4" | "int8", [INT2 | INT4 | INT8]) => |a, to| integer(a.as_i64()?, to),
         ("numeric", [INT2 | INT4 | INT8]) => |a, _| Some(Decimal::of(a)?.into()),
         ("float8", [INT2 | INT4 | INT8 | NUMERIC]) => |a, _| Decimal::of(a)?.to_f64().map(Value::Float8),
-        // The replacement of `int4in` casts text to any type of numbers.
+        // FlareDB's replacement for `int4in` casts text to any numeric type.
         ("int4in", _) => |a, to| integer(a.as_str()?.parse().ok()?, to),
         ("lower", [TEXT]) => |a, _| Some(Value::Text(ascii(a)?.to_ascii_lowercase())),
         ("upper", [TEXT]) => |a, _| Some(Value::Text(ascii(a)?.to_ascii_uppercase())),
@@ -76,14 +77,14 @@ fn of_function(function: &ProcRow) -> Option<FastPath> {
     }))
 }
 
-/// [`compare`] gives the default order of this type.
+/// Returns true if [`compare`] implements the default order of this type.
 pub(crate) fn is_comparable(type_oid: u32) -> bool {
     use oid::{BOOL, BYTEA, CHAR, DATE, OID, TIME, TIMESTAMP, TIMESTAMPTZ, UUID};
     matches!(type_oid, INT2 | INT4 | INT8 | FLOAT4 | FLOAT8 | NUMERIC | TEXT | NAME | BOOL | CHAR | OID | BYTEA | UUID)
         || matches!(type_oid, DATE | TIME | TIMESTAMP | TIMESTAMPTZ)
 }
 
-/// The order of two values of types that are [`is_comparable`]. `None` for NULL, and for a date beside a timestamp.
+/// Compares two values of types that are [`is_comparable`]. `None` for NULL, and for a date compared with a timestamp.
 #[inline]
 pub(crate) fn compare(left: &Value, right: &Value) -> Option<Ordering> {
     Some(match (left, right) {
@@ -135,7 +136,7 @@ fn integer(number: i64, type_oid: u32) -> Option<Value> {
     }
 }
 
-/// Zero may be an underflow, and infinity an overflow.
+/// Accepts only a normal float result: zero may be an underflow and infinity an overflow, which the kernel must report.
 fn normal(number: f64) -> Option<Value> {
     number.is_normal().then_some(Value::Float8(number))
 }

@@ -22,18 +22,18 @@ use crate::{
     tree,
 };
 
-/// A result of this size is reported to the session, which may refuse the memory.
+/// A result of at least this size is reported to the session, which may refuse the memory.
 pub(crate) const LARGE_VALUE_BYTES: usize = 1 << 20;
 
-/// What runs a function.
+/// The implementation of a function.
 enum Body {
     Kernel(Kernel),
     /// A kernel whose arguments go through [`container::substitute`].
     Comparison(Kernel),
     SetKernel(SetKernel),
-    /// The session runs the function with this oid: a user's, an extension's or one of [`own`].
+    /// The session runs the function with this oid: a user-defined one, an extension's, or one of [`own`].
     Routine(u32),
-    /// A built-in function whose body is an expression of SQL.
+    /// A built-in function whose body is an SQL expression.
     Expression(Scalar),
     /// A built-in function whose body is a query over rupg's own catalog, such as `ts_debug`.
     Query(Box<Query>),
@@ -47,7 +47,7 @@ pub(crate) struct Function {
     pub fast_path: Option<FastPath>,
     types: Vec<u32>,
     is_variadic: bool,
-    /// See [`lsn_output::applies`].
+    /// The result may contain the text of a `pg_lsn`; see [`lsn_output::applies`].
     may_show_lsn: bool,
     body: Body,
     /// The types and names of its OUT parameters, if it has several.
@@ -71,7 +71,7 @@ struct NativeCode {
 }
 
 impl NativeCode {
-    /// The search compares thousands of names, so its results for built-in functions are kept.
+    /// Finds a function's native code. The search compares thousands of names, so the result is cached for built-ins.
     fn of(row: &ProcRow) -> Self {
         static BUILT_IN: LazyLock<Vec<OnceLock<NativeCode>>> =
             LazyLock::new(|| builtin::procs().iter().map(|_| OnceLock::new()).collect());
@@ -110,13 +110,13 @@ impl Function {
         Ok(Function { row, result, fast_path, types, is_variadic: false, may_show_lsn, body, result_row: None })
     }
 
-    /// The function of a call, and its arguments in their declared order with the defaults.
+    /// Looks up the function of a call. Also returns its arguments in declared order, with defaults filled in.
     pub fn of_call<'a>(call: &'a Func, result: u32, runtime: &Runtime<'_>) -> Result<(Self, Cow<'a, [Expr]>)> {
         let row = catalog_row(call.oid, runtime)?;
         let arguments = rupg_analyze::expand_arguments(call)?;
         let mut function = Function::new(call.oid, arguments.iter().map(|it| it.ty).collect(), result, runtime)?;
         function.is_variadic = call.variadic;
-        // Only a kernel learns that the call says VARIADIC.
+        // Use the kernel for a VARIADIC call, because only a kernel is told about that keyword.
         if call.variadic
             && !own::is_own(call.oid)
             && let Some(kernel) = NativeCode::of(row).kernel
@@ -168,7 +168,7 @@ impl Function {
         Ok(self.call_binary(left, right, runtime)?.as_bool())
     }
 
-    /// Calls a function that gives one value.
+    /// Calls a function that returns a single value.
     pub fn call(&self, arguments: &[Value], runtime: &Runtime<'_>) -> Result<Value> {
         match &self.body {
             _ if self.skips(arguments) => Ok(Value::Null),
@@ -193,7 +193,8 @@ impl Function {
         }
     }
 
-    /// `None`, and no call, if the arguments contain no `pg_lsn`.
+    /// Calls the function with its `pg_lsn` arguments converted to text. Returns `None` without calling if there are
+    /// none.
     fn call_with_lsn(&self, arguments: &[Value], runtime: &Runtime<'_>) -> Option<Result<Value>> {
         runtime.activate();
         let (types, arguments) = lsn_output::printable_arguments(&self.types, arguments)?;
@@ -223,7 +224,8 @@ impl Function {
         Ok(rows.map_err(|error| self.reword(error))?.into_iter().map(value).collect())
     }
 
-    /// Starts a set-returning function of a user that computes its values on demand. `None`, and no call, for any other.
+    /// Starts a user-defined set-returning function that can produce its values on demand. Returns `None` without
+    /// calling for any other function.
     pub fn stream(
         &self,
         arguments: &[Value],
@@ -241,9 +243,10 @@ impl Function {
         }
     }
 
-    /// The function is strict, and an argument is NULL.
+    /// Returns true if the call can be skipped, because the function is strict and an argument is NULL.
     pub fn skips(&self, arguments: &[Value]) -> bool {
-        // A missing function says so for NULL too, which is how the list of missing functions is made.
+        // An unimplemented function must fail even for NULL, because the list of missing functions is built with NULL
+        // calls.
         self.row.strict
             && arguments.iter().any(|argument| matches!(argument, Value::Null))
             && !matches!(self.body, Body::Missing)
@@ -260,10 +263,11 @@ impl Function {
     }
 }
 
-/// 53200 if there is no room to work with a large result. A value that doubles in a loop is stopped here.
+/// Fails with 53200 if there is not enough memory to work with a large result. This stops a value that doubles in a
+/// loop.
 #[inline]
 fn reserve_copies(value: &Value, runtime: &Runtime<'_>) -> Result<()> {
-    /// `x || x` copies both operands, and builds the result beside them.
+    /// The copies that may be live at once: `x || x` copies both operands and builds a result of twice the size.
     const COPIES: usize = 4;
     let bytes = match value {
         Value::Text(_) | Value::Bytea(_) | Value::Array(_) => super::value_bytes(value),

@@ -1,6 +1,7 @@
-//! Fields of rows that cannot be compared: their type has no order, such as `json`, or two rows have different types there.
+//! Run-time detection of row fields that cannot be compared: their type has no order, such as `json`, or two rows have
+//! different types for them.
 //!
-//! Analysis does not see the fields of an anonymous row.
+//! The analyser cannot detect these, because it does not know the fields of an anonymous row.
 
 use rupg_analyze::types::element;
 use rupg_common::{Error, Result, SqlState};
@@ -27,7 +28,7 @@ const UNORDERED_TYPES: [u32; 14] = [
     oid::REFCURSOR,
 ];
 
-/// The type of a row's first field that has no order, and the row without that field and the later ones.
+/// Returns the type of a row's first field that has no order, and the part of the row before that field.
 pub fn incomparable_field(value: &Value) -> Option<(u32, Value)> {
     let Value::Record(row) = value else { return None };
     row.types.iter().zip(&row.values).enumerate().find_map(|(at, (of, field))| {
@@ -37,7 +38,7 @@ pub fn incomparable_field(value: &Value) -> Option<(u32, Value)> {
     })
 }
 
-/// 42883 for a comparison that has reached a field of this type.
+/// Builds the error (42883) for a comparison that has reached a field of a type without an order.
 pub fn no_comparison(type_oid: u32) -> Error {
     Error::new(
         SqlState::UNDEFINED_FUNCTION,
@@ -53,19 +54,20 @@ fn is_unordered(type_oid: u32) -> bool {
     UNORDERED_TYPES.contains(&of) || is_unordered(element(of))
 }
 
-/// The type is `record` or `record[]`.
+/// Returns true for `record` and `record[]`.
 pub(super) fn is_anonymous(type_oid: u32) -> bool {
     matches!(type_oid, oid::RECORD | oid::RECORD_ARRAY)
 }
 
-/// The field types of the first anonymous row that was seen at each place of some keys.
+/// The field types of the first anonymous row seen at each position of a set of keys.
 #[derive(Default)]
 pub struct RowShapes(Vec<(u64, Vec<u32>)>);
 
 impl RowShapes {
-    /// Whether all anonymous rows within a value have the field types of the earlier ones. `place` numbers the key.
+    /// Returns true if all anonymous rows in `value` have the same field types as those seen before. `place` is the
+    /// key's number.
     pub fn agrees(&mut self, place: u64, value: &Value) -> bool {
-        /// More than a row has fields.
+        /// Greater than the maximum number of fields in a row.
         const PLACES: u64 = 2048;
         match value {
             Value::Array(array) => array.values.iter().flatten().all(|element| self.agrees(place, element)),
@@ -88,15 +90,16 @@ impl RowShapes {
 /// A field of an anonymous row, or the end of such a row.
 #[derive(Clone, Copy, Debug)]
 pub struct RowField {
-    /// The length of the bytes that stand for all that a comparison passes before it.
+    /// The length of the encoded prefix that a comparison passes before it reaches this field.
     pub offset: usize,
-    /// Its number in its row, from 1.
+    /// The field's 1-based number in its row.
     pub column: usize,
-    /// Its type; 0 for the end.
+    /// The field's type, or 0 for the end of the row.
     pub type_oid: u32,
 }
 
-/// Appends bytes that only equal values share, and lists the fields of a value of type `record` or `record[]` in the order of a comparison.
+/// Appends an encoding of a `record` or `record[]` value that only equal values share, and lists its fields in
+/// comparison order.
 pub fn row_fields(value: &Value, bytes: &mut Vec<u8>, fields: &mut Vec<RowField>) -> Result<()> {
     const END: u8 = 0;
     bytes.push(1 + u8::from(value.is_null()));
@@ -121,7 +124,7 @@ pub fn row_fields(value: &Value, bytes: &mut Vec<u8>, fields: &mut Vec<RowField>
     Ok(())
 }
 
-/// 42804 for a comparison that has reached `field`, where the other row has the type `other`.
+/// Builds the error (42804) for a comparison that has reached `field`, where the other row has the type `other`.
 pub fn dissimilar_fields(other: u32, field: RowField) -> Error {
     let message = match (other, field.type_oid) {
         (0, _) | (_, 0) => "cannot compare record types with different numbers of columns".to_owned(),

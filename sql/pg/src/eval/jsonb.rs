@@ -12,7 +12,7 @@ use super::node::malformed;
 /// `pg_proc.oid` of [`to_jsonb`].
 pub(super) const TO_JSONB: u32 = 3787;
 
-/// The kernel of `to_jsonb`. rupg's builds a `json` and parses it.
+/// A faster kernel for `to_jsonb`. rupg's version builds a `json` text and parses it again.
 pub(super) fn to_jsonb(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let ([of], [value]) = (call.args, arguments) else { return Err(malformed("to_jsonb without its argument")) };
     let mut text = String::new();
@@ -34,7 +34,7 @@ fn write_value(of: u32, value: &Value, session: &dyn Session, out: &mut String) 
             }
             out.push('}');
         }
-        // The `json` of these may not be normalised.
+        // The `json` text of these values may not be normalised, so pass it through `jsonb_in`.
         (_, Value::Text(_) | Value::Float4(_) | Value::Float8(_) | Value::Array(_) | Value::Record(_)) => {
             let mut json = String::new();
             rupg_func::json_value(of, value, false, session, &mut json)?;
@@ -45,7 +45,8 @@ fn write_value(of: u32, value: &Value, session: &dyn Session, out: &mut String) 
     Ok(())
 }
 
-/// The positions and names of a row's fields. Shorter names come first, and of equal names the last stays.
+/// Returns the positions and names of a row's fields in `jsonb` key order: shorter names first, keeping the last
+/// duplicate.
 fn sorted_keys<'a>(of: u32, row: &'a Record, session: &'a dyn Session) -> Option<Vec<(usize, &'a str)>> {
     let mut keys: Vec<_> = match &row.names {
         Some(names) => names.iter().map(String::as_str).enumerate().collect(),
@@ -64,7 +65,7 @@ fn write_string(text: &str, out: &mut String) {
     if needs_escapes(text) { rupg_types::json_escape(text, out) } else { out.extend(["\"", text, "\""]) }
 }
 
-/// Without an early exit, the loop is vectorised.
+/// Returns true if the text needs JSON escapes. The loop has no early exit, so that it can be vectorised.
 fn needs_escapes(text: &str) -> bool {
     text.bytes().fold(false, |found, byte| found | (byte < b' ') | (byte == b'"') | (byte == b'\\'))
 }

@@ -1,6 +1,6 @@
-//! Prefix-free bytes whose order is that of a type's default B-tree operator class.
+//! A prefix-free byte encoding whose order matches each type's default B-tree operator class.
 //!
-//! Indexes store those of [`stored_sort_key`] and [`key_prefix`], so a change of these is a change of the format.
+//! Indexes store the output of [`stored_sort_key`] and [`key_prefix`], so changing either changes the on-disk format.
 
 use rupg_common::{Error, Result};
 use rupg_pgcatalog::builtin;
@@ -18,27 +18,29 @@ use crate::{
     values::{io, keys},
 };
 
-/// Marks within a list: a shorter list comes first, and NULL comes after all values.
+/// The marker bytes in a list. Their order puts a shorter list first, and NULL after all values.
 const END: u8 = 0;
 const ITEM: u8 = 1;
 const NULL: u8 = 2;
 
-/// What a type adds to the order that its [`Value`]s suggest. Arrays and ranges have the encoding of their elements.
+/// The type-specific ordering rule that the [`Value`] variant alone does not convey. Arrays and ranges use that of
+/// their elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum KeyEncoding {
     Plain,
-    /// `character`: trailing spaces do not count.
+    /// `character`: trailing spaces are ignored.
     BlankPadded,
     Unsigned,
     Enum,
     Jsonb,
-    /// The length counts first.
+    /// `oidvector`: the length is compared first.
     OidVector,
     /// The base type of an extension, with its oid.
     Extension(u32),
 }
 
-/// An index that is not unique may store the values of this type, which is no domain, as their sort keys alone.
+/// Returns true if a non-unique index may store values of this type as only their sort keys. The type must not be a
+/// domain.
 pub fn has_stored_sort_key(type_oid: u32) -> bool {
     let is_built_in =
         |row: &&builtin::TypeRow| row.oid < rupg_catalog::FIRST_NORMAL_OID && matches!(row.kind, b'b' | b'r' | b'm');
@@ -48,13 +50,13 @@ pub fn has_stored_sort_key(type_oid: u32) -> bool {
     })
 }
 
-/// The bytes of a value that is not NULL.
+/// Returns the sort key of a non-NULL value.
 pub fn stored_sort_key(type_oid: u32, value: &Value) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
     KeyEncoding::of(type_oid).write(value, &mut bytes).map(|()| bytes)
 }
 
-/// The binary forms of this type's values have the order of the values.
+/// Returns true if this type's binary format sorts in the same order as its values.
 pub fn has_binary_order(type_oid: u32) -> bool {
     matches!(
         order_class(type_oid),
@@ -62,16 +64,18 @@ pub fn has_binary_order(type_oid: u32) -> bool {
     )
 }
 
-/// The sort key that a stored key has before a value's binary form.
+/// Returns the sort key that precedes a value's binary format in a stored key.
 ///
-/// It is empty for a type that [`has_binary_order`], for bytes that are no value, and for a value with a part whose order may change.
+/// It is empty for a type that [`has_binary_order`], for invalid bytes, and for a value with a part whose order may
+/// change, such as an enum.
 pub fn key_prefix(type_oid: u32, binary: &[u8]) -> Vec<u8> {
     thread_local!(static FACTS: Facts = Facts::default());
     use_learned_for(type_oid);
     if !KeyEncoding::of(type_oid).is_stable() || has_binary_order(type_oid) {
         return Vec::new();
     }
-    // The bound of a scan need not fit a domain's modifier, nor be a network address.
+    // Decode as the base type, and `cidr` as `inet`: a scan bound need not fit a domain's modifier or be a valid
+    // network.
     let of = match rupg_func::base_type(type_oid) {
         oid::CIDR => oid::INET,
         base => base,
@@ -93,7 +97,8 @@ fn has_stable_fields(value: &Value) -> bool {
     }
 }
 
-/// Keys with a [`key_prefix`] have the order of all values of this type. Equal values of `tsquery` may have different keys.
+/// Returns true if keys with a [`key_prefix`] sort correctly for all values of this type. Not so for `tsquery`, whose
+/// equal values may have different keys.
 pub fn has_prefix_order(type_oid: u32, runtime: &Runtime<'_>) -> bool {
     let of = rupg_func::base_type(type_oid);
     let is_usable = KeyEncoding::of(type_oid).is_stable() && of != oid::TSQUERY;
@@ -113,7 +118,8 @@ pub fn enum_labels(type_oid: u32) -> Option<&'static [(u32, String)]> {
 }
 
 impl KeyEncoding {
-    /// Its bytes may be stored. A new label moves the later labels of an enum, and an extension makes no promise.
+    /// Returns true if this encoding may be stored. A new enum label shifts the later ones, and an extension's encoding
+    /// may change.
     fn is_stable(self) -> bool {
         !matches!(self, KeyEncoding::Enum | KeyEncoding::Extension(_))
     }
@@ -139,7 +145,7 @@ impl KeyEncoding {
         }
     }
 
-    /// Appends the bytes of a value that is not NULL.
+    /// Appends the encoding of a non-NULL value.
     pub fn write(self, value: &Value, out: &mut Vec<u8>) -> Result<()> {
         match value {
             Value::Int8(number) if self == KeyEncoding::Unsigned => out.extend_from_slice(&number.to_be_bytes()),
@@ -199,7 +205,7 @@ impl KeyEncoding {
         self.write(value, out)
     }
 
-    /// The elements decide, then the shape (manual, 9.19).
+    /// Encodes an array, which is ordered by its elements and then by its dimensions (manual, 9.19).
     fn array(self, array: &Array<Value>, out: &mut Vec<u8>) -> Result<()> {
         if self == KeyEncoding::OidVector && !matches!(array.values.first(), Some(Some(Value::Array(_)))) {
             length(array.values.len(), out);
@@ -211,7 +217,7 @@ impl KeyEncoding {
         Ok(())
     }
 
-    /// The empty range comes first. Then the lower bound decides, then the upper.
+    /// Encodes a range. The empty range sorts first; others are ordered by lower bound, then by upper bound.
     fn range(self, range: &Range, out: &mut Vec<u8>) -> Result<()> {
         let has = |flag: u8| range.flags & flag != 0;
         if has(RANGE_EMPTY) {
@@ -232,7 +238,8 @@ impl KeyEncoding {
     }
 }
 
-/// A byte for the sign and the length, then the significant bytes. Short keys fit into the prefix that a sort compares first.
+/// Encodes an integer as one byte for the sign and length, then the significant bytes. Short keys then fit in the
+/// prefix that a sort compares first.
 #[inline]
 fn integer(number: i64, out: &mut Vec<u8>) {
     let unused = (if number < 0 { !number } else { number }).leading_zeros() / 8;
@@ -245,7 +252,7 @@ fn length(count: usize, out: &mut Vec<u8>) {
     integer(count as i64, out);
 }
 
-/// Both zeros are equal, and NaN is the greatest value.
+/// Encodes a float so that both zeros are equal and NaN is the greatest value.
 fn float(number: f64, out: &mut Vec<u8>) {
     let bits = match number {
         _ if number.is_nan() => u64::MAX,
@@ -255,7 +262,7 @@ fn float(number: f64, out: &mut Vec<u8>) {
     out.extend_from_slice(&bits.to_be_bytes());
 }
 
-/// Two zeros end a string. A zero within it is followed by a one.
+/// Encodes a string, terminated by two zero bytes. A zero inside it is escaped as 0x00 0x01.
 fn string(bytes: &[u8], out: &mut Vec<u8>) {
     if bytes.contains(&0) {
         out.extend(bytes.iter().flat_map(|byte| [*byte, 1].into_iter().take(if *byte == 0 { 2 } else { 1 })));
@@ -265,7 +272,7 @@ fn string(bytes: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(&[0, 0]);
 }
 
-/// The family, the network as a list of bits, then the whole address.
+/// Encodes an address as its family, the bits of its network part, and then the whole address.
 fn inet(address: &Inet, out: &mut Vec<u8>) {
     out.push(address.family.max_bits());
     let bits = address.addr.iter().flat_map(|byte| (0..8).rev().map(move |bit| ITEM + (byte >> bit & 1)));
@@ -273,7 +280,8 @@ fn inet(address: &Inet, out: &mut Vec<u8>) {
     out.extend_from_slice(&address.addr[..usize::from(address.family.max_bits() / 8)]);
 }
 
-/// The order of the manual's 8.14.4. A scalar at the top counts as an array of one element, and comes before real ones.
+/// Encodes `jsonb` in the order of the manual's section 8.14.4. A top-level scalar sorts as a one-element array, before
+/// real ones.
 fn jsonb(text: &str, out: &mut Vec<u8>) -> Result<()> {
     let tree = JsonTree::parse(text)?;
     let container = |rank, count, is_real: bool, out: &mut Vec<u8>| {
@@ -313,12 +321,12 @@ fn tsvector(lexemes: &[Lexeme], out: &mut Vec<u8>) {
         out.push(lexeme.positions.is_empty().into());
         string(lexeme.word.as_bytes(), out);
         integer(-(lexeme.positions.len() as i64), out);
-        // The two highest bits are the weight, which counts after the position.
+        // The two highest bits are the weight, which is compared after the position.
         out.extend(lexeme.positions.iter().flat_map(|position| (!position.rotate_left(2)).to_be_bytes()));
     }
 }
 
-/// PostgreSQL's `CompareTSQ`: the sizes, then the items in prefix order. A distance counts after its operands.
+/// PostgreSQL's `CompareTSQ`: the sizes, then the items in prefix order. A distance is compared after its operands.
 fn tsquery(items: &[QueryItem], out: &mut Vec<u8>) {
     let stored_bytes = |item: &QueryItem| if let QueryItem::Operand { word, .. } = item { word.len() + 1 } else { 0 };
     length(items.len(), out);

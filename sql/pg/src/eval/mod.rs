@@ -1,7 +1,8 @@
 //! Evaluation of the expressions of a plan (PostgreSQL manual, 4.2).
 //!
-//! An expression is compiled once into a tree of closures, with its functions and domains looked up. Operands that are registers,
-//! parameters or constants are borrowed. Common operators have fast paths, and leave every error and rare case to rupg's kernels.
+//! An expression is compiled once into a tree of closures, with its functions and domains looked up. Operands that are
+//! registers, parameters or constants are borrowed. Common operators have fast paths, and leave every error and rare
+//! case to rupg's kernels.
 //!
 //! In a plan's expression, `Var` is a register and `SubColumn` is a subplan.
 
@@ -55,7 +56,7 @@ pub fn column(id: ColumnId, type_oid: u32, typmod: i32) -> Expr {
     Expr { typmod, ..Expr::new(ExprKind::Var(Var { relation: id.index(), attnum: 1, levels_up: 0 }), type_oid) }
 }
 
-/// The register that an expression is.
+/// Returns the register if the expression is a plain register reference.
 #[inline]
 pub fn as_column(expr: &Expr) -> Option<ColumnId> {
     match &expr.kind {
@@ -74,7 +75,7 @@ pub fn named_row(names: Vec<String>, fields: Vec<Expr>, type_oid: u32) -> Expr {
     Expr::new(ExprKind::JoinRow(Box::new(JoinRow { alias: None, names, fields })), type_oid)
 }
 
-/// An expression, and what it is compiled to at its first use. Clones share both.
+/// An expression and its compiled form, which is built on first use. Clones share both.
 pub(crate) struct LazyProgram<T>(Arc<(Expr, OnceLock<T>)>);
 
 impl<T> LazyProgram<T> {
@@ -86,7 +87,7 @@ impl<T> LazyProgram<T> {
         &self.0.0
     }
 
-    /// An error is not kept, so the next use compiles again.
+    /// Returns the compiled form, compiling on first use. Errors are not cached, so the next use compiles again.
     #[inline]
     pub fn get(&self, compile: impl FnOnce(&Expr) -> Result<T>) -> Result<&T> {
         let (expr, program) = &*self.0;
@@ -115,29 +116,30 @@ impl<T> fmt::Debug for LazyProgram<T> {
     }
 }
 
-/// An expression that gives one value. It keeps the functions and domain constraints that it has found at its first use.
+/// An expression that yields one value. It caches the functions and domain constraints that it looks up on first use.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Scalar(LazyProgram<Node>);
 
 impl Scalar {
-    /// Compiles nothing yet.
+    /// Wraps an expression, which is compiled on first use.
     pub fn new(expr: Expr) -> Self {
         Scalar(LazyProgram::new(expr))
     }
 
-    /// What it computes.
+    /// The source expression.
     #[inline]
     pub fn expr(&self) -> &Expr {
         self.0.expr()
     }
 
-    /// Its value for the current row. The errors of its functions; 0A000 for a function without an implementation.
+    /// Evaluates the expression for the current row. Returns any error of its functions, or 0A000 for an unimplemented
+    /// one.
     #[inline]
     pub fn eval(&self, environment: &mut dyn Environment) -> Result<Value> {
         self.node(environment)?.value(&mut Scope::new(environment))
     }
 
-    /// Whether a condition is true, and neither false nor NULL.
+    /// Evaluates a condition, treating NULL as false.
     #[inline]
     pub fn is_true(&self, environment: &mut dyn Environment) -> Result<bool> {
         Ok(self.node(environment)?.truth(&mut Scope::new(environment))? == Some(true))

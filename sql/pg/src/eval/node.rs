@@ -11,7 +11,7 @@ use crate::Runtime;
 /// The state of one evaluation.
 pub(super) struct Scope<'a> {
     pub environment: &'a mut dyn Environment,
-    /// What `CaseTest` reads: the operand of CASE, an element that is cast, or the old value in an assignment.
+    /// The value of `CaseTest`: the operand of CASE, an array element being cast, or the old value in an assignment.
     placeholder: Option<Value>,
 }
 
@@ -58,7 +58,7 @@ pub(super) enum Node {
     Register(usize),
     Parameter(usize),
     Placeholder,
-    /// Gives a boolean, `None` for NULL.
+    /// A closure that returns a boolean, with `None` for NULL.
     Predicate(Closure<Option<bool>>),
     Computation(Closure<Value>),
 }
@@ -89,7 +89,7 @@ impl Node {
         }
     }
 
-    /// The first half of an evaluation without a copy: computes the value, unless it is stored somewhere.
+    /// The first step of a copy-free evaluation: computes the value, or returns `None` if it can be borrowed.
     #[inline]
     pub fn compute(&self, scope: &mut Scope<'_>) -> Result<Option<Value>> {
         match self {
@@ -98,7 +98,8 @@ impl Node {
         }
     }
 
-    /// The second half. Other operands may be computed between the two.
+    /// The second step: borrows the value, from `computed` or from where it is stored. Other operands may be computed
+    /// in between.
     #[inline]
     pub fn read<'a>(&'a self, computed: &'a Option<Value>, scope: &'a Scope<'_>) -> Result<&'a Value> {
         let value = match self {
@@ -139,7 +140,7 @@ pub(super) fn values(nodes: &[Node], scope: &mut Scope<'_>) -> Result<Vec<Value>
     Ok(values)
 }
 
-/// The error for what the analyser or the planner should not have let through.
+/// Builds the internal error for an expression that the analyser or the planner should have rejected.
 #[cold]
 pub(super) fn malformed(what: &str) -> Error {
     Error::internal(format!("an expression has {what}"))

@@ -1,21 +1,22 @@
-//! The operators `~` and `~*` through the crate `regex`, for a pattern that a thread matches often.
+//! A fast path for the operators `~` and `~*` using the crate `regex`, for patterns that a thread matches often.
 //!
-//! Whether a pattern matches does not depend on which match an engine prefers. So the common part of PostgreSQL's syntax (manual, 9.7.3)
-//! is translated, for ASCII patterns and subjects. Everything else, and every invalid pattern, is left to the function's kernel.
+//! Whether a pattern matches does not depend on which match an engine prefers. So the common part of PostgreSQL's
+//! syntax (manual, 9.7.3) is translated, for ASCII patterns and subjects. Everything else, and every invalid pattern,
+//! is left to rupg's implementation.
 
 use std::{cell::RefCell, collections::VecDeque, fmt::Write};
 
 use regex::bytes::{Regex, RegexBuilder};
 
-/// Compiling a pattern costs about as much as so many matches by the kernel.
+/// A pattern is compiled after this many uses, which cost about as much in the kernel as compiling does.
 const USES_BEFORE_COMPILING: u32 = 32;
-/// Patterns that a thread remembers.
+/// The number of patterns cached per thread.
 const CACHED_PATTERNS: usize = 8;
 /// Longer patterns are left to the kernel, so that the cache stays small.
 const MAX_PATTERN_BYTES: usize = 1024;
-/// Memory of a compiled pattern, and also of its automaton's cache.
+/// The memory limit for a compiled pattern, and separately for its DFA cache.
 const MAX_COMPILED_BYTES: usize = 256 << 10;
-/// The classes of a bracket expression that both engines know.
+/// The character classes in bracket expressions that both engines support.
 const CLASSES: [&str; 12] =
     ["alnum", "alpha", "blank", "cntrl", "digit", "graph", "lower", "print", "punct", "space", "upper", "xdigit"];
 
@@ -28,11 +29,11 @@ struct CachedPattern {
 }
 
 thread_local! {
-    /// The newest pattern first.
+    /// The cached patterns, newest first.
     static PATTERNS: RefCell<VecDeque<CachedPattern>> = const { RefCell::new(VecDeque::new()) };
 }
 
-/// Whether `pattern` matches somewhere in `subject`. `None`: the kernel has to answer.
+/// Returns whether `pattern` matches somewhere in `subject`, or `None` if the kernel must decide.
 pub(super) fn is_match(subject: &str, pattern: &str, ignores_case: bool) -> Option<bool> {
     if !subject.is_ascii() || pattern.len() > MAX_PATTERN_BYTES {
         return None;
@@ -58,7 +59,7 @@ fn compile(pattern: &str, ignores_case: bool) -> Option<Regex> {
     builder.size_limit(MAX_COMPILED_BYTES).dfa_size_limit(MAX_COMPILED_BYTES).build().ok()
 }
 
-/// The pattern in the syntax of the crate. Unbalanced parentheses are left for the crate to refuse.
+/// Translates a pattern to the syntax of the crate `regex`, which is left to reject unbalanced parentheses.
 fn translate(pattern: &str) -> Option<String> {
     let (mut written, mut rest, mut follows_atom) = (String::new(), pattern.as_bytes(), false);
     while let Some((&first, behind)) = rest.split_first() {
@@ -84,7 +85,7 @@ fn translate(pattern: &str) -> Option<String> {
     Some(written)
 }
 
-/// The length of the quantifier at the start of `text`. PostgreSQL's bounds end at 255.
+/// Returns the length of the quantifier at the start of `text`. PostgreSQL allows bounds up to 255.
 fn quantifier_length(text: &[u8]) -> Option<usize> {
     let Some(bounds) = text.strip_prefix(b"{") else { return Some(1) };
     let bounds = str::from_utf8(&bounds[..bounds.iter().position(|byte| *byte == b'}')?]).ok()?;
@@ -93,14 +94,14 @@ fn quantifier_length(text: &[u8]) -> Option<usize> {
     (number(least)? <= if most.is_empty() { u8::MAX } else { number(most)? }).then_some(bounds.len() + 2)
 }
 
-/// Translates `\d` or one of its kin at the start of `text`, and returns what follows.
+/// Translates a class escape such as `\d` at the start of `text`, and returns the rest.
 fn translate_class_escape<'t>(text: &'t [u8], written: &mut String) -> Option<&'t [u8]> {
     let [b'\\', class @ (b'd' | b's' | b'w' | b'D' | b'S' | b'W'), rest @ ..] = text else { return None };
     written.extend(['\\', char::from(*class)]);
     Some(rest)
 }
 
-/// The same for a character that stands for itself, with or without a backslash.
+/// Translates a literal character, escaped or not, at the start of `text`, and returns the rest.
 fn translate_letter<'t>(text: &'t [u8], written: &mut String) -> Option<&'t [u8]> {
     let (letter, rest) = match text {
         [b'\\', letter, rest @ ..] if letter.is_ascii_punctuation() => (letter, rest),
@@ -110,7 +111,8 @@ fn translate_letter<'t>(text: &'t [u8], written: &mut String) -> Option<&'t [u8]
     write!(written, "\\x{letter:02x}").ok().map(|()| rest)
 }
 
-/// The same for a bracket expression behind its `[`. A hyphen that is neither part of a range nor the last item has no translation.
+/// Translates a bracket expression, starting after its `[`, and returns the rest. Fails for a hyphen that is neither in
+/// a range nor last.
 fn translate_bracket<'t>(text: &'t [u8], written: &mut String) -> Option<&'t [u8]> {
     let mut rest = text.strip_prefix(b"^").unwrap_or(text);
     *written += if rest.len() < text.len() { "[^" } else { "[" };

@@ -1,4 +1,5 @@
-//! The exact bytes of any value, for rows that operators hold or spill. They need no type, and never outlive the process.
+//! A lossless, self-describing encoding of values, for rows that operators buffer or spill. The bytes never outlive the
+//! process.
 
 use rupg_common::{Error, Result};
 use rupg_types::{
@@ -11,15 +12,15 @@ pub fn serialize(value: &Value, bytes: &mut Vec<u8>) {
     value.write(bytes);
 }
 
-/// Reads what [`serialize`] has written, and advances `bytes`. XX000 for other bytes.
+/// Decodes a value written by [`serialize`], and advances `bytes`. XX000 for invalid bytes.
 #[inline]
 pub fn deserialize(bytes: &mut &[u8]) -> Result<Value> {
     Value::read(bytes).ok_or_else(|| Error::internal("a temporary row is damaged"))
 }
 
-/// About how many bytes a value holds on the heap.
+/// Estimates a value's heap memory in bytes.
 pub fn value_bytes(value: &Value) -> usize {
-    /// For the parts of the rarer types.
+    /// A rough size for a container's header, or for one item of the rarer types.
     const ITEM_BYTES: usize = 96;
     let range = |range: &Range| size_of::<Range>() + value_bytes(&range.lower) + value_bytes(&range.upper);
     match value {
@@ -61,7 +62,7 @@ macro_rules! numbers {
     )*};
 }
 
-/// The fields in order.
+/// Implements `Codec` for structs, as their fields in order.
 macro_rules! structs {
     ($($name:ty { $($field:ident),* })*) => {$(
         impl Codec for $name {
@@ -75,7 +76,7 @@ macro_rules! structs {
     )*};
 }
 
-/// A tag, then the fields of the variant.
+/// Implements `Codec` for an enum, as a tag followed by the variant's fields.
 macro_rules! variants {
     ($name:ty: $($tag:literal $variant:ident $(($($item:ident),*))? $({$($field:ident),*})?,)*) => {
         impl Codec for $name {
@@ -101,7 +102,7 @@ macro_rules! variants {
     };
 }
 
-/// A length, then the items.
+/// Implements `Codec` for lists, as a length followed by the items.
 macro_rules! lists {
     ($($list:ty),*) => {$(
         impl Codec for $list {
@@ -143,7 +144,7 @@ variants! { Value:
     25 TsQuery(a), 26 JsonPath(a),
 }
 
-/// One byte, or 255 and eight more.
+/// Writes a length as one byte, or as the byte 255 followed by eight bytes.
 #[inline]
 fn write_length(length: usize, out: &mut Vec<u8>) {
     out.push(length.min(255) as u8);

@@ -1,7 +1,7 @@
 //! Set-returning functions, and functions in FROM (manual, 7.2.1.4 and 38.5.9).
 //!
-//! `generate_series`, `string_to_table` and functions in SQL compute their values as they are read. Any other call gives all values
-//! at its start.
+//! `generate_series`, `string_to_table` and SQL functions produce their values on demand. Any other call computes all
+//! values up front.
 
 use std::vec;
 
@@ -16,20 +16,21 @@ use crate::{
     runtime::ValueStream,
 };
 
-/// Values of a series of timestamps or numerics that one call of its kernel computes.
+/// The number of values of a timestamp or numeric series that one kernel call computes.
 const SERIES_BATCH: usize = 64;
-/// Values that a function in FROM computes at a time. Each batch sets up the function's settings and the casts of its result.
+/// The batch size for a function in FROM. Each batch has the overhead of setting up the function's settings and result
+/// casts.
 const FUNCTION_BATCH: usize = 256;
-/// `string_to_table`, without and with the text that stands for NULL.
+/// The oids of `string_to_table`, without and with the null-string argument.
 const STRING_TO_TABLE: [u32; 2] = [6160, 6161];
 
-/// A call that gives any number of rows.
+/// A function call that returns any number of rows.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SetCall {
     program: LazyProgram<Program>,
     /// The number of columns, if the fields of each value become columns.
     width: Option<usize>,
-    /// It stands in FROM, where PostgreSQL runs a function to its end.
+    /// The call is in FROM, where PostgreSQL runs a function to completion.
     is_in_from: bool,
 }
 
@@ -39,12 +40,12 @@ enum Program {
 }
 
 impl SetCall {
-    /// A call whose rows have one column, which may be a record.
+    /// Creates a call in a select list. Its rows have one column, which may be a record.
     pub fn in_select_list(expr: Expr) -> Self {
         SetCall { program: LazyProgram::new(expr), width: None, is_in_from: false }
     }
 
-    /// A call whose rows have these columns. An expression that returns no set gives one row.
+    /// Creates a call in FROM with these columns. An expression that is not set-returning yields one row.
     pub fn in_from(expr: Expr, columns: &[Column]) -> Self {
         let is_scalar = matches!(columns, [only] if only.ty == expr.ty);
         SetCall { program: LazyProgram::new(expr), width: (!is_scalar).then_some(columns.len()), is_in_from: true }
@@ -88,7 +89,7 @@ impl SetCall {
 
 /// The remaining rows of a call.
 pub struct SetRows {
-    /// A user's function in FROM computes them. The caller must read and store all before it uses one.
+    /// The rows come from a user-defined function in FROM. The caller must read and store all of them before using any.
     pub must_be_stored: bool,
     source: Source,
     width: Option<usize>,
@@ -111,7 +112,7 @@ impl SetRows {
 }
 
 enum Source {
-    /// `stream` has the values after `batch`.
+    /// A streaming function: `batch` holds the next values, and `stream` produces the rest.
     Stream {
         stream: Option<Box<dyn ValueStream>>,
         batch_size: usize,
@@ -126,7 +127,7 @@ enum Source {
         step: i64,
         is_int4: bool,
     },
-    /// `arguments` describe the rest of the series after `batch`.
+    /// A series computed in batches: `arguments` describe the part after `batch`.
     Series {
         kernel: SetKernel,
         arguments: Option<Vec<Value>>,
@@ -202,7 +203,7 @@ impl Source {
 /// The remaining values of `string_to_table`.
 struct TextFields {
     text: String,
-    /// `None`: each character is a field.
+    /// The delimiter. With `None`, each character is a field.
     delimiter: Option<String>,
     null: Option<String>,
     /// The offset of the next field; `None` at the end.

@@ -1,4 +1,4 @@
-//! The order or the equality of a key of a sort, a group or a hash join (manual, 7.5 and 38.16.6).
+//! The ordering and equality of the keys of sorts, groups and hash joins (manual, 7.5 and 38.16.6).
 
 use std::cmp::Ordering;
 
@@ -22,7 +22,7 @@ pub struct SortOrder {
     /// The values are anonymous rows or arrays of them, so two of them may have fields of different types.
     pub has_anonymous_rows: bool,
     encoding: KeyEncoding,
-    /// The function and the operand type of an operator of USING that does not give the type's default order.
+    /// For ORDER BY … USING with a non-default order: the operator's function and its operand type.
     precedes: Option<(u32, u32)>,
 }
 
@@ -59,7 +59,8 @@ impl SortOrder {
         }
     }
 
-    /// An order whose encodings are equal exactly when the operator with this function is true. `None` if there is none.
+    /// Returns an order whose encodings are equal exactly when the equality operator with this function is true, if one
+    /// exists.
     pub fn for_equality(function: u32, left: u32, right: u32) -> Option<Self> {
         let family = |of| match of {
             oid::INT2 | oid::INT4 => oid::INT8,
@@ -73,13 +74,13 @@ impl SortOrder {
             return None;
         }
         match builtin::type_by_oid(operator.left)?.kind {
-            // Anonymous rows may have unlike fields, for which the operator raises an error.
+            // Exclude anonymous rows: their field types may differ, and the operator must then raise an error.
             b'p' => (base_type(left) == base_type(right) && left != oid::RECORD).then(|| SortOrder::ascending(left)),
             _ => Some(SortOrder::ascending(operator.left)),
         }
     }
 
-    /// The bytes of [`SortOrder::encode`] give the order, and not only the equality.
+    /// Returns true if the output of [`SortOrder::encode`] reflects the order, and not only equality.
     pub fn is_encodable(&self) -> bool {
         self.precedes.is_none()
     }
@@ -93,7 +94,7 @@ impl SortOrder {
         }
         if matches!(value, Value::Oid(_) | Value::Array(_) | Value::Record(_) | Value::Range(_) | Value::Multirange(_))
         {
-            // These may look up the types of users.
+            // Encoding these values may look up user-defined types.
             runtime.activate();
         }
         bytes.push(1);
@@ -105,7 +106,7 @@ impl SortOrder {
         Ok(())
     }
 
-    /// `Less` if `left` comes first.
+    /// Compares two values. Returns `Less` if `left` sorts first.
     pub fn compare(&self, left: &Value, right: &Value, runtime: &Runtime<'_>) -> Result<Ordering> {
         if let Some((function, of)) = self.precedes.filter(|_| !left.is_null() && !right.is_null()) {
             let precedes = Function::new(function, vec![of; 2], oid::BOOL, runtime)?;

@@ -1,6 +1,6 @@
 //! Subscripts: elements and slices of arrays, read and assigned (manual, 8.15.3 and 8.15.4).
 //!
-//! `name`, `point`, `lseg`, `box` and `line` are arrays of a fixed length, which count from 0 and have no slices.
+//! `name`, `point`, `lseg`, `box` and `line` act as fixed-length arrays, which are 0-based and cannot be sliced.
 
 use rupg_analyze::{Expr, ExprKind, Subscript};
 use rupg_common::{Error, Result, SqlState};
@@ -16,12 +16,12 @@ use crate::parse::parsed::not_yet;
 /// One bound for each dimension; `None` where a slice leaves it out.
 struct Bounds<T> {
     upper: Vec<Option<T>>,
-    /// `None` for an element.
+    /// The lower bounds of a slice; `None` for a single element.
     lower: Option<Vec<Option<T>>>,
 }
 
 impl Bounds<Node> {
-    /// `None` if a subscript is NULL.
+    /// Evaluates the subscripts. Returns `None` if one is NULL.
     fn evaluate(&self, scope: &mut Scope<'_>) -> Result<Option<Bounds<i32>>> {
         let mut has_null = false;
         let mut bound = |node: &Option<Node>| -> Result<Option<i32>> {
@@ -58,7 +58,7 @@ impl Bounds<i32> {
         })))
     }
 
-    /// NULL on either side changes nothing.
+    /// Assigns an element of a fixed-length value. If either the container or the source is NULL, nothing changes.
     fn assign_fixed(&self, container: Value, source: Value) -> Result<Value> {
         let (mut bytes, new) = match (container, source) {
             (container @ Value::Null, _) | (container, Value::Null) => return Ok(container),
@@ -78,7 +78,7 @@ impl Bounds<i32> {
     }
 }
 
-/// A value of a fixed length as an array. Geometric values are big-endian doubles, and four of them are two points.
+/// Converts a fixed-length value to an array. Geometric values are big-endian doubles, and four doubles are two points.
 fn unpack(value: &Value) -> Array<Value> {
     let elements: Vec<Value> = match value {
         Value::Text(name) => {
@@ -103,7 +103,7 @@ fn element(array: &Array<Value>, subscripts: &[Option<i32>]) -> Option<Value> {
     array.values.get(offset).filter(|_| subscripts.len() == array.dims.len())?.clone()
 }
 
-/// The overlap of an array with the bounds, counted from 1.
+/// Returns the part of an array within the bounds, with lower bounds of 1.
 fn slice(array: &Array<Value>, lower: &[Option<i32>], upper: &[Option<i32>]) -> Array<Value> {
     if upper.len() > array.dims.len() {
         return Array::empty();
@@ -124,7 +124,7 @@ fn slice(array: &Array<Value>, lower: &[Option<i32>], upper: &[Option<i32>]) -> 
     Array { dims, values: offsets.into_iter().map(|offset| array.values.get(offset as usize)?.clone()).collect() }
 }
 
-/// The source of an assignment changes a part of the old element, which it reads as `CaseTest`.
+/// Returns true if an assignment's source modifies part of the old element, which it reads as `CaseTest`.
 fn reads_old_value(source: &Expr) -> bool {
     source.find(0, &mut |expr, _| matches!(expr.kind, ExprKind::CaseTest).then_some(())).is_some()
 }

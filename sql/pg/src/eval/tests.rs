@@ -1,4 +1,4 @@
-//! The evaluator against rupg's, which interprets the same trees with the same kernels and has no fast paths.
+//! Compares the evaluator with rupg's, which interprets the same trees with the same kernels but has no fast paths.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use rupg_analyze::Params;
 use super::*;
 use crate::{Facts, Names, NoHost, Runtime, parse};
 
-/// Types, each with the text of its sample values. NULL is added.
+/// Each type with its sample values, separated by semicolons. NULL is added to them.
 const SAMPLES: &[(&str, &str)] = &[
     ("bool", "t;f"),
     ("int2", "0;-1;2;32767;-32768"),
@@ -20,7 +20,7 @@ const SAMPLES: &[(&str, &str)] = &[
     ("bpchar", ";a;a ;a\t;b"),
     ("bytea", "\\x;\\x00;\\x0000;\\x0001;\\x01;\\xff"),
     ("oid", "0;1;4294967295"),
-    // rupg pads the low half to eight digits, and PostgreSQL 15 does not.
+    // The samples have eight digits in the low half, because rupg pads it to that length and PostgreSQL 15 does not.
     ("pg_lsn", "0/10000000;0/10000001;FFFFFFFF/10000000"),
     ("date", "1999-12-31;2000-01-01;infinity"),
     ("timestamp", "1999-12-31 23:00;2000-01-01;-infinity"),

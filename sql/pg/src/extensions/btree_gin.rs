@@ -1,4 +1,4 @@
-//! `btree_gin`: operator classes for plain columns in gin indexes. Such indexes stand in the catalog only.
+//! `btree_gin`: GIN operator classes for scalar types. Such indexes exist only in the catalog and store no entries.
 
 use super::Extension;
 

@@ -1,4 +1,5 @@
-//! `btree_gist`: the distance operator `<->` of plain types, and operator classes for gist indexes, which stand in the catalog only.
+//! `btree_gist`: the distance operator `<->` for scalar types, and GiST operator classes, whose indexes exist only in
+//! the catalog.
 
 use rupg_common::Result;
 use rupg_func::Call;

@@ -1,4 +1,4 @@
-//! `citext`: a text that is compared in lower case. Comparisons, LIKE and `~` come with the base type.
+//! `citext`: text that is compared in lower case. The module `base_type` implements its comparisons, LIKE and `~`.
 
 use rupg_common::{Error, Result};
 use rupg_func::Call;
@@ -43,7 +43,7 @@ pub(super) const EXTENSION: Extension = Extension {
     ..Extension::EMPTY
 };
 
-/// A letter in lower case, as the locale C.UTF-8 has it: always one letter, whatever stands around it.
+/// Lower-cases a letter as the locale C.UTF-8 does: always to one letter, regardless of context.
 pub(super) fn fold_letter(letter: char) -> char {
     letter.to_lowercase().next().unwrap_or(letter)
 }
@@ -52,13 +52,13 @@ fn fold(text: &str) -> String {
     text.chars().map(fold_letter).collect()
 }
 
-/// The first argument when the two are in this relation, otherwise the second.
+/// Returns the first argument if `holds` is true for the lower-cased pair, and otherwise the second.
 fn first_if(arguments: &[Value], holds: fn(&String, &String) -> bool) -> Value {
     let [first, second] = [0, 1].map(|at| text(arguments, at));
     Value::text(if holds(&fold(first), &fold(second)) { first } else { second })
 }
 
-/// Calls the built-in function of this name that takes so many texts. A set comes as an array.
+/// Calls the built-in function `name` with these text arguments. A set result is returned as an array.
 fn built_in(name: &str, call: &Call<'_>, texts: &[&str]) -> Result<Value> {
     let types = vec![oid::TEXT; texts.len()];
     let missing = || Error::internal(format!("the function {name} has no body"));
@@ -72,7 +72,7 @@ fn built_in(name: &str, call: &Call<'_>, texts: &[&str]) -> Result<Value> {
     }
 }
 
-/// A function of regular expressions that ignores case, unless the argument at `flags_at` has the flag `c`.
+/// Calls a regular expression function case-insensitively, unless the argument at `flags_at` has the flag `c`.
 fn regexp(name: &str, flags_at: usize, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let mut flags = text(arguments, flags_at).to_owned();
     if !flags.contains('c') {
@@ -96,7 +96,7 @@ fn replace(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     built_in("regexp_replace", call, &[text(arguments, 0), &literal(text(arguments, 1)), text(arguments, 2), "gi"])
 }
 
-/// Unlike the function for `text`, this one gives NULL for a part that is not there.
+/// `split_part` for `citext`. Unlike the `text` version, it returns NULL for a missing part.
 fn split_part(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let parts = built_in("regexp_split_to_array", call, &[text(arguments, 0), &literal(text(arguments, 1)), "i"])?;
     let Value::Array(parts) = parts else { return Err(invalid("the text has no parts")) };
@@ -104,7 +104,7 @@ fn split_part(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     Ok(at.and_then(|at| parts.values.into_iter().nth(at)).flatten().unwrap_or(Value::Null))
 }
 
-/// Translates the letters in lower case first, then those in upper case.
+/// `translate` for `citext`: translates the lower-case forms of the letters, then the upper-case forms.
 fn translate(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let [whole, from, to] = [0, 1, 2].map(|at| text(arguments, at));
     let half = built_in("translate", call, &[whole, &fold(from), to])?;

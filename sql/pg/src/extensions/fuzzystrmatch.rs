@@ -1,4 +1,4 @@
-//! `fuzzystrmatch`: how much words look or sound alike. Metaphones answer 0A000.
+//! `fuzzystrmatch`: string similarity by edit distance or sound. The metaphone functions fail with 0A000.
 
 use rupg_common::Result;
 use rupg_types::Value;
@@ -27,26 +27,26 @@ pub(super) const EXTENSION: Extension = Extension {
     ..Extension::EMPTY
 };
 
-/// Most characters of a word that is compared.
+/// The maximum length of a `levenshtein` argument, in characters.
 const MAX_CHARACTERS: usize = 255;
-/// Letters of a code of [`soundex`].
+/// The length of a [`soundex`] code.
 const CODE: usize = 4;
-/// The digit of each letter from A to Z; 0 for those that have none.
+/// The Soundex digit of each letter from A to Z; 0 for letters without one.
 const DIGITS: &[u8; 26] = b"01230120022455012623010202";
 
-/// Of an insertion, a deletion and a substitution.
+/// Returns the costs of an insertion, a deletion and a substitution.
 fn costs(arguments: &[Value]) -> [i32; 3] {
     [2, 3, 4].map(|at| number(arguments, at))
 }
 
-/// Levenshtein's distance. `most`: a greater one is said to be one more than that.
+/// Returns the Levenshtein distance. A distance above `most` is reported as `most + 1`.
 fn distance(arguments: &[Value], [insertion, deletion, substitution]: [i32; 3], most: Option<i32>) -> Result<Value> {
     let [from, to] = [0, 1].map(|at| text(arguments, at).chars().collect::<Vec<char>>());
     if from.len().max(to.len()) > MAX_CHARACTERS {
         let message = format!("levenshtein argument exceeds maximum length of {MAX_CHARACTERS} characters");
         return Err(invalid(message));
     }
-    // Costs of making the beginning of `from` into each beginning of `to`.
+    // The cost of turning the current prefix of `from` into each prefix of `to`.
     let mut row: Vec<i32> = (0..=to.len() as i32).map(|count| count.saturating_mul(insertion)).collect();
     for (at, letter) in (1..).zip(&from) {
         let mut diagonal = row[0];
@@ -65,7 +65,8 @@ fn distance(arguments: &[Value], [insertion, deletion, substitution]: [i32; 3], 
     }))
 }
 
-/// The first letter, and digits of those behind it that sound unlike the one before; empty without a letter.
+/// Returns the Soundex code: the first letter, then digits for later letters that sound unlike their predecessor. Empty
+/// if there is no letter.
 fn soundex(text: &str) -> String {
     let digit = |letter: u8| if letter.is_ascii_uppercase() { DIGITS[usize::from(letter - b'A')] } else { b'0' };
     let upper = text.to_ascii_uppercase();

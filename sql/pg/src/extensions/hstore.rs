@@ -112,7 +112,7 @@ impl Pairs {
         Value::Text(self.output())
     }
 
-    /// Reads `key => value, …`. 42601.
+    /// Parses `key => value, …`. 42601 for a syntax error.
     fn parse(text: &str) -> Result<Self> {
         let (mut reader, mut pairs) = (Reader { rest: text.chars().peekable(), length: text.len() }, Pairs::default());
         while let Some(first) = reader.skip_blanks() {
@@ -135,18 +135,19 @@ impl Pairs {
 
 struct Reader<'a> {
     rest: Peekable<Chars<'a>>,
-    /// Bytes of the whole text.
+    /// The length of the whole input, in bytes.
     length: usize,
 }
 
 impl Reader<'_> {
-    /// Skips blanks and shows the next character.
+    /// Skips whitespace and peeks at the next character.
     fn skip_blanks(&mut self) -> Option<char> {
         while self.rest.next_if(char::is_ascii_whitespace).is_some() {}
         self.rest.peek().copied()
     }
 
-    /// PostgreSQL 15 gives XX000 with these messages. FlareDB keeps that code for its own faults, and gives 42601 as PostgreSQL 16 does.
+    /// Builds a syntax error. PostgreSQL 15 uses XX000 here, but FlareDB reserves that for its own bugs, and uses 42601
+    /// like PostgreSQL 16.
     fn unexpected(&mut self) -> Error {
         let at = self.length - self.rest.clone().map(char::len_utf8).sum::<usize>();
         let near = self.rest.peek().map(|next| format!("Syntax error near \"{next}\" at position {at}"));
@@ -157,7 +158,7 @@ impl Reader<'_> {
         self.rest.next_if_eq(&wanted).map(drop).ok_or_else(|| self.unexpected())
     }
 
-    /// A text in quotes, or at least one character up to a blank or `end`.
+    /// Reads a quoted string, or at least one character up to whitespace or `end`.
     fn word(&mut self, end: char) -> Result<String> {
         let (is_quoted, mut word) = (self.rest.next_if_eq(&'"').is_some(), String::new());
         loop {
@@ -179,7 +180,8 @@ fn null_key() -> Error {
     Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "null value not allowed for hstore key")
 }
 
-/// The binary form is the number of pairs, then each key and value behind its length. NULL has the length -1.
+/// Decodes the binary format: the number of pairs, then each key and value prefixed with its length. NULL has the
+/// length -1.
 fn receive(bytes: &mut Recv<'_>) -> Result<String> {
     let (count, mut pairs) = (bytes.u32()?, Pairs::default());
     let mut next = || -> Result<Option<String>> {
@@ -285,7 +287,7 @@ fn from_arrays(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     zipped(texts(arguments, 0).zip(texts(arguments, 1).chain(std::iter::repeat(None))))
 }
 
-/// `loose`: `t` and `f` become booleans, and texts that are JSON numbers become numbers.
+/// Converts an hstore to JSON. With `loose`, `t` and `f` become booleans, and valid JSON numbers become numbers.
 fn json(arguments: &[Value], gives: u32, loose: bool) -> Result<Value> {
     let quoted = |text: &str| {
         let mut out = String::new();
@@ -308,7 +310,8 @@ fn json(arguments: &[Value], gives: u32, loose: bool) -> Result<Value> {
     Ok(Value::Text(if gives == oid::JSONB { rupg_types::jsonb_in(&object)? } else { object }))
 }
 
-/// The first argument as a row, with the name and type modifier of each field. NULL gives a row of NULLs. 42804 for what is no row.
+/// Returns the first argument as a row, with the name and type modifier of each field. NULL yields a row of NULLs.
+/// 42804 for a non-row.
 fn row(call: &Call<'_>, arguments: &[Value]) -> Result<(Record, Vec<(String, i32)>)> {
     let of = call.args.first().and_then(|of| builtin::type_by_oid(rupg_func::base_type(*of)));
     let relation = of.and_then(|of| call.session.catalog()?.relation(of.relid));

@@ -1,13 +1,15 @@
-//! Extensions: what CREATE EXTENSION adds to a database. Names, signatures and answers are those of PostgreSQL 15's contrib modules.
+//! Extensions: the objects that CREATE EXTENSION adds to a database. Names, signatures and results match PostgreSQL
+//! 15's contrib modules.
 //!
 //! ```text
-//!   NAME.sql   CREATE FUNCTION f(text) … LANGUAGE c AS '$libdir/NAME';      run as a user's statements are
-//!   NAME.rs    FUNCTIONS: ("f", f)                                          what `f` computes
+//!   NAME.sql   CREATE FUNCTION f(text) … LANGUAGE c AS '$libdir/NAME';      run like a user's statements
+//!   NAME.rs    FUNCTIONS: ("f", f)                                          the implementation of `f`
 //!   NAME.sql   CREATE TYPE t;
 //!   NAME.rs    types: BaseType { name: "t", … }                             forms, order and casts of `t`
 //! ```
 //!
-//! A new extension is these two files and one line of [`ALL`]. A function that its script names and that has no body here answers 0A000.
+//! To add an extension, write these two files and add a line to [`ALL`]. A function that the script declares but that
+//! has no implementation here fails with 0A000.
 
 pub(crate) mod base_type;
 mod btree_gin;
@@ -35,29 +37,30 @@ use crate::{
     parse::parsed::{Parsed, not_yet, parse},
 };
 
-/// Computes a function's value from arguments of which none is NULL, where it is STRICT. A set is given as an array.
+/// The implementation of a function. A STRICT function never gets NULL arguments. A set-returning function returns its
+/// set as an array.
 type Body = fn(&Call<'_>, &[Value]) -> Result<Value>;
 
-/// Computes a number from the binary forms of two values. Plans over columns call it on the stored bytes.
+/// A distance function over the binary forms of two values. Columnar plans call it directly on the stored bytes.
 pub type Distance = fn(&[u8], &[u8]) -> Result<f64>;
 
-/// An access method whose indexes stand in the catalog only.
+/// An index access method whose indexes exist only in the catalog and store no entries.
 pub struct IndexMethod {
-    /// The name behind USING.
+    /// The name after USING.
     pub name: &'static str,
     /// Names of the method's operator classes.
     pub classes: &'static [&'static str],
-    /// True when an index needs to name no class.
+    /// Whether the method has a default operator class, so that an index need not name one.
     pub has_default: bool,
 }
 
-/// What can be installed.
+/// An installable extension.
 pub struct Extension {
-    /// Its name.
+    /// The extension's name.
     pub name: &'static str,
     /// `extversion` in PostgreSQL 15.
     pub version: &'static str,
-    /// What `\dx` says.
+    /// The description that `\dx` shows.
     pub comment: &'static str,
     script: &'static str,
     functions: &'static [(&'static str, Body)],
@@ -65,11 +68,11 @@ pub struct Extension {
     types: &'static [BaseType],
     /// The extension's access methods.
     pub methods: &'static [IndexMethod],
-    /// Settings that it reads, with their defaults: numbers from 0 to 1.
+    /// The extension's settings and their defaults. All are numbers from 0 to 1.
     settings: &'static [(&'static str, &'static str)],
 }
 
-/// All of them, by name.
+/// All available extensions, sorted by name.
 pub static ALL: [Extension; 11] = [
     btree_gin::EXTENSION,
     btree_gist::EXTENSION,
@@ -84,7 +87,7 @@ pub static ALL: [Extension; 11] = [
     vector::EXTENSION,
 ];
 
-/// The extension of that name.
+/// Returns the extension with this name.
 pub fn named(name: &str) -> Option<&'static Extension> {
     ALL.iter().find(|known| known.name == name)
 }
@@ -102,13 +105,13 @@ impl Extension {
         settings: &[],
     };
 
-    /// The statements that make its objects.
+    /// Returns the parsed statements of the extension's installation script.
     pub fn statements(&self) -> Result<Vec<Parsed>> {
         parse(self.script)
     }
 }
 
-/// What a setting is while nobody has set it; `None` for one that is no extension's.
+/// Returns the default of an extension's setting, or `None` if no extension has this setting.
 pub fn default_setting(name: &str) -> Option<&'static str> {
     let all = ALL.iter().flat_map(|extension| extension.settings);
     all.copied().find(|(known, _)| *known == name).map(|(_, default)| default)
@@ -133,7 +136,7 @@ pub enum Statement {
     Create(Create),
     /// DROP EXTENSION.
     Drop {
-        /// Their names.
+        /// The names of the extensions.
         names: Vec<String>,
         /// IF EXISTS.
         if_exists: bool,
@@ -142,16 +145,16 @@ pub enum Statement {
     },
     /// ALTER EXTENSION … UPDATE.
     Update {
-        /// Its name.
+        /// The extension's name.
         name: String,
-        /// TO.
+        /// The version after TO.
         version: Option<String>,
     },
     /// COMMENT ON EXTENSION.
     Comment {
-        /// Its name.
+        /// The extension's name.
         name: String,
-        /// IS; `None`: NULL.
+        /// The comment text; `None` for IS NULL.
         text: Option<String>,
     },
 }
@@ -159,7 +162,7 @@ pub enum Statement {
 /// CREATE EXTENSION.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Create {
-    /// Its name.
+    /// The extension's name.
     pub name: String,
     /// IF NOT EXISTS.
     pub if_not_exists: bool,
@@ -184,7 +187,7 @@ fn said(options: &[Option<Node>], wanted: &str) -> Option<String> {
 }
 
 impl Statement {
-    /// `None` for a statement about something else. 0A000 for what has to wait.
+    /// Converts a parsed statement, or returns `None` if it is not about an extension. 0A000 for unsupported forms.
     pub fn of(parsed: &Parsed) -> Result<Option<Self>> {
         let named = |name: &Option<rupg_sql::nodes::Str>| name.as_deref().unwrap_or_default().to_owned();
         Ok(Some(match &parsed.node {
@@ -220,9 +223,10 @@ impl Statement {
     }
 }
 
-/// A function or type of an extension. The `rupg` crates make an internal function or a domain, and [`Linked::mend`] corrects that.
+/// The definition of an extension's C function or base type. rupg supports neither, so it is given an internal function
+/// or a domain to create, and [`Linked::mend`] then corrects the catalog entry.
 pub(crate) struct Linked {
-    /// The statement without its library.
+    /// The rewritten statement that rupg executes.
     pub node: Node,
     member: Member,
 }
@@ -232,10 +236,11 @@ enum Member {
     Type(&'static BaseType),
 }
 
-/// The body of a function until [`Linked::mend`]: a built-in function that is of no use to anybody.
+/// The placeholder body of a function until [`Linked::mend`] replaces it: a built-in function that no user would name.
 const STAND_IN: &str = "shell_in";
 
-/// CREATE FUNCTION … LANGUAGE c AS '$libdir/NAME' \[, 'function'\] or CREATE TYPE of an extension that there is; `None` for any other statement.
+/// Recognises `CREATE FUNCTION … LANGUAGE c AS '$libdir/NAME' [, 'function']` and CREATE TYPE of a known extension.
+/// Returns `None` for any other statement.
 pub(crate) fn linked(node: &Node) -> Option<Linked> {
     if let Some((base, node)) = base_type::catalog::declared(node) {
         return Some(Linked { node, member: Member::Type(base) });
@@ -273,7 +278,7 @@ fn named_library(library: &str) -> Option<&'static Extension> {
 }
 
 impl Linked {
-    /// Has the function that was just made be one in C, and the domain a base type.
+    /// Turns the function that was just created into a C function, or the domain into a base type.
     pub fn mend(self, catalog: &mut Catalog) -> Result<()> {
         let (library, symbol) = match self.member {
             Member::Function { library, symbol } => (library, symbol),
@@ -281,7 +286,7 @@ impl Linked {
         };
         let made = catalog.functions().find(|function| function.src == STAND_IN).cloned();
         let made = made.ok_or_else(|| Error::internal(format!("the function {symbol} was not made")))?;
-        // A function that takes a dictionary comes with a dictionary of its own name.
+        // For a function that takes a dictionary, also create a text search dictionary with the function's name.
         if made.argtypes.first() == Some(&oid::REGDICTIONARY) {
             let (name, namespace, owner) = (made.name, made.namespace, made.owner);
             catalog.create_ts_dictionary(TsDictionary {
@@ -299,17 +304,17 @@ impl Linked {
     }
 }
 
-/// The function is one of an extension: it only computes, whoever calls it.
+/// Returns whether the function is an extension's C function, implemented in Rust here.
 pub(crate) fn is_native(function: u32) -> bool {
     symbol(function).is_some()
 }
 
-/// The name of the body of an extension's function.
+/// Returns the symbol (`pg_proc.prosrc`) of an extension's function.
 pub(crate) fn symbol(function: u32) -> Option<&'static str> {
     object_of(function).and_then(|_| builtin::proc_by_oid(function)).map(|row| row.src).filter(|src| !src.is_empty())
 }
 
-/// Calls the function of an extension that `pg_proc` has under this oid; `None` for one that is none.
+/// Calls the extension function with this `pg_proc.oid`. Returns `None` if it is not an extension function.
 pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Option<Result<Vec<Value>>> {
     let row = symbol(function).and_then(|_| builtin::proc_by_oid(function))?;
     Some(computed(row.src, call, arguments).map(|value| match value {
@@ -330,12 +335,12 @@ fn computed(symbol: &str, call: &Call<'_>, arguments: &[Value]) -> Result<Value>
     distance(bytes(&sent, 0), bytes(&sent, 1)).map(Value::Float8)
 }
 
-/// The distance with this symbol (`pg_proc.prosrc`); `None` for another function.
+/// Returns the distance function with this symbol (`pg_proc.prosrc`), or `None` for any other function.
 pub fn distance(symbol: &str) -> Option<Distance> {
     ALL.iter().flat_map(|extension| extension.distances).find(|(known, _)| *known == symbol).map(|(_, body)| *body)
 }
 
-/// An array of one dimension.
+/// Builds a one-dimensional array.
 fn array(values: impl Iterator<Item = Value>) -> Value {
     Value::Array(Box::new(Array::one(values.map(|value| Some(value).filter(|value| !value.is_null())).collect())))
 }
@@ -368,8 +373,8 @@ mod tests {
 
     #[test]
     fn scripts_name_the_functions_that_there_are() {
-        // The oids of base types stay known in the process, so each extension gets ids of its own.
-        // The view of `pg_stat_statements` needs a cluster.
+        // The oids of base types stay registered for the whole process, so each extension gets its own range of ids.
+        // `pg_stat_statements` is skipped, because its view needs a cluster.
         for (first, extension) in
             (1000..).step_by(100).zip(ALL.iter().filter(|known| known.name != "pg_stat_statements"))
         {

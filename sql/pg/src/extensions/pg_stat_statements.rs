@@ -1,4 +1,4 @@
-//! `pg_stat_statements` (manual, F.32): a view of `flaredb.statements`. The session answers the function.
+//! `pg_stat_statements` (manual, F.32): a view over `flaredb.statements`. The session implements its reset function.
 
 use super::Extension;
 

@@ -1,7 +1,7 @@
-//! `pg_trgm`: how alike texts are, by the trigrams that they have in common.
+//! `pg_trgm`: text similarity, measured by the trigrams that two texts share.
 //!
-//! A word is a run of letters and digits, in lower case, with two blanks before it and one behind it. Its trigrams are all runs of three
-//! characters of that: `  c`, ` ca`, `cat`, `at ` of `cat`.
+//! A word is a run of letters and digits, lower-cased and padded with two leading spaces and one trailing space.
+//! Its trigrams are all its three-character substrings: `cat` has `  c`, ` ca`, `cat` and `at `.
 
 use std::collections::BTreeSet;
 
@@ -59,15 +59,15 @@ pub(super) const EXTENSION: Extension = Extension {
     ..Extension::EMPTY
 };
 
-/// As PostgreSQL keeps one: its bytes, or a hash of them where they are more than three.
+/// A trigram as PostgreSQL stores it: its bytes, or a three-byte hash if it has multi-byte characters.
 type Trigram = [u8; 3];
 
-/// One of a text, in its place.
+/// One occurrence of a trigram in a text.
 struct Placed {
     trigram: Trigram,
-    /// It begins a word.
+    /// The trigram is the first of a word.
     first: bool,
-    /// It ends one.
+    /// The trigram is the last of a word.
     last: bool,
 }
 
@@ -77,7 +77,7 @@ fn threshold(call: &Call<'_>, name: &str) -> Result<f32> {
     said.ok_or_else(|| Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("invalid value for parameter \"{name}\"")))
 }
 
-/// The trigrams of a text in their order, with those that come more than once.
+/// Returns the trigrams of a text in order, including duplicates.
 fn placed(text: &str) -> Vec<Placed> {
     let lower = text.to_lowercase();
     let mut all = Vec::new();
@@ -103,20 +103,20 @@ fn trigram(letters: &[char]) -> Trigram {
     })
 }
 
-/// CRC-32 as PostgreSQL computed it before 9.5, which trigrams in indexes still have: the table is that of the reflected polynomial, and
-/// bits are shifted the other way.
+/// PostgreSQL's legacy CRC-32 (before 9.5), which `pg_trgm` still uses: it combines the table of the reflected
+/// polynomial with shifts in the opposite direction.
 fn hash(bytes: &[u8]) -> u32 {
     const REFLECTED: u32 = 0xEDB8_8320;
     let entry = |index: u32| (0..8).fold(index, |crc, _| if crc & 1 == 1 { (crc >> 1) ^ REFLECTED } else { crc >> 1 });
     !bytes.iter().fold(u32::MAX, |crc, byte| entry((crc >> 24) ^ u32::from(*byte)) ^ (crc << 8))
 }
 
-/// Without repetitions, in PostgreSQL's order: that of signed bytes.
+/// Returns the distinct trigrams of a text, sorted as signed bytes like in PostgreSQL.
 fn set(text: &str) -> BTreeSet<[i8; 3]> {
     placed(text).into_iter().map(|placed| placed.trigram.map(|byte| byte as i8)).collect()
 }
 
-/// What is no text is shown as a number.
+/// Formats a trigram for `show_trgm`: as text if it is printable, otherwise in hexadecimal.
 fn shown(trigram: [i8; 3]) -> String {
     let bytes = trigram.map(|byte| byte as u8);
     let is_printable = bytes.iter().all(|byte| byte.is_ascii_graphic() || *byte == b' ');
@@ -126,7 +126,7 @@ fn shown(trigram: [i8; 3]) -> String {
     }
 }
 
-/// How many trigrams two sets have in common, of all that they have.
+/// Returns the similarity of two trigram sets: the size of their intersection divided by that of their union.
 fn share(common: usize, one: usize, other: usize) -> f32 {
     if one == 0 || other == 0 { 0.0 } else { common as f32 / (one + other - common) as f32 }
 }
@@ -136,7 +136,8 @@ fn similarity(arguments: &[Value]) -> f32 {
     share(one.intersection(&other).count(), one.len(), other.len())
 }
 
-/// The greatest similarity of a text to a part of another one: of whole words, when `strict`. `swapped`: the other one comes first.
+/// Returns the greatest similarity between the first argument and any part of the second. With `strict`, the part must
+/// consist of whole words. `swapped` exchanges the two arguments.
 fn of_words(arguments: &[Value], strict: bool, swapped: bool) -> f32 {
     let (word, text) =
         if swapped { (text(arguments, 1), text(arguments, 0)) } else { (text(arguments, 0), text(arguments, 1)) };
@@ -144,19 +145,19 @@ fn of_words(arguments: &[Value], strict: bool, swapped: bool) -> f32 {
     Extent::new(&word, &placed(text), strict).greatest()
 }
 
-/// A run of a text's trigrams that is moved along the text, as PostgreSQL moves it: its end goes from trigram to trigram, and its beginning
-/// follows where that makes it more like the word.
+/// A sliding window over a text's trigrams, as in PostgreSQL. Its end advances one trigram at a time, and its start
+/// advances whenever that increases the similarity to the word.
 struct Extent<'a> {
     word: &'a BTreeSet<Trigram>,
     text: &'a [Placed],
     strict: bool,
-    /// Where it begins; `None` until it has.
+    /// The start of the window; `None` until the window has been opened.
     begin: Option<usize>,
-    /// Of each trigram of the text, by the place where it first stands: its last place inside.
+    /// For each distinct trigram, indexed by its first position in the text: its last position in the window.
     inside: Vec<Option<usize>>,
-    /// The first place of the trigram at each place.
+    /// For each position in the text, the first position of the same trigram.
     same: Vec<usize>,
-    /// Different trigrams inside, and how many of them the word has.
+    /// The number of distinct trigrams in the window, and how many of them occur in the word.
     counts: (usize, usize),
 }
 
@@ -195,7 +196,7 @@ impl<'a> Extent<'a> {
         greatest
     }
 
-    /// Moves the beginning to where the extent up to `end` is most like the word; how much it is.
+    /// Moves the start so that the window up to `end` is most similar to the word. Returns that similarity.
     fn shrink(&mut self, end: usize) -> f32 {
         let before = self.begin.unwrap_or_default();
         let alike = |(all, common): (usize, usize)| share(common, self.word.len(), all);

@@ -1,4 +1,4 @@
-//! `pgcrypto`: digests, passwords of bcrypt, random bytes. Ciphers and PGP answer 0A000.
+//! `pgcrypto`: digests, bcrypt password hashes and random bytes. The cipher and PGP functions fail with 0A000.
 
 use base64::{
     Engine,
@@ -32,11 +32,11 @@ pub(super) const EXTENSION: Extension = Extension {
     ..Extension::EMPTY
 };
 
-/// Most bytes that `gen_random_bytes` gives.
+/// The maximum number of bytes that `gen_random_bytes` returns.
 const MAX_RANDOM: i32 = 1024;
-/// How often bcrypt goes round, as a power of 2: without a number, at least, at most.
+/// The bcrypt cost (log2 of the number of rounds): default, minimum and maximum.
 const ROUNDS: (i32, i32, i32) = (6, 4, 31);
-/// Characters of a salt of bcrypt, behind `$2a$06$`.
+/// The length of a bcrypt salt in characters, after the prefix such as `$2a$06$`.
 const SALT: usize = 22;
 
 fn unknown(name: &str) -> Error {
@@ -86,7 +86,7 @@ fn letters() -> GeneralPurpose {
     GeneralPurpose::new(&BCRYPT, NO_PAD)
 }
 
-/// `gen_salt`: of bcrypt alone.
+/// `gen_salt`. Only bcrypt salts are supported.
 fn salt(kind: &str, rounds: Option<i32>) -> Result<Value> {
     let (usual, least, most) = ROUNDS;
     match kind.to_ascii_lowercase().as_str() {
@@ -94,7 +94,7 @@ fn salt(kind: &str, rounds: Option<i32>) -> Result<Value> {
         "des" | "md5" | "xdes" => return Err(not_yet(&format!("gen_salt of type {kind}"))),
         _ => return Err(invalid("gen_salt: Unknown salt algorithm")),
     }
-    // 0 means the usual number.
+    // 0 means the default cost.
     let rounds = rounds.filter(|rounds| *rounds != 0).unwrap_or(usual);
     if !(least..=most).contains(&rounds) {
         return Err(invalid("gen_salt: Incorrect number of rounds"));
@@ -104,7 +104,7 @@ fn salt(kind: &str, rounds: Option<i32>) -> Result<Value> {
     Ok(Value::Text(format!("$2a${rounds:02}${}", letters().encode(bytes))))
 }
 
-/// `crypt`: the hash of a password by a salt, or by a hash that begins with one.
+/// `crypt`: hashes a password. `salt` is a salt, or an existing hash, which begins with its salt.
 fn crypt(password: &str, salt: &str) -> Result<Value> {
     let mut parts = salt.split('$').skip(1);
     match parts.next() {

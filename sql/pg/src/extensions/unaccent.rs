@@ -1,4 +1,4 @@
-//! `unaccent`: letters without their accents. The dictionary `unaccent` can be named, but text search does not use it.
+//! `unaccent`: removes accents from letters. The dictionary `unaccent` can be named, but text search does not use it.
 
 use rupg_common::Result;
 use rupg_func::Call;
@@ -39,7 +39,7 @@ fn unaccent(text: &str) -> Value {
     Value::Text(out)
 }
 
-/// True where PostgreSQL's answer is Unicode's decomposition without its marks.
+/// Returns whether PostgreSQL maps the character to its Unicode decomposition without combining marks.
 fn is_decomposed(letter: char) -> bool {
     matches!(
         u32::from(letter),
@@ -79,7 +79,7 @@ fn spelling(letter: char) -> Option<&'static str> {
     })
 }
 
-/// True where PostgreSQL's answer is that of the crate `deunicode`.
+/// Returns whether PostgreSQL maps the character as the crate `deunicode` does.
 fn is_transliterated(letter: char) -> bool {
     matches!(
         u32::from(letter),

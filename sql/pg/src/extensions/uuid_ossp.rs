@@ -32,7 +32,7 @@ pub(super) const EXTENSION: Extension = Extension {
     ..Extension::EMPTY
 };
 
-/// Steps of 100 nanoseconds from 1582-10-15 to 2000-01-01.
+/// The number of 100-nanosecond intervals from 1582-10-15 to 2000-01-01.
 const GREGORIAN: u64 = 0x01D3_BFDE_63B0_0000;
 
 /// One of the namespaces of RFC 9562, which differ in one byte.
@@ -40,7 +40,7 @@ fn namespace(own: u8) -> Value {
     Value::Uuid([0x6B, 0xA7, 0xB8, own, 0x9D, 0xAD, 0x11, 0xD1, 0x80, 0xB4, 0x00, 0xC0, 0x4F, 0xD4, 0x30, 0xC8])
 }
 
-/// The same bytes as a UUID of this version.
+/// Sets the version and variant bits of a UUID.
 fn marked(mut bytes: [u8; 16], version: u8) -> [u8; 16] {
     bytes[6] = (bytes[6] & 0x0F) | (version << 4);
     bytes[8] = (bytes[8] & 0x3F) | 0x80;
@@ -53,19 +53,21 @@ fn random() -> [u8; 16] {
     bytes
 }
 
-/// A random one.
+/// Returns a random UUID.
 pub(super) fn version_4() -> [u8; 16] {
     marked(random(), 4)
 }
 
-/// What this process says instead of a network card's address, and of a clock that may have been set back: the same for all its UUIDs.
+/// Returns random bytes, fixed for the life of the process, that serve as the MAC address and clock sequence of version
+/// 1 UUIDs.
 fn node() -> [u8; 16] {
     static NODE: OnceLock<[u8; 16]> = OnceLock::new();
     *NODE.get_or_init(random)
 }
 
-/// Version 1: the time, then the clock's sequence and the node of `bytes`. The node's first bit says that it is no card's address.
-/// `now_us` is in microseconds since 2000-01-01 UTC; no two calls have the same step of time.
+/// Returns a version 1 UUID with the clock sequence and node from `bytes`. The node's multicast bit is set to show that
+/// it is not a real MAC address.
+/// `now_us` is in microseconds since 2000-01-01 UTC. Every call gets a distinct timestamp.
 fn of_time(now_us: i64, mut bytes: [u8; 16]) -> Value {
     static LAST: AtomicU64 = AtomicU64::new(0);
     let now = GREGORIAN.saturating_add_signed(now_us.saturating_mul(10));

@@ -1,4 +1,5 @@
-//! `vector`: the type of pgvector, a list of `real`, with distances. Every search is exact; `halfvec` and `sparsevec` are not there.
+//! `vector`: pgvector's type, a list of `real`, and its distance functions. Every search is exact. `halfvec` and
+//! `sparsevec` are not supported.
 
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::Call;
@@ -22,7 +23,7 @@ pub(super) const EXTENSION: Extension = Extension {
         receive: |bytes| output(&receive(bytes)?),
         send,
         sort_key,
-        // Adding zero makes 0 of -0.
+        // Adding zero turns -0 into 0.
         canonical: |text| output(&parse(text)?.iter().map(|element| element + 0.0).collect::<Vec<_>>()),
         modifier: Some(Modifier { check: check_modifier, fit: |text, wanted| fit(text.split(',').count(), wanted) }),
         casts_from: &[
@@ -100,7 +101,7 @@ pub(super) const EXTENSION: Extension = Extension {
     ..Extension::EMPTY
 };
 
-/// Most elements of a vector, as in pgvector.
+/// The maximum number of dimensions of a vector, as in pgvector.
 const MAX_DIMENSIONS: usize = 16_000;
 
 fn bad_data(message: impl Into<String>) -> Error {
@@ -122,7 +123,7 @@ fn fit(count: usize, wanted: i32) -> Result<()> {
     if count == wanted as usize { Ok(()) } else { Err(bad_data(format!("expected {wanted} dimensions, not {count}"))) }
 }
 
-/// Reads `[1, 2.5]`. 22P02, 22003.
+/// Parses a vector such as `[1, 2.5]`. 22P02 for bad syntax, 22003 for an element out of range.
 fn parse(text: &str) -> Result<Vec<f32>> {
     let malformed = || {
         Error::new(SqlState::INVALID_TEXT_REPRESENTATION, format!("invalid input syntax for type vector: \"{text}\""))
@@ -146,7 +147,7 @@ fn parse(text: &str) -> Result<Vec<f32>> {
     }
 }
 
-/// Writes a vector. 22000 and 54000 for elements that make no vector.
+/// Formats a vector. 22000 if it is empty or has a non-finite element, 54000 if it has too many dimensions.
 fn output(elements: &[f32]) -> Result<String> {
     if elements.is_empty() {
         return Err(bad_data("vector must have at least 1 dimension"));
@@ -231,7 +232,7 @@ fn norm(elements: &[f32]) -> f64 {
     elements.iter().map(|element| f64::from(*element).powi(2)).sum::<f64>().sqrt()
 }
 
-/// Combines two vectors element by element. `operation` gives `None` for a result that is too small.
+/// Combines two vectors element by element. `operation` returns `None` on underflow.
 fn combined(arguments: &[Value], operation: fn(f32, f32) -> Option<f32>) -> Result<Value> {
     let element = |(a, b)| match operation(a, b) {
         Some(huge) if huge.is_infinite() => Err(out_of_range("value out of range: overflow")),
@@ -241,7 +242,7 @@ fn combined(arguments: &[Value], operation: fn(f32, f32) -> Option<f32>) -> Resu
     value(pairs.into_iter().map(element).collect::<Result<Vec<_>>>()?)
 }
 
-/// Counts the places where the bits of two strings fulfil a condition.
+/// Counts the positions at which the bits of two bit strings satisfy `counts`.
 fn count_bits(arguments: &[Value], counts: fn(bool, bool) -> bool) -> Result<f64> {
     let [left, right] = [0, 1].map(|at| bytes(arguments, at));
     if left.len() != right.len() {

@@ -1,7 +1,9 @@
-//! Under the collations "C" and "POSIX" only ASCII letters have a case and a class. rupg's tree has no collations.
+//! Support for the collations "C" and "POSIX", under which only ASCII letters have a case and a character class. rupg's
+//! analysed tree does not record collations.
 //!
-//! A COLLATE clause is kept in the upper bits of its operand's location. Collations are then derived bottom-up (manual, 24.2.2),
-//! and a call under "C" gets that collation as a last argument. A function in SQL passes it on to its parameters.
+//! A COLLATE clause is therefore encoded as a "mark" in the upper bits of its operand's source location. Collations are
+//! then derived bottom-up (manual, 24.2.2), and a call under "C" gets that collation as an extra last argument. A SQL
+//! function passes it on to its parameters.
 
 use rupg_analyze::{Expr, ExprKind, Func, FuncForm, Query, Relation, types};
 use rupg_common::Error;
@@ -23,14 +25,14 @@ use crate::{
 /// `pg_collation.oid` of "C" and "POSIX".
 const C: u32 = 950;
 const POSIX: u32 = 951;
-/// Bits of a location: the expression has COLLATE "C", or another collation.
+/// Marks in a source location: the expression has COLLATE "C", or COLLATE with another collation.
 const EXPLICIT_C: usize = 1 << 30;
 const EXPLICIT_DEFAULT: usize = 1 << 29;
 pub(crate) const MARKS: usize = EXPLICIT_C | EXPLICIT_DEFAULT;
-/// Both bits: a parameter that has the collation "C" without a clause.
+/// Both bits together mark a parameter that has the collation "C" implicitly, without a COLLATE clause.
 const IMPLICIT_C: usize = MARKS;
 
-/// The collation of an expression. Among the inputs of a call the greatest wins.
+/// The collation of an expression, ordered by precedence: a call takes the greatest among its inputs.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Collation {
     Default,
@@ -49,7 +51,7 @@ impl Collation {
     }
 }
 
-/// The location that the analysed form of an operand has.
+/// Returns the source location that the operand will carry after analysis.
 fn location(operand: &mut Node) -> Option<&mut i32> {
     Some(match operand {
         Node::A_Const(it) => &mut it.location,
@@ -62,7 +64,7 @@ fn location(operand: &mut Node) -> Option<&mut i32> {
         Node::CoalesceExpr(it) => &mut it.location,
         Node::MinMaxExpr(it) => &mut it.location,
         Node::SubLink(it) => &mut it.location,
-        // These may leave no node of their own.
+        // These may produce no node of their own in the analysed tree, so use their argument's location.
         Node::TypeCast(it) => location(it.arg.as_mut()?)?,
         Node::A_Indirection(it) => location(it.arg.as_mut()?)?,
         Node::CollateClause(it) => location(it.arg.as_mut()?)?,
@@ -84,7 +86,8 @@ pub(crate) fn mark(statement: &mut Node) -> Vec<usize> {
     marked
 }
 
-/// The same for the expressions that a definition stores: defaults, generated columns, checks of domains and conditions of triggers.
+/// Like `mark`, for the expressions that a definition stores: defaults, generated columns, domain checks and trigger
+/// conditions.
 pub(crate) fn mark_definition(definition: &mut Node) {
     let parts = match definition {
         Node::CreateStmt(table) => &mut table.tableElts[..],
@@ -103,7 +106,7 @@ pub(crate) fn mark_definition(definition: &mut Node) {
     parts.iter_mut().flatten().for_each(mark_definition);
 }
 
-/// The marks of a rule's text. rupg parses a rule by itself.
+/// Returns the COLLATE marks of a rule's text. rupg parses rules internally, so they cannot be marked beforehand.
 pub(crate) fn marks_of_rule(text: &str) -> Vec<usize> {
     match parse(text).ok().and_then(|mut all| all.pop()).map(|parsed| parsed.node) {
         Some(Node::RuleStmt(rule)) => mark(&mut Node::List([rule.actions, vec![rule.whereClause]].concat())),
@@ -111,7 +114,7 @@ pub(crate) fn marks_of_rule(text: &str) -> Vec<usize> {
     }
 }
 
-/// Gives the marks of a text to a query that was analysed without them.
+/// Applies COLLATE marks to a query that was analysed without them.
 pub(crate) fn restore(query: &mut Query, marks: &[usize]) {
     if !marks.is_empty() {
         each_own_expr(query, &mut |expr| {
@@ -120,7 +123,7 @@ pub(crate) fn restore(query: &mut Query, marks: &[usize]) {
     }
 }
 
-/// Gives the collation "C" to a parameter without a clause.
+/// Marks a parameter that has no COLLATE clause as having the collation "C".
 pub(crate) fn mark_input(expr: &mut Expr) {
     let place = expr.location.unwrap_or(0);
     if matches!(expr.kind, ExprKind::Param(_)) && place & MARKS == 0 {
@@ -128,7 +131,8 @@ pub(crate) fn mark_input(expr: &mut Expr) {
     }
 }
 
-/// The argument types of a call of a user's function without the one that [`put_in`] has added, and whether the collation is "C".
+/// For a call of a user-defined function, returns the argument types without the collation argument that [`put_in`]
+/// added, and whether the collation is "C".
 pub(crate) fn of_routine(declared: usize, types: &[u32]) -> (&[u32], bool) {
     match types {
         [rest @ .., oid::OID] if rest.len() == declared => (rest, true),
@@ -136,7 +140,7 @@ pub(crate) fn of_routine(declared: usize, types: &[u32]) -> (&[u32], bool) {
     }
 }
 
-/// The arguments of a call as they were written.
+/// Returns the arguments of a call as written, without the added collation argument.
 pub(crate) fn written_arguments(call: &Func) -> &[Expr] {
     let is_added = |count: usize| {
         own::uses_collation(call.oid)
@@ -148,19 +152,21 @@ pub(crate) fn written_arguments(call: &Func) -> &[Expr] {
     }
 }
 
-/// The number of parameters of a user's function in SQL whose body is a string. Any other body has got its collations at its creation.
+/// Returns the number of parameters of a user-defined SQL function whose body is a string. Returns `None` for other
+/// functions: a parsed body had its collations fixed at creation.
 fn string_body_parameters(function: u32, names: &Names) -> Option<usize> {
     let known = names.catalog().function(function).filter(|_| object_of(function).is_some())?;
     (known.lang == SQL && known.kind == b'f' && !known.src.is_empty()).then_some(known.argtypes.len())
 }
 
-/// Takes the mark from the position of an error.
+/// Removes the COLLATE mark from the position of an error.
 pub(crate) fn locate(error: Error) -> Error {
     let position = error.position().map(|position| position & !MARKS);
     error.with_position(position)
 }
 
-/// The arguments of a call without the one that [`put_in`] has added, and whether the collation is "C".
+/// Returns the arguments of a call without the collation argument that [`put_in`] added, and whether the collation is
+/// "C".
 pub(crate) fn of_call(function: u32, arguments: &[Value]) -> (&[Value], bool) {
     match arguments {
         [rest @ .., Value::Oid(C)] if own::uses_collation(function) => (rest, true),
@@ -168,7 +174,8 @@ pub(crate) fn of_call(function: u32, arguments: &[Value]) -> (&[Value], bool) {
     }
 }
 
-/// Adds the argument to the calls of a query whose functions have been replaced.
+/// Adds the collation argument to the calls in a query. Must run after FlareDB's replacement functions have been
+/// substituted.
 pub(crate) fn put_in(query: &mut Query, names: &Names) {
     let mut is_affected = |expr: &Expr, _| {
         let is_marked = expr.location.is_some_and(|place| place & MARKS != 0);
@@ -184,7 +191,7 @@ pub(crate) fn put_in(query: &mut Query, names: &Names) {
     });
 }
 
-/// The same for an expression by itself, which may read the old and the new row of the table with this oid.
+/// Like `put_in`, for a stand-alone expression, which may read the old and the new row of the table with this oid.
 pub(crate) fn put_into_expression(expr: &mut Expr, table: Option<(u32, &Names)>) {
     let no_names = Names::new();
     let (table, names) = table.unwrap_or((0, &no_names));
@@ -199,7 +206,7 @@ struct Derivation<'a> {
     targets: &'a [(String, u32)],
     /// For each query level, the innermost last: for each relation, which columns have the collation "C".
     levels: Vec<Vec<Vec<bool>>>,
-    /// The marks of the view that is being read. rupg parses a view by itself.
+    /// The COLLATE marks of the view being visited. rupg parses views internally, so their trees carry no marks.
     view_marks: Vec<usize>,
 }
 
@@ -224,7 +231,8 @@ impl Derivation<'_> {
         };
         if relation.oid == 0 {
             let columns = self.query(inner);
-            // Generated columns read the new row from a subquery with the table's name. The row has the table's collations.
+            // Generated columns read the new row from a subquery with the table's name. The row has the table's
+            // collations.
             let is_new_row = relation.alias.is_none() && relation.cte.is_none();
             return match self.targets.iter().rfind(|(name, _)| is_new_row && *name == relation.name) {
                 Some((_, table)) => (0..columns.len()).map(|at| self.names.has_c_collation(*table, at)).collect(),
@@ -238,7 +246,7 @@ impl Derivation<'_> {
         columns
     }
 
-    /// Tells a call that its collation is "C", unless it has no use for that or knows it already.
+    /// Adds the "C" collation argument to a call, unless the function ignores collations or already has the argument.
     fn add_argument(&self, call: &mut Func) {
         let position = match string_body_parameters(call.oid, self.names) {
             // A column definition list stays the last argument.
@@ -274,7 +282,7 @@ impl Derivation<'_> {
         }
     }
 
-    /// The common collation of what an expression is computed from.
+    /// Returns the common collation of an expression's inputs.
     fn inputs(&mut self, expr: &mut Expr) -> Collation {
         let (mut children, mut is_root) = (Vec::new(), true);
         expr.each_mut(0, &mut |child, depth| {
@@ -297,7 +305,7 @@ impl Derivation<'_> {
     }
 }
 
-/// The marks of the query of a user's view.
+/// Returns the COLLATE marks of a user-defined view's query.
 pub(crate) fn marks_of_view(view: u32, names: &Names) -> Option<Vec<usize>> {
     let definition = names.catalog().relation(view).filter(|_| object_of(view).is_some())?.view.as_ref()?;
     let mut query = match parse(&definition.text).ok()?.pop()?.node {

@@ -1,7 +1,7 @@
-//! What a statement knows of the functions and triggers that it runs in.
+//! The context that a statement inherits from the functions and triggers that it runs in.
 //!
-//! Each statement of a VOLATILE function has a snapshot of its own. A STABLE or IMMUTABLE function reads at the snapshot of the
-//! statement that calls it, and may not write (PostgreSQL manual, 38.7).
+//! Each statement of a VOLATILE function has its own snapshot. A STABLE or IMMUTABLE function reads at the snapshot of
+//! the statement that calls it, and may not write (PostgreSQL manual, 38.7).
 
 use std::{
     any::Any,
@@ -17,7 +17,7 @@ pub struct CallScope {
     pub(crate) depth: i32,
     /// The transition tables. Only the trigger function's own statements see them.
     pub(crate) tables: Vec<TransitionTable>,
-    /// A function or a trigger runs, so no procedure can end the transaction.
+    /// The statement runs inside a function or trigger, so a procedure cannot end the transaction.
     pub(crate) is_atomic: bool,
     snapshot: SnapshotChoice,
 }
@@ -29,7 +29,7 @@ pub type TransitionRows = Arc<dyn Any + Send + Sync>;
 #[derive(Clone, Debug)]
 pub(crate) struct TransitionTable {
     pub name: String,
-    /// The oid of the table whose columns it has.
+    /// The oid of the table that defines the columns.
     pub relation: u32,
     pub rows: TransitionRows,
 }
@@ -37,17 +37,18 @@ pub(crate) struct TransitionTable {
 /// The snapshot that the statements of a function read at.
 #[derive(Clone, Debug, Default)]
 pub enum SnapshotChoice {
-    /// That of the running statement.
+    /// The snapshot of the running statement.
     #[default]
     Statement,
-    /// A new one for each statement: the function is VOLATILE.
+    /// A new snapshot for each statement, because the function is VOLATILE.
     Fresh,
-    /// One for all, which the first statement takes: an expression of a VOLATILE function has called a function that is not.
+    /// One shared snapshot, taken by the first statement. Used when an expression in a VOLATILE function calls a
+    /// non-volatile function.
     Shared(Arc<OnceLock<Box<dyn Any + Send + Sync>>>),
 }
 
 impl CallScope {
-    /// The scope of a foreign key's action. In PostgreSQL an action is a trigger, so it counts for `pg_trigger_depth()`.
+    /// The scope of a foreign key action. In PostgreSQL an action is a trigger, so it counts for `pg_trigger_depth()`.
     #[must_use]
     pub fn of_foreign_key_action(&self) -> CallScope {
         CallScope { depth: self.depth + 1, ..self.clone() }
@@ -60,7 +61,7 @@ impl CallScope {
         &TOP
     }
 
-    /// The scope of the expressions of a statement that a function in this scope runs.
+    /// Returns the scope for the expressions of a statement that is run by a function in this scope.
     pub fn of_statement(&self) -> Self {
         CallScope { snapshot: SnapshotChoice::Statement, ..self.clone() }
     }
@@ -80,7 +81,7 @@ impl CallScope {
         &self.snapshot
     }
 
-    /// 0A000 in the body of a function that is not VOLATILE. `command` names a statement that writes or locks.
+    /// Fails with 0A000 in the body of a non-volatile function. `command` names the statement that writes or locks.
     pub(crate) fn check_writes(&self, command: &str) -> Result<()> {
         if matches!(self.snapshot, SnapshotChoice::Fresh) {
             return Ok(());

@@ -1,4 +1,5 @@
-//! The declaration of `flaredb.check_table(regclass)`, which returns a row (`kind`, `object`, `detail`) for each fault. The session runs the check.
+//! The declaration of `flaredb.check_table(regclass)`, which returns a row (`kind`, `object`, `detail`) for each fault.
+//! The session runs the check.
 
 use rupg_common::Result;
 use rupg_pgcatalog::builtin::ProcRow;
@@ -6,7 +7,8 @@ use rupg_types::{Record, Value, oid};
 
 use crate::{Host, oids::FLAREDB};
 
-/// The function's name. The session is asked under it with a table's oid, and answers with the fields of all rows in one `text[]`.
+/// The function's name. It is passed to `Host::call` with a table's oid, and the session returns the fields of all rows
+/// flattened into one `text[]`.
 pub const NAME: &str = "check_table";
 /// A `pg_proc.oid` that PostgreSQL does not use.
 pub(crate) const OID: u32 = 16_100;
@@ -39,7 +41,7 @@ pub(crate) fn row(offset: u32, lang: u32) -> ProcRow {
     }
 }
 
-/// The function's rows.
+/// Runs the check through the session, and returns one row for each fault.
 pub(crate) fn faults(arguments: &[Value], host: &dyn Host) -> Result<Vec<Value>> {
     let Value::Array(fields) = host.call(NAME, &[oid::OID], arguments, oid::TEXT_ARRAY)? else { return Ok(Vec::new()) };
     let row = |fields: &[Option<Value>]| {

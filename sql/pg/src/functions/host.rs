@@ -1,4 +1,4 @@
-//! What functions of users ask of the session that runs their statement.
+//! The interface through which functions call back into the session that runs their statement.
 
 use std::{any::Any, cell::OnceCell, sync::Arc};
 
@@ -13,11 +13,11 @@ use crate::{
     query::statement::{Column, Rows, Statement},
 };
 
-/// A statement of a function. It is used only while [`Host::authority`] stays the same.
+/// An analysed statement inside a function. It is valid only while [`Host::authority`] stays the same.
 pub struct NestedStatement {
     /// The analysed statement.
     pub statement: Statement,
-    /// The place where the session keeps the statement's plans.
+    /// The session's cache of the statement's plans.
     pub plans: OnceCell<Box<dyn Any>>,
 }
 
@@ -26,13 +26,16 @@ pub struct SuspendedQuery(pub Box<dyn Any + Send>);
 
 /// The session's interface for the statements of functions (PostgreSQL's SPI).
 pub trait StatementHost {
-    /// The present form of `names`, with all that the bodies of its functions and `texts` can name.
+    /// Returns an up-to-date version of `names`, extended with every object that its function bodies and `texts` can
+    /// refer to.
     fn routine_names(&self, names: &Names, texts: &[String]) -> Result<Arc<Names>>;
-    /// Words that name all that a dynamic statement needs beside tables, for [`StatementHost::routine_names`]. Locks its tables first.
+    /// Locks the tables of a dynamic statement. Returns the names of the other objects that it needs, to be passed to
+    /// [`StatementHost::routine_names`].
     fn lock_dynamic(&self, text: &str) -> Result<Vec<String>>;
-    /// Takes a statement's table locks. `false` if its analysis is out of date then.
+    /// Takes a statement's table locks. Returns `false` if the statement must then be analysed again.
     fn lock(&self, statement: &NestedStatement) -> Result<bool>;
-    /// Runs a locked statement. Returns its rows, and how many it has read or written. A query stops after `limit` rows.
+    /// Runs a locked statement. Returns its rows, and the number of rows read or written. A query stops after `limit`
+    /// rows.
     fn execute(
         &self,
         statement: &NestedStatement,
@@ -42,21 +45,21 @@ pub trait StatementHost {
     ) -> Result<(Rows, u64)>;
     /// Starts a locked query that writes nothing, and takes its snapshot.
     fn start(&self, statement: &NestedStatement, parameters: &[Value], scope: &CallScope) -> Result<SuspendedQuery>;
-    /// Computes the next row of such a query; `None` at its end.
+    /// Returns the next row of a query begun with `start`, or `None` at its end.
     fn resume(&self, query: &mut SuspendedQuery) -> Result<Option<Vec<Value>>>;
     /// Runs an EXPLAIN without parameters, and returns the text of its rows.
     fn explain(&self, text: &str) -> Result<Vec<String>>;
     /// Runs a statement that is neither a query nor a change of rows. Returns the count of its command tag.
     fn utility(&self, text: &str) -> Result<u64>;
-    /// A block that catches errors begins. Returns its mark.
+    /// Starts a subtransaction for a block that catches errors. Returns a mark that identifies it.
     fn begin_subtransaction(&self) -> Result<usize>;
-    /// The block with this mark ends, and keeps or undoes its changes.
+    /// Ends the subtransaction with this mark, and keeps or undoes its changes.
     fn end_subtransaction(&self, mark: usize, keep: bool) -> Result<()>;
-    /// COMMIT or ROLLBACK in a procedure. 2D000.
+    /// COMMIT or ROLLBACK in a procedure. 2D000 where that is not allowed.
     fn end_transaction(&self, commit: bool, chain: bool) -> Result<()>;
-    /// The name for a cursor that has none.
+    /// Generates a name for an unnamed cursor.
     fn new_cursor_name(&self) -> String;
-    /// Opens a cursor over a locked statement. `scroll` is `None` without SCROLL and NO SCROLL.
+    /// Opens a cursor over a locked statement. `scroll` is `None` if neither SCROLL nor NO SCROLL was given.
     fn open_cursor(
         &self,
         name: &str,
@@ -65,19 +68,20 @@ pub trait StatementHost {
         scope: &CallScope,
         scroll: Option<bool>,
     ) -> Result<()>;
-    /// The columns of a cursor. 34000.
+    /// Returns the columns of a cursor. 34000 if it does not exist.
     fn cursor_columns(&self, name: &str) -> Result<Vec<Column>>;
     /// FETCH, or MOVE without `keep_rows`. Returns the rows and their count. 34000, 55000.
     fn fetch_cursor(&self, name: &str, motion: Motion, keep_rows: bool) -> Result<(Rows, u64)>;
-    /// CLOSE. 34000.
+    /// Closes a cursor. 34000 if it does not exist.
     fn close_cursor(&self, name: &str) -> Result<()>;
-    /// A pinned cursor belongs to a running loop, and outlives the end of its transaction.
+    /// Pins or unpins a cursor. A pinned cursor belongs to a running loop, and outlives its transaction.
     fn pin_cursor(&self, name: &str, is_pinned: bool);
 }
 
-/// What functions do beyond computing. Called on the thread that runs the statement; may block.
+/// The session services that functions need beyond pure computation. Called on the thread that runs the statement; may
+/// block.
 pub trait Host {
-    /// `None` outside of a session, where functions cannot use tables.
+    /// Returns the interface for running statements. `None` outside a session, where functions cannot use tables.
     fn statements(&self) -> Option<&dyn StatementHost> {
         None
     }
@@ -85,44 +89,45 @@ pub trait Host {
     fn transaction_start(&self) -> Option<i64> {
         None
     }
-    /// The session's user and search path as they are now. `None`: there is no session.
+    /// Returns the session's current user and search path, or `None` if there is no session.
     fn authority(&self) -> Option<Arc<dyn Authority>>;
-    /// The session's settings as they are now. `None`: those of the run's [`crate::Facts`] hold.
+    /// Returns the session's current settings. `None` means that those in [`crate::Facts`] apply.
     fn value_settings(&self) -> Option<ValueSettings> {
         None
     }
-    /// `current_user` as it is now. `None`: that of the run's [`crate::Facts`].
+    /// Returns `current_user`. `None` means that the user in [`crate::Facts`] applies.
     fn user_name(&self) -> Option<String> {
         self.authority().map(|authority| authority.user_name())
     }
-    /// A function begins that has settings (`name=value`) or is SECURITY DEFINER. `definer` is then the function's oid.
+    /// Called on entry to a function that has settings (`name=value`) or is SECURITY DEFINER. In the latter case
+    /// `definer` is the function's oid.
     fn enter_function(&self, settings: &[String], definer: Option<u32>) -> Result<()>;
-    /// The function of the last [`Host::enter_function`] has ended.
+    /// Called on exit from the function of the last [`Host::enter_function`].
     fn leave_function(&self) -> Result<()>;
     /// nextval of the sequence with this schema and name.
     fn next_value(&self, schema: &str, sequence: &str) -> Result<i64>;
-    /// currval of it; of the session's last one without a name.
+    /// `currval` of the sequence with this schema and name, or `lastval` for `None`.
     fn current_value(&self, sequence: Option<(&str, &str)>) -> Result<i64>;
-    /// setval; `called`: the next value is another one.
+    /// `setval`. If `called` is set, the next `nextval` advances before it returns a value.
     fn set_value(&self, schema: &str, sequence: &str, value: i64, called: bool) -> Result<i64>;
     /// 57014 when the statement was cancelled.
     fn interrupted(&self) -> Result<()>;
-    /// A notice or warning for the client.
+    /// Sends a notice or warning to the client.
     fn notice(&self, notice: Error);
-    /// 53200 if there is no room for a value of so many bytes.
+    /// Fails with 53200 if a value of this many bytes would exceed the memory limit.
     fn reserve(&self, bytes: usize) -> Result<()>;
     /// The functions and triggers that the statement runs in.
     fn call_scope(&self) -> &CallScope;
-    /// Calls a function that reads or changes the session, with arguments of these types; it gives a value of type `gives`.
+    /// Calls a function that the session implements. `types` are the argument types, and `gives` is the result type.
     fn call(&self, name: &str, types: &[u32], arguments: &[Value], gives: u32) -> Result<Value>;
 }
 
-/// 2D000: COMMIT or ROLLBACK where the transaction is not the procedure's own.
+/// Returns the error 2D000, for COMMIT or ROLLBACK in a procedure that does not own the transaction.
 pub fn invalid_termination() -> Error {
     Error::new(SqlState::INVALID_TRANSACTION_TERMINATION, "invalid transaction termination")
 }
 
-/// For expressions that only compute: every request is 0A000.
+/// The host for expressions that are evaluated without a session. Requests that need a session fail with 0A000.
 pub struct NoHost;
 
 fn refused<T>(what: &str) -> Result<T> {

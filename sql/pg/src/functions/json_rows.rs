@@ -1,7 +1,8 @@
-//! `json_populate_record`, `json_to_record` and their kin: rows of JSON objects (PostgreSQL's manual, 9.16).
+//! `json_populate_record`, `json_to_record` and related functions, which convert JSON objects to rows (PostgreSQL's
+//! manual, 9.16).
 //!
-//! A column takes the value under its name: an object for a composite type, an array for an array type, and the text of any other
-//! value through the type's input function.
+//! Each column takes the JSON value whose key is the column's name. An object fills a composite type and an array fills
+//! an array type; any other value goes as text through the type's input function.
 
 use rupg_analyze::{Env, row_type_fields};
 use rupg_common::{Error, Result, SqlState};
@@ -11,15 +12,15 @@ use rupg_types::{Array, ArrayDim, JsonItem, JsonTree, Record, Value, oid};
 
 use crate::compat::column_definitions::{self, Field};
 
-/// What one of the functions takes and gives.
+/// The signature of one of these functions.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Form {
     /// `pg_proc.oid`.
     pub oid: u32,
     name: &'static str,
-    /// The first argument is a row that the objects fill.
+    /// The first argument is a base row, which supplies the columns that the object lacks.
     has_base: bool,
-    /// An array of objects.
+    /// The function takes an array of objects and returns a set.
     set: bool,
 }
 
@@ -38,13 +39,13 @@ pub(crate) const FORMS: [Form; 8] = [
     form(3491, "jsonb_to_recordset", false, true),
 ];
 
-/// The rows that a call gives.
+/// Runs the function and returns its rows.
 pub(crate) fn rows(form: Form, call: &Call<'_>, arguments: &[Value], env: &dyn Env) -> Result<Vec<Value>> {
     let at = usize::from(form.has_base);
     let base = arguments.first().filter(|_| form.has_base);
     let base = if let Some(Value::Record(base)) = base { Some(&**base) } else { None };
     let said = column_definitions::of_call(form.oid, arguments);
-    // rupg takes what such a function gives for the one column that there is.
+    // With a single-column definition list, rupg expects the column's value rather than a row.
     let bare = !form.set && said.as_ref().is_some_and(|said| said.len() == 1);
     let fields = match (row_type_fields(env, rupg_func::base_type(call.ret)), base, said) {
         (Some(fields), ..) => fields.into_iter().map(|(name, oid, type_mod)| Field { name, oid, type_mod }).collect(),
@@ -102,29 +103,29 @@ fn no_columns(form: Form) -> Error {
     Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint(hint)
 }
 
-/// Makes values of the nodes of one JSON value.
+/// Converts the nodes of one JSON document to SQL values.
 struct Filling<'a> {
     tree: &'a JsonTree<'a>,
     session: &'a dyn Session,
     env: &'a dyn Env,
 }
 
-/// Where an array stands that is being read.
+/// The state of reading a JSON array into a SQL array.
 struct Elements<'a> {
     /// The column's name, for hints.
     key: &'a str,
     oid: u32,
     type_mod: i32,
-    /// How many dimensions there are, once the first element that is no array was seen.
+    /// The number of dimensions, known once the first non-array element has been seen.
     depth: Option<usize>,
-    /// The length of each dimension, once known, and how far it is read.
+    /// The length of each dimension, once known. `read` counts the elements read so far in each.
     lengths: Vec<Option<i32>>,
     read: Vec<i32>,
     values: Vec<Option<Value>>,
 }
 
 impl Filling<'_> {
-    /// A row of the object at a node; of a named type, or of `record`.
+    /// Converts the JSON object at node `at` to a row of a named composite type, or of `record`.
     fn composite(&self, at: usize, (row, fields): (u32, &[Field]), base: Option<&Record>) -> Result<Value> {
         let JsonItem::Object(members) = self.tree.item(at) else {
             let kind = if matches!(self.tree.item(at), JsonItem::Array(_)) { "an array" } else { "a scalar" };
@@ -137,7 +138,7 @@ impl Filling<'_> {
             names: (row == oid::RECORD).then(|| fields.iter().map(|field| field.name.clone()).collect()),
         };
         for (number, field) in fields.iter().enumerate() {
-            // Of several members of one name the last counts.
+            // If a key occurs several times, the last occurrence wins.
             let found = members.iter().rev().find(|(key, _)| *key == field.name).map(|(_, at)| *at);
             let before = base.and_then(|base| base.values.get(number));
             record.values.push(match (found, before) {
@@ -148,7 +149,7 @@ impl Filling<'_> {
         self.checked(row, Value::Record(Box::new(record)))
     }
 
-    /// 23514 and 23502 for a value that a domain does not allow.
+    /// Checks the constraints of a domain type, and returns the value. 23514 or 23502 on a violation.
     fn checked(&self, of: u32, value: Value) -> Result<Value> {
         match self.session.input_checks(of, &value)? {
             Some(error) => Err(error),
@@ -156,7 +157,7 @@ impl Filling<'_> {
         }
     }
 
-    /// The value of a column, of the node under its name.
+    /// Returns the value of a column. `found` is the JSON node under the column's name.
     fn value(&self, found: Option<usize>, field: &Field, before: Option<&Value>) -> Result<Value> {
         let Field { name, oid: of, type_mod } = field;
         let row = builtin::type_by_oid(*of);
@@ -202,7 +203,7 @@ impl Filling<'_> {
         Ok(Value::Array(Box::new(Array { dims, values: elements.values })))
     }
 
-    /// Reads the array at a node, which is in dimension `level` from 1.
+    /// Reads the JSON array at node `at` as dimension `level`, counted from 1.
     fn elements(&self, at: usize, level: usize, elements: &mut Elements<'_>) -> Result<()> {
         let JsonItem::Array(items) = self.tree.item(at) else { return Err(elements.expected(level - 1)) };
         if elements.read.len() < level {
@@ -238,7 +239,7 @@ impl Filling<'_> {
 }
 
 impl Elements<'_> {
-    /// There is something else than an array in that dimension.
+    /// Returns the error for a non-array value where dimension `level` needs an array.
     fn expected(&self, level: usize) -> Error {
         let places: String = self.read[..level].iter().map(|place| format!("[{place}]")).collect();
         let hint = match level {

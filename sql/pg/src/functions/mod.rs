@@ -1,4 +1,4 @@
-//! The built-in functions that FlareDB computes itself, and what functions ask of the session.
+//! The built-in functions that FlareDB implements itself, and the interface from functions to the session.
 
 pub(crate) mod c_collation;
 pub mod call_scope;

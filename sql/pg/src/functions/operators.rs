@@ -1,4 +1,5 @@
-//! What a planner may know of built-in operators: their B-tree strategies and families (manual, 38.16), and when two expressions are the same.
+//! Properties of built-in operators for the planner: their B-tree strategies and families (manual, 38.16). Also tests
+//! whether two expressions are equivalent.
 
 use std::{cmp::Ordering, collections::BTreeMap, mem::discriminant, sync::LazyLock};
 
@@ -40,7 +41,7 @@ impl Strategy {
         }
     }
 
-    /// The operator is true of operands that compare so.
+    /// Returns whether the operator is true for operands with this ordering.
     pub fn accepts(self, order: Ordering) -> bool {
         match self {
             Strategy::Less => order.is_lt(),
@@ -52,29 +53,29 @@ impl Strategy {
         }
     }
 
-    /// The left operand is not less than the right one.
+    /// Returns whether the right operand is a lower bound of the left one (`>`, `>=` or `=`).
     pub fn is_lower_bound(self) -> bool {
         !self.accepts(Ordering::Less)
     }
 
-    /// The left operand is not greater than the right one.
+    /// Returns whether the right operand is an upper bound of the left one (`<`, `<=` or `=`).
     pub fn is_upper_bound(self) -> bool {
         !self.accepts(Ordering::Greater)
     }
 
-    /// The operands may be equal.
+    /// Returns whether the operator is true for equal operands.
     pub fn is_inclusive(self) -> bool {
         self.accepts(Ordering::Equal)
     }
 }
 
-/// A built-in operator with two operands. It is NULL where one of them is.
+/// A strict built-in binary operator: its result is NULL if either operand is NULL.
 #[derive(Clone, Copy, Debug)]
 pub struct Operator {
     row: &'static OperatorRow,
     /// Its B-tree operator family, or 0.
     family: u32,
-    /// `None` for an operator that compares by no default order.
+    /// The B-tree strategy; `None` if the operator is not a comparison of a default operator class.
     pub strategy: Option<Strategy>,
 }
 
@@ -124,13 +125,13 @@ impl Operator {
         Operator::of_function(builtin::operator_by_oid(self.row.commutator)?.code)
     }
 
-    /// The [`order_class`] in which it takes a left and a right operand of these types.
+    /// Returns the [`order_class`] in which the operator compares a left and a right operand of these types.
     pub fn classes(self, left: u32, right: u32) -> (u32, u32) {
         let class = |declared, actual| order_class(if is_pseudo_type(declared) { actual } else { declared });
         (class(self.row.left, left), class(self.row.right, right))
     }
 
-    /// `left = right` by the equality of this operator's family.
+    /// Builds `left = right` with the equality operator of this operator's family.
     pub fn equality(self, left: &Expr, right: &Expr) -> Option<Expr> {
         const EQUAL: i16 = 3;
         let [from, to] = [left, right].map(|operand| rupg_func::base_type(operand.ty));
@@ -162,7 +163,8 @@ pub fn row_comparison(expr: &Expr) -> Option<(Strategy, &[Expr])> {
     Some((strategy, &rows.ops))
 }
 
-/// The type that stands for all types whose values have one order with those of this type, whatever the session's settings are.
+/// Returns a representative type for all types whose values share one sort order with this type, regardless of the
+/// session's settings. For example, all integer types map to `int8`.
 pub fn order_class(of: u32) -> u32 {
     if let Some((extension_type, _)) = base_type::below(of) {
         return extension_type;
@@ -182,18 +184,18 @@ pub fn element_type(array: u32) -> u32 {
     rupg_analyze::types::element(rupg_func::base_type(array))
 }
 
-/// IS NULL of a value of this type asks about its fields.
+/// Returns whether this is a row type, for which IS NULL tests the fields.
 pub fn is_row_type(of: u32) -> bool {
     let base = rupg_func::base_type(of);
     base == oid::RECORD || builtin::type_by_oid(base).is_none_or(|row| row.kind == b'c')
 }
 
-/// `pg_proc.proleakproof`: the function tells nothing of its arguments but by its result.
+/// Returns `pg_proc.proleakproof`: whether the function reveals its arguments only through its result.
 pub fn is_leakproof(function: u32) -> bool {
     builtin::proc_by_oid(function).is_some_and(|row| row.leakproof)
 }
 
-/// Compares two values of an [`order_class`]. `None` for NULL, and for types whose values contain others.
+/// Compares two values of an [`order_class`]. Returns `None` for NULL and for container types such as arrays and rows.
 pub fn compare(class: u32, left: &Value, right: &Value) -> Option<Ordering> {
     match left {
         Value::Text(_) if !matches!(class, oid::TEXT | oid::BPCHAR) => None,
@@ -203,8 +205,9 @@ pub fn compare(class: u32, left: &Value, right: &Value) -> Option<Ordering> {
     }
 }
 
-/// A bound of the type `to` for a comparison with `value`, where these are two of date, timestamp and timestamptz.
-/// The bound is inclusive, and may admit more than the comparison does. Its computation fails with 22008 near the end of time.
+/// Converts `value` to a bound of type `to`, for a comparison between two of date, timestamp and timestamptz.
+/// The bound is inclusive, and may admit more rows than the comparison. Evaluating it fails with 22008 near the limits
+/// of the type's range.
 pub fn datetime_bound(value: &Expr, to: u32, is_lower: bool) -> Option<Expr> {
     const TIMESTAMPTZ_MI_INTERVAL: u32 = 1190;
     const TIMESTAMP_PL_INTERVAL: u32 = 2032;
@@ -216,7 +219,8 @@ pub fn datetime_bound(value: &Expr, to: u32, is_lower: bool) -> Option<Expr> {
     if !(is_lower && from == oid::TIMESTAMPTZ && to == oid::TIMESTAMP) {
         return Some(cast(value.clone()));
     }
-    // A skipped local time is read with the offset from before the change of the clocks, a repeated one with that from after it.
+    // At a clock change, a skipped local time uses the earlier UTC offset and a repeated one the later offset. So try
+    // the offsets of a day before and a day after, and take the smaller result.
     let by_offsets_around = [1, -1].map(|days: i64| {
         let shift = Value::Interval(Interval { time: days * 86_400_000_000, day: 0, month: 0 });
         let shift = Expr::new(ExprKind::Const(shift), oid::INTERVAL);
@@ -243,17 +247,17 @@ pub fn first_characters(text: Expr, count: usize) -> Expr {
     call(LEFT, FuncForm::Call, vec![text, count], oid::TEXT)
 }
 
-/// The type is a text that ignores case. Keys hold its values in lower case.
+/// Returns whether the type is case-insensitive text. Index keys hold its values in lower case.
 pub fn ignores_case(of: u32) -> bool {
     base_type::below(of).is_some_and(|(_, known)| known.is_text)
 }
 
-/// The argument, where an expression gives the lower case by which a type that [`ignores_case`] is compared.
+/// If the expression computes the lower-case comparison key of a type that [`ignores_case`], returns its argument.
 pub fn case_folded(expr: &Expr) -> Option<&Expr> {
     base_type::keyed(expr).filter(|argument| ignores_case(argument.ty))
 }
 
-/// The expression below the casts that change no value.
+/// Strips binary-compatible casts from an expression.
 pub fn without_relabeling(mut expr: &Expr) -> &Expr {
     while let ExprKind::Relabel(inner, _) = &expr.kind {
         expr = inner;
@@ -261,7 +265,7 @@ pub fn without_relabeling(mut expr: &Expr) -> &Expr {
     expr
 }
 
-/// The expressions compute the same value, however they were written.
+/// Returns whether two expressions are equal, ignoring source positions, call syntax and binary-compatible casts.
 pub fn is_same(left: &Expr, right: &Expr) -> bool {
     let (left, right) = (without_relabeling(left), without_relabeling(right));
     match (&left.kind, &right.kind) {

@@ -1,8 +1,8 @@
-//! Functions that FlareDB answers itself: where the crates behind the door differ from PostgreSQL 15 with its collation, and those
-//! that do more than compute.
+//! FlareDB's replacements for built-in functions: those for which rupg differs from PostgreSQL 15 (including its
+//! collation), and those that need the session.
 //!
-//! A call of PostgreSQL's function becomes a call of ours, which stands in `pg_proc` under an oid of its own and is run by `call`. A
-//! new one is one line of `FUNCTIONS`.
+//! A call of PostgreSQL's function is rewritten to call the replacement, which has its own oid in `pg_proc` and is run
+//! by `call`. To add a replacement, add a line to `FUNCTIONS`.
 
 use std::{borrow::Cow, sync::Once};
 
@@ -30,43 +30,43 @@ use crate::{
     parse::{json_subscripts, number_syntax, regex_locale, walk},
 };
 
-/// The schema of those that rupg does not have; functions look there before `pg_catalog`.
+/// The schema of the replacements that are resolved by name. Function lookup searches it before `pg_catalog`.
 pub(crate) const NAMESPACE: u32 = 3_050_000_000;
-/// `pg_language.oid` of the language whose functions rupg hands to its session.
+/// `pg_language.oid` of the language whose functions rupg passes to its session for execution.
 const HANDED_OUT: u32 = 13708;
 
-/// What runs a function.
+/// How a replacement function is implemented.
 #[derive(Clone, Copy)]
 enum Run {
-    /// Text to text.
+    /// A function from text to text.
     Text(fn(&str) -> String),
-    /// Through the session.
+    /// A function that calls the session.
     Session(fn(&[Value], &Around<'_>) -> Result<Value>),
-    /// Through the session, to any number of values.
+    /// A set-returning function that calls the session.
     SessionSet(fn(&[Value], &dyn Host) -> Result<Vec<Value>>),
-    /// To any number of values.
+    /// A set-returning function.
     Set(fn(&[Value]) -> Result<Vec<Value>>),
-    /// What PostgreSQL 15 gives where newer versions give something else; `None`: they do not differ.
+    /// Returns PostgreSQL 15's result where it differs from newer versions, or `None` to use rupg's result.
     Fifteen(fn(&[Value]) -> Result<Option<Value>>),
-    /// The value of newer versions, changed to that of PostgreSQL 15.
+    /// Converts rupg's result, which follows newer PostgreSQL versions, to that of PostgreSQL 15.
     Amended(fn(Value) -> Value),
-    /// With its texts in lower case. The crates behind the door fold ASCII letters only.
+    /// Calls rupg with the text arguments in lower case, because rupg folds only ASCII letters.
     Caseless,
-    /// Unchanged, but for the pattern: see [`regex_locale`].
+    /// Calls rupg with a rewritten pattern: see [`regex_locale`].
     Regex,
-    /// With folded texts: see [`text_search`].
+    /// Calls rupg with case-folded texts: see [`text_search`].
     TextSearch,
-    /// By [`text_search::tokens`].
+    /// Implemented by [`text_search::tokens`].
     TextTokens,
-    /// By [`match_array`].
+    /// Implemented by [`match_array`].
     MatchArray,
-    /// From the values, their types and the settings.
+    /// A function of the argument values, their types and the session's settings.
     Called(fn(&Call<'_>, &[Value]) -> Result<Value>),
-    /// An aggregate of two variables, or a function of its state.
+    /// A two-variable statistical aggregate, or one of its support functions.
     Regression,
-    /// Rows of JSON.
+    /// A function that converts JSON to rows.
     JsonRows(Form),
-    /// Unchanged, once there is room for its result.
+    /// Calls rupg after reserving memory for the estimated size of the result.
     Sized(sizes::Estimate),
 }
 
@@ -74,7 +74,7 @@ enum Run {
 const CURRENT_SETTING: [u32; 2] = [2077, 3294];
 /// `current_schema()`.
 const CURRENT_SCHEMA: u32 = 1402;
-/// `int4in`. Its replacement reads the other types of numbers too.
+/// `int4in`. Its replacement also parses the other numeric types.
 const NUMBER_INPUT: u32 = 42;
 /// `substring(text, text, text)`, and the two functions of its body.
 const SUBSTRING_SIMILAR: u32 = 2074;
@@ -87,7 +87,7 @@ const CURRENT_TS_CONFIG: u32 = 3759;
 /// `unnest(anyarray)`.
 pub(crate) const UNNEST: u32 = 2331;
 
-/// `pg_proc.oid` of the function that is replaced, and what runs instead.
+/// The `pg_proc.oid` of each replaced function, and its replacement.
 const FUNCTIONS: &[(u32, Run)] = &[
     (3943, Run::Amended(without_maintain)),
     (json_subscripts::SET_ELEMENT_OID, Run::Called(|_, arguments| json_subscripts::set_element(arguments))),
@@ -97,7 +97,8 @@ const FUNCTIONS: &[(u32, Run)] = &[
     (NUMBER_INPUT, Run::Called(fifteen::number_input)),
     (1707, Run::Fifteen(|arguments| fifteen::rescaled(arguments, true))),
     (1709, Run::Fifteen(|arguments| fifteen::rescaled(arguments, false))),
-    // `age(xid)`. Transaction ids do not wrap around here, and tools that ask for the catalog's young rows must get all rows.
+    // `age(xid)` is always 0. Transaction ids do not wrap around here, and tools that query for recently changed
+    // catalog rows must get all rows.
     (1181, Run::Called(|_, _| Ok(Value::Int4(0)))),
     (CURRENT_SCHEMA, Run::Called(|call, _| Ok(current_schema(call.session)))),
     (1403, Run::Called(current_schemas)),
@@ -150,17 +151,17 @@ const FUNCTIONS: &[(u32, Run)] = &[
     ),
 ];
 
-/// rupg holds a large value so many times before it can be interrupted.
+/// The number of copies of a large value that rupg holds before it can be interrupted.
 const COPIES: f64 = 3.0;
 
 /// ILIKE and NOT ILIKE, for text and character. The type `name` has the collation C.
 const ILIKE: [u32; 4] = [1633, 1634, 1660, 1661];
-/// The number of [`match_array`]. PostgreSQL has no function with this oid.
+/// The function number of [`match_array`]. PostgreSQL has no function with this oid.
 const MATCH_ARRAY: u32 = 9989;
 /// `lower(text)`.
 const LOWER: u32 = 870;
 
-/// What runs in place of PostgreSQL's function with this oid.
+/// Returns the replacement for PostgreSQL's function with this oid.
 fn replacement(function: u32) -> Option<Run> {
     let own = FUNCTIONS.iter().find(|(oid, _)| *oid == function).map(|(_, run)| *run);
     own.or_else(|| FORMS.iter().find(|form| form.oid == function).map(|form| Run::JsonRows(*form)))
@@ -173,7 +174,7 @@ fn replacement(function: u32) -> Option<Run> {
         .or_else(|| text_search::input_of(function).map(|_| Run::TextSearch))
 }
 
-/// The function is a replacement whose result depends on the collation of its arguments.
+/// Returns whether the function is a replacement whose result depends on the collation of its arguments.
 pub(crate) fn uses_collation(function: u32) -> bool {
     let oid = original(function);
     is_own(function)
@@ -182,7 +183,8 @@ pub(crate) fn uses_collation(function: u32) -> bool {
             || matches!(replacement(oid), Some(Run::Text(_) | Run::Caseless)))
 }
 
-/// Functions that read or change the session, or tell of the catalog: the session answers them. With a star: all whose names begin so.
+/// The functions that the session implements, because they read or change session state or describe the catalog. A
+/// trailing `*` matches any suffix.
 pub const SESSIONS: &[&str] = &[
     "col_description",
     "current_query",
@@ -241,7 +243,7 @@ pub const SESSIONS: &[&str] = &[
     "txid_current_snapshot",
 ];
 
-/// The session answers functions of this name.
+/// Returns whether the session implements the function with this name.
 pub fn is_sessions(name: &str) -> bool {
     SESSIONS.iter().any(|known| match known.strip_suffix('*') {
         Some(begin) => name.starts_with(begin),
@@ -253,23 +255,24 @@ fn asks_session(row: &ProcRow) -> bool {
     row.kind == b'f' && !row.retset && is_sessions(row.name)
 }
 
-/// FlareDB runs a function of its own in the place of this one.
+/// Returns whether FlareDB has a replacement for this built-in function.
 pub(crate) fn is_replaced(function: u32) -> bool {
     function < FIRST_NORMAL_OID
         && (replacement(function).is_some() || builtin::proc_by_oid(function).is_some_and(asks_session))
 }
 
-/// Puts them into `pg_proc`, once in the process.
+/// Adds the replacement functions to `pg_proc`, once per process.
 pub(crate) fn register() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         crate::catalog::domain_checks::REPLACE_CALLS.get_or_init(|| replace_in_check);
         let replaced = builtin::procs().iter().map(|row| row.oid).filter(|oid| is_replaced(*oid));
         for row in Vec::from_iter(replaced.filter_map(builtin::proc_by_oid)) {
-            // A call by name means PostgreSQL's, where rupg has it; otherwise this one.
+            // A call by name resolves to PostgreSQL's function if rupg implements it, and otherwise to the replacement.
             let is_known = rupg_func::kernel(row.oid).is_some()
                 || matches!(replacement(row.oid), Some(Run::Sized(_) | Run::Regex | Run::Regression));
-            // PL/pgSQL folds constants before `put_in` runs, so it must find the functions with other results by name.
+            // PL/pgSQL folds constants before `put_in` runs, so replacements with different results must be found by
+            // name.
             let differs =
                 matches!(replacement(row.oid), Some(Run::Text(_) | Run::TextSearch | Run::Fifteen(_) | Run::Regex))
                     || regex_locale::takes_pattern(row.oid);
@@ -297,10 +300,10 @@ pub(crate) fn register() {
     });
 }
 
-/// Has a query call them.
+/// Rewrites the calls in a query to use the replacement functions.
 pub(crate) fn put_in(query: &mut Query) {
     query.each_expr_mut(0, &mut |expr, _| replace_calls(expr));
-    // Under a LIMIT rupg's own series stops early, which a function that is handed out cannot.
+    // Under a LIMIT keep rupg's own `generate_series`, which can stop early. A replacement cannot.
     walk::visit_mut(query, &mut |query| {
         sizes::each_limited(query, false, &mut |expr| {
             expr.each_mut(0, &mut |expr, depth| {
@@ -315,16 +318,16 @@ pub(crate) fn put_in(query: &mut Query) {
     });
 }
 
-/// Has the check of a domain call them.
+/// Rewrites the calls in a domain's CHECK constraint to use the replacement functions.
 fn replace_in_check(check: &mut Expr) {
     replace_calls(check);
     c_collation::put_into_expression(check, None);
 }
 
-/// Has an expression call them.
+/// Rewrites the calls in an expression to use the replacement functions.
 pub(crate) fn replace_calls(expr: &mut Expr) {
     expr.each_mut(0, &mut |expr, _| {
-        // In FROM rupg makes columns of the rows that handed out functions give, and only of those.
+        // In FROM, rupg expands a row result into columns only for functions that it passes to the session.
         let gives_rows = expr.ty == RECORD || builtin::type_by_oid(expr.ty).is_some_and(|row| row.kind == b'c');
         if expr.kind == ExprKind::SqlValue(SqlValue::CurrentSchema) {
             expr.kind = ExprKind::Func(plain_call(CURRENT_SCHEMA, Vec::new()));
@@ -351,12 +354,12 @@ pub(crate) fn replace_calls(expr: &mut Expr) {
         }
         let function = match &mut expr.kind {
             ExprKind::Func(call) if call.oid == UNNEST && !gives_rows => return false,
-            // rupg does not tell a handed out function that VARIADIC was said.
+            // rupg does not tell a replacement function that the call used VARIADIC.
             ExprKind::Func(call) if call.variadic && sizes::estimate(call.oid).is_some() => return false,
             ExprKind::Func(call) => &mut call.oid,
             ExprKind::Agg(call) => &mut call.oid,
             ExprKind::Window(call) => &mut call.oid,
-            // In ANY and ALL rupg calls only its own functions.
+            // In ANY and ALL, rupg can call only its own functions, so rewrite the whole expression to `match_array`.
             ExprKind::ScalarArrayOp { func, args, any }
                 if ILIKE.contains(func) || regex_locale::takes_pattern(*func) =>
             {
@@ -374,34 +377,34 @@ pub(crate) fn replace_calls(expr: &mut Expr) {
     });
 }
 
-/// A call of a function that gives one value.
+/// Builds a call of a function that is not set-returning.
 pub(crate) fn plain_call(oid: u32, args: Vec<Expr>) -> Func {
     Func { oid, args, form: FuncForm::Call, variadic: false, retset: false }
 }
 
-/// The function reads a column definition list from its arguments.
+/// Returns whether the function takes its column definition list as an extra argument.
 pub(crate) fn takes_column_list(function: u32) -> bool {
     let function = original(function);
     function >= FIRST_NORMAL_OID || function == UNNEST || FORMS.iter().any(|form| form.oid == function)
 }
 
-/// The function is one of them.
+/// Returns whether the oid is that of a replacement function.
 pub(crate) fn is_own(function: u32) -> bool {
     (OWN_FUNCTIONS..OWN_FUNCTIONS + FIRST_NORMAL_OID).contains(&function)
 }
 
-/// PostgreSQL's function that one of them stands for; any other function itself.
+/// Maps the oid of a replacement to the oid of PostgreSQL's function. Returns any other oid unchanged.
 pub(crate) fn original(function: u32) -> u32 {
     if is_own(function) { function - OWN_FUNCTIONS } else { function }
 }
 
-/// The name of an extension's function that the session answers.
+/// Returns the symbol of an extension's function if the session implements it.
 pub(crate) fn of_extension(function: u32) -> Option<&'static str> {
     let symbol = extensions::symbol(function)?;
     SESSIONS.contains(&symbol).then_some(symbol)
 }
 
-/// It is run through the session.
+/// Returns whether the function is run by the session.
 pub(crate) fn asks(function: u32) -> bool {
     let run = replacement(original(function));
     let is_asked =
@@ -409,7 +412,7 @@ pub(crate) fn asks(function: u32) -> bool {
     (is_own(function) && is_asked) || of_extension(function).is_some()
 }
 
-/// Runs one of them: its value, or those of a set.
+/// Runs a replacement function. Returns its value, or all values of a set-returning function.
 pub(crate) fn call(call: &Call<'_>, function: u32, arguments: &[Value], around: &Around<'_>) -> Result<Vec<Value>> {
     if let Some(values) = standard::call(original(function), call, arguments) {
         return Ok(values);
@@ -443,7 +446,8 @@ pub(crate) fn call(call: &Call<'_>, function: u32, arguments: &[Value], around: 
         }
         Some(Run::Caseless) => kernel(&Vec::from_iter(arguments.iter().map(lowered)))?,
         Some(Run::Amended(amend)) => amend(newer()?),
-        // A default, a check and a plan over columns have no session to ask. `Facts` has the settings with a point in their names.
+        // Defaults, checks and columnar plans have no session. They read custom settings (those with a dot in the name)
+        // from `Facts`.
         None if CURRENT_SETTING.contains(&oid) && around.host.authority().is_none() && is_custom(arguments) => newer()?,
         Some(Run::Regression) => regression::call(oid, call, arguments)?,
         Some(Run::Called(run)) => run(call, arguments)?,
@@ -490,7 +494,7 @@ fn in_hash_partition(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     Ok(Value::Bool(partition_keys::hash(key)? % modulus == remainder))
 }
 
-/// A text with each letter beyond ASCII in lower case, and as many letters as before.
+/// Lower-cases the non-ASCII letters of a text, keeping the number of characters.
 fn lowered(value: &Value) -> Value {
     let Value::Text(text) = value else { return value.clone() };
     Value::Text(
@@ -500,7 +504,7 @@ fn lowered(value: &Value) -> Value {
     )
 }
 
-/// The search path without the temporary schema before it.
+/// Returns the search path without a leading temporary schema.
 fn said_schemas(call: &Call<'_>) -> Vec<String> {
     call.session.schemas().into_iter().skip_while(|schema| schema.starts_with("pg_temp_")).collect()
 }
@@ -535,7 +539,7 @@ fn without_maintain(mut acl: Value) -> Value {
     acl
 }
 
-/// `unnest` of rows.
+/// `unnest` for an array of rows.
 fn elements(arguments: &[Value]) -> Result<Vec<Value>> {
     let Some(Value::Array(array)) = arguments.first() else { return Ok(Vec::new()) };
     let list = column_definitions::of_call(UNNEST, arguments);
@@ -572,7 +576,7 @@ fn match_array(call: &Call<'_>, arguments: &[Value], is_c: bool) -> Result<Value
     Ok(result)
 }
 
-/// `towupper` gives one character: ß stays.
+/// Upper-cases a letter like `towupper`, which always returns one character: ß is unchanged.
 fn upper(letter: char) -> char {
     let mut upper = letter.to_uppercase();
     match (upper.next(), upper.next()) {
@@ -591,18 +595,18 @@ fn capitalized(text: &str) -> String {
     text.chars().map(letter).collect()
 }
 
-/// What they may ask, beside the session.
+/// The context that a replacement function runs in.
 pub(crate) struct Around<'a> {
-    /// For the columns of types.
+    /// The analyser's environment, for looking up the columns of row types.
     pub env: &'a dyn Env,
-    /// What names mean.
+    /// The analyser catalog of the statement.
     pub names: Option<&'a Names>,
     /// The host of the statement.
     pub host: &'a dyn Host,
 }
 
 impl Around<'_> {
-    /// Runs something for the sequence that the first argument means.
+    /// Resolves the sequence whose oid is the first argument, and calls `run` with its schema and name.
     fn of(&self, arguments: &[Value], run: impl Fn(&dyn Host, &str, &str) -> Result<i64>) -> Result<Value> {
         let Some(Value::Oid(oid)) = arguments.first() else { return Ok(Value::Null) };
         let found = self.names.and_then(|names| names.relation(*oid));

@@ -1,15 +1,17 @@
 //! `pg_partition_tree`, `pg_partition_ancestors` and `pg_partition_root` (PostgreSQL manual, table 9.97).
 //!
-//! The names of a statement have only some tables, so the session says which table is a partition of which.
+//! A statement's `Names` holds only some of the tables, so the partition hierarchy is read through the session.
 
 use rupg_common::Result;
 use rupg_types::{Record, Value, oid};
 
 use crate::Host;
 
-/// Asked of the session with a table: its partitioned table, 0 for the root, NULL outside of a partition tree.
+/// A session function that takes a table and returns its parent: 0 for the root, NULL if the table is not in a
+/// partition tree.
 pub const PARENT: &str = "partition_parent";
-/// Asked with a table and a number from 0: that partition, 0 behind the last one, NULL for a table that is not partitioned.
+/// A session function that takes a table and an index from 0, and returns that partition: 0 past the last one, NULL if
+/// the table is not partitioned.
 pub const CHILD: &str = "partition_child";
 
 fn ask(host: &dyn Host, name: &str, arguments: &[u32]) -> Result<Option<u32>> {
@@ -20,7 +22,7 @@ fn ask(host: &dyn Host, name: &str, arguments: &[u32]) -> Result<Option<u32>> {
     }
 }
 
-/// The table, then the partitioned tables above it.
+/// Returns the table, followed by its ancestors up to the root.
 pub(crate) fn ancestors(arguments: &[Value], host: &dyn Host) -> Result<Vec<Value>> {
     let [Value::Oid(first)] = arguments else { return Ok(Vec::new()) };
     let (mut table, mut found) = (*first, Vec::new());
@@ -31,12 +33,12 @@ pub(crate) fn ancestors(arguments: &[Value], host: &dyn Host) -> Result<Vec<Valu
     Ok(found)
 }
 
-/// The topmost table, or NULL.
+/// Returns the root of the table's partition tree, or NULL.
 pub(crate) fn root(arguments: &[Value], host: &dyn Host) -> Result<Vec<Value>> {
     Ok(vec![ancestors(arguments, host)?.pop().unwrap_or(Value::Null)])
 }
 
-/// The table and all below it, level by level: `relid`, `parentrelid`, `isleaf`, `level`.
+/// Returns the table and its descendants, level by level: `relid`, `parentrelid`, `isleaf`, `level`.
 pub(crate) fn tree(arguments: &[Value], host: &dyn Host) -> Result<Vec<Value>> {
     let [Value::Oid(first)] = arguments else { return Ok(Vec::new()) };
     let mut members = Vec::from_iter(ask(host, PARENT, &[*first])?.map(|parent| (*first, parent, 0)));

@@ -1,24 +1,25 @@
-//! Sizes of results that may be far larger than their function's arguments.
+//! Size estimates for functions whose result may be far larger than their arguments.
 //!
-//! No check can end a function while it runs. So [`crate::functions::own`] reserves the estimated memory before it calls one of these functions.
+//! A function cannot be interrupted while it runs, so [`crate::functions::own`] reserves the estimated memory before it
+//! calls one of these functions.
 
 use rupg_analyze::{Expr, ExprKind, Query};
 use rupg_common::Result;
 use rupg_types::Value;
 
-/// Runs the function with other arguments.
+/// A callback that runs the function with other arguments, to measure its result.
 pub(crate) type Trial<'a> = &'a dyn Fn(&[Value]) -> Result<Value>;
-/// Bytes of the result. `None` for arguments that the function refuses or answers with NULL.
+/// Estimates the size of the result in bytes. Returns `None` if the function would fail or return NULL.
 pub(crate) type Estimate = fn(&[Value], Trial<'_>) -> Option<f64>;
 
-/// PostgreSQL's `MaxAllocSize`. Some functions have an error of their own from here on.
+/// PostgreSQL's `MaxAllocSize`. From this size on, some functions raise their own error.
 const MAX_VALUE_BYTES: f64 = (1 << 30) as f64;
 /// PostgreSQL's `MaxArraySize`.
 const MAX_ELEMENTS: f64 = (1 << 27) as f64;
-/// A rough bound below this is not worth a closer look.
+/// If a rough upper bound is below this size, no better estimate is computed.
 const SMALL_BYTES: f64 = (1 << 20) as f64;
 const ROW_BYTES: f64 = (size_of::<Vec<Value>>() + size_of::<Value>()) as f64;
-/// A LIMIT up to this bounds a series well enough.
+/// A LIMIT up to this value keeps a series small enough to need no estimate.
 const FEW_ROWS: i64 = 100_000;
 
 /// The estimate for the function with this `pg_proc.oid`.
@@ -40,7 +41,7 @@ pub(crate) fn is_series(function: u32) -> bool {
     matches!(function, 938 | 939 | 1066..=1069 | 3259 | 3260)
 }
 
-/// Calls `see` for the expressions of select lists whose set-returning functions rupg stops after a few rows.
+/// Calls `see` for each select-list expression whose set-returning functions rupg stops early because of a small LIMIT.
 pub(crate) fn each_limited(query: &mut Query, is_limited: bool, see: &mut impl FnMut(&mut Expr)) {
     let reads_all = query.grouped || !query.sort.is_empty() || !query.distinct.is_empty() || !query.windows.is_empty();
     if reads_all || !query.offset.iter().all(is_few) || !(is_limited || query.limit.as_ref().is_some_and(is_few)) {
@@ -62,7 +63,7 @@ fn is_few(count: &Expr) -> bool {
     }
 }
 
-/// Bytes that a value holds outside of itself.
+/// Returns the number of heap bytes that a value holds.
 fn length(value: &Value) -> f64 {
     match value {
         Value::Text(text) => text.len() as f64,
@@ -73,7 +74,7 @@ fn length(value: &Value) -> f64 {
     }
 }
 
-/// A number; times and intervals in microseconds.
+/// Converts a value to a number. Timestamps and intervals are converted to microseconds.
 fn number(value: &Value) -> Option<f64> {
     match value {
         Value::Timestamp(time) | Value::TimestampTz(time) => Some(*time as f64),
@@ -134,7 +135,8 @@ fn replace(arguments: &[Value], trial: Trial<'_>) -> Option<f64> {
     Some(unmatched + matches * replacement.len() as f64 + references * (text - unmatched))
 }
 
-/// A specifier has a width, or takes one from an argument. With a position it may repeat an argument.
+/// Estimates the size of `format()`. A specifier pads to a width, given literally or by an argument, and a positional
+/// specifier may repeat an argument.
 fn format(arguments: &[Value], _: Trial<'_>) -> Option<f64> {
     let (template, values) = arguments.split_first()?;
     let width = |digits: &str| digits.trim().parse::<i32>().ok().and_then(i32::checked_abs).map(f64::from);

@@ -1,6 +1,8 @@
-//! Functions of `information_schema`, which its views and drivers call: `initdb` makes them in SQL, here they are computed.
+//! The helper functions of `information_schema`, which its views and some drivers call. PostgreSQL defines them in SQL;
+//! here they are implemented in Rust.
 //!
-//! Those that read `pg_index` or whole rows of `pg_attribute` are written out in the views' queries instead ([`crate::catalog::views`]).
+//! The helpers that read `pg_index` or whole rows of `pg_attribute` are instead inlined in the views' queries
+//! ([`crate::catalog::views`]).
 
 use rupg_func::{Call, Session};
 use rupg_pgcatalog::builtin::{self, ProcRow};
@@ -11,7 +13,7 @@ use crate::{catalog::types, oids::INFORMATION_SCHEMA};
 /// A function of a type's oid and modifier.
 type OfType = fn(u32, i32, &dyn Session) -> Option<Value>;
 
-/// `pg_proc.oid` of PostgreSQL 15.18, name, type of the result, and what computes it.
+/// For each function: its `pg_proc.oid` in PostgreSQL 15.18, name, result type and implementation.
 const OF_TYPES: [(u32, &str, u32, OfType); 7] = [
     (13_212, "_pg_char_max_length", oid::INT4, |of, modifier, _| characters(of, modifier).map(Value::Int4)),
     (13_213, "_pg_char_octet_length", oid::INT4, |of, modifier, _| octets(of, modifier).map(Value::Int4)),
@@ -23,12 +25,12 @@ const OF_TYPES: [(u32, &str, u32, OfType); 7] = [
         interval_fields(of, modifier, session).map(Value::Text)
     }),
 ];
-/// `_pg_expandarray`: the elements of an array with their places.
+/// `_pg_expandarray`: returns the elements of an array with their positions.
 const EXPAND_ARRAY: u32 = 13_208;
 
-/// Most bytes of a value of `text`, as the standard wants them said.
+/// The maximum size of a `text` value in bytes, as `character_octet_length` reports it.
 const TEXT_BYTES: i32 = 1 << 30;
-/// Of a character in UTF-8.
+/// The maximum size of a UTF-8 character in bytes.
 const CHARACTER_BYTES: i32 = 4;
 const DEFAULT_FRACTION: i32 = 6;
 const NO_FRACTION: i32 = 0xFFFF;
@@ -89,7 +91,7 @@ fn fraction(of: u32, modifier: i32) -> Option<i32> {
     }
 }
 
-/// `DAY TO SECOND` of `interval day to second(3)`.
+/// Returns the field restriction of an interval type, such as `DAY TO SECOND(3)` for `interval day to second(3)`.
 fn interval_fields(of: u32, modifier: i32, session: &dyn Session) -> Option<String> {
     let shown = (of == oid::INTERVAL).then(|| types::shown_with(of, modifier, session))?;
     let rest = shown
@@ -98,7 +100,7 @@ fn interval_fields(of: u32, modifier: i32, session: &dyn Session) -> Option<Stri
     rest.strip_prefix(' ').map(str::to_uppercase)
 }
 
-/// Their rows of `pg_proc`, with `offset` on their oids, in this language.
+/// Returns the `pg_proc` rows of these functions, with `offset` added to their oids and `lang` as their language.
 pub(crate) fn rows(offset: u32, lang: u32) -> impl Iterator<Item = ProcRow> {
     let row = move |number: u32, name, rettype| ProcRow {
         oid: offset + number,
@@ -135,12 +137,12 @@ pub(crate) fn rows(offset: u32, lang: u32) -> impl Iterator<Item = ProcRow> {
     OF_TYPES.into_iter().map(move |(number, name, gives, _)| row(number, name, gives)).chain([expand])
 }
 
-/// The function is one of them.
+/// Returns whether the oid is that of one of this module's functions.
 pub(crate) fn is_one(function: u32) -> bool {
     function == EXPAND_ARRAY || OF_TYPES.iter().any(|(known, ..)| *known == function)
 }
 
-/// Calls one of them; `None` for another function.
+/// Calls one of this module's functions. Returns `None` for any other function.
 pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Option<Vec<Value>> {
     if function == EXPAND_ARRAY {
         let element = call.args.first().and_then(|of| builtin::type_by_oid(*of)).map_or(oid::TEXT, |row| row.elem);

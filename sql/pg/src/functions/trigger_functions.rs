@@ -17,7 +17,7 @@ const TSVECTOR_UPDATE_COLUMN: u32 = 3753;
 pub(crate) fn call(session: &dyn Session, call: TriggerCall<'_>) -> Result<Option<Vec<Value>>> {
     match (call.trigger.function, call.when, &call.old, &call.new) {
         (SUPPRESS_REDUNDANT_UPDATES, "BEFORE", Some(old), Some(new)) => {
-            // Equal values may differ in their form: 1.0 and 1.00.
+            // Compare the representations, because equal values may differ in form: 1.0 and 1.00.
             Ok((format!("{old:?}") != format!("{new:?}")).then(|| new.clone()))
         }
         (TSVECTOR_UPDATE | TSVECTOR_UPDATE_COLUMN, "BEFORE", _, Some(new)) => {

@@ -1,4 +1,4 @@
-//! COPY as PostgreSQL's grammar reads it: what is copied, and the options as they were said.
+//! The parsed form of COPY: the table or query, and the options as written.
 
 use rupg_common::{Error, Result};
 use rupg_sql::{
@@ -12,39 +12,39 @@ use crate::parse::parsed::{not_yet, parse};
 /// A COPY statement.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Copy {
-    /// The table: its schema, if one was said, and its name.
+    /// The table: its schema, if given, and its name.
     pub table: Option<(Option<String>, String)>,
     /// The columns that were named.
     pub columns: Vec<String>,
     /// The text of the query whose rows are copied, where there is no table.
     pub query: String,
-    /// How many characters stand before it.
+    /// The number of characters before the query in the statement.
     pub query_at: usize,
     /// The text of WHERE.
     pub condition: Option<String>,
     /// COPY … FROM.
     pub from: bool,
-    /// A file or program of the server, not the client.
+    /// The source or target is a file or program on the server, not the client.
     pub on_server: bool,
-    /// In the order in which they were said; those of the old syntax have their new names.
+    /// The options in the order written. Options in the old syntax are converted to their new names.
     pub options: Vec<SaidOption>,
 }
 
 /// One option of a statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SaidOption {
-    /// In lower case.
+    /// The option's name, in lower case.
     pub name: String,
-    /// What was said.
+    /// The option's argument.
     pub said: Said,
-    /// Where it stands, in bytes from 0.
+    /// The option's byte offset in the statement.
     pub at: Option<usize>,
 }
 
 /// An option's argument.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Said {
-    /// None.
+    /// No argument.
     Nothing,
     /// A word, string or number.
     Text(String),
@@ -55,7 +55,7 @@ pub enum Said {
 }
 
 impl Copy {
-    /// Of a text that is one COPY. 42601 with the position in bytes.
+    /// Parses a text that holds exactly one COPY. A syntax error is 42601, with the position in bytes.
     pub fn parse(text: &str) -> Result<Self> {
         let mut statements = parse(text)?;
         let (Some(statement), true) = (statements.pop(), statements.is_empty()) else {
@@ -84,7 +84,7 @@ impl Copy {
     }
 }
 
-/// The texts of the query in parentheses and of WHERE: the tree has neither.
+/// Extracts the text of the parenthesised query and of the WHERE condition, which the parse tree does not keep.
 fn parts(text: &str, copy: &CopyStmt) -> Result<((String, usize), Option<String>)> {
     let mut lexer = Lexer::new(text);
     let (open, close) = (character(b'('), character(b')'));

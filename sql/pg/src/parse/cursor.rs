@@ -1,4 +1,4 @@
-//! Statements about cursors as PostgreSQL's grammar reads them.
+//! The parsed forms of the cursor statements DECLARE, FETCH and MOVE.
 
 use rupg_common::{Error, Result};
 use rupg_sql::{
@@ -16,37 +16,37 @@ use crate::parse::parsed::parse;
 pub struct Declare {
     /// The cursor's name.
     pub name: String,
-    /// Its rows come in binary.
+    /// BINARY: the rows are sent in binary format.
     pub binary: bool,
-    /// SCROLL or NO SCROLL, if either was said.
+    /// SCROLL or NO SCROLL, if either was given.
     pub scroll: Option<bool>,
     /// WITH HOLD.
     pub hold: bool,
     /// The text of its query.
     pub query: String,
-    /// How many characters stand before that.
+    /// The number of characters before the query in the statement.
     pub query_at: usize,
 }
 
 /// FETCH or MOVE.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fetch {
-    /// The cursor.
+    /// The cursor's name.
     pub name: String,
-    /// Where it goes.
+    /// How the cursor moves.
     pub motion: Motion,
-    /// MOVE: the rows are not wanted.
+    /// The statement is MOVE, which returns no rows.
     pub moves: bool,
 }
 
 /// How a cursor moves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Motion {
-    /// So many rows on; back when it is below 0. All that are left with `i64::MAX` and `-i64::MAX`.
+    /// Moves by this many rows, backwards if negative. `i64::MAX` and `-i64::MAX` mean ALL.
     By(i64),
-    /// To the row of this number, from 1; from the end when it is below 0.
+    /// ABSOLUTE: moves to the row with this number, counted from 1, or from the end if negative.
     To(i64),
-    /// To the row so many rows further on, of which it gives that one alone.
+    /// RELATIVE: moves by this many rows, and returns only the row that it lands on.
     ToRelative(i64),
 }
 
@@ -59,12 +59,12 @@ fn one(text: &str) -> Result<Node> {
 }
 
 impl Declare {
-    /// Of a text that is one DECLARE. 42601 with the position in bytes.
+    /// Parses a text that holds exactly one DECLARE. A syntax error is 42601, with the position in bytes.
     pub fn parse(text: &str) -> Result<Self> {
         let Node::DeclareCursorStmt(declare) = one(text)? else { return Err(Error::internal("no DECLARE")) };
         let is = |option: i32| declare.options & option != 0;
         let scroll = is(CURSOR_OPT_SCROLL).then_some(true).or(is(CURSOR_OPT_NO_SCROLL).then_some(false));
-        // The tree does not say where the query begins: behind the first FOR.
+        // The parse tree does not record where the query begins, which is after the first FOR.
         let mut lexer = Lexer::new(text);
         let begin = loop {
             let token = lexer.next_token()?;
@@ -96,7 +96,7 @@ impl Motion {
 }
 
 impl Fetch {
-    /// Of a text that is one FETCH or MOVE. 42601 with the position in bytes.
+    /// Parses a text that holds exactly one FETCH or MOVE. A syntax error is 42601, with the position in bytes.
     pub fn parse(text: &str) -> Result<Self> {
         let Node::FetchStmt(fetch) = one(text)? else { return Err(Error::internal("no FETCH")) };
         let FetchStmt { direction, howMany: count, portalname, ismove, .. } = &*fetch;

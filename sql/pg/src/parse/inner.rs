@@ -1,4 +1,4 @@
-//! EXPLAIN and PREPARE, which are about another statement: its text, and what is said around it.
+//! The parsed forms of EXPLAIN and PREPARE, which wrap another statement: that statement's text, and their options.
 
 use rupg_common::{Error, Result};
 use rupg_sql::{Lexer, character, nodes::Node, token};
@@ -8,21 +8,21 @@ use crate::parse::{
     parsed::parse,
 };
 
-/// The statement in another one.
+/// A statement nested in EXPLAIN or PREPARE.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Inner {
-    /// Its text.
+    /// The text of the nested statement.
     pub text: String,
-    /// How many characters stand before it.
+    /// The number of characters before it in the outer statement.
     pub at: usize,
 }
 
 /// EXPLAIN.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Explain {
-    /// In the order in which they were said; ANALYZE and VERBOSE without parentheses are two of them.
+    /// The options in the order written, including ANALYZE and VERBOSE given without parentheses.
     pub options: Vec<SaidOption>,
-    /// What it explains.
+    /// The statement to explain.
     pub statement: Inner,
 }
 
@@ -31,9 +31,9 @@ pub struct Explain {
 pub struct Prepare {
     /// The statement's name.
     pub name: String,
-    /// The types that were said of its parameters, each as it was written.
+    /// The declared parameter types, as written.
     pub types: Vec<String>,
-    /// What it prepares.
+    /// The statement to prepare.
     pub statement: Inner,
 }
 
@@ -53,7 +53,8 @@ fn one(text: &str) -> Result<Node> {
     }
 }
 
-/// The end of the parentheses that begin behind `open`, and the places of the commas directly in them.
+/// Reads up to the `)` that matches an already consumed `(`. Returns the start and end of that token, and the positions
+/// of the top-level commas before it.
 fn closed(lexer: &mut Lexer<'_>) -> Result<(usize, usize, Vec<usize>)> {
     let (mut depth, mut commas) = (1usize, Vec::new());
     loop {
@@ -75,7 +76,7 @@ fn closed(lexer: &mut Lexer<'_>) -> Result<(usize, usize, Vec<usize>)> {
 }
 
 impl Explain {
-    /// Of a text that is one EXPLAIN. 42601 with the position in bytes.
+    /// Parses a text that holds exactly one EXPLAIN. A syntax error is 42601, with the position in bytes.
     pub fn parse(text: &str) -> Result<Self> {
         let Node::ExplainStmt(explain) = one(text)? else { return Err(Error::internal("no EXPLAIN")) };
         let options: Vec<SaidOption> = explain.options.iter().flatten().filter_map(option).collect();
@@ -94,7 +95,7 @@ impl Explain {
 }
 
 impl Prepare {
-    /// Of a text that is one PREPARE. 42601 with the position in bytes.
+    /// Parses a text that holds exactly one PREPARE. A syntax error is 42601, with the position in bytes.
     pub fn parse(text: &str) -> Result<Self> {
         let Node::PrepareStmt(prepare) = one(text)? else { return Err(Error::internal("no PREPARE")) };
         let (mut lexer, mut types) = (Lexer::new(text), Vec::new());

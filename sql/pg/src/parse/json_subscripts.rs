@@ -1,12 +1,13 @@
-//! `value['key'][0]` of jsonb (PostgreSQL's manual, 8.14.5), which the crates behind the door leave out: in the parsed tree it becomes a
-//! call.
+//! Subscripts of jsonb, such as `value['key'][0]` (PostgreSQL's manual, 8.14.5). rupg does not support them, so they
+//! are rewritten to function calls in the parse tree.
 //!
 //! ```text
 //!   j['a'][0]              jsonb_extract_path(j, 'a', '0')
 //!   SET j['a'][0] = new    SET j = jsonb_set_element(COALESCE(t.j, '{}'), ARRAY['a', '0'], new)
 //! ```
 //!
-//! Only the analysis knows that a value is jsonb. So its refusal, which names the value's place, is what has the tree changed.
+//! Only the analyser knows that a value is jsonb. So the rewrite is triggered by the analyser's error, which gives the
+//! value's position.
 
 use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin::ProcRow;
@@ -17,19 +18,20 @@ use rupg_types::{JsonItem, JsonTree, Value, json_index, oid};
 
 use crate::parse::lists::children;
 
-/// The name of the function that assignments call, and its number among those that are FlareDB's own: PostgreSQL has none of that oid.
+/// The name and number of the FlareDB function that subscript assignments call. PostgreSQL has no function with that
+/// oid.
 const SET_ELEMENT: &str = "jsonb_set_element";
 pub(crate) const SET_ELEMENT_OID: u32 = 9990;
 const PG_CATALOG: u32 = 11;
 
-/// The place of the value whose subscripts were refused.
+/// If the error is rupg's rejection of jsonb subscripts, returns the position of the subscripted value.
 pub(crate) fn refused(error: &Error) -> Option<usize> {
     let is_ours = error.state() == SqlState::FEATURE_NOT_SUPPORTED
         && error.message() == "subscripts of type jsonb are not supported yet";
     error.position().filter(|_| is_ours)
 }
 
-/// Changes the subscripts of the value at `place`; `false` when there are none that can be.
+/// Rewrites the subscripts of the value at byte position `place`. Returns `false` if there is nothing to rewrite.
 pub(crate) fn spell_out(node: &mut Node, place: usize) -> bool {
     match node {
         Node::ResTarget(target) if target.name.is_none() && matches!(target.val, Some(Node::A_Indirection(_))) => {
@@ -76,7 +78,7 @@ fn function(called: &str, args: List) -> Node {
     Node::FuncCall(Box::new(FuncCall { funcname, args, location: -1, ..FuncCall::default() }))
 }
 
-/// The subscripts as texts; `None` for a slice, or a field among them.
+/// Returns the subscripts cast to text, or `None` if they include a slice or a field selection.
 fn keys(indirection: &List) -> Option<List> {
     let key = |index: &Option<Node>| {
         let Some(Node::A_Indices(index)) = index else { return None };
@@ -90,7 +92,7 @@ fn read_call(read: &A_Indirection) -> Option<Node> {
     Some(function("jsonb_extract_path", args))
 }
 
-/// Joins the assignments to elements of the column at `place` into one to the column.
+/// Merges all assignments to elements of the column at `place` into one assignment to the whole column.
 fn assign(targets: &mut List, table: &str, place: usize) -> bool {
     let at = |node: &Option<Node>| match node {
         Some(Node::ResTarget(target)) => usize::try_from(target.location).ok() == Some(place),
@@ -158,7 +160,7 @@ pub(crate) fn row(offset: u32, lang: u32) -> ProcRow {
     }
 }
 
-/// The value with another element.
+/// Implements `jsonb_set_element`: returns the jsonb value with the element at a path replaced.
 pub(crate) fn set_element(arguments: &[Value]) -> Result<Value> {
     let [Value::Text(old), Value::Array(path), new] = arguments else { return Ok(Value::Null) };
     let key = |key| match key {
@@ -175,7 +177,8 @@ pub(crate) fn set_element(arguments: &[Value]) -> Result<Value> {
     rupg_types::jsonb_in(&text).map(Value::Text).map_err(rupg_func::type_error)
 }
 
-/// An element that is set, with all that is missing on the way to it (`setPath` with `JB_PATH_FILL_GAPS`).
+/// An assignment to a jsonb element, which also creates the missing containers on its path (PostgreSQL's `setPath` with
+/// `JB_PATH_FILL_GAPS`).
 struct Setting<'a> {
     tree: &'a JsonTree<'a>,
     path: &'a [&'a str],
@@ -183,7 +186,8 @@ struct Setting<'a> {
 }
 
 impl Setting<'_> {
-    /// The text of what is at a node of the value, or would be, below so many subscripts.
+    /// Returns the JSON text of node `at` after the assignment. `at` is `None` for a missing node, and `level` is the
+    /// number of subscripts consumed so far.
     fn element(&self, at: Option<usize>, level: usize) -> Result<String> {
         let Some(key) = self.path.get(level) else { return Ok(self.new.to_owned()) };
         match at.map(|at| self.tree.item(at)) {

@@ -1,10 +1,11 @@
-//! Words that became keywords after PostgreSQL 15. rupg's grammar takes them for names only in quotes, so they get quotes.
+//! Words that became keywords after PostgreSQL 15. rupg's grammar accepts them as names only if quoted, so this module
+//! quotes them.
 
 use super::tokens::{Edits, Tokens};
 
 /// A reserved word.
 const SYSTEM_USER: &str = "system_user";
-/// These may name anything but a function.
+/// Keywords that rupg accepts as any name except a function name.
 const FUNCTIONS: [&str; 11] = [
     "json_array",
     "json_arrayagg",
@@ -22,7 +23,7 @@ const FUNCTIONS: [&str; 11] = [
 /// The edits that quote such names in a text.
 pub(crate) fn quotes(text: &str) -> Edits {
     let mut edits = Edits::default();
-    // Most texts are spared the lexer.
+    // A quick test that avoids lexing most texts.
     let lower = text.to_ascii_lowercase();
     if !["json_", "merge_action", SYSTEM_USER].iter().any(|part| lower.contains(part)) {
         return edits;
@@ -31,7 +32,7 @@ pub(crate) fn quotes(text: &str) -> Edits {
     for (at, token) in tokens.all.iter().enumerate() {
         let word = &lower[token.start..token.end];
         if word == SYSTEM_USER || (FUNCTIONS.contains(&word) && tokens.word(at + 1) == "(") {
-            // Two quotes in a row would be a quote within a name.
+            // Separate adjacent quotes with a space: two in a row would be an escaped quote within one name.
             let [before, behind] = [text[..token.start].ends_with('"'), text[token.end..].starts_with('"')]
                 .map(|touches| if touches { " " } else { "" });
             edits.replace(token.start..token.end, format!("{before}\"{word}\"{behind}"));

@@ -1,4 +1,5 @@
-//! Syntax that came after PostgreSQL 15, which rupg's grammars take: a subquery without an alias, SQL/JSON, more methods of `jsonpath`.
+//! Rejects syntax that rupg accepts but PostgreSQL 15 does not: subqueries without an alias, SQL/JSON, and the newer
+//! `jsonpath` methods.
 
 use rupg_common::{Error, Result, SqlState};
 use rupg_sql::nodes::Node;
@@ -6,7 +7,7 @@ use rupg_types::{PathItem, PathOp, Value};
 
 use super::regex_locale::each_path_item;
 
-/// The error of PostgreSQL 15 for a node that its grammar lacks.
+/// Returns PostgreSQL 15's syntax error if its grammar lacks this node.
 pub(crate) fn refusal(node: &Node) -> Option<Error> {
     match node {
         Node::RangeSubselect(query) if query.alias.is_none() => {
@@ -20,7 +21,7 @@ pub(crate) fn refusal(node: &Node) -> Option<Error> {
     }
 }
 
-/// 42601 for a `jsonpath` with a later method.
+/// Fails with 42601 if a `jsonpath` uses a method added after PostgreSQL 15.
 pub(crate) fn check_path(value: &Value) -> Result<()> {
     use PathOp::{Abs, Ceiling, Datetime, Double, Floor, KeyValue, Size, Type};
     let Value::JsonPath(path) = value else { return Ok(()) };

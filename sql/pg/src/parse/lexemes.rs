@@ -1,18 +1,20 @@
-//! All names that a text may mean, as PostgreSQL's lexer reads them. PURE.
+//! Collects every name that a SQL text may refer to, using PostgreSQL's lexer. PURE.
 //!
-//! The analyser's catalog must have them before the analysis. A parse tree is not enough: function bodies, dynamic statements and
-//! `regclass` constants have their names in strings. A name too many only makes that catalog larger.
+//! The analyser catalog must contain these objects before analysis. A parse tree is not enough, because function
+//! bodies, dynamic statements and `regclass` constants have names inside strings. A superfluous name only makes that
+//! catalog larger.
 
 use std::collections::BTreeSet;
 
 use rupg_sql::{Tokens, token};
 
-/// The lexer cuts a name to this many bytes.
+/// The lexer truncates names to this many bytes.
 const MAX_NAME_BYTES: usize = 63;
-/// How deep strings within strings are read: a DO block, the body of its function, a dynamic statement, a constant.
+/// The maximum nesting of strings that is searched, enough for a constant in a dynamic statement in a function body in
+/// a DO block.
 const MAX_DEPTH: usize = 5;
 
-/// Keywords, with the operators that they stand for.
+/// Keywords, with the operators that they imply.
 const IMPLIED_OPERATORS: [(&str, &[&str]); 10] = [
     ("in", &["=", "<>"]),
     ("case", &["="]),
@@ -26,12 +28,12 @@ const IMPLIED_OPERATORS: [(&str, &[&str]); 10] = [
     ("similar", &["~", "!~"]),
 ];
 
-/// Whether a character may stand in a name without quotes.
+/// Returns whether a character may occur in an unquoted name.
 pub fn is_word_letter(letter: char) -> bool {
     letter.is_ascii_alphanumeric() || matches!(letter, '_' | '$') || !letter.is_ascii()
 }
 
-/// The keywords and names of a text and of its strings, and the operators that its keywords imply.
+/// Returns the keywords and names in a text and in its strings, and the operators that its keywords imply.
 pub fn words(text: &str) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     collect(text, MAX_DEPTH, &mut found);
@@ -56,7 +58,7 @@ fn add(name: &str, found: &mut BTreeSet<String>) {
 }
 
 fn collect(text: &str, depth: usize, found: &mut BTreeSet<String>) {
-    // A string need not be SQL, so its runs of letters count whatever stands between them.
+    // A string need not be valid SQL, so treat every run of letters as a possible name.
     for word in text.split(|letter| !is_word_letter(letter)) {
         add(word, found);
         if word.bytes().any(|letter| letter.is_ascii_uppercase()) {
@@ -71,7 +73,7 @@ fn collect(text: &str, depth: usize, found: &mut BTreeSet<String>) {
         match (next.kind, next.text()) {
             (token::IDENT, Some(name)) => add(name, found),
             (token::SCONST, Some(content)) => {
-                // `regclass` takes any characters without quotes.
+                // A `regclass` constant may contain any characters without quotes.
                 let name = content.rsplit('.').next().filter(|name| name.len() <= MAX_NAME_BYTES);
                 add(&name.unwrap_or_default().trim().to_ascii_lowercase(), found);
                 let is_verbatim = next.end - next.start == content.len() + 2;
@@ -84,7 +86,8 @@ fn collect(text: &str, depth: usize, found: &mut BTreeSet<String>) {
     }
 }
 
-/// Whether `nextval`, `currval` or `setval` may get its sequence from anything but one name in a string.
+/// Returns whether some call of `nextval`, `currval` or `setval` may compute its sequence, rather than name it in a
+/// string literal.
 pub fn computes_sequence(text: &str) -> bool {
     computes_within(text, MAX_DEPTH)
 }

@@ -1,18 +1,18 @@
-//! `x IN (…)` as PostgreSQL 15 reads it, where the crates behind the door read it otherwise.
+//! Rewrites `x IN (…)` where rupg's interpretation differs from PostgreSQL 15's.
 //!
 //! ```text
 //!   (a, b) IN ((1, 2), (3, 4))     (a, b) = (1, 2) OR (a, b) = (3, 4)     rows are compared field by field
 //!   a IN (0.5, 1, b)               a IN (0.5, 1) OR a = b                 a column is compared as it is
 //! ```
 //!
-//! The parsed tree is changed before it is analysed (`transformAExprIn` of `parse_expr.c`).
+//! The parse tree is rewritten before analysis, following `transformAExprIn` in `parse_expr.c`.
 
 use rupg_common::Error;
 use rupg_sql::nodes::{
     A_Expr, A_Expr_Kind, Alias, BoolExpr, BoolExprType, ColumnRef, List, Node, RowExpr, SelectStmt, WithClause,
 };
 
-/// Changes all lists of a statement.
+/// Rewrites all IN lists of a statement.
 pub(crate) fn spell_out(node: &mut Node) {
     let mut inner = Vec::new();
     children(node, &mut inner);
@@ -25,7 +25,7 @@ pub(crate) fn spell_out(node: &mut Node) {
     }
 }
 
-/// The comparisons that a list stands for; `None` for one that is read rightly.
+/// Returns the comparisons that replace an IN list, or `None` if rupg already handles the list correctly.
 fn compared(list: &A_Expr) -> Option<Node> {
     let Some(Node::List(items)) = &list.rexpr else { return None };
     let of_rows = matches!(list.lexpr, Some(Node::RowExpr(_)));
@@ -62,9 +62,10 @@ fn compared(list: &A_Expr) -> Option<Node> {
     Some(Node::BoolExpr(Box::new(BoolExpr { boolop, args, location: list.location })))
 }
 
-/// PostgreSQL analyses all items of a list before it compares one. So the error of an item comes before `error`, if that is one of a comparison.
+/// PostgreSQL analyses all items of an IN list before it compares any. So if `error` comes from a comparison of a
+/// rewritten list, returns the error of a faulty item, which takes precedence.
 pub(crate) fn error_of_item(statement: &Node, error: &Error, fails: impl Fn(&Node) -> Option<Error>) -> Option<Error> {
-    /// No statement has so many bytes.
+    /// A sentinel position beyond the end of any statement.
     const BEHIND_ITEMS: i32 = i32::MAX;
     let place = i32::try_from(error.position()?).ok()?;
     let mut statement = statement.clone();
@@ -80,14 +81,14 @@ pub(crate) fn error_of_item(statement: &Node, error: &Error, fails: impl Fn(&Nod
         }
         children(node, &mut open);
     };
-    // A column that no table has ends the trial behind the items.
+    // Append a nonexistent column, so that the trial analysis stops right after the items.
     let end = ColumnRef { fields: vec![Some(Node::String("".into()))], location: BEHIND_ITEMS };
     items.push(Some(Node::ColumnRef(Box::new(end))));
     *list = Node::RowExpr(Box::new(RowExpr { args: items, location: place, ..RowExpr::default() }));
     fails(&statement).filter(|error| error.position() != usize::try_from(BEHIND_ITEMS).ok())
 }
 
-/// The items that one comparison of a spelled out list has.
+/// Returns the list items in one comparison of a rewritten IN list.
 fn items_of(comparison: &Node) -> List {
     match comparison {
         Node::A_Expr(compared) => match &compared.rexpr {
@@ -98,7 +99,7 @@ fn items_of(comparison: &Node) -> List {
     }
 }
 
-/// It names a column of its query.
+/// Returns whether the expression refers to a column of the enclosing query.
 fn reads_column(node: &mut Node) -> bool {
     match node {
         Node::ColumnRef(_) => return true,
@@ -111,7 +112,8 @@ fn reads_column(node: &mut Node) -> bool {
     inner.into_iter().any(reads_column)
 }
 
-/// A subquery names a column with a relation that is not its own. Only analysis knows whose a column without a relation is.
+/// Returns whether a subquery has a column qualified by a relation from outside it. Unqualified columns are ignored,
+/// because only analysis can resolve them.
 fn is_correlated(subquery: &mut Node) -> bool {
     let (mut open, mut own, mut named) = (vec![subquery], Vec::new(), Vec::new());
     while let Some(node) = open.pop() {
@@ -156,7 +158,7 @@ fn select<'a>(select: &'a mut SelectStmt, out: &mut Vec<&'a mut Node>) {
     }
 }
 
-/// What may have expressions in it.
+/// Appends the children of a parse node that may contain expressions.
 pub(crate) fn children<'a>(node: &'a mut Node, out: &mut Vec<&'a mut Node>) {
     match node {
         Node::List(list) => each(list, out),
@@ -211,7 +213,7 @@ pub(crate) fn children<'a>(node: &'a mut Node, out: &mut Vec<&'a mut Node>) {
     }
 }
 
-/// Of a statement that changes rows.
+/// Like `children`, for INSERT, UPDATE, DELETE and MERGE.
 fn change<'a>(node: &'a mut Node, out: &mut Vec<&'a mut Node>) {
     match node {
         Node::InsertStmt(insert) => {

@@ -1,23 +1,23 @@
-//! VACUUM, ANALYZE, CLUSTER, REINDEX and CHECKPOINT: what they are about.
+//! The parsed forms of VACUUM, ANALYZE, CLUSTER, REINDEX and CHECKPOINT.
 
 use rupg_common::{Error, Result, SqlState};
 use rupg_sql::nodes::{Node, ReindexObjectType};
 
 use crate::parse::parsed::{not_yet, parse, table_name as name};
 
-/// A relation's schema, if one was said, and its name.
+/// A relation's schema, if given, and its name.
 pub type RelationName = (Option<String>, String);
 
-/// What such a statement names.
+/// A table named by a maintenance statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Kept {
-    /// A table.
+    /// The table's name.
     pub table: RelationName,
-    /// Some of its columns.
+    /// The listed columns; empty if there is no column list.
     pub columns: Vec<String>,
 }
 
-/// What REINDEX names.
+/// The target of REINDEX.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReindexScope {
     /// An index.
@@ -35,9 +35,9 @@ pub enum ReindexScope {
 /// REINDEX.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reindex {
-    /// What it rebuilds.
+    /// The indexes to rebuild.
     pub scope: ReindexScope,
-    /// Writers go on meanwhile.
+    /// CONCURRENTLY: writes are not blocked during the rebuild.
     pub concurrently: bool,
 }
 
@@ -83,11 +83,11 @@ impl Reindex {
 /// VACUUM, ANALYZE, CLUSTER or CHECKPOINT.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Maintenance {
-    /// What CommandComplete says.
+    /// The command tag.
     pub tag: &'static str,
-    /// How it is called where it is refused: inside of a transaction. `None`: it may be there.
+    /// The name to use in the error if the statement cannot run inside a transaction block; `None` if it can.
     pub alone: Option<&'static str>,
-    /// What it names; nothing for the whole database.
+    /// The named tables; empty for the whole database.
     pub kept: Vec<Kept>,
     /// ANALYZE, or VACUUM with that option.
     pub analyzes: bool,
@@ -114,7 +114,7 @@ fn tables(relations: &[Option<Node>]) -> Vec<Kept> {
 }
 
 impl Maintenance {
-    /// Of a text that is one of them. 42601 with the position in bytes.
+    /// Parses a text that holds exactly one maintenance statement. A syntax error is 42601, with the position in bytes.
     pub fn parse(text: &str) -> Result<Self> {
         let mut statements = parse(text)?;
         let (Some(statement), true) = (statements.pop(), statements.is_empty()) else {

@@ -1,4 +1,4 @@
-//! Text as parse trees of PostgreSQL's grammar, and the utility statements that are no DDL.
+//! Parsing with PostgreSQL's grammar, and the parsed forms of utility statements other than DDL.
 
 pub mod copy;
 pub mod cursor;

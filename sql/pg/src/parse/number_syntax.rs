@@ -1,6 +1,7 @@
-//! Numbers with underscores or in other bases (`1_000`, `0x1F`) came with PostgreSQL 16. rupg reads them; PostgreSQL 15 does not.
+//! Rejects numbers with underscores or in other bases (`1_000`, `0x1F`). PostgreSQL 16 added them and rupg accepts
+//! them, but PostgreSQL 15 does not.
 //!
-//! The same holds for infinite intervals, and for `+infinity` as a date or a timestamp.
+//! Also rejects infinite intervals, and `+infinity` as a date or a timestamp.
 
 use rupg_analyze::types;
 use rupg_common::{Error, Result, SqlState};
@@ -15,7 +16,7 @@ use crate::parse::{
 
 const INFINITY: &str = "infinity";
 
-/// A digit stands before an underscore, or a zero before the letter of a base.
+/// Returns whether the text has a digit before an underscore, or one of the prefixes `0x`, `0o` and `0b`.
 fn has_later_form(text: &str) -> bool {
     let is_later = |pair: &[u8]| {
         matches!((pair[0], pair[1].to_ascii_lowercase()), (b'0'..=b'9', b'_') | (b'0', b'x' | b'o' | b'b'))
@@ -23,7 +24,7 @@ fn has_later_form(text: &str) -> bool {
     text.as_bytes().windows(2).any(is_later)
 }
 
-/// 42601 for such a constant in a statement.
+/// Fails with 42601 if a statement has a numeric constant in PostgreSQL 16's syntax.
 pub(crate) fn check_constants(text: &str) -> Result<()> {
     let tokens = if has_later_form(text) { Tokens::new(text).all } else { Vec::new() };
     let mut numbers = tokens.iter().filter(|found| matches!(found.kind, token::ICONST | token::FCONST));
@@ -43,12 +44,13 @@ fn part_type(of: u32) -> Option<u32> {
     parts.into_iter().find(|part| *part != 0).map(types::base)
 }
 
-/// The input of this type may contain such numbers.
+/// Returns whether the text input of this type may contain numbers or intervals that need checking.
 pub(crate) fn may_contain_numbers(of: u32) -> bool {
     is_number(of) || of == oid::INTERVAL || types::is_complex(of) || part_type(of).is_some_and(may_contain_numbers)
 }
 
-/// 22P02 for such an input of a type of numbers, 22007 for such an infinity.
+/// Checks the text input of one scalar: 22P02 for a number in the newer syntax, 22007 for an infinity that PostgreSQL
+/// 15 rejects.
 pub(crate) fn check_number(of: u32, text: &str) -> Result<()> {
     if is_number(of) && has_later_form(text) {
         let message = format!("invalid input syntax for type {}: \"{text}\"", rupg_types::format_type(of));
@@ -68,7 +70,8 @@ pub(crate) fn check_number(of: u32, text: &str) -> Result<()> {
     Ok(())
 }
 
-/// The same for all numbers in an array, a range, a row or a domain. A malformed text is left to the input function.
+/// Applies `check_number` to all scalars in an array, a range, a row or a domain. Malformed text is left for the input
+/// function to report.
 pub(crate) fn check_input(of: u32, text: &str, session: &dyn Session) -> Result<()> {
     let is_infinity = |word: &[u8]| word.eq_ignore_ascii_case(INFINITY.as_bytes());
     if !has_later_form(text) && !text.as_bytes().windows(INFINITY.len()).any(is_infinity) {

@@ -1,4 +1,4 @@
-//! A text as statements of PostgreSQL's grammar.
+//! Parses a text into statements with PostgreSQL's grammar.
 
 use std::{ops::Range, sync::Arc};
 
@@ -18,7 +18,7 @@ pub struct Parsed {
     pub(crate) node: Node,
     pub(crate) text: Arc<str>,
     pub(crate) range: Range<usize>,
-    /// The text has been through the corrections of `compat::source`.
+    /// The workarounds in `compat::source` have been applied to the text.
     pub(crate) is_corrected: bool,
     /// Some expression has a COLLATE clause.
     pub(crate) has_collate: bool,
@@ -28,20 +28,20 @@ pub struct Parsed {
     pub(crate) quotes: Option<Arc<Edits>>,
 }
 
-/// What a statement does.
+/// The category of a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Reads or writes rows.
     Rows,
     /// DO: a block of code.
     Code,
-    /// Makes, changes or drops an object.
+    /// Creates, alters or drops an object.
     Definition,
     /// Transactions, settings and the like.
     Other,
 }
 
-/// The statements of a text. 42601 with the position in bytes.
+/// Parses a text into its statements. A syntax error is 42601, with the position in bytes.
 pub fn parse(text: &str) -> Result<Vec<Parsed>> {
     let quotes = later_keywords::quotes(text);
     let Some(quoted) = quotes.apply(text) else { return parse_verbatim(text) };
@@ -90,13 +90,13 @@ impl Parsed {
         (&self.text, self.range.clone())
     }
 
-    /// The clause of SELECT INTO. In a set operation the first SELECT has it.
+    /// Returns the INTO clause of SELECT INTO. In a set operation it is on the first SELECT.
     pub(crate) fn select_into(&self) -> Option<&rupg_sql::nodes::IntoClause> {
         let Node::SelectStmt(select) = &self.node else { return None };
         std::iter::successors(Some(&**select), |select| select.larg.as_deref()).last()?.intoClause.as_deref()
     }
 
-    /// INSERT, UPDATE, DELETE or MERGE.
+    /// Returns the kind of write if the statement is INSERT, UPDATE, DELETE or MERGE.
     pub fn write_kind(&self) -> Option<WriteKind> {
         match &self.node {
             Node::InsertStmt(_) => Some(WriteKind::Insert),
@@ -107,15 +107,16 @@ impl Parsed {
         }
     }
 
-    /// CALL.
+    /// Returns whether the statement is CALL.
     pub fn is_call(&self) -> bool {
         matches!(self.node, Node::CallStmt(_))
     }
 
-    /// The statement makes, replaces or comments on one object, and changes no object that it does not name.
+    /// Returns whether the statement creates, replaces or comments on one object without affecting any object that it
+    /// does not name.
     pub fn stands_alone(&self) -> bool {
         match &self.node {
-            // A view with more columns changes what `*` means in other views.
+            // Replacing a view may add columns, which changes the meaning of `*` in other views.
             Node::ViewStmt(view) => !view.replace,
             Node::AlterEnumStmt(alter) => alter.oldVal.is_none(),
             Node::RenameStmt(_) | Node::AlterObjectSchemaStmt(_) | Node::AlterTableStmt(_) => false,
@@ -123,7 +124,7 @@ impl Parsed {
         }
     }
 
-    /// RENAME of an object or of a part of it, and SET SCHEMA.
+    /// Returns whether the statement is a RENAME (of an object or a part of one) or SET SCHEMA.
     pub fn renames(&self) -> bool {
         match &self.node {
             Node::AlterEnumStmt(alter) => alter.oldVal.is_some(),
@@ -131,7 +132,7 @@ impl Parsed {
         }
     }
 
-    /// CREATE OR REPLACE.
+    /// Returns whether the statement is CREATE OR REPLACE.
     pub fn replaces(&self) -> bool {
         match &self.node {
             Node::ViewStmt(create) => create.replace,
@@ -143,7 +144,7 @@ impl Parsed {
         }
     }
 
-    /// The relation of the trigger or rule that the statement makes.
+    /// Returns the relation on which CREATE TRIGGER or CREATE RULE is defined.
     pub fn triggered_table(&self) -> Option<(Option<String>, String)> {
         match &self.node {
             Node::CreateTrigStmt(create) => create.relation.as_deref().map(table_name),
@@ -164,7 +165,8 @@ impl Parsed {
         relation.as_deref().map(table_name)
     }
 
-    /// The name of the type whose attributes or label ALTER TYPE changes; with the old and the new label of RENAME VALUE.
+    /// Returns the name of the type whose attributes or labels ALTER TYPE changes, and for RENAME VALUE the old and the
+    /// new label.
     pub fn altered_type(&self) -> Option<(String, Option<[String; 2]>)> {
         match &self.node {
             Node::AlterEnumStmt(alter) => {
@@ -178,7 +180,7 @@ impl Parsed {
         }
     }
 
-    /// What it does.
+    /// Returns the category of the statement.
     pub fn kind(&self) -> Kind {
         match &self.node {
             _ if self.select_into().is_some() => Kind::Definition,
@@ -195,7 +197,7 @@ impl Parsed {
     }
 }
 
-/// The first parameter in a text, as its number and where it stands, in bytes.
+/// Returns the number and byte offset of the first `$n` parameter in a text.
 pub fn first_parameter(text: &str) -> Option<(i32, usize)> {
     if !text.contains('$') {
         return None;
@@ -216,12 +218,12 @@ pub fn column_name(expression: &str) -> Option<String> {
     Some(rupg_analyze::figure_colname(target.val.as_ref())).filter(|name| name != "?column?")
 }
 
-/// A relation's schema, if one was said, and its name.
+/// Returns a relation's schema, if given, and its name.
 pub(crate) fn table_name(name: &rupg_sql::nodes::RangeVar) -> (Option<String>, String) {
     (name.schemaname.as_deref().map(str::to_owned), name.relname.as_deref().unwrap_or_default().to_owned())
 }
 
-/// The same for a name that the grammar gives as a list.
+/// Like `table_name`, for a name that the grammar gives as a list of strings.
 pub(crate) fn name_of(parts: &[Option<Node>]) -> (Option<String>, String) {
     let mut parts = parts
         .iter()
@@ -231,17 +233,17 @@ pub(crate) fn name_of(parts: &[Option<Node>]) -> (Option<String>, String) {
     (parts.next(), name)
 }
 
-/// 0A000.
+/// Returns the error 0A000, "… is not supported yet".
 pub(crate) fn not_yet(what: &str) -> Error {
     Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{what} is not supported yet"))
 }
 
-/// A name as a statement says it: in double quotes where `quote_ident` has them, reserved words among them.
+/// Quotes a name where `quote_ident` would, for example if it is a reserved word.
 pub fn quoted(name: &str) -> String {
     rupg_func::quote_identifier(name).to_string()
 }
 
-/// The same with its schema.
+/// Returns `schema.name`, with each part quoted if necessary.
 pub(crate) fn qualified(schema: &str, name: &str) -> String {
     format!("{}.{}", quoted(schema), quoted(name))
 }

@@ -1,6 +1,6 @@
-//! Regular expressions under `LC_CTYPE` "C.UTF-8". rupg knows the cases and classes of ASCII only.
+//! Regular expressions under `LC_CTYPE` "C.UTF-8". rupg knows case and character classes only for ASCII.
 //!
-//! So the pattern is extended by those other characters of the subject that it should match.
+//! So each pattern is extended with those non-ASCII characters of the subject string that it should match.
 //!
 //! ```text
 //!   'Éß' ~* 'é\w'      →      'Éß' ~* '[éÉ][\wÉß]'
@@ -13,14 +13,15 @@ use rupg_types::{JSONPATH_REGEX_ICASE, JSONPATH_REGEX_QUOTE, JSONPATH_REGEX_WSPA
 
 use crate::parse::parsed::not_yet;
 
-/// Where a function finds its flags.
+/// Where a regular expression function gets its flags from.
 enum Flags {
     Fixed(&'static str),
     /// In the first text argument from this position on.
     Argument(usize),
 }
 
-/// By `pg_proc.oid`. The operators of `name` are missing, because that type has the collation C.
+/// Returns the source of the flags for the function with this `pg_proc.oid`. The operators of `name` are omitted,
+/// because that type has the collation C.
 fn flags_of(function: u32) -> Option<Flags> {
     Some(match function {
         // `~*` and `!~*`.
@@ -35,12 +36,13 @@ fn flags_of(function: u32) -> Option<Flags> {
     })
 }
 
-/// The first two arguments of this function are a subject and a regular expression.
+/// Returns whether the function's first two arguments are a subject string and a regular expression.
 pub(crate) fn takes_pattern(function: u32) -> bool {
     flags_of(function).is_some()
 }
 
-/// The arguments of any function, with its pattern extended. 0A000 where no pattern can say the same.
+/// Returns a function's arguments with the pattern extended, or unchanged if it takes no pattern. 0A000 if no
+/// equivalent pattern exists.
 pub(crate) fn arguments(function: u32, arguments: &[Value]) -> Result<Cow<'_, [Value]>> {
     if takes_path(function) {
         return path_arguments(arguments);
@@ -58,7 +60,7 @@ pub(crate) fn arguments(function: u32, arguments: &[Value]) -> Result<Cow<'_, [V
         Flags::Argument(first) => {
             if let Some(Value::Text(given)) = changed.iter_mut().skip(first).find(|it| matches!(it, Value::Text(_))) {
                 flags += given;
-                // A literal pattern becomes an escaped one.
+                // `extended` escapes a literal pattern, so drop the flag `q`.
                 given.retain(|flag| flag != 'q');
             }
         }
@@ -67,7 +69,7 @@ pub(crate) fn arguments(function: u32, arguments: &[Value]) -> Result<Cow<'_, [V
     Ok(Cow::Owned(changed))
 }
 
-/// The arguments of this function are a document, a `jsonpath` and perhaps variables: `jsonb_path_…`, `@?` and `@@`.
+/// Returns whether the function takes a document, a `jsonpath` and optional variables: `jsonb_path_…`, `@?` and `@@`.
 pub(crate) fn takes_path(function: u32) -> bool {
     matches!(function, 1177 | 1179 | 1180 | 2023 | 2030 | 4005..=4011)
 }
@@ -156,7 +158,7 @@ fn extended(pattern: &str, mut flags: String, subject: &str) -> Result<String> {
     Ok(written)
 }
 
-/// The letters of a leading `(?ix)`, and the pattern behind them.
+/// Splits a leading `(?ix)` into its option letters and the rest of the pattern.
 fn embedded_options(pattern: &str) -> Option<(&str, &str)> {
     let found = pattern.strip_prefix("***:").unwrap_or(pattern).strip_prefix("(?")?.split_once(')');
     found.filter(|(options, _)| !options.is_empty() && options.bytes().all(|option| option.is_ascii_alphabetic()))
@@ -168,7 +170,7 @@ enum Atom {
     Escape(char),
 }
 
-/// The first atom of a pattern, and its bytes.
+/// Returns the first atom of a pattern, and its length in bytes.
 fn atom(pattern: &str, has_escapes: bool) -> (Atom, usize) {
     let mut letters = pattern.chars();
     let first = letters.next().unwrap_or_default();
@@ -194,9 +196,9 @@ fn other_case(letter: char) -> Option<char> {
     if let [other] = all[..] { Some(other).filter(|other| !other.is_ascii() && *other != letter) } else { None }
 }
 
-/// What a pattern is extended by.
+/// The state needed to extend a pattern.
 struct Extension {
-    /// The subject's characters beyond ASCII.
+    /// The non-ASCII characters of the subject string.
     letters: BTreeSet<char>,
     ignores_case: bool,
     /// The pattern is an advanced regular expression.
@@ -204,13 +206,13 @@ struct Extension {
 }
 
 impl Extension {
-    /// The letters that a range matches only because case is ignored.
+    /// Returns the subject's letters that the range `first..=last` matches only because case is ignored.
     fn other_cases(&self, first: char, last: char) -> String {
         let is_inside = |letter: &&char| other_case(**letter).is_some_and(|other| (first..=last).contains(&other));
         self.letters.iter().filter(|_| self.ignores_case).filter(is_inside).collect()
     }
 
-    /// The letters of a class, by its name or its escape.
+    /// Returns the subject's letters that belong to a character class, given by its name or its escape letter.
     fn class(&self, name: &str) -> String {
         let is_space = |letter: char| letter.is_whitespace() && !"\u{85}\u{a0}\u{2007}\u{202f}".contains(letter);
         let is_member = |letter: &char| match name {
@@ -226,7 +228,7 @@ impl Extension {
         self.letters.iter().copied().filter(is_member).collect()
     }
 
-    /// An escape outside of brackets.
+    /// Returns the extended form of an escape outside brackets.
     fn escape(&self, letter: char) -> Result<String> {
         let word = format!("[\\w{}]", self.class("w"));
         let has_both_cases = |letter: &char| other_case(*letter).is_some_and(|other| self.letters.contains(&other));
@@ -243,7 +245,8 @@ impl Extension {
         })
     }
 
-    /// An escape as members of a bracket expression. A complement lists its members, because rupg's has all letters beyond ASCII.
+    /// Returns a class escape as members of a bracket expression. A complement such as `\W` lists its members
+    /// explicitly, because in rupg it matches every non-ASCII letter.
     fn class_escape(&self, letter: char) -> String {
         let members = self.class(letter.encode_utf8(&mut [0; 4]));
         let others = || String::from_iter(self.letters.iter().filter(|letter| !members.contains(**letter)));
@@ -254,7 +257,7 @@ impl Extension {
         }
     }
 
-    /// The extended bracket expression at the beginning of a pattern, and its bytes there.
+    /// Extends the bracket expression at the start of a pattern. Returns it, and its original length in bytes.
     fn bracket(&self, pattern: &str) -> (String, usize) {
         let start = 1 + usize::from(pattern.starts_with("[^"));
         let (mut written, mut at) = (pattern[..start].to_owned(), start);

@@ -10,7 +10,8 @@ pub(crate) fn fields(of: u32, session: &dyn Session) -> impl Iterator<Item = &Co
     relation.into_iter().flat_map(|relation| &relation.columns).filter(|column| !column.dropped)
 }
 
-/// The fields of a text such as `(1,"a ""b""",)`, with `None` for NULL. `None` for a malformed text.
+/// Splits a row literal such as `(1,"a ""b""",)` into its fields, with `None` for a NULL field. Returns `None` if the
+/// text is malformed.
 pub(crate) fn split_row(text: &str) -> Option<Vec<Option<String>>> {
     let mut rest = text.trim_ascii().strip_prefix('(')?.chars().peekable();
     let (mut fields, mut is_quoted) = (vec![None::<String>], false);

@@ -1,4 +1,5 @@
-//! SET and RESET where sqlparser does not read them: in definitions of roles, databases and functions, and for the session's roles.
+//! The forms of SET and RESET that sqlparser cannot parse: those in definitions of roles, databases and functions, and
+//! those that set the session's role.
 
 use rupg_common::Result;
 use rupg_sql::nodes::{Node, TransactionStmtKind, VariableSetKind, VariableSetStmt};
@@ -15,7 +16,7 @@ pub struct Assignment {
 }
 
 impl Assignment {
-    /// 0A000 for FROM CURRENT.
+    /// Converts a parsed SET or RESET. 0A000 for FROM CURRENT.
     pub(crate) fn of(set: &VariableSetStmt) -> Result<Self> {
         if set.kind == VariableSetKind::VAR_SET_CURRENT {
             return Err(not_yet("SET … FROM CURRENT"));
@@ -60,7 +61,7 @@ pub struct SetRole {
 }
 
 impl SetRole {
-    /// Reads one statement; `None` for any other text.
+    /// Parses one such statement. Returns `None` for any other text.
     pub fn parse(text: &str) -> Option<Self> {
         let Node::VariableSetStmt(set) = parse(text).ok()?.pop()?.node else { return None };
         let Assignment { name, value } = Assignment::of(&set).ok()?;
@@ -84,7 +85,7 @@ pub enum ModeScope {
 /// A statement with transaction modes.
 #[derive(Clone, Debug)]
 pub struct TransactionModes {
-    /// The statement.
+    /// The kind of statement, which determines the transactions affected.
     pub scope: ModeScope,
     /// ISOLATION LEVEL, in lower case.
     pub isolation: Option<String>,
@@ -95,7 +96,8 @@ pub struct TransactionModes {
 }
 
 impl TransactionModes {
-    /// `None` for another statement.
+    /// Extracts the modes of BEGIN, SET TRANSACTION or SET SESSION CHARACTERISTICS. Returns `None` for any other
+    /// statement.
     pub fn of(parsed: &Parsed) -> Option<Self> {
         let begins = [TransactionStmtKind::TRANS_STMT_BEGIN, TransactionStmtKind::TRANS_STMT_START];
         let (scope, list) = match &parsed.node {

@@ -17,12 +17,13 @@ impl<'a> Tokens<'a> {
         Tokens { text, all: std::iter::from_fn(|| lexer.next_token().ok().filter(|next| next.kind != 0)).collect() }
     }
 
-    /// The source of token `at`; empty behind the last token.
+    /// Returns the source text of token `at`, or an empty string past the last token.
     pub(crate) fn word(&self, at: usize) -> &'a str {
         &self.text[self.span(at..at.saturating_add(1))]
     }
 
-    /// Whether token `at` is one of these keywords or signs. A word after a dot or AS is a name.
+    /// Returns whether token `at` is one of these keywords or symbols. A word after a dot or AS counts as a name, not a
+    /// keyword.
     pub(crate) fn is(&self, at: usize, words: &[&str]) -> bool {
         let (word, before) = (self.word(at), self.word(at.wrapping_sub(1)));
         words.iter().any(|known| word.eq_ignore_ascii_case(known))
@@ -35,7 +36,7 @@ impl<'a> Tokens<'a> {
         identifier.map_or_else(|| self.word(at).to_ascii_lowercase(), str::to_owned)
     }
 
-    /// The bytes of a range of tokens.
+    /// Returns the byte range that a range of tokens covers.
     pub(crate) fn span(&self, tokens: Range<usize>) -> Range<usize> {
         let covered = self.all.get(tokens).and_then(|all| Some(all.first()?.start..all.last()?.end));
         covered.unwrap_or(self.text.len()..self.text.len())
@@ -46,7 +47,8 @@ impl<'a> Tokens<'a> {
         self.all.binary_search_by_key(&usize::try_from(location).ok()?, |found| found.start).ok()
     }
 
-    /// The first token from `start` on that closes an outer bracket, or is `;` or one of `words` outside of brackets.
+    /// Returns the first token from `start` on that closes an enclosing bracket, or that is `;` or one of `words`
+    /// outside any brackets.
     pub(crate) fn until(&self, start: usize, words: &[&str]) -> usize {
         let mut depth = 0_usize;
         for at in start..self.all.len() {
@@ -61,7 +63,7 @@ impl<'a> Tokens<'a> {
         self.all.len()
     }
 
-    /// The token behind the select-list item that begins at `start`.
+    /// Returns the token after the select-list item that begins at `start`.
     pub(crate) fn target_end(&self, start: usize) -> usize {
         const CLAUSES: &str = ", from into where group having window order limit offset fetch for union intersect except \
                                on returning with using loop";
@@ -95,7 +97,7 @@ impl Edits {
         }
     }
 
-    /// Adds text behind token `at`.
+    /// Inserts text after token `at`.
     pub(crate) fn append(&mut self, tokens: &Tokens<'_>, at: usize, text: String) {
         let end = tokens.span(at..at + 1).end;
         self.replace(end..end, text);
@@ -116,7 +118,7 @@ impl Edits {
         (!self.is_empty()).then(|| edited + &text[done..])
     }
 
-    /// Moves the position of an error from the edited text to the original text.
+    /// Maps the position of an error from the edited text back to the original text.
     pub(crate) fn locate(&self, error: Error) -> Error {
         let Some(mut position) = error.position() else { return error };
         for (range, replacement) in &self.0 {

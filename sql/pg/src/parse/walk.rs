@@ -1,4 +1,4 @@
-//! Ways through a parsed statement and through an analysed one.
+//! Traversals of parse trees and of analysed statements.
 
 use rupg_analyze::{Expr, ExprKind, Query, Relation, Write};
 use rupg_sql::nodes::Node;
@@ -13,7 +13,8 @@ pub(crate) fn each_node(node: &mut Node, see: &mut impl FnMut(&mut Node)) {
     inner.into_iter().for_each(|inner| each_node(inner, see));
 }
 
-/// The query and what hangs on it beside its expressions and FROM.
+/// Calls `change` for a query, its WITH queries and the clauses of its write. Does not descend into expressions or
+/// FROM.
 pub(crate) fn each_query(query: &mut Query, change: &mut impl FnMut(&mut Query)) {
     change(query);
     for cte in &mut query.ctes {
@@ -22,7 +23,7 @@ pub(crate) fn each_query(query: &mut Query, change: &mut impl FnMut(&mut Query))
     query.write.iter_mut().flat_map(clauses_mut).for_each(|part| each_query(part, change));
 }
 
-/// [`clauses`], to be changed.
+/// The mutable version of [`clauses`].
 pub(crate) fn clauses_mut(write: &mut Write) -> impl Iterator<Item = &mut Query> {
     let update = write.on_conflict.iter_mut().filter_map(|conflict| conflict.update.as_deref_mut());
     let when = write.merge.iter_mut().flat_map(|merge| &mut merge.clauses).map(|clause| &mut *clause.query);
@@ -30,13 +31,15 @@ pub(crate) fn clauses_mut(write: &mut Write) -> impl Iterator<Item = &mut Query>
     write.returning.as_deref_mut().into_iter().chain(update).chain(when).chain(check)
 }
 
-/// The queries that check a write's rows against policies, with their names. Each is a write that never runs, and has one clause.
+/// Returns the named queries that check a write's rows against row security policies. Each is represented as a write
+/// that never runs and has a single clause.
 pub(crate) fn row_checks(query: &Query) -> impl Iterator<Item = (&str, &Query)> {
     let checks = query.ctes.iter().filter(|cte| cte.write.is_none() && cte.query.write.is_some());
     checks.map(|cte| (cte.name.as_str(), &*cte.query))
 }
 
-/// The queries of a write's clauses: RETURNING, ON CONFLICT DO UPDATE, WHEN of MERGE, WITH CHECK OPTION. Their own relations are rows that are handed in.
+/// Returns the queries of a write's clauses: RETURNING, ON CONFLICT DO UPDATE, WHEN of MERGE, and WITH CHECK OPTION.
+/// Their relations represent rows that the write supplies.
 pub fn clauses(query: &Query) -> impl Iterator<Item = &Query> {
     let write = query.write.iter();
     write.flat_map(|write| {
@@ -47,14 +50,14 @@ pub fn clauses(query: &Query) -> impl Iterator<Item = &Query> {
     })
 }
 
-/// Calls `see` for a query and all that it consists of.
+/// Calls `see` for a query and all queries nested in it.
 pub fn visit(query: &Query, see: &mut impl FnMut(&Query)) {
     see(query);
     query.relations.iter().filter_map(|relation| relation.subquery.as_ref()).for_each(|inner| visit(inner, see));
     for expr in query.exprs() {
         let mut inner = Vec::new();
         expr.find(0, &mut |expr, depth| {
-            // Those inside of subqueries are found there.
+            // Deeper subqueries are found by the recursive call.
             if let (ExprKind::SubLink(subquery), 0) = (&expr.kind, depth) {
                 inner.push(&subquery.query);
             }
@@ -66,7 +69,7 @@ pub fn visit(query: &Query, see: &mut impl FnMut(&Query)) {
     clauses(query).for_each(|part| visit(part, see));
 }
 
-/// Calls `change` for a query and all that it consists of, the outer ones first.
+/// Calls `change` for a query and all queries nested in it, outermost first.
 pub(crate) fn visit_mut(query: &mut Query, change: &mut impl FnMut(&mut Query)) {
     each_query(query, &mut |query| {
         change(query);
@@ -86,7 +89,7 @@ pub(crate) fn visit_mut(query: &mut Query, change: &mut impl FnMut(&mut Query)) 
     });
 }
 
-/// [`visit_mut`] up to the first error.
+/// Like [`visit_mut`], but stops at the first error.
 pub(crate) fn try_visit_mut<E>(
     query: &mut Query,
     mut change: impl FnMut(&mut Query) -> Result<(), E>,
@@ -100,12 +103,13 @@ pub(crate) fn try_visit_mut<E>(
     result
 }
 
-/// Every place of a statement that reads a relation.
+/// Calls `change` for every relation reference in a statement.
 pub(crate) fn each_relation(query: &mut Query, change: &mut impl FnMut(&mut Relation)) {
     visit_mut(query, &mut |query| query.relations.iter_mut().for_each(&mut *change));
 }
 
-/// Calls `change` for every node of a query's expressions, but not for those of its views, whose locations belong to other texts.
+/// Calls `change` for every node of a query's expressions, except those inside views, whose locations refer to other
+/// texts.
 pub(crate) fn each_own_expr(query: &mut Query, change: &mut dyn FnMut(&mut Expr)) {
     each_query(query, &mut |query| {
         let subqueries = query.relations.iter_mut().filter(|relation| relation.oid == 0);

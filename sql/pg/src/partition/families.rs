@@ -1,4 +1,4 @@
-//! Partitioned tables and INHERITS (PostgreSQL 5.10, 5.11): which tables have the rows of another one.
+//! Partitioning and inheritance (PostgreSQL manual, 5.10 and 5.11): which tables hold the rows of a parent table.
 //!
 //! ```text
 //!   p  PARTITION BY RANGE (a)                   c INHERITS (b)
@@ -18,7 +18,7 @@ use crate::{
     runtime::Runtime,
 };
 
-/// What the partitions of a table are cut by: a row of `pg_partitioned_table`.
+/// The partition key of a table: a row of `pg_partitioned_table`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionKey {
     /// `partstrat`: `h`, `l` or `r`.
@@ -41,23 +41,25 @@ impl Names {
         Some(PartitionKey { strategy: key.strategy.code(), columns, classes, collations, exprs: key.exprs })
     }
 
-    /// A table that is there becomes a partition. `bound` is what [`Names::become_partition`] gave.
+    /// Attaches an existing table as a partition, without checks. `bound` is the text that [`Names::become_partition`]
+    /// returned.
     pub fn attach(&mut self, id: u32, parent: u32, bound: &str) -> Result<()> {
         let bound = self.bound(oid_of(parent), bound)?;
         self.catalog_mut().attach_partition(oid_of(id), oid_of(parent), bound)
     }
 
-    /// A partition's rows no longer belong to its parent. It keeps the triggers that it has from there.
+    /// Detaches a partition from its parent. It keeps the triggers that it inherited.
     pub fn detach(&mut self, id: u32) -> Result<()> {
         self.catalog_mut().detach_partition(oid_of(id))
     }
 
-    /// A table that is there has the columns of these, and its rows are among theirs.
+    /// Records that an existing table inherits from `parents`.
     pub fn inherit(&mut self, id: u32, parents: &[u32]) -> Result<()> {
         self.catalog_mut().set_inherits(oid_of(id), parents.iter().map(|parent| oid_of(*parent)).collect())
     }
 
-    /// ATTACH PARTITION, with PostgreSQL's checks of columns and bounds; the bound as it is kept. `bound`: FOR VALUES …, or DEFAULT.
+    /// Runs ATTACH PARTITION with PostgreSQL's checks of columns and bounds, and returns the bound in its stored form.
+    /// `bound` is `FOR VALUES …` or `DEFAULT`.
     pub fn become_partition(&mut self, id: u32, parent: u32, bound: &str, facts: &Facts) -> Result<String> {
         let name = |oid: u32| {
             let found = self.relation(oid).ok_or_else(|| Error::internal(format!("relation {oid} was not made")))?;
@@ -70,7 +72,7 @@ impl Names {
         self.partition_bound(id)
     }
 
-    /// The bound of a partition as it is kept: constants in ISO and UTC.
+    /// Returns the bound of a partition in its stored form, with constants in ISO style and UTC.
     pub fn partition_bound(&self, id: u32) -> Result<String> {
         let of = self.catalog().relation(oid_of(id)).and_then(|relation| relation.partition_of.as_ref());
         let of = of.ok_or_else(|| Error::internal("a table did not become a partition"))?;
@@ -82,20 +84,21 @@ impl Names {
         )
     }
 
-    /// The wanted partitions among these tables, by id, with the condition that their rows meet.
+    /// Returns the id and the partition constraint of each partition that `is_wanted` selects.
     pub fn partition_constraints(&self, is_wanted: impl Fn(u32) -> bool) -> Result<Vec<(u32, String)>> {
         let partitions = self.catalog().relations().filter(|relation| relation.partition_of.is_some());
         let (mut found, names) = (Vec::new(), self.deparsing_aliases(None)?);
         for relation in partitions {
             let Some(id) = id_of(relation.oid).filter(|id| is_wanted(*id)) else { continue };
             let text = names.shown(Shown::PartitionConstraint, relation.oid, (&[], false))?;
-            // The only partition that there is, if it has all rows.
+            // There is no constraint if this is the only partition and it accepts every row.
             found.push((id, text.unwrap_or_else(|| "true".to_owned())));
         }
         Ok(found)
     }
 
-    /// The tables whose rows are those of a table: itself, its partitions, those that inherit from it. By their oids.
+    /// Returns the oids of the tables that store a table's rows: the table itself unless it is partitioned, its leaf
+    /// partitions, and its inheritance descendants.
     pub fn family(&self, oid: u32) -> Vec<u32> {
         let has_rows =
             |oid: &u32| self.catalog().relation(*oid).is_none_or(|relation| relation.kind != RelKind::Partitioned);
@@ -105,7 +108,7 @@ impl Names {
         all
     }
 
-    /// A bound as the catalog wants it.
+    /// Parses a stored bound into the form that rupg's catalog uses.
     fn bound(&self, parent: u32, text: &str) -> Result<PartitionBound> {
         let unknown = || Error::internal(format!("{text} is no bound of a partition"));
         let said = parse(&format!("ALTER TABLE p ATTACH PARTITION c {text}"))?.pop().ok_or_else(unknown)?;
@@ -113,7 +116,7 @@ impl Names {
         let parent = self.catalog().relation(parent).ok_or_else(unknown)?;
         let types = key_types(parent)?;
         let facts = Facts::default();
-        // The registration of all row types would make n bounds take n³ steps.
+        // Avoid registering all row types for built-in key types: that would make loading n bounds take n³ steps.
         let is_builtin = types.iter().all(|(oid, _)| *oid < rupg_catalog::FIRST_NORMAL_OID);
         let runtime = if is_builtin { Runtime::about(&facts, 0) } else { Runtime::naming(&facts, self) };
         let constant = |node: &Option<Node>, (oid, type_mod): (u32, i32)| {
@@ -150,7 +153,7 @@ fn said_bound(node: &Node) -> Option<&PartitionBoundSpec> {
     partition.bound.as_deref()
 }
 
-/// `None` for NULL.
+/// Returns the text of a constant in a bound, or `None` for NULL.
 fn constant_text(node: &Node) -> Result<Option<String>> {
     Ok(match node {
         Node::A_Const(constant) if constant.isnull => None,

@@ -1,4 +1,4 @@
-//! The bounds of a table's partitions, and which partitions can have rows with given keys (manual, 5.11.4).
+//! Partition bounds, and partition pruning: which partitions can hold rows with given keys (manual, 5.11.4).
 
 use std::cmp::Ordering;
 
@@ -14,14 +14,14 @@ use crate::{
     functions::operators::{Strategy, order_class},
 };
 
-/// One level of a partitioned table.
+/// The partition key of a table and the bounds of its direct partitions.
 #[derive(Clone, Debug)]
 pub struct PartitionBounds {
     /// The partition key. `Var::attnum` counts the table's visible columns from 1.
     pub keys: Vec<Expr>,
     /// The oids of the partitions in the order of their bounds, the default partition last.
     pub partitions: Vec<u32>,
-    /// One for each of `partitions`.
+    /// The bound of each entry of `partitions`.
     bounds: Vec<Bound>,
     /// The [`order_class`] of each key.
     classes: Vec<u32>,
@@ -31,7 +31,7 @@ pub struct PartitionBounds {
 
 #[derive(Clone, Debug)]
 enum Bound {
-    /// Ascending, NULL last.
+    /// The values of a list partition in ascending order, NULL last.
     List(Vec<Value>),
     Range {
         lower: Vec<Edge>,
@@ -44,7 +44,7 @@ enum Bound {
     Default,
 }
 
-/// One column of a place among the keys. Missing columns count as [`Edge::Min`].
+/// One column of a range bound. Missing trailing columns count as [`Edge::Min`].
 #[derive(Clone, Debug)]
 enum Edge {
     Min,
@@ -59,7 +59,7 @@ pub struct KeyTest {
     pub key: usize,
     /// How the key compares with `value`.
     pub strategy: Strategy,
-    /// Of the key's [`order_class`].
+    /// The value to compare with, of the key's [`order_class`].
     pub value: Value,
 }
 
@@ -94,7 +94,7 @@ impl Bound {
 }
 
 impl PartitionBounds {
-    /// Those of the table with this oid; `None` if it is not partitioned.
+    /// Returns the bounds of the table with this oid, or `None` if it is not partitioned.
     pub fn of(names: &Names, table: u32) -> Result<Option<Self>> {
         let Some(relation) = names.catalog().relation(table) else { return Ok(None) };
         let Some(key) = &relation.partition_key else { return Ok(None) };
@@ -125,12 +125,13 @@ impl PartitionBounds {
         Ok(Some(this))
     }
 
-    /// The partition at this position has a range of one key. Such partitions follow each other in that key's order.
+    /// Returns whether the partition at this position is a range over a single key. Such partitions are sorted in that
+    /// key's order.
     pub fn is_key_range(&self, partition: usize) -> bool {
         self.is_comparable && self.keys.len() == 1 && matches!(self.bounds[partition], Bound::Range { .. })
     }
 
-    /// For each partition, whether it can have a row that meets all tests.
+    /// Returns for each partition whether it can hold a row that passes all tests.
     pub fn matching(&self, tests: &[KeyTest]) -> Vec<bool> {
         match self.bounds.first().filter(|_| self.is_comparable && !tests.is_empty()) {
             Some(Bound::List(_)) => self.matching_lists(tests),
@@ -195,7 +196,7 @@ impl PartitionBounds {
                 high = place;
             }
         }
-        // The keys from `low` up to here all belong to partitions with ranges.
+        // All keys from `low` up to `covered` belong to range partitions, not to the default partition.
         let mut covered = &low;
         let mut matches = Vec::with_capacity(self.bounds.len());
         for bound in &self.bounds {
@@ -213,7 +214,8 @@ impl PartitionBounds {
         matches
     }
 
-    /// `None` unless the tests fix all keys. Equal numbers of different widths have one hash.
+    /// Returns the hash of the key, or `None` unless the tests fix every key column. Equal numbers of different widths
+    /// have the same hash.
     fn hash(&self, tests: &[KeyTest]) -> Option<u64> {
         let typed = |(key, class): (usize, &u32)| {
             let value = equality(tests, key)?.value.clone();
@@ -228,7 +230,7 @@ impl PartitionBounds {
         partition_keys::hash(self.classes.iter().enumerate().map(typed).collect::<Option<Vec<_>>>()?).ok()
     }
 
-    /// NULL is the greatest value.
+    /// Compares two values of a key column. NULL sorts last.
     fn order(&self, key: usize, left: &Value, right: &Value) -> Ordering {
         if left.is_null() || right.is_null() {
             return left.is_null().cmp(&right.is_null());

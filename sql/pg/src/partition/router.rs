@@ -15,20 +15,20 @@ use crate::{
     functions::{c_collation, own},
 };
 
-/// The bytes of a value that an error shows, as in PostgreSQL.
+/// The maximum number of bytes of a value that an error message shows, as in PostgreSQL.
 const MAX_SHOWN_BYTES: usize = 64;
 
 /// Finds the partitions of one statement's new rows.
 #[derive(Default)]
 pub struct PartitionRouter {
-    /// By the oid of a partitioned table.
+    /// The cached routing data, by the oid of the partitioned table.
     levels: BTreeMap<u32, Level>,
 }
 
 /// A partitioned table with its direct partitions.
 struct Level {
     bounds: PartitionBounds,
-    /// Over registers that are the positions of the table's columns.
+    /// The key expressions. Their registers are the positions of the table's columns.
     keys: Vec<Scalar>,
 }
 
@@ -63,7 +63,8 @@ impl Level {
 }
 
 impl PartitionRouter {
-    /// The oid of the partition for a row of `table`, and the row with that partition's columns. 23514 if no partition takes it.
+    /// Returns the oid of the leaf partition for a row of `table`, and the row in that partition's column order. 23514
+    /// if no partition accepts it.
     pub fn route(&mut self, table: u32, mut row: Vec<Value>, runtime: &Runtime<'_>) -> Result<(u32, Vec<Value>)> {
         runtime.activate();
         let mut table = relation(table, runtime)?;
@@ -84,7 +85,8 @@ impl PartitionRouter {
         Ok((table.oid, row))
     }
 
-    /// 23514 unless each table above `table` would pass the row on towards it.
+    /// Checks the partition constraint: fails with 23514 unless every ancestor of `table` would route the row towards
+    /// it.
     fn check_ancestors(&mut self, table: &Relation, row: &[Value], runtime: &Runtime<'_>) -> Result<()> {
         let mut child = table;
         while let Some(partition) = &child.partition_of {
@@ -112,7 +114,7 @@ fn relation<'a>(oid: u32, runtime: &'a Runtime<'_>) -> Result<&'a Relation> {
     found.ok_or_else(|| Error::internal(format!("cache lookup failed for relation {oid}")))
 }
 
-/// A row in the column order of another table of its tree.
+/// Reorders a row's columns for another table of the same partition tree.
 fn convert(mut row: Vec<Value>, from: &Relation, to: &Relation) -> Vec<Value> {
     if from.columns.iter().map(|column| &column.name).eq(to.columns.iter().map(|column| &column.name)) {
         return row;

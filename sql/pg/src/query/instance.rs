@@ -1,4 +1,4 @@
-//! Compares analysed statements, so that a cache can prove that one may stand for another.
+//! Compares analysed statements, so that a plan cache can prove that one is an instance of another.
 
 use rupg_analyze::{ExprKind, Query};
 use rupg_types::Value;
@@ -6,13 +6,14 @@ use rupg_types::Value;
 use crate::{parse::walk::visit_mut, query::statement::Statement};
 
 impl Statement {
-    /// Whether this statement with `values` for its first parameters is `other`. The tokens of both texts must start at the same places.
+    /// Returns whether this statement equals `other` once `values` are substituted for its first parameters. The tokens
+    /// of both texts must start at the same offsets.
     pub fn is_instance(&self, values: &[Value], other: &Statement) -> bool {
         with_values(self.query().clone(), values) == with_values(other.query().clone(), &[])
     }
 }
 
-/// The query with constants for its parameters, and without what no plan is made from.
+/// Substitutes constants for a query's parameters, and clears the fields that do not affect its plan.
 fn with_values(mut query: Query, values: &[Value]) -> Query {
     visit_mut(&mut query, &mut |query| {
         (query.params, query.shown) = (Vec::new(), None);

@@ -1,4 +1,4 @@
-//! An analysed statement: what it reads, writes and gives.
+//! An analysed statement: what it reads, writes and returns.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -23,7 +23,7 @@ pub type Rows = Vec<Vec<Value>>;
 pub struct Statement {
     pub(crate) query: Query,
     pub(crate) names: Arc<Names>,
-    /// A privilege that the user lacks. PostgreSQL prepares such a statement and refuses to run it.
+    /// The error for a privilege that the user lacks. As in PostgreSQL, it is raised on execution, not on preparation.
     pub(crate) refusal: Option<Error>,
 }
 
@@ -41,7 +41,8 @@ pub enum RowCheck {
 }
 
 impl RowCheck {
-    /// This check of a write. Relation 0 is the row, each target is a condition, and a target's name is the message of its 42501.
+    /// Returns the query for this check of a write. Its relation 0 is the row, each target is a condition, and the
+    /// target's name is the message of the 42501 error.
     pub fn of(self, write: &Query) -> Option<&Query> {
         row_checks(write).find(|(name, _)| *name == self.name())?.1.write.as_ref()?.returning.as_deref()
     }
@@ -59,13 +60,13 @@ impl RowCheck {
 /// A column of a result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Column {
-    /// As the client sees it.
+    /// The name that the client sees.
     pub name: String,
     /// `pg_type.oid`.
     pub oid: u32,
-    /// `atttypmod`, −1 without.
+    /// `atttypmod`, or −1 if there is none.
     pub type_mod: i32,
-    /// Of a plain column of a table: the table's oid in [`Names`], and the column's position from 0.
+    /// For a plain table column: the table's oid in [`Names`], and the column's position from 0.
     pub origin: Option<(u32, usize)>,
 }
 
@@ -108,7 +109,7 @@ impl Statement {
         self.columns().into_iter().map(|column| column.oid)
     }
 
-    /// Oids of the relations it names, the one it writes included.
+    /// Returns the oids of the relations that the statement reads or writes.
     pub fn relations(&self) -> BTreeSet<u32> {
         let mut found = BTreeSet::new();
         visit(&self.query, &mut |query| {
@@ -119,7 +120,8 @@ impl Statement {
         found
     }
 
-    /// Oids of the tables, views, sequences and functions that it names, itself or through views.
+    /// Returns the oids of the tables, views, sequences and functions that the statement refers to, directly or through
+    /// views.
     pub fn named_objects(&self) -> BTreeSet<u32> {
         let mut found = self.relations();
         visit(&self.query, &mut |query| found.extend(query.relations.iter().map(|relation| relation.oid)));
@@ -128,7 +130,7 @@ impl Statement {
         found
     }
 
-    /// It has a locking clause somewhere.
+    /// Returns whether the statement has a locking clause at any level.
     pub fn locks_rows(&self) -> bool {
         !self.locked_tables().is_empty()
     }
@@ -159,24 +161,25 @@ impl Statement {
         self.query.funcs.iter().filter_map(name)
     }
 
-    /// Some function that it calls gives another value each time, or does more than compute.
+    /// Returns whether the statement calls a VOLATILE function.
     pub fn is_volatile(&self) -> bool {
         let volatile = |oid: &u32| rupg_pgcatalog::builtin::proc_by_oid(*oid).is_some_and(|row| row.volatile == b'v');
         self.query.funcs.iter().any(volatile)
     }
 
-    /// It calls functions that users have made, those of extensions aside.
+    /// Returns whether the statement calls user-defined functions other than the C functions of extensions.
     pub fn calls_users(&self) -> bool {
         self.query.funcs.iter().any(|oid| object_of(*oid).is_some() && !extensions::is_native(*oid))
     }
 
-    /// It calls a built-in function that is not IMMUTABLE. PostgreSQL inlines `text || anynonarray` before it decides.
+    /// Returns whether the statement calls a built-in function that is not IMMUTABLE. `text || anynonarray` does not
+    /// count, because PostgreSQL inlines it before checking.
     pub fn is_mutable(&self) -> bool {
         let mut called = self.query.funcs.iter().filter_map(|oid| rupg_pgcatalog::builtin::proc_by_oid(*oid));
         called.any(|row| row.volatile != b'i' && !matches!(row.name, "textanycat" | "anytextcat"))
     }
 
-    /// PostgreSQL's name of a statement that writes or locks rows.
+    /// Returns PostgreSQL's command name if the statement writes or locks rows.
     pub fn writing_command(&self) -> Option<&'static str> {
         use rupg_sql::nodes::LockClauseStrength as Lock;
         let lock = self.query.row_marks.first().map(|mark| crate::compat::wait_policy::split(mark.strength).0);
@@ -194,7 +197,7 @@ impl Statement {
         })
     }
 
-    /// What its names mean.
+    /// The analyser catalog that the statement was analysed with.
     pub fn names(&self) -> &Arc<Names> {
         &self.names
     }

@@ -1,7 +1,8 @@
-//! PostgreSQL's own tables in the statements of functions.
+//! System catalog tables in analysed statements.
 //!
-//! rupg has rows of its own for `pg_class` and the others, which know nothing of FlareDB. So each such table in an
-//! analysed statement becomes a table like a user's, with the same columns: its rows come from outside like all rows.
+//! rupg has its own rows for `pg_class` and the other catalogs, which know nothing about FlareDB's objects. So each
+//! catalog table in an analysed statement is replaced by an ordinary table with the same columns, whose rows the
+//! executor supplies.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -24,7 +25,7 @@ use crate::{
     },
 };
 
-/// The number of the column that says which table a row is of.
+/// The attribute number of `tableoid`.
 const TABLE_OID: i16 = -6;
 /// `pg_proc.oid` of `oidsmaller`.
 const OID_SMALLER: u32 = 1966;
@@ -33,7 +34,7 @@ fn schema_of(namespace: u32) -> &'static str {
     if namespace == PG_CATALOG { "pg_catalog" } else { "information_schema" }
 }
 
-/// `pg_class.oid` of a system table, as statements see it.
+/// Returns the `pg_class.oid` that clients see for a system table with this internal oid.
 pub(crate) fn shown_oid(oid: u32) -> u32 {
     let place = oids::system_place(oid).unwrap_or(0);
     match place.checked_sub(OWN) {
@@ -43,7 +44,7 @@ pub(crate) fn shown_oid(oid: u32) -> u32 {
     }
 }
 
-/// `tableoid` of a system table's rows is that of PostgreSQL.
+/// Makes `tableoid` of a system table return PostgreSQL's oid instead of the internal one.
 pub(crate) fn settle_table_oids(query: &mut Query) {
     each_query(query, &mut table_oids);
 }
@@ -57,7 +58,8 @@ fn table_oids(query: &mut Query) {
                     && (var.attnum, var.levels_up) == (TABLE_OID, depth)
                     && let Some(oid) = oids.get(var.relation).filter(|oid| is_system(**oid))
                 {
-                    // That of rupg is greater; of a row that an outer join has not found it is NULL.
+                    // `oidsmaller` picks PostgreSQL's oid, as the internal one is greater, and stays NULL for an
+                    // unmatched row of an outer join.
                     let shown = Expr { kind: ExprKind::Const(Value::Oid(shown_oid(*oid))), ..expr.clone() };
                     let (oid, args) = (OID_SMALLER, vec![expr.clone(), shown]);
                     expr.kind =
@@ -83,7 +85,7 @@ fn table_oids(query: &mut Query) {
     }
 }
 
-/// Functions in FROM whose rows or columns rupg has otherwise, each with the query that takes its place.
+/// Functions in FROM for which rupg returns the wrong rows or columns, each with the query that replaces it.
 const AS_QUERIES: [(&str, &str); 3] = [
     ("pg_show_all_settings", "TABLE pg_catalog.pg_settings"),
     ("pg_available_extensions", "SELECT name, default_version, comment FROM pg_catalog.pg_available_extensions"),
@@ -107,7 +109,8 @@ fn query_for_function(node: &mut Node) {
     }
 }
 
-/// Has a parsed statement read PostgreSQL's relations as they are in version 15: what its names mean then.
+/// Redirects a parsed statement's system relations to their PostgreSQL 15 definitions. Returns `names` extended with
+/// those relations.
 pub(crate) fn put_into_text(node: &mut Node, names: Arc<Names>) -> Result<Arc<Names>> {
     let mut queries = BTreeSet::new();
     each_node(node, &mut |node| {
@@ -126,7 +129,7 @@ pub(crate) fn put_into_text(node: &mut Node, names: Arc<Names>) -> Result<Arc<Na
                 found.insert(at);
             }
         }
-        // With its schema before it.
+        // A column reference that is qualified with the schema.
         Node::ColumnRef(column) => {
             if let [Some(Node::String(schema)), Some(Node::String(relation)), _, ..] = &mut column.fields[..]
                 && relations::place_inside(Some(schema), relation).is_some()
@@ -144,7 +147,8 @@ pub(crate) fn put_into_text(node: &mut Node, names: Arc<Names>) -> Result<Arc<Na
     Ok(Arc::new(names))
 }
 
-/// Has a query read them from outside: the names that know them.
+/// Replaces rupg's built-in catalog tables in a query with ordinary tables whose rows the executor supplies. Returns
+/// `names` extended with those tables.
 pub(crate) fn put_in(query: &mut Query, names: &Arc<Names>) -> Result<Arc<Names>> {
     let mut found: Vec<(u32, Vec<Column>)> = Vec::new();
     each_relation(query, &mut |relation| {
@@ -176,13 +180,13 @@ fn column((name, oid): &(&str, u32)) -> Column {
 }
 
 impl Names {
-    /// Adds a table of FlareDB's own.
+    /// Adds one of FlareDB's own system views, as a table.
     pub fn add_view(&mut self, schema: &str, name: &str, columns: &[(&str, u32)]) -> Result<()> {
         let oid = oids::system(FIRST_NORMAL_OID + self.system_views());
         self.add_system(oid, (schema, schema, name), columns.iter().map(column).collect())
     }
 
-    /// Adds the schema of FlareDB's own views and functions, unless a schema has its name.
+    /// Adds the schema of FlareDB's own views and functions, unless a schema with that name exists.
     pub fn add_own_schema(&mut self, name: &str) -> Result<()> {
         let others = self.catalog().next_oid();
         self.catalog_mut().set_next_oid(oids::FLAREDB);
@@ -191,8 +195,8 @@ impl Names {
         Ok(())
     }
 
-    /// Adds a relation of PostgreSQL 15 that rupg does not have, with all that it is made of. Nothing happens where there is none of the
-    /// name.
+    /// Adds a PostgreSQL 15 system relation that rupg lacks, and the relations that it depends on. Does nothing for an
+    /// unknown name.
     pub fn add_relation(&mut self, schema: &str, name: &str) -> Result<()> {
         relations::place(schema, name).map_or(Ok(()), |place| self.add_own(place))
     }
@@ -202,7 +206,7 @@ impl Names {
         self.catalog().relations().filter(|relation| relation.oid >= first).count() as u32
     }
 
-    /// Adds the relation of PostgreSQL 15 with this place among all.
+    /// Adds the PostgreSQL 15 system relation at this position in `relations::all`.
     pub(crate) fn add_own(&mut self, place: usize) -> Result<()> {
         let SystemRelation { schema, name, columns, .. } = &relations::all()[place];
         let oid = oids::system(OWN + place as u32);
@@ -213,7 +217,7 @@ impl Names {
         let inside = if relations::is_known(name) { relations::INSIDE } else { schema };
         let Some(view) = views::at(place) else { return self.add_system(oid, (inside, schema, name), columns) };
         view.names.iter().try_for_each(|needed| self.add_own(*needed))?;
-        // The tables of version 15 before those of rupg.
+        // Search PostgreSQL 15's definitions before rupg's.
         let path = [relations::INSIDE, INFORMATION_SCHEMA_NAME, relations::PG_CATALOG];
         let path: Vec<u32> = path.iter().map(|schema| self.system_schema(schema)).collect::<Result<_>>()?;
         let namespace = self.system_schema(inside)?;
@@ -226,7 +230,7 @@ impl Names {
         Ok(())
     }
 
-    /// `pg_namespace.oid` of a schema of system tables, which is made where it is missing.
+    /// Returns `pg_namespace.oid` of a system schema, creating the schema if necessary.
     fn system_schema(&mut self, name: &str) -> Result<u32> {
         match self.catalog().schema_by_name(name) {
             _ if name == relations::PG_CATALOG => Ok(PG_CATALOG),

@@ -1,6 +1,7 @@
-//! What a session keeps of its functions: compiled bodies, and analysed statements with their plans.
+//! A session's cache for user-defined functions: compiled bodies, and analysed statements with their plans.
 //!
-//! A session has a thread of its own, so the cache belongs to the thread. It has one [`Routines`] for the names of each recent caller.
+//! Each session has its own thread, so the cache is thread-local. It holds one [`Routines`] for the `Names` of each
+//! recent calling statement.
 
 use std::{
     any::Any,
@@ -26,79 +27,85 @@ use crate::{
     tree,
 };
 
-/// Callers whose functions a session keeps. Statements that name the same objects count as one.
+/// The maximum number of calling statements whose functions are cached. Statements that name the same objects count as
+/// one.
 const MAX_ROUTINES: usize = 64;
-/// Combinations of catalog, user and search path for one caller. SECURITY DEFINER and SET clauses alternate between a few.
+/// The maximum number of combinations of catalog, user and search path per caller. SECURITY DEFINER and SET clauses
+/// alternate between a few.
 const MAX_VIEWS: usize = 6;
-/// Statements of one view. EXECUTE may bring a new one each time.
+/// The maximum number of cached statements per `CatalogView`. EXECUTE may produce a new one each time.
 const MAX_STATEMENTS: usize = 512;
-/// Nested calls that share a call stack of rupg's interpreter, which refuses more than 100.
+/// The number of nested calls that share one call stack of rupg's interpreter, which allows at most 100.
 const CALLS_PER_STACK: usize = 64;
 
 thread_local! {
-    /// The most recently used is the first.
+    /// The cached routines of recent callers, most recently used first.
     static RECENT: RefCell<Vec<Rc<Routines>>> = const { RefCell::new(Vec::new()) };
     static GENERATION: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Drops the compiled functions and analysed statements of the calling thread. Calls under way keep theirs.
+/// Drops the compiled functions and analysed statements of the calling thread. Running calls keep theirs.
 pub fn clear_function_cache() {
     drop(RECENT.take());
 }
 
-/// The functions that statements with the same names call, directly or not.
+/// The cached functions that are called, directly or indirectly, by statements with the same `Names`.
 pub(super) struct Routines {
     callers_names: Arc<Names>,
-    /// Texts that name what no function's body names: the code of DO, and words of dynamic statements.
+    /// Further texts whose names must be resolvable, beyond the function bodies: the code of DO, and the words of
+    /// dynamic statements.
     texts: RefCell<BTreeSet<String>>,
-    /// The most recently used is the first.
+    /// The catalog views, most recently used first.
     views: RefCell<Vec<Rc<CatalogView>>>,
     compiled: RefCell<BTreeMap<usize, Rc<rupg_plpgsql::Cache>>>,
 }
 
-/// One version of the catalog as one user sees it with one search path, and what was analysed there.
+/// One version of the catalog, as seen by one user with one search path, and the statements analysed against it.
 pub(super) struct CatalogView {
     viewer: Viewer,
     pub names: Arc<Names>,
-    /// Unique in the thread.
+    /// A number that identifies this view within the thread.
     pub generation: u64,
-    /// The statements of PL/pgSQL, by the address of the interpreter's plan and the hash of a dynamic statement's text.
+    /// The PL/pgSQL statements, keyed by the address of the interpreter's plan and, for a dynamic statement, the hash
+    /// of its text.
     statements: RefCell<BTreeMap<(usize, u64), Rc<PlpgsqlStatement>>>,
     pub sql_functions: RefCell<Vec<Rc<SqlFunction>>>,
 }
 
-/// What a view is recognised by.
+/// The cache key of a `CatalogView`.
 enum Viewer {
     Session(Arc<dyn Authority>),
     /// The search path, where there is no session.
     Path(Vec<String>),
 }
 
-/// A statement that the interpreter has handed over. Addresses are reused, so it keeps what proves that a plan is still the same.
+/// A cached statement of the PL/pgSQL interpreter. Plan addresses are reused, so it also keeps the data needed to
+/// verify that the plan is the same.
 pub(super) struct PlpgsqlStatement {
     pub query: Query,
-    /// It shows the wait policies and the kind of statement, which the query lacks. `None` where neither matters.
+    /// The interpreter's call stack, which shows the wait policies and the kind of statement; the query lacks both.
+    /// `None` if neither matters.
     pub call_stack: Option<String>,
-    /// How many rows the interpreter uses at most.
+    /// The maximum number of rows that the interpreter will use.
     pub row_limit: Option<u64>,
     pub prepared: Rc<PreparedStatement>,
 }
 
-/// A function in SQL, for arguments of some types.
+/// A SQL function, specialised for particular argument types.
 pub(super) struct SqlFunction {
     pub oid: u32,
     pub types: Vec<u32>,
     pub body: SqlBody,
     /// `statement_timestamp()` of its first call.
     pub statement_start: i64,
-    /// Each is analysed when it first runs.
+    /// The statements of the body. Each is analysed when it first runs.
     pub statements: Vec<OnceCell<Rc<PreparedStatement>>>,
 }
 
 /// A statement of a function, ready to run.
 pub(super) struct PreparedStatement {
     pub nested: NestedStatement,
-    /// The select list of a statement that is nothing else. It needs no executor.
+    /// The compiled select list, if the statement consists of nothing else. Such a statement needs no executor.
     pub expressions: Option<Vec<Scalar>>,
     /// The types of the result's columns.
     pub types: Vec<u32>,
@@ -122,7 +129,7 @@ impl PreparedStatement {
     }
 }
 
-/// Moves the first entry that fits to the front.
+/// Moves the first matching entry to the front, and returns it.
 fn promote<T>(entries: &mut [Rc<T>], fits: impl Fn(&T) -> bool) -> Option<Rc<T>> {
     let at = entries.iter().position(|entry| fits(entry))?;
     entries[..=at].rotate_right(1);
@@ -135,7 +142,7 @@ fn push_front<T>(entries: &mut Vec<Rc<T>>, entry: &Rc<T>, capacity: usize) {
 }
 
 impl Routines {
-    /// Those of a caller. Without a session they last as long as the caller's runtime.
+    /// Returns the cached routines of a caller. Without a session they last only as long as the caller's runtime.
     pub(super) fn of(caller: &Runtime<'_>) -> Result<Rc<Self>> {
         let names = caller.shared_names()?;
         let routines = caller.routines.get_or_init(|| -> Rc<dyn Any> {
@@ -163,13 +170,13 @@ impl Routines {
         })
     }
 
-    /// The statements of a function share the routines of that function.
+    /// Returns whether this cache belongs to `names`. The statements inside a function share that function's cache.
     fn serve(&self, names: &Arc<Names>) -> bool {
         Arc::ptr_eq(&self.callers_names, names)
             || self.views.borrow().iter().any(|view| Arc::ptr_eq(&view.names, names))
     }
 
-    /// Has later views know what these texts name.
+    /// Ensures that later views include the objects that these texts name.
     pub(super) fn cover(&self, texts: impl IntoIterator<Item = String>) {
         for text in texts {
             if self.texts.borrow_mut().insert(text) {
@@ -178,7 +185,7 @@ impl Routines {
         }
     }
 
-    /// The view of the session as it is now.
+    /// Returns the view for the session's current catalog, user and search path.
     pub(super) fn view(&self, runtime: &Runtime<'_>) -> Result<Rc<CatalogView>> {
         let viewer = runtime.host().authority().map_or_else(|| Viewer::Path(runtime.schemas()), Viewer::Session);
         let is_same = |view: &CatalogView| match (&view.viewer, &viewer) {
@@ -193,7 +200,7 @@ impl Routines {
         if let (Some(session), Viewer::Session(authority)) = (runtime.host().statements(), &viewer) {
             names = self.current_names(session)?;
             authority.role_names().install();
-            // The thread must forget what has been dropped.
+            // Reset the thread's registered types, so that dropped objects disappear.
             types::use_names(&names);
         }
         let generation = GENERATION.replace(GENERATION.get() + 1);
@@ -208,7 +215,8 @@ impl Routines {
         Ok(view)
     }
 
-    /// A function that takes any type also needs the caller's row types of system tables, and the names for its values of `regclass`.
+    /// Returns up-to-date `Names` for the function bodies. A function that accepts any type also needs the caller's
+    /// system row types, and the relation names for its `regclass` values.
     fn current_names(&self, session: &dyn StatementHost) -> Result<Arc<Names>> {
         let (callers, mut texts) = (self.callers_names.catalog(), Vec::from_iter(self.texts.borrow().iter().cloned()));
         let is_open = |of: &u32| *of == rupg_types::oid::RECORD || rupg_analyze::types::is_polymorphic(*of);
@@ -226,7 +234,7 @@ impl Routines {
         Ok(names)
     }
 
-    /// The compiled functions in PL/pgSQL for a call at this depth.
+    /// Returns the cache of compiled PL/pgSQL functions for a call at this depth.
     pub(super) fn compiled(&self, depth: usize) -> Rc<rupg_plpgsql::Cache> {
         Rc::clone(self.compiled.borrow_mut().entry(depth / CALLS_PER_STACK).or_default())
     }

@@ -1,4 +1,4 @@
-//! One running call of a function: it follows the changes of the catalog, and runs the function's statements.
+//! The frame of one running function call. It tracks catalog changes and runs the function's statements.
 
 use std::{
     cell::{OnceCell, RefCell},
@@ -22,14 +22,15 @@ pub(super) struct Frame<'a> {
     runtimes: RuntimeChain<'a>,
 }
 
-/// A runtime for each version of the names. rupg's interpreter borrows them, so all stay until the call ends.
+/// A list with one runtime for each version of `Names`. rupg's interpreter borrows them, so all live until the call
+/// ends.
 struct RuntimeChain<'a> {
     runtime: Runtime<'a>,
     next: OnceCell<Box<RuntimeChain<'a>>>,
 }
 
 impl<'a> Frame<'a> {
-    /// `code` is a body that the catalog does not have.
+    /// Creates a frame. `code` is a body that is not in the catalog, such as that of a DO block.
     pub(super) fn new(caller: &Runtime<'a>, scope: &'a CallScope, code: Option<&str>) -> Result<Self> {
         let routines = Routines::of(caller)?;
         routines.cover(code.map(|code| format!("DO {code}")));
@@ -52,7 +53,7 @@ impl<'a> Frame<'a> {
         Rc::clone(&self.view.borrow())
     }
 
-    /// 0A000 without a session.
+    /// Returns the session's statement interface. 0A000 if there is no session.
     pub(super) fn session(&self) -> Result<&'a dyn StatementHost> {
         self.runtimes
             .runtime
@@ -61,7 +62,7 @@ impl<'a> Frame<'a> {
             .ok_or_else(|| not_yet("a function that runs statements in this place"))
     }
 
-    /// Catches up with the session, whose catalog, user or search path any statement may have changed.
+    /// Picks up changes to the session's catalog, user or search path, which any statement may have made.
     pub(super) fn refresh(&self) -> Result<()> {
         let RuntimeChain { runtime, next } = self.last();
         if runtime.host().statements().is_some() {
@@ -77,7 +78,7 @@ impl<'a> Frame<'a> {
         Ok(())
     }
 
-    /// Locks the tables of a dynamic statement, and returns a runtime that knows its names.
+    /// Locks the tables of a dynamic statement, and returns a runtime that can resolve its names.
     pub(super) fn cover(&self, text: &str) -> Result<&Runtime<'a>> {
         if let Some(session) = self.runtime().host().statements() {
             self.routines.cover(session.lock_dynamic(text)?);
@@ -114,7 +115,8 @@ impl<'a> Frame<'a> {
             let mut environment = RowEnvironment::new(&[], parameters, runtime);
             (vec![expressions.iter().map(|expression| expression.eval(&mut environment)).collect::<Result<_>>()?], 1)
         } else if runtime.host().statements().is_none() && statement.relations().is_empty() {
-            // The executor needs a session, which the input of a domain lacks.
+            // FlareDB's executor needs a session, and there is none during the input of a domain value. Use rupg's
+            // executor.
             let rows = rupg_exec::prepare(statement.query().clone(), runtime)?.run(parameters, runtime)?;
             let count = rows.len() as u64;
             (rows, count)

@@ -1,7 +1,8 @@
-//! Calls of the functions, procedures and trigger functions of users.
+//! Calls of user-defined functions, procedures and trigger functions.
 //!
-//! A body runs on the thread of its caller. Plain expressions are computed here; the session runs all other statements, through
-//! [`crate::functions::host::StatementHost`]. After the first call nothing is parsed, analysed or planned until the catalog changes.
+//! A body runs on the thread of its caller. Plain expressions are computed here; the session runs all other statements,
+//! through [`crate::functions::host::StatementHost`]. After the first call nothing is parsed, analysed or planned until
+//! the catalog changes.
 
 mod cache;
 mod frame;
@@ -32,12 +33,12 @@ use crate::{
 };
 
 impl<'a> Runtime<'a> {
-    /// The runtime of a statement or a stored expression that was analysed with these names.
+    /// Creates the runtime for a statement or a stored expression that was analysed with `names`.
     pub fn new(facts: &'a Facts, names: &Arc<Names>, host: &'a dyn Host) -> Self {
         Runtime::running(facts, names, host).calling(&UserFunctions)
     }
 
-    /// For values of a type outside of a statement.
+    /// Creates a runtime for handling values of one type outside a statement.
     pub(crate) fn for_type(facts: &'a Facts, oid: u32) -> Self {
         Runtime::about(facts, oid).calling(&UserFunctions)
     }
@@ -84,7 +85,7 @@ impl Functions for UserFunctions {
         is_in_from: bool,
     ) -> Result<Option<Box<dyn ValueStream>>> {
         let known = runtime.host().statements().and_then(|_| runtime.names()?.catalog().function(function));
-        // In FROM the SET clause holds for the whole call, and so does what the body makes of these settings.
+        // In FROM, a function's SET clause must apply to the whole call, so such a function is not streamed.
         let known = known.filter(|known| !is_in_from || known.config.is_empty());
         let Some(known) = known.filter(|known| known.lang == SQL && !extensions::is_native(function)) else {
             return Ok(None);
@@ -110,7 +111,7 @@ impl Functions for UserFunctions {
     }
 }
 
-/// A call of a set-returning function in SQL, between two of its values. Its user and its settings hold only while it computes one.
+/// A suspended call of a set-returning SQL function. Its user and settings apply only while it computes values.
 struct SqlSetCall {
     function: u32,
     /// The types of the arguments.
@@ -136,12 +137,13 @@ fn definition<'r>(runtime: &'r Runtime<'_>, function: u32) -> Result<&'r Functio
     known.ok_or_else(|| Error::internal(format!("cache lookup failed for function {function}")))
 }
 
-/// The function stands for the code of DO.
+/// Returns whether the function is the temporary one that holds the code of a DO block.
 fn is_code(function: &Function) -> bool {
     object_of(function.oid) == Some(INLINE_CODE)
 }
 
-/// Runs a function's body. EXECUTE is checked at each call, because domains and stored expressions call functions that no statement lists.
+/// Runs a function's body. The EXECUTE privilege is checked on each call, because domains and stored expressions call
+/// functions that the statement does not list.
 fn in_frame<T>(runtime: &Runtime<'_>, function: &Function, body: impl FnOnce(&Frame<'_>) -> Result<T>) -> Result<T> {
     let host = runtime.host();
     runtime.authority().map_or(Ok(()), |user| user.check_execute(function.oid))?;
@@ -158,7 +160,7 @@ fn in_frame<T>(runtime: &Runtime<'_>, function: &Function, body: impl FnOnce(&Fr
     })
 }
 
-/// Runs a trigger's function in PL/pgSQL for a table with this row type.
+/// Runs a PL/pgSQL trigger function for a table with this row type.
 pub(crate) fn call_trigger(
     runtime: &Runtime<'_>,
     function: &Function,
@@ -169,7 +171,8 @@ pub(crate) fn call_trigger(
     with_settings(runtime, function, || Interpreter::new(&Frame::new(runtime, scope, None)?).trigger(call, row_type))
 }
 
-/// Runs a body with its function's settings, and as the function's owner under SECURITY DEFINER. 54001 if calls nest too deeply.
+/// Runs a body with its function's settings, and as the function's owner under SECURITY DEFINER. 54001 if calls nest
+/// too deeply.
 fn with_settings<T>(runtime: &Runtime<'_>, function: &Function, body: impl FnOnce() -> Result<T>) -> Result<T> {
     let result = if function.secdef || !function.config.is_empty() {
         runtime.check_function_settings(&function.config)?;

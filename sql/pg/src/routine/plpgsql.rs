@@ -1,4 +1,4 @@
-//! Functions in PL/pgSQL: what rupg's interpreter needs of FlareDB.
+//! PL/pgSQL functions: connects rupg's interpreter to FlareDB.
 
 use std::{
     cell::{Cell, RefCell},
@@ -46,7 +46,8 @@ use crate::{
 pub(super) struct Interpreter<'a, 'b> {
     frame: &'a Frame<'b>,
     compiled: Rc<Cache>,
-    /// Why a subtransaction could not begin or end. It fails every later statement and the call, so no handler can hide it.
+    /// The error from a failed start or end of a subtransaction. It fails every later statement and the call itself, so
+    /// that no exception handler can hide it.
     failure: RefCell<Option<Error>>,
     callee: Option<Callee>,
     /// The code of DO.
@@ -54,15 +55,15 @@ pub(super) struct Interpreter<'a, 'b> {
     planning: plpgsql_query::PlanningDetector,
     /// The hash of the text of the EXECUTE that is about to run, or 0.
     dynamic_text: Cell<u64>,
-    /// The values of USING of the last EXECUTE.
+    /// The USING values of the last EXECUTE.
     using: RefCell<Vec<Argument>>,
-    /// The probe of the next CREATE TABLE AS, with its parameters.
+    /// The probe query that captured the variables for the next CREATE TABLE AS, and its parameters.
     probe: RefCell<Option<(Box<Query>, Vec<Value>)>>,
     /// The cursors of the running FOR loops.
     pinned: RefCell<Vec<Option<String>>>,
 }
 
-/// What the compilation of a PL/pgSQL function depends on, beside its definition.
+/// The inputs to the compilation of a PL/pgSQL function, apart from its definition.
 #[derive(Default)]
 struct Callee {
     function: u32,
@@ -70,7 +71,8 @@ struct Callee {
     parameters: Vec<u32>,
     /// The type of NEW and OLD.
     trigger_row: Option<u32>,
-    /// The interpreter has asked for the catalog once, to validate its cache. It asks again only to compile the function.
+    /// The interpreter has requested the catalog once, to validate its cache. A second request means that it is about
+    /// to compile the function.
     is_cache_checked: Cell<bool>,
 }
 
@@ -90,7 +92,7 @@ impl<'a, 'b> Interpreter<'a, 'b> {
         }
     }
 
-    /// Runs the code of DO, which is a function of the caller's names.
+    /// Runs a DO block, whose code is a temporary function in `callers_names`.
     pub(super) fn code(mut self, code: &'a Function, callers_names: &Names) -> Result<Vec<Value>> {
         self.code = Some(&code.src);
         let catalog = bodies::for_interpreter(callers_names.catalog());
@@ -100,7 +102,7 @@ impl<'a, 'b> Interpreter<'a, 'b> {
         self.check_failure().map(|()| vec![Value::Null])
     }
 
-    /// Runs a function: one value, or those of a set.
+    /// Runs a function. Returns its value, or all values of a set-returning function.
     pub(super) fn function(
         mut self,
         known: &Function,
@@ -124,7 +126,8 @@ impl<'a, 'b> Interpreter<'a, 'b> {
         self.check_failure().map(|()| row)
     }
 
-    /// A catalog with the corrected callee, if the interpreter is about to compile a function that needs a correction.
+    /// If the interpreter is about to compile a function that needs a workaround, returns a catalog with the rewritten
+    /// function.
     fn for_compilation(&self, catalog: &Catalog) -> Option<Catalog> {
         let callee = self.callee.as_ref().filter(|callee| callee.is_cache_checked.replace(true))?;
         let known = catalog.function(callee.function)?;
@@ -141,7 +144,8 @@ impl<'a, 'b> Interpreter<'a, 'b> {
         self.failure.borrow().clone().map_or(Ok(()), Err)
     }
 
-    /// Asks the session, if there is one, where the interpreter takes no error.
+    /// Runs `step` on the session, if there is one, for an interpreter callback that cannot return an error. An error
+    /// is saved in `failure`.
     fn tell_session(&self, step: impl FnOnce(&dyn StatementHost) -> Result<()>) {
         if let Some(session) = self.frame.runtime().host().statements()
             && let Err(error) = self.check_failure().and_then(|()| step(session))
@@ -150,7 +154,7 @@ impl<'a, 'b> Interpreter<'a, 'b> {
         }
     }
 
-    /// The statement of a plan with its tables locked, and how many of its rows are needed.
+    /// Returns the prepared statement for a plan with its tables locked, and the number of rows needed from it.
     fn lock(&self, plan: &Plan, parameters: &[Value]) -> Result<(Rc<PreparedStatement>, Option<u64>)> {
         let is_new = self.planning.take();
         self.check_failure()?;
@@ -187,7 +191,7 @@ impl<'a, 'b> Interpreter<'a, 'b> {
         Ok((prepared, row_limit))
     }
 
-    /// Runs the EXPLAIN that `marker` stands for. Returns a locked query that gives its rows.
+    /// Runs the EXPLAIN that the placeholder query `marker` represents. Returns a locked query that yields its rows.
     fn explain(&self, text: &str, marker: &Query, parameters: &[Value]) -> Result<Rc<PreparedStatement>> {
         self.frame.runtime().call_scope().check_writes("EXPLAIN")?;
         let text = explain_rows::with_arguments(text, (marker, parameters), self.using.take(), self.frame.runtime())?;
@@ -196,12 +200,13 @@ impl<'a, 'b> Interpreter<'a, 'b> {
         self.frame.lock(|| self.prepare(explain_rows::result(marker, &rows)))
     }
 
-    /// Runs in an interpreter of its own, which leaves the state of this one as it is.
+    /// Returns the PL/pgSQL call stack. Uses a separate interpreter, so that this one's state is unchanged.
     fn call_stack(&self) -> Result<String> {
         plpgsql_query::call_stack(&Interpreter::new(self.frame))
     }
 
-    /// The query as it was before the interpreter folded it, as far as that matters. 40001 if a stale query now has other columns.
+    /// Recovers the query as it was before the interpreter's constant folding, where that matters. 40001 if the query
+    /// is stale and its columns have changed.
     fn original(&self, folded: &Query, source: Option<plpgsql_query::Source>, is_stale: bool) -> Result<Query> {
         let query = match source
             .as_ref()
@@ -231,7 +236,8 @@ impl<'a, 'b> Interpreter<'a, 'b> {
         PreparedStatement::new(Statement::of_function(query, &Authorship::User, runtime)?, runtime)
     }
 
-    /// Runs the leading statements of an EXECUTE, and corrects the last one. `types` are the known types of its parameters.
+    /// Runs all but the last statement of an EXECUTE, and applies the workarounds to the last one. `types` are the
+    /// known types of its parameters.
     fn begin_dynamic(&self, text: &mut String, is_cursor: bool, types: &[u32]) -> Result<()> {
         self.using.take();
         for statement in dynamic_script::take_leading(text, is_cursor)? {
@@ -262,7 +268,8 @@ impl<'a, 'b> Interpreter<'a, 'b> {
         }
     }
 
-    /// A CREATE TABLE AS of PL/pgSQL with the values of its variables, or of USING. `None` for another statement.
+    /// Returns the text of a CREATE TABLE AS with the values of its PL/pgSQL variables or USING arguments substituted.
+    /// Returns `None` for any other statement.
     fn with_arguments(&self, text: &str) -> Result<Option<String>> {
         let mut arguments = utility_parameters::numbered(self.using.take());
         if let Some((query, parameters)) = self.probe.take()
@@ -393,7 +400,8 @@ impl Spi for Interpreter<'_, '_> {
     }
 }
 
-/// The text begins like a statement that the interpreter analyses itself. The session reads any other statement.
+/// Returns whether the text begins like a statement that the interpreter analyses itself. Any other statement is passed
+/// to the session.
 fn is_query(text: &str) -> bool {
     use token::{CALL, DELETE_P, INSERT, MERGE, SELECT, TABLE, UPDATE, VALUES, WITH};
     let mut lexer = Lexer::new(text);

@@ -1,4 +1,4 @@
-//! Functions in SQL that the planner has not inlined (manual, 38.5).
+//! Calls of SQL functions that the planner has not inlined (manual, 38.5).
 
 use std::{cell::OnceCell, rc::Rc};
 
@@ -20,13 +20,13 @@ use crate::{
     runtime::Runtime,
 };
 
-/// The rows of a function's last statement, as the values of the function.
+/// The rows of a function's last statement, converted to the function's result values.
 #[derive(Default)]
 pub(super) struct ResultRows {
     rows: std::vec::IntoIter<Vec<Value>>,
-    /// The query that gives the rows, if it runs on demand, and its line for the context of an error.
+    /// The suspended query, if rows are computed on demand, and its line for an error's CONTEXT.
     query: Option<(SuspendedQuery, String)>,
-    /// The types of the columns, if they become the fields of a value.
+    /// The column types, if each row becomes one composite value.
     fields: Option<Vec<u32>>,
 }
 
@@ -50,7 +50,7 @@ fn in_statement(error: Error, line: String) -> Error {
     error.with_position(None).with_context(line)
 }
 
-/// The function's value, or the values of its set.
+/// Runs the function. Returns its value, or all values of a set-returning function.
 pub(super) fn call(
     frame: &Frame<'_>,
     function: &Function,
@@ -64,7 +64,7 @@ pub(super) fn call(
     }
 }
 
-/// Runs the function's statements. With `is_lazy`, a last statement that writes nothing is only started (manual, 38.5.9).
+/// Runs the function's statements. With `is_lazy`, a read-only last statement is only started (manual, 38.5.9).
 pub(super) fn start(
     frame: &Frame<'_>,
     function: &Function,
@@ -102,7 +102,8 @@ pub(super) fn start(
     Ok(result)
 }
 
-/// The columns are the fields of the function's value. A single column that is such a row already is the value.
+/// Returns whether the result columns must be combined into a row. A single column that already has the result's row
+/// type is returned as is.
 fn builds_row(columns: &[u32], gives: u32) -> bool {
     let is_row = |oid: u32| oid == RECORD || builtin::type_by_oid(oid).is_some_and(|row| row.kind == b'c');
     is_row(gives) && !matches!(*columns, [one] if one == gives || (gives == RECORD && is_row(one)))
@@ -123,7 +124,7 @@ fn cached(frame: &Frame<'_>, oid: u32, types: &[u32]) -> Result<Rc<SqlFunction>>
     Ok(function)
 }
 
-/// The statement at a position, analysed for the catalog as it is now.
+/// Returns the statement at position `at`, analysed against the current catalog.
 fn prepare(frame: &Frame<'_>, function: &Rc<SqlFunction>, at: usize) -> Result<Rc<PreparedStatement>> {
     let is_current = frame.view().sql_functions.borrow().iter().any(|known| Rc::ptr_eq(known, function));
     if let Some(known) = function.statements[at].get().filter(|_| is_current) {

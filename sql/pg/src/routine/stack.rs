@@ -8,25 +8,26 @@ use rupg_common::{Error, Result, SqlState};
 pub const CALL_STACK_BYTES: usize = 8 << 20;
 
 thread_local! {
-    /// The number of running calls, and the stack's address at the outermost.
+    /// The number of running calls, and the stack address at the outermost call.
     static CALLS: Cell<(usize, usize)> = const { Cell::new((0, 0)) };
     static STARTED: Cell<u64> = const { Cell::new(0) };
 }
 
-/// How many bodies of functions this thread has begun to run. A plan whose folding has run one may depend on its session.
+/// Returns how many function bodies this thread has started. A plan whose constant folding ran one may depend on its
+/// session.
 pub fn user_function_calls() -> u64 {
     STARTED.get()
 }
 
-/// A running call.
+/// A guard for one running call.
 pub(super) struct StackGuard {
     outer: (usize, usize),
-    /// False in a panic.
+    /// Remains false if the call panics.
     has_returned: bool,
 }
 
 impl StackGuard {
-    /// Runs a call. 54001 if the running calls have used their stack up.
+    /// Runs a call. 54001 if the nested calls have exceeded their stack limit.
     pub(super) fn run<T>(call: impl FnOnce() -> Result<T>) -> Result<T> {
         let outer = CALLS.get();
         let address = std::ptr::from_ref(std::hint::black_box(&outer)).addr();
@@ -52,7 +53,7 @@ impl Drop for StackGuard {
     fn drop(&mut self) {
         CALLS.set(self.outer);
         if !self.has_returned {
-            // The interpreter's call stacks are part of the cache.
+            // After a panic, discard the cache, because it contains the interpreter's call stacks.
             super::cache::clear_function_cache();
         }
     }

@@ -1,4 +1,4 @@
-//! Triggers (PostgreSQL manual, chapter 39): which triggers an event has, and what they make of its rows.
+//! Triggers (PostgreSQL manual, chapter 39): finds the triggers of an event, and runs them on its rows.
 //!
 //! The executor decides when a trigger fires. This module checks WHEN and UPDATE OF, and calls the functions.
 
@@ -70,14 +70,14 @@ pub enum Timing {
     AfterStatement = 0,
 }
 
-/// Something that happens to a table or a view.
+/// An operation on a table or view that can fire triggers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
     /// The relation's oid.
     pub relation: u32,
-    /// What happens.
+    /// The kind of operation.
     pub operation: Operation,
-    /// The places of the columns that an update sets, among the visible columns, from 0.
+    /// The columns that an update sets, as positions among the visible columns, from 0.
     pub updated: Vec<usize>,
 }
 
@@ -102,7 +102,7 @@ struct Condition {
 /// A DEFERRABLE constraint trigger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeferrableTrigger {
-    /// Its object id.
+    /// The trigger's object id.
     pub id: u32,
     /// INITIALLY DEFERRED.
     pub initially_deferred: bool,
@@ -127,7 +127,7 @@ impl Names {
             .filter(move |trigger| trigger.kind & (TRIGGER_BEFORE | TRIGGER_INSTEAD | TRIGGER_ROW) == timing as i16)
     }
 
-    /// A change of these columns of the table with this id has triggers.
+    /// Returns whether this kind of write to these columns of the table with this id fires any trigger.
     pub fn fires(&self, table: u32, kind: WriteKind, columns: &[usize]) -> bool {
         self.triggers_of(&Event { relation: oid_of(table), operation: kind.into(), updated: columns.to_vec() })
             .next()
@@ -179,7 +179,7 @@ impl Names {
 }
 
 impl Trigger {
-    /// Its object id. A partition's copy has that of the trigger of the partitioned table.
+    /// Returns the trigger's object id. A partition's copy has the id of the partitioned table's trigger.
     pub fn id(&self) -> u32 {
         let origins = std::iter::successors(Some(&*self.row), |row| {
             (row.parent != 0).then(|| self.names.catalog().trigger(row.parent))?
@@ -187,12 +187,12 @@ impl Trigger {
         origins.last().and_then(|row| object_of(row.oid)).unwrap_or(0)
     }
 
-    /// It is a partition's copy of a trigger of a partitioned table.
+    /// Returns whether this is a partition's copy of a partitioned table's trigger.
     pub fn is_inherited(&self) -> bool {
         self.row.parent != 0
     }
 
-    /// When it fires.
+    /// Returns when the trigger fires.
     pub fn timing(&self) -> Timing {
         self.timing
     }
@@ -207,18 +207,18 @@ impl Trigger {
         self.row.relation
     }
 
-    /// `None` unless it is a DEFERRABLE constraint trigger.
+    /// Returns the deferral properties, or `None` unless this is a DEFERRABLE constraint trigger.
     pub fn deferrable(&self) -> Option<DeferrableTrigger> {
         let id = object_of(self.row.oid).filter(|_| self.row.deferrable)?;
         Some(DeferrableTrigger { id, initially_deferred: self.row.deferred })
     }
 
-    /// Whether it fires under this `session_replication_role`.
+    /// Returns whether the trigger fires under this `session_replication_role`.
     pub fn is_enabled(&self, is_replica: bool) -> bool {
         self.row.enabled == b'A' || (self.row.enabled == b'R') == is_replica
     }
 
-    /// Whether it has OLD TABLE, and whether it has NEW TABLE.
+    /// Returns whether the trigger declares OLD TABLE, and whether it declares NEW TABLE.
     pub fn transition_tables(&self) -> [bool; 2] {
         [self.row.old_table.is_some(), self.row.new_table.is_some()]
     }
@@ -245,7 +245,8 @@ impl Trigger {
         condition.test.is_true(&mut RowEnvironment::new(&registers, &[], &runtime))
     }
 
-    /// Calls the function. `transition` has the rows of OLD TABLE and NEW TABLE. Returns the function's row, `None` for NULL.
+    /// Calls the trigger function. `transition` has the rows of OLD TABLE and NEW TABLE. Returns the function's row, or
+    /// `None` for NULL.
     pub fn call(
         &self,
         old: Option<Vec<Value>>,

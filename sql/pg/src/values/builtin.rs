@@ -1,6 +1,6 @@
 //! PostgreSQL's operators and casts outside of a statement: resolved once for their types, then called for each row.
 //!
-//! Key plans compute with them, so an operator means there what it means in the executor (manual, 10.2 and 10.4).
+//! Key plans use them, so that an operator has the same semantics there as in the executor (manual, 10.2 and 10.4).
 
 use std::{
     collections::BTreeMap,
@@ -20,18 +20,20 @@ pub use rupg_analyze::Context as CastContext;
 /// The output functions of these types read settings, although `pg_proc` calls them immutable.
 const SHOWN_BY_SETTINGS: [u32; 3] = [oid::FLOAT4, oid::FLOAT8, oid::BYTEA];
 
-/// The operators that were asked for, by name and types of the operands. Callers name few operators, and only built-in types.
+/// A cache of resolved operators, by name and operand types. It stays small, because callers use few operators and only
+/// built-in types.
 type Operators = BTreeMap<(&'static str, Vec<u32>), Option<Arc<Builtin>>>;
 static OPERATORS: RwLock<Operators> = RwLock::new(BTreeMap::new());
 
 static NO_FACTS: LazyLock<Facts> = LazyLock::new(Facts::default);
 
 thread_local! {
-    /// The session of immutable functions.
+    /// The runtime for immutable functions, which need no session.
     static NO_SESSION: Runtime<'static> = Runtime::without_names(&NO_FACTS);
 }
 
-/// An operator or a cast for given types. Its result is NULL when an argument is, and the caller sees to that.
+/// An operator or a cast, resolved for given types. It is strict: the caller must return NULL itself if an argument is
+/// NULL.
 #[derive(Debug)]
 pub struct Builtin {
     /// The operator's name; empty for a cast.
@@ -48,17 +50,17 @@ pub struct Builtin {
 
 #[derive(Debug)]
 enum Step {
-    /// A function, with constants behind its first argument.
+    /// A function call, with constant arguments after the first argument.
     Function(&'static ProcRow, Kernel, Vec<Value>),
-    /// The same bits as a value of this type.
+    /// A binary-compatible cast to this type.
     Relabel(u32),
     /// The output function of one type, then the input function of the other.
     ViaText(u32, u32),
 }
 
 impl Builtin {
-    /// The operator that PostgreSQL chooses for one or two operands of built-in types. `oid::UNKNOWN` stands for a literal without a type.
-    /// `None` when there is no such operator, or several.
+    /// Returns the operator that PostgreSQL chooses for one or two operands of built-in types, or `None` if there is
+    /// none or the choice is ambiguous. `oid::UNKNOWN` represents an untyped literal.
     pub fn operator(name: &'static str, operands: &[u32]) -> Option<Arc<Builtin>> {
         let key = (name, operands.to_vec());
         if let Some(known) = OPERATORS.read().unwrap_or_else(PoisonError::into_inner).get(&key) {
@@ -81,7 +83,8 @@ impl Builtin {
         Some(Builtin::new(name, takes, expr.ty, vec![Step::function(call.oid, &[])?]))
     }
 
-    /// The cast between two built-in types that are no arrays; `type_mod` is −1 without a modifier. `None` when the context allows no cast.
+    /// Returns the cast between two built-in non-array types, or `None` if the context allows no cast. `type_mod` is −1
+    /// if there is no modifier.
     pub fn cast(from: u32, (to, type_mod): (u32, i32), context: CastContext) -> Option<Builtin> {
         let modifier = |type_mod| [Value::Int4(type_mod), Value::Bool(context == CastContext::Explicit)];
         let mut steps = match rupg_analyze::find_path(to, from, context) {
@@ -100,7 +103,7 @@ impl Builtin {
         Builtin { name, takes, gives, is_immutable: steps.iter().all(Step::is_immutable), steps }
     }
 
-    /// The result for arguments that are not NULL. `facts` is asked only if the result depends on the session.
+    /// Computes the result for non-NULL arguments. `facts` is called only if the result depends on the session.
     pub fn call(&self, arguments: &[Value], facts: impl FnOnce() -> Facts) -> Result<Value> {
         let run = |runtime: &Runtime<'_>| {
             let first = self.steps[0].run(arguments, runtime)?;
@@ -115,7 +118,8 @@ impl Builtin {
 }
 
 impl Step {
-    /// The function gets as many of `constants` as it takes. `None` for a function that FlareDB replaces, or that takes NULL.
+    /// Builds a call step, passing as many of `constants` as the function takes. Returns `None` if FlareDB replaces the
+    /// function or it is not strict.
     fn function(oid: u32, constants: &[Value]) -> Option<Step> {
         let row = builtin::proc_by_oid(oid).filter(|row| row.strict && !own::is_replaced(oid))?;
         let constants = constants.iter().take(row.argtypes.len() - 1).cloned().collect();

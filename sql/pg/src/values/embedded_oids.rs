@@ -1,4 +1,5 @@
-//! The oids within the binary form of a value: the types of elements and fields, and values of `regclass` and its kin.
+//! Rewrites the oids embedded in a value's binary form: the types of elements and fields, and values of `regclass` and
+//! the other `reg*` types.
 
 use rupg_pgcatalog::builtin;
 
@@ -7,7 +8,8 @@ use crate::{catalog::types, extensions::base_type, oids::PG_CATALOG};
 /// The bytes of an array's length and lower bound in one dimension.
 const DIMENSION_BYTES: usize = 8;
 
-/// Replaces the oids in a value of type `of`, for a copy of its database. No domain is checked. `None` for malformed bytes.
+/// Replaces the oids in a value of type `of`, when its database is copied. Domain constraints are not checked. Returns
+/// `None` for malformed bytes.
 pub fn renumber(of: u32, mut bytes: &mut [u8], new_oid: &dyn Fn(u32) -> u32) -> Option<()> {
     let (row, rest) = (types::row(of)?, &mut bytes);
     let element = match row.kind {
@@ -37,7 +39,7 @@ pub fn renumber(of: u32, mut bytes: &mut [u8], new_oid: &dyn Fn(u32) -> u32) -> 
     Some(())
 }
 
-/// Reads a number of four bytes, and writes `new` of it in its place.
+/// Reads a four-byte number and overwrites it with the result of `new`. Returns the old number.
 fn word(rest: &mut &mut [u8], new: &dyn Fn(u32) -> u32) -> Option<u32> {
     let bytes = rest.split_off_mut(..4)?.first_chunk_mut::<4>()?;
     let old = u32::from_be_bytes(*bytes);
@@ -45,7 +47,7 @@ fn word(rest: &mut &mut [u8], new: &dyn Fn(u32) -> u32) -> Option<u32> {
     Some(old)
 }
 
-/// A value behind its length, which is -1 for NULL.
+/// Renumbers one length-prefixed value. The length is -1 for NULL.
 fn item(of: u32, rest: &mut &mut [u8], new_oid: &dyn Fn(u32) -> u32) -> Option<()> {
     match word(rest, &|length| length)? {
         u32::MAX => Some(()),

@@ -1,4 +1,4 @@
-//! Values outside of statements: text and binary forms of a type, and texts that name one.
+//! Converts values to and from their text and binary forms outside statements, and parses type names.
 
 use rupg_common::Result;
 use rupg_pgcatalog::builtin;
@@ -20,24 +20,26 @@ pub fn shown_with(oid: u32, type_mod: i32) -> String {
     types::shown_with(oid, type_mod, &Runtime::for_type(&Facts::default(), oid))
 }
 
-/// The built-in type that a text names, with its modifier: `varchar(10)`, `interval day to second`, `int[]`. 42704, 42601.
+/// Parses a built-in type's name, such as `varchar(10)`, `interval day to second` or `int[]`, into its oid and
+/// modifier. 42704 for an unknown type, 42601 for bad syntax.
 pub fn named(text: &str, facts: &Facts) -> Result<(u32, i32)> {
     named_among(text, &Names::new(), facts)
 }
 
-/// The same among the built-in types and those of `names`.
+/// Like `named`, but also finds the types in `names`.
 pub fn named_among(text: &str, names: &Names, facts: &Facts) -> Result<(u32, i32)> {
     let (oid, type_mod) = rupg_analyze::parse_type(text, &Runtime::naming(facts, names))??;
     catalog::check_modifier(oid, type_mod)?;
     Ok((oid, type_mod))
 }
 
-/// The input function. 22P02 and the like.
+/// Calls the type's input function. Fails with 22P02 or a similar code.
 pub fn input(oid: u32, type_mod: i32, text: &str, facts: &Facts) -> Result<Value> {
     forms::input(oid, &fifteen::input_text(oid, text)?, type_mod, &Runtime::for_type(facts, oid))
 }
 
-/// The same for the types whose input needs no session, which is much faster: booleans, integers, floats, `oid`, `bytea` and `uuid`.
+/// Like `input`, with a fast path for types that need no session: booleans, integers, floats, `oid`, `bytea` and
+/// `uuid`.
 pub fn plain_input(of: u32, text: &str) -> Result<Value> {
     let text = &*fifteen::input_text(of, text)?;
     let value = match of {
@@ -55,7 +57,8 @@ pub fn plain_input(of: u32, text: &str) -> Result<Value> {
     value.map_err(rupg_func::type_error)
 }
 
-/// Refuses a value of an extension's type that does not fit the modifier. PL/pgSQL does not check that for the fields of rows.
+/// Rejects a value of an extension's type that does not fit the modifier. PL/pgSQL does not check that for the fields
+/// of rows.
 pub fn fitting(oid: u32, type_mod: i32, value: Value) -> Result<Value> {
     if type_mod < 0 || crate::oids::object_of(oid).is_none() {
         return Ok(value);
@@ -64,7 +67,7 @@ pub fn fitting(oid: u32, type_mod: i32, value: Value) -> Result<Value> {
     forms::fit(oid, value, type_mod)
 }
 
-/// 23514 or 23502 for a value that its domain refuses, or the domain of one of its parts.
+/// Checks the domain constraints of a value and of its nested values. 23514 or 23502 on a violation.
 pub fn check_domain(oid: u32, value: &Value, facts: &Facts) -> Result<()> {
     if crate::oids::object_of(oid).is_none() {
         return Ok(());
@@ -72,7 +75,8 @@ pub fn check_domain(oid: u32, value: &Value, facts: &Facts) -> Result<()> {
     let runtime = Runtime::for_type(facts, oid);
     let check = || nested_domains::violation(oid, value, &runtime)?.map_or(Ok(()), Err);
     check().or_else(|error| match types::names_of(oid) {
-        // The thread knows only types. Loading functions costs time, so it waits until a constraint misses one.
+        // Only types are registered on this thread. Registering functions is slow, so do it only after a constraint has
+        // failed to find one.
         Some(names) if ["0A000", "42883"].contains(&error.state().as_str()) => {
             types::use_names(&names);
             crate::functions::own::register();
@@ -90,7 +94,7 @@ pub fn output(oid: u32, value: &Value, facts: &Facts) -> Result<Option<String>> 
     Runtime::for_type(facts, oid).output(oid, value).map(Some)
 }
 
-/// The output function of `real` and `double precision`; nothing for other values.
+/// Appends the text form of a `real` or `double precision` value. Appends nothing for other values.
 pub fn show_float(value: &Value, extra_float_digits: i32, out: &mut String) {
     let mut text = Vec::with_capacity(32);
     match value {
@@ -107,9 +111,9 @@ const EMPTY_QUERY: &[u8] = &[0; 4];
 /// The length of the binary form of an `oidvector` or `int2vector` without elements.
 const EMPTY_VECTOR_BYTES: usize = 20;
 
-/// The receive function, of a value's binary form. 22P03.
+/// Decodes a value's binary form with the type's receive function. 22P03 for malformed bytes.
 pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], facts: &Facts) -> Result<Value> {
-    // Scans read many numerics, which need no look-up of their type.
+    // A fast path, because scans read many numerics and these need no type lookup.
     if oid == oid::NUMERIC {
         let mut reader = Recv::new(bytes);
         if let Ok(number) = rupg_types::numeric_recv(&mut reader, type_mod)
@@ -126,7 +130,8 @@ pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], facts: &Facts) -> Result<V
     let is_row = |oid: u32| builtin::type_by_oid(below_domains(oid, -1).0).is_some_and(|row| row.kind == b'c');
     let element = builtin::type_by_oid(oid).filter(|row| row.category == b'A').map(|row| row.elem);
     match element {
-        // PostgreSQL sends these three and refuses to receive them. Tables and results keep them.
+        // PostgreSQL can send these three kinds of value but refuses to receive them. FlareDB must decode them, because
+        // tables and results store the binary form.
         _ if matches!(oid, oid::OIDVECTOR | oid::INT2VECTOR) && bytes.len() == EMPTY_VECTOR_BYTES => {
             input(oid, type_mod, "", facts)
         }
@@ -167,7 +172,7 @@ pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], facts: &Facts) -> Result<V
     }
 }
 
-/// A `timetz` whose zone is 16 hours to a week from UTC. `AT TIME ZONE` gives such values.
+/// Decodes a `timetz` whose zone is between 16 hours and a week from UTC. `AT TIME ZONE` can produce such values.
 fn far_zone(bytes: &[u8]) -> Option<Value> {
     const HOUR_S: u32 = 3600;
     const DAY_US: i64 = 86_400_000_000;
@@ -209,18 +214,20 @@ pub fn send(oid: u32, value: &Value) -> Result<Vec<u8>> {
 }
 
 impl Names {
-    /// The input function of a type whose values are names: `regclass` and its kin. 42P01, 42704, 42883.
+    /// The input function for `regclass` and the other `reg*` types, whose values are names. 42P01, 42704 or 42883 for
+    /// an unknown name.
     pub fn input(&self, oid: u32, text: &str, facts: &Facts) -> Result<Value> {
         rupg_func::input(oid, text, -1, &Runtime::naming(facts, self))
     }
-    /// The binary form of a value whose type is known here: a row with the rows of tables in it.
+    /// Returns the binary form of a value whose type needs this catalog, such as a row that contains table rows.
     pub fn send(&self, oid: u32, value: &Value) -> Result<Vec<u8>> {
         crate::catalog::thread_types::include(self.types());
         let mut out = Vec::new();
         rupg_func::send(oid, &*forms::sendable(oid, value)?, &mut out)?;
         Ok(out)
     }
-    /// The text of a value whose type, or what it names, is known here: rows of tables and views, `regclass` and its kin.
+    /// Returns the text form of a value that needs this catalog: a row of a table or view, or a `regclass` or other
+    /// `reg*` value.
     pub fn output(&self, oid: u32, value: &Value, facts: &Facts) -> Result<Option<String>> {
         if value.is_null() {
             return Ok(None);

@@ -1,5 +1,5 @@
-//! Bytes that compare as PostgreSQL compares the values of a type: equal values have equal bytes (1.0 and 1.00, `1 month` and `30 days`).
-//! PURE.
+//! Key encodings whose byte order matches PostgreSQL's order of the values. Equal values have equal bytes (1.0 and
+//! 1.00, `1 month` and `30 days`). PURE.
 
 use rupg_common::Result;
 use rupg_pgcatalog::builtin;
@@ -10,7 +10,7 @@ use crate::{Facts, catalog::types::use_learned_for, extensions::base_type, value
 const DAY_US: i128 = 86_400_000_000;
 const DAYS_OF_A_MONTH: i128 = 30;
 
-/// The type has such bytes.
+/// Returns whether this module has a key encoding for the type.
 pub fn has(oid: u32) -> bool {
     if base_type::below(oid).is_some() {
         return true;
@@ -20,7 +20,7 @@ pub fn has(oid: u32) -> bool {
         || builtin::type_by_oid(oid).is_some_and(|row| row.kind == b'e')
 }
 
-/// Values of the type are equal when their binary forms are.
+/// Returns whether values of the type are equal exactly when their binary forms are.
 pub fn is_bytewise(oid: u32) -> bool {
     use_learned_for(oid);
     if base_type::below(oid).is_some() {
@@ -68,7 +68,7 @@ pub fn is_ordered(oid: u32) -> bool {
     rupg_analyze::sort_operators(oid).0 != 0
 }
 
-/// The binary form of the one value that stands for all values equal to this one. 22P03 for bytes that are no value of the type.
+/// Returns a canonical binary form, which is the same for all equal values. 22P03 for malformed bytes.
 pub fn canonical(oid: u32, binary: &[u8]) -> Result<Vec<u8>> {
     let mut value = io::receive(oid, -1, binary, &Facts::default())?;
     make_canonical(oid, &mut value)?;
@@ -82,7 +82,7 @@ fn make_canonical(of: u32, value: &mut Value) -> Result<()> {
         [&mut range.lower, &mut range.upper].into_iter().try_for_each(|bound| make_canonical(subtype, bound))
     };
     match value {
-        // Adding zero makes 0 of -0.
+        // Adding zero turns -0 into 0.
         Value::Float4(number) => *number = if number.is_nan() { f32::NAN } else { *number + 0.0 },
         Value::Float8(number) => *number = if number.is_nan() { f64::NAN } else { *number + 0.0 },
         Value::Numeric(number) => {
@@ -112,7 +112,7 @@ fn make_canonical(of: u32, value: &mut Value) -> Result<()> {
     Ok(())
 }
 
-/// The output of a numeric or of `jsonb` without zeros at the end of fractions.
+/// Removes trailing fractional zeros from the text of a numeric or a `jsonb` value.
 pub(crate) fn without_zeros(text: &str) -> String {
     let (mut out, mut rest, mut in_string) = (String::new(), text.chars().peekable(), false);
     while let Some(letter) = rest.next() {
@@ -135,7 +135,7 @@ fn span(value: &Interval) -> i128 {
     i128::from(value.time) + (i128::from(value.month) * DAYS_OF_A_MONTH + i128::from(value.day)) * DAY_US
 }
 
-/// The interval of this span with as many days as fit.
+/// Converts a span in microseconds to an interval, using as many days as fit.
 fn in_days(mut span: i128) -> Interval {
     let [day, month] = [DAY_US, DAYS_OF_A_MONTH * DAY_US].map(|unit| {
         let count = (span / unit).clamp(i32::MIN.into(), i32::MAX.into());
@@ -145,13 +145,13 @@ fn in_days(mut span: i128) -> Interval {
     Interval { time: span as i64, day, month }
 }
 
-/// Appends the bytes of a value that is not NULL, of a type that [`has`] them.
+/// Appends the key encoding of a non-NULL value, of a type for which [`has`] is true.
 pub fn write(oid: u32, value: &Value, out: &mut Vec<u8>) -> Result<()> {
     match value {
         Value::Numeric(value) => numeric(value, out),
         Value::Interval(value) => out.extend_from_slice(&(span(value) ^ i128::MIN).to_be_bytes()),
         Value::Time(value) => out.extend_from_slice(&value.to_be_bytes()),
-        // The same moment first, then the zone.
+        // Order by the UTC time first, then by the zone.
         Value::TimeTz(value, zone) => {
             let moment = value + i64::from(*zone) * 1_000_000;
             out.extend_from_slice(&(moment ^ i64::MIN).to_be_bytes());
@@ -170,7 +170,8 @@ pub fn write(oid: u32, value: &Value, out: &mut Vec<u8>) -> Result<()> {
     Ok(())
 }
 
-/// A class, the weight, the digits from 1 and an end; below zero all of it but the class is flipped.
+/// Encodes a numeric as a class byte (sign or special value), the weight, each digit plus 1, and a zero terminator. For
+/// a negative number all bytes after the class are inverted.
 fn numeric(value: &Numeric, out: &mut Vec<u8>) {
     let negative = match value.sign() {
         NumericSign::NegativeInfinity => return out.push(0),

@@ -1,11 +1,12 @@
-//! The terms of points and network addresses, for GiST and SP-GiST indexes. A search reads a range of them. PURE.
+//! Index terms of points and network addresses, for GiST and SP-GiST indexes. A search scans a range of terms. PURE.
 //!
 //! ```text
-//!   point   two terms:  'x' ‖ the coordinate      'y' ‖ the coordinate        a coordinate: 8 bytes in the order of the numbers
+//!   point   two terms:  'x' ‖ the coordinate      'y' ‖ the coordinate      (8 order-preserving bytes each)
 //!   inet    one term:   bits of the family ‖ the network's address ‖ the length of its mask
 //! ```
 //!
-//! As with [`super::terms`], a search may find more than the operator accepts, and the bytes are part of the format.
+//! As with [`super::terms`], a search may return false positives, and the bytes of a term are part of the storage
+//! format.
 
 use std::collections::BTreeSet;
 
@@ -16,12 +17,12 @@ use super::terms::Search;
 
 const X: u8 = b'x';
 const Y: u8 = b'y';
-/// More than the tolerance of the geometric operators, which is 1e-6.
+/// An upper bound for the tolerance of the geometric operators, which is 1e-6.
 const TOLERANCE: f64 = 2e-6;
-/// More than the relative error of their arithmetic.
+/// An upper bound for the relative rounding error of the geometric operators.
 const ROUNDING: f64 = 1e-12;
 
-/// Values of the type have such terms.
+/// Returns whether values of the type have spatial terms.
 pub fn has(of: u32) -> bool {
     matches!(base_type(of), oid::POINT | oid::INET | oid::CIDR)
 }
@@ -35,7 +36,7 @@ pub fn of(value: &Value) -> BTreeSet<Vec<u8>> {
     }
 }
 
-/// [`search`] knows this operator between values of these types.
+/// Returns whether [`search`] supports this operator for these operand types.
 pub fn serves(subject: u32, operator: &str, operand: u32) -> bool {
     match (base_type(subject), base_type(operand)) {
         (oid::POINT, oid::POINT) => matches!(operator, "<<" | ">>" | "<<|" | "|>>" | "<^" | ">^" | "~="),
@@ -45,7 +46,8 @@ pub fn serves(subject: u32, operator: &str, operand: u32) -> bool {
     }
 }
 
-/// What `value OPERATOR operand` needs of a value, for an operator that this module [`serves`]. `None`: terms do not help.
+/// Returns the index search for `value OPERATOR operand`, for an operator that this module [`serves`]. Returns `None`
+/// if the index cannot help.
 pub fn search(operator: &str, operand: &Value) -> Option<Search> {
     if let Value::Inet(address) = operand {
         return of_networks(operator, address);
@@ -67,13 +69,14 @@ pub fn search(operator: &str, operand: &Value) -> Option<Search> {
     })
 }
 
-/// The numbers of a geometric value, which is its binary form.
+/// Decodes the coordinates of a geometric value, which is held in its binary form.
 fn numbers(value: &Value) -> Vec<f64> {
     let Value::Bytea(bytes) = value else { return Vec::new() };
     bytes.as_chunks().0.iter().map(|number| f64::from_be_bytes(*number)).collect()
 }
 
-/// No operator is true of NaN and a finite operand, so its place does not matter.
+/// Returns the term of one coordinate. The position of NaN does not matter, because no operator is true for NaN and a
+/// finite operand.
 fn coordinate(axis: u8, number: f64) -> Vec<u8> {
     let bits = if number < 0.0 { !number.to_bits() } else { number.to_bits() | 1 << 63 };
     [&[axis][..], &bits.to_be_bytes()].concat()
@@ -84,7 +87,8 @@ fn interval(axis: u8, [least, most]: [f64; 2]) -> Search {
     Search::Between(coordinate(axis, least - margin(least)), coordinate(axis, most + margin(most)))
 }
 
-/// The term of the network that has the first `bits` bits of an address. `is_last`: the greatest term within that network instead.
+/// Returns the term of the network given by the first `bits` bits of an address. With `is_last`, returns the greatest
+/// term within that network instead.
 fn network(address: &Inet, bits: u8, is_last: bool) -> Vec<u8> {
     let bytes = (0_u8..).zip(address.bytes()).map(|(at, byte)| {
         let host = u8::MAX.checked_shr(bits.saturating_sub(8 * at).into()).unwrap_or(0);

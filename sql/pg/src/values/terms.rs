@@ -1,4 +1,4 @@
-//! The terms of inverted indexes: which terms a value has, and which terms an operator needs of a value. PURE.
+//! The terms of inverted indexes: extracts them from values, and turns operators into searches for them. PURE.
 //!
 //! | type | terms | operators |
 //! | --- | --- | --- |
@@ -7,8 +7,8 @@
 //! | `tsvector` | each lexeme | `@@` |
 //! | `text` | each run of three letters or digits, in lower case | `LIKE` `ILIKE` `=` |
 //!
-//! A value for which the operator is true always satisfies the [`Search`]. The reverse need not hold, because the scan checks each row again.
-//! Terms are stored, so a change of their bytes is a change of the format.
+//! A value for which the operator is true always satisfies the [`Search`]. The reverse need not hold, because the scan
+//! rechecks each row. Terms are stored, so changing their bytes changes the storage format.
 
 use std::collections::BTreeSet;
 
@@ -17,9 +17,9 @@ use rupg_types::{JsonItem, JsonTree, QueryItem, TSQUERY_NOT, TSQUERY_OR, Value, 
 
 use crate::values::{io, keys};
 
-/// A longer term is cut, and stands for all terms that begin alike.
+/// Longer terms are truncated to this length, so one term may represent several with the same prefix.
 const MAX_TERM_BYTES: usize = 200;
-/// Items of a `tsquery` at most. It bounds the recursion.
+/// The maximum number of items in a `tsquery` that is turned into a search. This bounds the recursion.
 const MAX_QUERY_ITEMS: usize = 256;
 
 /// A condition on the terms of a value.
@@ -29,15 +29,15 @@ pub enum Search {
     Term(Vec<u8>),
     /// The value has a term that begins with these bytes of UTF-8.
     Prefix(Vec<u8>),
-    /// The value has a term from the first of these to the second.
+    /// The value has a term in this inclusive range.
     Between(Vec<u8>, Vec<u8>),
-    /// All of these hold. An empty list says nothing.
+    /// All of these hold. An empty list matches every value.
     All(Vec<Search>),
     /// One of these holds.
     Any(Vec<Search>),
 }
 
-/// Values of the type have terms.
+/// Returns whether values of the type have terms.
 pub fn has(of: u32) -> bool {
     matches!(of, oid::JSONB | oid::TSVECTOR | oid::TEXT | oid::VARCHAR)
         || (crate::catalog::types::is_array(of) && keys::is_bytewise(of))
@@ -61,7 +61,7 @@ pub fn of(of: u32, value: &Value) -> Result<BTreeSet<Vec<u8>>> {
     })
 }
 
-/// [`search`] knows this operator for a value of type `subject`, which [`has`] terms.
+/// Returns whether [`search`] supports this operator for the type `subject`, which must be one that [`has`] terms.
 pub fn serves(subject: u32, operator: &str) -> bool {
     match subject {
         oid::JSONB => matches!(operator, "@>" | "?" | "?|" | "?&"),
@@ -71,7 +71,8 @@ pub fn serves(subject: u32, operator: &str) -> bool {
     }
 }
 
-/// What `value OPERATOR operand` needs of a value of type `subject`. `None`: terms do not help.
+/// Returns the index search for `value OPERATOR operand`, where `value` has the type `subject`. Returns `None` if the
+/// index cannot help.
 pub fn search(subject: u32, operator: &str, operand: &Value) -> Option<Search> {
     let each = |terms: BTreeSet<Vec<u8>>| terms.into_iter().map(Search::Term).collect();
     let is_text = matches!(subject, oid::TEXT | oid::VARCHAR);
@@ -91,13 +92,13 @@ pub fn search(subject: u32, operator: &str, operand: &Value) -> Option<Search> {
         ("@@", Value::TsQuery(items)) if subject == oid::TSVECTOR && items.len() <= MAX_QUERY_ITEMS => {
             of_query(items, 0)
         }
-        // `%`, `_` and `\` are no letters, so every trigram of the pattern stands in a text that matches.
+        // `%`, `_` and `\` are not letters, so every trigram of the pattern occurs in any matching text.
         ("~~" | "~~*" | "=", Value::Text(pattern)) if is_text => Search::All(each(trigrams(pattern))),
         _ => return None,
     })
 }
 
-/// Every `tsvector` that has one of the terms of this operand matches it.
+/// Returns whether the operand is a `tsquery` that matches every `tsvector` containing any of its terms.
 pub fn is_exact_union(operand: &Value) -> bool {
     let is_plain = |item: &QueryItem| match item {
         QueryItem::Operand { word, weight, .. } => *weight == 0 && word.len() < MAX_TERM_BYTES,
@@ -110,7 +111,8 @@ fn top_key(key: &str) -> Vec<u8> {
     cut(&[b"?", key.as_bytes()])
 }
 
-/// Arrays add nothing to a path, because containment ignores the places of their elements.
+/// Returns the terms of a JSON document. Array indexes are not part of a path, because containment ignores the
+/// positions of elements.
 fn of_json(tree: &JsonTree<'_>) -> BTreeSet<Vec<u8>> {
     let (mut terms, mut next) = (BTreeSet::new(), vec![(0, Vec::new())]);
     while let Some((at, path)) = next.pop() {
@@ -136,14 +138,15 @@ fn of_json(tree: &JsonTree<'_>) -> BTreeSet<Vec<u8>> {
 }
 
 fn trigrams(text: &str) -> BTreeSet<Vec<u8>> {
-    // Lower case has two sigmas, and may keep the dot of a capital I as a letter of its own.
+    // Normalise two quirks of lower-casing: Greek has two small sigmas, and a dotted capital I yields a separate
+    // combining dot.
     let letters = text.chars().flat_map(char::to_lowercase).filter(|letter| *letter != '\u{307}');
     let letters: Vec<char> = letters.map(|letter| if letter == 'ς' { 'σ' } else { letter }).collect();
     let runs = letters.windows(3).filter(|run| run.iter().all(|letter| letter.is_alphanumeric()));
     runs.map(|run| String::from_iter(run).into_bytes()).collect()
 }
 
-/// An operator's right operand is the next item.
+/// Converts the `tsquery` item at `at` to a search. An operator's right operand is the next item.
 fn of_query(items: &[QueryItem], at: usize) -> Search {
     match items.get(at) {
         Some(QueryItem::Operand { word, prefix: true, .. }) => Search::Prefix(cut(&[word.as_bytes()])),

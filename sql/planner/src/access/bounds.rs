@@ -1,5 +1,5 @@
 //! Matches conditions to the keys of one index (manual, 11.3): equalities on its first keys, then bounds on the next.
-//! Conditions on the keys behind these are tested in the index.
+//! Conditions on later keys are tested on the index entries.
 
 use pg::{
     Value,
@@ -21,7 +21,8 @@ use crate::{
 pub(super) struct IndexClause<'a> {
     pub expr: &'a Expr,
     pub predicate: Option<Predicate<'a>>,
-    /// The first fields of a comparison of rows, as far as they test the relation from one side.
+    /// For a row comparison: its leading field comparisons, as far as each compares this relation with an outside
+    /// value.
     fields: Vec<Predicate<'a>>,
     /// See [`keyset_arms`].
     arms: Vec<Predicate<'a>>,
@@ -36,7 +37,8 @@ impl<'a> IndexClause<'a> {
     }
 }
 
-/// The tests of `a` in `a > x OR (a = x AND …) OR …`, by which keyset pagination spells a comparison of rows. The inequality is first.
+/// Matches the keyset pagination pattern `a > x OR (a = x AND …) OR …`, which spells out a row comparison. Returns the
+/// predicates on `a`, the inequality first.
 fn keyset_arms<'a>(expr: &'a Expr, reads_row: &dyn Fn(&Expr) -> bool) -> Option<Vec<Predicate<'a>>> {
     let ExprKind::Bool(BoolOp::Or, _) = expr.kind else { return None };
     let arms = operands(BoolOp::Or, expr).into_iter().map(|arm| operands(BoolOp::And, arm));
@@ -44,7 +46,8 @@ fn keyset_arms<'a>(expr: &'a Expr, reads_row: &dyn Fn(&Expr) -> bool) -> Option<
     let [single] = &single[..] else { return None };
     let first = Predicate::of(single[0], reads_row)?;
     let Test::Compare(Strategy::Less | Strategy::Greater, bound) = first.test else { return None };
-    // Each `x` may be a parameter or a subquery of its own. Different constants are better served by a span each.
+    // Each `x` may be a separate parameter or subquery. Arms with different constants are better served by one span
+    // each.
     let is_tie = |own: &Predicate| {
         is_same(own.subject, first.subject)
             && matches!(own.test, Test::Compare(Strategy::Equal, value) if value.as_const() == bound.as_const())
@@ -62,14 +65,14 @@ pub(super) struct IndexMatch<'a> {
     is_by_label: bool,
     /// The conditions that the bounds come from.
     pub used: Vec<&'a Expr>,
-    /// Those of them that all rows within the bounds meet.
+    /// The conditions in `used` that every row within the bounds satisfies, so that they need no recheck.
     pub enforced: Vec<&'a Expr>,
     /// The expected number of spans.
     pub spans: f64,
     pub is_whole_key: bool,
 }
 
-/// The list has this very expression.
+/// Returns whether `list` contains `expr` itself, compared by address.
 pub(super) fn contains(list: &[&Expr], expr: &Expr) -> bool {
     list.iter().any(|other| std::ptr::eq(*other, expr))
 }
@@ -81,7 +84,7 @@ fn scalar(expr: &Expr) -> Scalar {
 impl<'a> IndexMatch<'a> {
     pub fn new(index: &Index, clauses: &[IndexClause<'a>]) -> Self {
         let mut this = IndexMatch { spans: 1.0, ..IndexMatch::default() };
-        // The entry of a unique index has the row's key in its value.
+        // A unique index stores the row key in the entry's value, so only its own columns can be bounded.
         let mut keys = if index.is_unique { &index.keys[..index.own_keys] } else { &index.keys[..] };
         while keys.first().is_some_and(|key| this.add_equality(key, clauses)) {
             keys = &keys[1..];
@@ -94,7 +97,7 @@ impl<'a> IndexMatch<'a> {
         this
     }
 
-    /// The bounds of the keys that these bounds leave open, each with the key's position.
+    /// Returns bounds for the index keys after the range key, each with the key's position. They filter index entries.
     pub fn of_later_keys(&self, index: &Index, clauses: &[IndexClause<'a>]) -> Vec<(usize, Self)> {
         let end = if index.is_unique { index.own_keys } else { index.keys.len() };
         let (mut all, mut used) = (Vec::new(), self.used.clone());
@@ -110,18 +113,18 @@ impl<'a> IndexMatch<'a> {
         all
     }
 
-    /// The first key has listed values.
+    /// Returns whether the first index key is restricted to a list of values.
     pub fn has_equality(&self) -> bool {
         !self.equal.is_empty()
     }
 
-    /// For a result of [`IndexMatch::of_later_keys`].
+    /// Converts a result of [`IndexMatch::of_later_keys`] into the bounds of the key at position `at`.
     pub fn into_later_bounds(self, index: &Index, at: usize) -> IndexBounds {
         let bounds = self.into_bounds(index);
         IndexBounds { columns: bounds.columns[at..=at].into(), ..bounds }
     }
 
-    /// Gives each label a span, if the key behind the equalities is an enum.
+    /// Uses one span per enum label if `next`, the key after the equalities, is an enum.
     fn split_labels(&mut self, next: &IndexKey) {
         if let Some(labels) = next.key_type.labels.filter(|_| !self.is_by_label) {
             self.is_by_label = true;
@@ -129,14 +132,14 @@ impl<'a> IndexMatch<'a> {
         }
     }
 
-    /// The number of first keys in which the spans can follow the order of an enum.
+    /// Returns the number of leading index keys for which the spans can be arranged in an enum's label order.
     pub fn listed_keys(&self, index: &Index) -> usize {
         let lists = self.equal.iter().filter(|values| !values.is_single()).count();
         let listed = if lists <= 1 { self.equal.len() + 1 } else { 1 };
         listed.min(if index.is_unique { index.own_keys } else { index.keys.len() })
     }
 
-    /// Has the spans give an order that [`Index::presorted`] has promised.
+    /// Arranges the spans so that the scan delivers the order that [`Index::presorted`] has promised.
     pub fn follow_order(&mut self, index: &Index, order: &[(Expr, SortOrder)]) {
         if let Some(next) = index.keys[..self.listed_keys(index)].get(self.equal.len())
             && order.iter().any(|(expr, _)| next.has(expr, next.key_type.class))
@@ -214,18 +217,18 @@ impl<'a> IndexMatch<'a> {
     }
 
     fn note(&mut self, condition: &'a Expr, is_exact: bool) {
-        // An execution may ignore the second list and all behind it.
+        // At run time a second value list and all later bounds may be ignored, so their conditions need a recheck.
         let lists = self.equal.iter().filter(|values| !values.is_single()).count();
         self.used.push(condition);
         self.enforced.extend((is_exact && lists <= 1).then_some(condition));
     }
 
-    /// The bounds leave out no value, but perhaps NULL.
+    /// Returns whether the bounds exclude no value, except perhaps NULL.
     pub fn is_unbounded(&self) -> bool {
         self.equal.is_empty() && self.range.iter().all(|bound| matches!(bound, KeyBound::NotNull))
     }
 
-    /// The only bound is a pattern that may turn out to have no prefix.
+    /// Returns whether the only bound is a non-constant pattern, which may turn out to have no fixed prefix.
     pub fn may_be_unbounded(&self) -> bool {
         self.equal.is_empty()
             && matches!(&self.range[..], [KeyBound::Prefix(_, pattern)] if pattern.expr().as_const().is_none())
@@ -246,7 +249,7 @@ impl<'a> IndexMatch<'a> {
     }
 }
 
-/// The bound of `(a, b) > (x, y)`, as far as the fields are keys of one direction.
+/// Returns the bound for `(a, b) > (x, y)`, using the leading fields that match index keys of one sort direction.
 fn row_bound(keys: &[IndexKey], clause: &IndexClause) -> Option<KeyBound> {
     let Test::Compare(strategy, _) = clause.fields.first()?.test else { return None };
     let values = Vec::from_iter(clause.fields.iter().zip(keys).enumerate().map_while(|(at, (field, key))| {
@@ -263,7 +266,7 @@ fn row_bound(keys: &[IndexKey], clause: &IndexClause) -> Option<KeyBound> {
     (!values.is_empty()).then_some(KeyBound::Compare(strategy, values))
 }
 
-/// The bound of [`keyset_arms`].
+/// Returns the bound for the keyset pagination pattern that [`keyset_arms`] matched.
 fn keyset_bound(key: &IndexKey, clause: &IndexClause) -> Option<KeyBound> {
     let Test::Compare(strategy, _) = clause.arms.first()?.test else { return None };
     let values = clause.arms.iter().map(|arm| match arm.test {

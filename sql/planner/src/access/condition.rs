@@ -1,4 +1,4 @@
-//! Conditions with what planning asks about them again and again (PostgreSQL's RestrictInfo).
+//! Conditions with cached properties that planning needs repeatedly (PostgreSQL's RestrictInfo).
 
 use std::{collections::BTreeSet, rc::Rc};
 
@@ -16,22 +16,22 @@ use crate::{
     predicate::{combine, operands},
 };
 
-/// A condition that is no AND.
+/// One conjunct of a condition, with its cached properties.
 #[derive(Debug)]
 pub(crate) struct Condition {
     pub scalar: Scalar,
-    /// The registers that it reads.
+    /// The registers that the condition reads.
     pub columns: BTreeSet<ColumnId>,
     pub is_volatile: bool,
     pub cost: f64,
 }
 
-/// What is asked of the plan of one relation.
+/// The requirements on the plan of one relation.
 #[derive(Clone, Copy)]
 pub(crate) struct Request<'a> {
-    /// Its rows must meet these.
+    /// The conditions that the relation's rows must satisfy.
     pub conditions: &'a [Rc<Condition>],
-    /// It must assign those of these registers that are its own.
+    /// The registers needed above. The plan must assign those that belong to the relation.
     pub needed: &'a BTreeSet<ColumnId>,
     pub goal: &'a Goal,
 }
@@ -54,12 +54,12 @@ impl Condition {
         self.scalar.expr()
     }
 
-    /// It is the constant FALSE or NULL.
+    /// Returns whether the condition is the constant FALSE or NULL.
     pub fn is_false(&self) -> bool {
         self.expr().as_const().is_some_and(|value| *value != Value::Bool(true))
     }
 
-    /// It tells nothing of a row but by its result.
+    /// Returns whether the condition is leakproof: it reveals nothing about a row except through its result.
     pub fn is_leakproof(&self, reads_row: &dyn Fn(&Expr) -> bool) -> bool {
         let leak = self.expr().find(0, &mut |expr, _| {
             let is_safe = match &expr.kind {
@@ -73,13 +73,14 @@ impl Condition {
         leak.is_none()
     }
 
-    /// Its cost in whole calls, so that conditions of one cost keep the statement's order, as in PostgreSQL.
+    /// Returns the cost rounded to whole operator calls, so that conditions of equal cost keep the statement's order,
+    /// as in PostgreSQL.
     pub fn calls(&self) -> u64 {
         (self.cost / cost::OPERATOR).round() as u64
     }
 }
 
-/// `(a AND b) OR (a AND c)` as `a` and `b OR c`.
+/// Factors common conjuncts out of an OR: `(a AND b) OR (a AND c)` becomes `a` and `b OR c`.
 fn factor(expr: &Expr, estimator: &Estimator) -> Vec<Expr> {
     let mut arms = Vec::from_iter(operands(BoolOp::Or, expr).into_iter().map(|arm| operands(BoolOp::And, arm)));
     let is_among = |part: &Expr, all: &[&Expr]| all.iter().any(|other| is_same(part, other));
@@ -98,14 +99,14 @@ fn factor(expr: &Expr, estimator: &Estimator) -> Vec<Expr> {
     shared.into_iter().cloned().chain(rest).collect()
 }
 
-/// The cheapest first.
+/// Returns the conditions in evaluation order, the cheapest first.
 pub(crate) fn in_test_order(conditions: &[Rc<Condition>]) -> Vec<Scalar> {
     let mut sorted = Vec::from_iter(conditions);
     sorted.sort_by_key(|condition| condition.calls());
     sorted.into_iter().map(|condition| condition.scalar.clone()).collect()
 }
 
-/// Tests conditions above a node that assigns `columns`.
+/// Adds a Filter node with `conditions`, if any, above `input`, which assigns `columns`.
 pub(crate) fn filter(
     input: Node,
     conditions: &[Rc<Condition>],
@@ -128,14 +129,14 @@ pub(crate) fn no_rows(columns: impl IntoIterator<Item = ColumnId>, goal: &Goal) 
 }
 
 impl Goal {
-    /// The time until the consumer has its rows from a plan that is sorted by the first `presorted` keys.
+    /// Returns the cost until the consumer has its rows, given a plan sorted by the goal's first `presorted` keys.
     pub(crate) fn cost(&self, estimate: Estimate, presorted: usize, estimator: &Estimator) -> f64 {
         let finished = match presorted {
             _ if presorted >= self.order.len() => estimate,
             _ if self.can_hash => cost::blocking(estimate, cost::HASH_PROBE, estimate.rows),
             0 => cost::sort(estimate, self.rows),
             _ => {
-                // The first row waits for all that share its sorted keys.
+                // An incremental sort returns its first row only after reading the whole first group.
                 let sorted =
                     BTreeSet::from_iter(self.order[..presorted].iter().flat_map(|(expr, _)| estimator.columns(expr)));
                 let first_group = estimate.rows / estimator.combinations(sorted, f64::INFINITY);
@@ -145,7 +146,7 @@ impl Goal {
         cost::for_rows(finished, self.rows)
     }
 
-    /// Its first keys, as far as they are among these registers.
+    /// Returns the goal's leading sort keys, as far as they are plain registers in `columns`.
     pub(crate) fn sort_keys(&self, columns: &BTreeSet<ColumnId>) -> Vec<SortKey> {
         Vec::from_iter(self.order.iter().map_while(|(expr, order)| {
             let column =

@@ -1,4 +1,4 @@
-//! A table of FROM with its partitions or inheritance children (manual, 5.10 and 5.11).
+//! Plans the scan of a table in FROM, including its partitions or inheritance children (manual, 5.10 and 5.11).
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
@@ -26,16 +26,16 @@ use crate::{
     predicate::{Predicate, Test, datetime_bounds, operands},
 };
 
-/// Plans one table of FROM, for as many sets of conditions as the choice of joins needs.
+/// Plans one table of FROM. The join search may call it repeatedly, with different conditions.
 pub(crate) struct TableAccess {
     hierarchy: Hierarchy,
     root: Member,
 }
 
-/// What all members share.
+/// The properties shared by all partitions or inheritance children of the table.
 struct Hierarchy {
     relation: TableRelation,
-    /// The conditions of each security level that has some.
+    /// The security conditions, grouped by security level. Empty levels are left out.
     security: Vec<Vec<Rc<Condition>>>,
     /// See [`LEAST_ROWS`].
     is_beside_large_table: bool,
@@ -43,7 +43,7 @@ struct Hierarchy {
 
 enum Member {
     Stored(StoredTable),
-    /// A table and all that inherit from it.
+    /// A table and all tables that inherit from it.
     Inherited(Vec<Member>),
     Partitioned(Partitions),
 }
@@ -52,12 +52,13 @@ struct Partitions {
     bounds: Arc<PartitionBounds>,
     /// The partition key, over registers.
     keys: Vec<Expr>,
-    /// Those that some plan has needed, by their positions in `bounds`.
+    /// The partitions that some plan has needed so far, by their positions in `bounds`.
     members: BTreeMap<usize, Member>,
 }
 
 impl TableAccess {
-    /// `is_beside_large_table`: the automatic statistics of small tables count too.
+    /// Prepares a table for planning. With `is_beside_large_table`, the automatic statistics of small tables are used
+    /// too.
     pub fn new(
         catalog: &mut dyn AccessCatalog,
         relation: TableRelation,
@@ -84,7 +85,7 @@ impl TableAccess {
         Ok(TableAccess { hierarchy, root })
     }
 
-    /// At most one row meets these predicates.
+    /// Returns whether at most one row satisfies `predicates`.
     pub fn is_unique_for(&self, predicates: &[&Predicate]) -> bool {
         matches!(&self.root, Member::Stored(table) if table.is_unique_for(predicates))
     }
@@ -95,7 +96,7 @@ impl TableAccess {
 }
 
 impl Hierarchy {
-    /// The members have the named table's columns, perhaps at other positions.
+    /// Prepares a partition or inheritance child. It has the named table's columns, possibly at other positions.
     fn member(&self, catalog: &mut dyn AccessCatalog, table: Table) -> SqlResult<Member> {
         let (named, mut columns) = (&self.relation.table, self.relation.columns.clone());
         for (_, source) in columns.iter_mut().filter(|_| table.id != named.id) {
@@ -173,7 +174,8 @@ impl Hierarchy {
         Ok(self.append(paths, pruning, key_order.is_some(), request))
     }
 
-    /// `is_in_order`: the paths follow each other in the order of the goal's first key.
+    /// Combines the members' paths in an Append. `is_in_order` means that they are already ordered among each other by
+    /// the goal's first key, so that no merge is needed.
     fn append(&self, mut paths: Vec<Path>, pruning: Option<Pruning>, is_in_order: bool, request: Request) -> Path {
         let columns =
             Vec::from_iter(self.relation.columns.iter().map(|(id, _)| *id).filter(|id| request.needed.contains(id)));
@@ -205,7 +207,7 @@ impl Hierarchy {
     }
 }
 
-/// The share of the branches that a start is expected to keep.
+/// Returns the expected fraction of branches that survive run-time pruning.
 fn surviving_share(pruning: &Pruning) -> f64 {
     let has = |wanted: fn(Strategy) -> bool| {
         pruning.steps.iter().any(|step| match step {
@@ -220,7 +222,7 @@ fn surviving_share(pruning: &Pruning) -> f64 {
     }
 }
 
-/// What a condition says of a partition key.
+/// Returns the pruning steps that a condition implies for the partition `keys`.
 fn pruning_steps(condition: &Expr, keys: &[Expr], reads_row: &dyn Fn(&Expr) -> bool) -> Vec<PruningStep> {
     if let ExprKind::Bool(BoolOp::Or, arms) = &condition.kind {
         let steps = |arm| {

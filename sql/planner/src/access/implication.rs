@@ -10,7 +10,7 @@ use pg::{
 
 use crate::predicate::{Predicate, Test};
 
-/// `claim` is true of each row for which all `facts` are. None of them is volatile.
+/// Returns whether `facts` together provably imply `claim`. None of the expressions may be volatile.
 pub(super) fn implies(facts: &[&Expr], claim: &Expr, reads_row: &dyn Fn(&Expr) -> bool) -> bool {
     match &claim.kind {
         ExprKind::Const(value) => *value == Value::Bool(true),
@@ -37,7 +37,7 @@ fn by_values(fact: &Expr, claim: &Expr, reads_row: &dyn Fn(&Expr) -> bool) -> Op
             let all = [Ordering::Less, Ordering::Equal, Ordering::Greater];
             match compare(claim.class, value.as_const()?, bound.as_const()?)? {
                 Ordering::Equal => all.into_iter().all(|order| !known.accepts(order) || wanted.accepts(order)),
-                // The subject lies at `value` or beyond it, as seen from `bound`.
+                // The fact must confine the subject to `value` or beyond, on a side of `bound` that the claim accepts.
                 order => !known.accepts(order.reverse()) && wanted.accepts(order),
             }
         }
@@ -52,7 +52,7 @@ fn by_values(fact: &Expr, claim: &Expr, reads_row: &dyn Fn(&Expr) -> bool) -> Op
     })
 }
 
-/// The values of an equality or a list.
+/// Returns the constants of an equality or IN list; `None` for any other test.
 fn constants<'a>(test: &Test<'a>) -> Option<Vec<&'a Value>> {
     match test {
         Test::Compare(Strategy::Equal, value) => Some(vec![value.as_const()?]),

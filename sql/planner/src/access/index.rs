@@ -1,4 +1,4 @@
-//! The indexes of a table, over the registers of one relation. The primary key is one of them.
+//! Describes a table's indexes, including its primary key, as expressions over the registers of one relation.
 
 use std::sync::Arc;
 
@@ -22,22 +22,22 @@ use crate::{
 
 /// An index whose entries are sorted by values.
 pub(super) struct Index {
-    /// `None`: the primary key.
+    /// The index's codec; `None` for the primary key.
     pub codec: Option<Arc<IndexCodec>>,
     pub prefix: Bytes,
     pub shards: Shards,
-    /// Its own keys, then those of the primary key, by which equal entries are sorted.
+    /// The index's own keys, then the primary key columns, which order equal entries.
     pub keys: Vec<IndexKey>,
-    /// The number of its own keys.
+    /// The number of leading `keys` that are the index's own.
     pub own_keys: usize,
-    /// No two rows have the same values that are not NULL.
+    /// Whether no two rows have the same non-NULL key values.
     pub is_unique: bool,
-    /// Scans may add rows with the keys of others, so no key tells all rows apart.
+    /// Whether scans may add dead rows that share a key with other rows, so that no key is unique.
     pub has_dead_rows: bool,
     pub predicate: Option<Expr>,
 }
 
-/// An index whose entries hold terms.
+/// An inverted index, whose entries are terms extracted from the indexed values.
 pub(super) struct InvertedIndex {
     pub codec: Arc<IndexCodec>,
     pub keys: Vec<Expr>,
@@ -50,22 +50,22 @@ pub(super) struct InvertedIndex {
 pub(super) struct IndexKey {
     pub expr: Expr,
     pub key_type: KeyType,
-    /// Its position in the table, if it is a column.
+    /// The key's position in the table, if it is a plain column.
     pub position: Option<usize>,
     pub is_nullable: bool,
 }
 
-/// How far an index gives an order.
+/// How much of a wanted order an index scan delivers.
 #[derive(Clone, Copy, Default)]
 pub(super) struct IndexOrder {
-    /// The number of the order's first keys.
+    /// The number of leading sort keys that are delivered.
     pub keys: usize,
-    /// The last of them is a text, and only so many of its first characters are sorted.
+    /// Set if the last of those keys is a text that the index sorts by only this many leading characters.
     pub kept_characters: Option<usize>,
 }
 
 impl IndexKey {
-    /// The key has the values of `subject`, compared as those of `class`.
+    /// Returns whether this key indexes `subject`, compared by the order class `class`.
     pub fn has(&self, subject: &Expr, class: u32) -> bool {
         let subject = if ignores_case(self.expr.ty) { case_folded(without_relabeling(subject)) } else { Some(subject) };
         class == self.key_type.class
@@ -81,13 +81,13 @@ impl IndexKey {
     }
 }
 
-/// The register of the column at a position. A column without one gets a register that no expression reads.
+/// Returns the register of the table column at position `at`, or an unused dummy register if it has none.
 pub(super) fn register(columns: &[(ColumnId, ScanColumn)], at: usize) -> ColumnId {
     let found = columns.iter().find(|(_, source)| *source == ScanColumn::Column(at));
     found.map_or(ColumnId(u32::MAX - at as u32), |(id, _)| *id)
 }
 
-/// The indexes that may be read, the primary key first.
+/// Returns the table's readable sorted indexes, the primary key first, and its inverted indexes.
 pub(super) fn of_table(
     table: &Table,
     columns: &[(ColumnId, ScanColumn)],
@@ -140,7 +140,7 @@ pub(super) fn of_table(
             sorted.push(secondary(codec, keys, predicate));
         }
     }
-    // An index's expressions are analysed with other names than the statement.
+    // Reactivate the statement's names: analysing the index expressions has activated others.
     runtime.activate();
     (sorted, inverted)
 }
@@ -154,7 +154,7 @@ fn computed_keys(table: &Table, codec: &IndexCodec, exprs: Vec<Expr>, runtime: &
     keys.collect()
 }
 
-/// A stored expression names columns by their positions.
+/// Rewrites a stored index expression, which refers to columns by position, to read the relation's registers.
 fn over_registers(stored: &Expr, columns: &[(ColumnId, ScanColumn)]) -> Expr {
     let mut expr = stored.clone();
     expr.each_mut(0, &mut |expr, _| {
@@ -167,12 +167,12 @@ fn over_registers(stored: &Expr, columns: &[(ColumnId, ScanColumn)]) -> Expr {
 }
 
 impl Index {
-    /// An entry does not prove that its row exists and has the entry's values; see [`IndexCodec::calls_users`].
+    /// Returns whether entries may be stale, so that each row must be rechecked; see [`IndexCodec::calls_users`].
     pub fn needs_recheck(&self) -> bool {
         self.codec.as_ref().is_some_and(|codec| codec.calls_users())
     }
 
-    /// The entries give this column.
+    /// Returns whether `column` can be read from the index entries alone.
     pub fn covers(&self, column: ScanColumn) -> bool {
         match column {
             ScanColumn::Column(at) => {
@@ -183,14 +183,14 @@ impl Index {
         }
     }
 
-    /// At most one of its rows meets these predicates.
+    /// Returns whether at most one row of the index satisfies `predicates`.
     pub fn is_unique_for(&self, predicates: &[&Predicate]) -> bool {
         let is_fixed = |key: &IndexKey| predicates.iter().any(|own| own.is_equality() && key.is_tested_by(own));
         self.is_unique && !self.has_dead_rows && self.keys[..self.own_keys].iter().all(is_fixed)
     }
 
-    /// By how many of the first keys of `order` the rows that meet these predicates come sorted.
-    /// An enum counts only among the first `listed_keys` keys of the index.
+    /// Returns how many leading keys of `order` a scan of this index delivers, for rows that satisfy `predicates`. An
+    /// enum key counts only among the first `listed_keys` keys of the index.
     pub fn presorted(
         &self,
         order: &[(Expr, SortOrder)],
@@ -209,7 +209,7 @@ impl Index {
             fixing().any(|own| key.is_tested_by(own))
                 || (key.position.is_some() && self.keys[..at].iter().any(|earlier| earlier.position == key.position))
         };
-        // So many keys tell all rows apart.
+        // The first `distinct_keys` index keys identify a row, so any sort keys after them are satisfied.
         let is_distinct = self.is_unique && (self.has_dead_rows || !self.keys[..self.own_keys].iter().any(has_nulls));
         let (distinct_keys, mut at) = (if is_distinct { self.own_keys } else { self.keys.len() }, 0);
         for (sorted, (expr, wanted)) in order.iter().enumerate() {

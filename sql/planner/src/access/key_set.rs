@@ -29,18 +29,19 @@ const TERMS: f64 = 3.0;
 pub(super) struct KeySetPath<'a> {
     pub set: KeySet,
     pub rows: f64,
-    /// The time of collecting the keys, without the first round trip.
+    /// The cost of collecting the keys, without the first round trip.
     pub cost: f64,
     used: Vec<&'a Expr>,
 }
 
 impl<'a> ScanPlanner<'a> {
-    /// The cheapest set that has all rows of the scan.
+    /// Returns the cheapest key set that contains all rows of the scan, if any index applies.
     pub(super) fn key_set(&self) -> Option<KeySetPath<'a>> {
         self.intersection(&self.clauses, &[])
     }
 
-    /// A set for the rows that meet `clauses`. They meet `around` too, which may give further bounds.
+    /// Returns a key set for the rows that satisfy `clauses`. The enclosing conditions `around` may give further
+    /// bounds.
     fn intersection(&self, clauses: &[IndexClause<'a>], around: &[IndexClause<'a>]) -> Option<KeySetPath<'a>> {
         let all = [clauses, around].concat();
         let mut parts = Vec::from_iter(self.table.indexes.iter().filter_map(|index| self.by_index(index, &all)));
@@ -55,7 +56,7 @@ impl<'a> ScanPlanner<'a> {
         parts.into_iter().reduce(|known, part| {
             let rows = (known.rows * part.rows / self.table.estimate.rows).max(1.0);
             let cost = known.cost + part.cost + ROUND_TRIP;
-            // Which of two searches is rare is only a guess, and the execution finds out.
+            // Keep both term searches: their selectivities are guesses, and the executor finds out which is smaller.
             let are_searches = matches!((&known.set, &part.set), (KeySet::Terms(_), KeySet::Terms(_)));
             let pays = are_searches || cost + rows * self.fetch_cost() < total(&known);
             if !pays || part.used.iter().any(|own| contains(&known.used, own)) {

@@ -5,7 +5,8 @@
 //!   goal          partitions         └─► key_set    AND and OR of indexes, inverted indexes, ctid
 //! ```
 //!
-//! A condition may read registers of other relations. So the inner side of a lookup join is planned like any other scan.
+//! A condition may read registers of other relations, so the inner side of a lookup join is planned like any other
+//! scan.
 
 mod bounds;
 mod condition;

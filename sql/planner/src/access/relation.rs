@@ -1,4 +1,4 @@
-//! What the choice of an access path takes and gives.
+//! The inputs and results of access path selection.
 
 use std::sync::Arc;
 
@@ -15,19 +15,19 @@ use crate::{
 pub trait AccessCatalog {
     /// The analyser's catalog.
     fn names(&self) -> &pg::Names;
-    /// Computes constants, and conditions over samples.
+    /// The runtime for evaluating constants, and conditions on table samples.
     fn runtime(&self) -> &pg::Runtime<'_>;
-    /// The partition or inheritance child with this oid in the statement.
+    /// Returns the partition or inheritance child with this OID.
     fn table(&mut self, oid: u32) -> SqlResult<Table>;
-    /// `None` for a table that was never analysed.
+    /// Returns a table's statistics; `None` if it was never analysed.
     fn statistics(&mut self, table: &Table) -> Option<Arc<TableStatistics>>;
-    /// 57014 after a cancel or a timeout.
+    /// Fails with 57014 after a cancel or a timeout.
     fn check_interrupts(&self) -> SqlResult<()>;
     /// A new register for a computed value.
     fn new_column(&mut self, type_oid: u32) -> ColumnId;
-    /// The snapshot may have several rows under one unique key.
+    /// Returns whether the snapshot may contain several rows with the same unique key.
     fn has_dead_rows(&self) -> bool;
-    /// One for the whole statement.
+    /// The estimator that the whole statement shares.
     fn estimator(&self) -> &Estimator;
 }
 
@@ -40,23 +40,23 @@ pub struct TableRelation {
     pub alias: String,
     /// ONLY: without partitions and inheritance children.
     pub only: bool,
-    /// The registers of its columns. They may be more than the statement reads. All children assign the same registers.
+    /// The registers of the table's columns, possibly more than the statement reads. All children assign the same ones.
     pub columns: Vec<(ColumnId, ScanColumn)>,
-    /// The conditions of row security and of security barriers, one for each security level, the innermost first. Only leakproof
-    /// conditions are tested before those of a lower level. They read no other relation of the query block.
+    /// The conditions of row security and security barriers, one per security level, innermost first. They read no
+    /// other relation of the query block. Only leakproof conditions may be tested before those of a lower level.
     pub security: Vec<Expr>,
-    /// TABLESAMPLE.
+    /// The TABLESAMPLE clause, if any.
     pub sample: Option<TableSample>,
 }
 
-/// What the consumer wants of a plan's rows.
+/// The order and number of rows that a plan's consumer wants.
 #[derive(Clone, Debug, Default)]
 pub struct Goal {
-    /// The order, most significant key first. The consumer sorts what the plan leaves unsorted, and the choice counts that cost.
+    /// The wanted order, most significant key first. If a plan does not deliver it, the cost of a sort is added.
     pub order: Vec<(Expr, SortOrder)>,
-    /// The consumer hashes unsorted rows instead, as for GROUP BY and DISTINCT.
+    /// Whether the consumer can hash unsorted rows instead of sorting them, as for GROUP BY and DISTINCT.
     pub can_hash: bool,
-    /// The consumer stops after about so many rows of that order. `None`: it reads all.
+    /// The approximate number of rows after which the consumer stops; `None` if it reads all.
     pub rows: Option<f64>,
 }
 
@@ -65,6 +65,6 @@ pub struct Goal {
 pub struct Path {
     /// The top node.
     pub node: Node,
-    /// By how many of the goal's first keys the rows are sorted.
+    /// The number of the goal's leading keys by which the rows are sorted.
     pub presorted: usize,
 }

@@ -29,16 +29,18 @@ use crate::{
     predicate::{Predicate, has_parameter, operands},
 };
 
-/// Added to a scan without bounds, so that a usable index wins on a table that is small now and may not stay so.
+/// A cost added to unbounded scans, so that a usable index wins even on a table that is small now but may grow.
 const FULL_SCAN_PENALTY: f64 = 2.5 * ROUND_TRIP;
-/// The share of a scan's rejected rows that is expected before its first match, beside their even spread. Matches cluster.
+/// The fraction of a scan's rejected rows that is expected before its first match, on top of an even spread, because
+/// matches tend to cluster.
 const CLUSTERING: f64 = 0.002;
-/// The bytes of a secondary index's entry.
+/// The assumed size of a secondary index entry, in bytes.
 const ENTRY_BYTES: f64 = 40.0;
-/// A leakproof condition of fewer calls goes before the conditions of lower security levels, as in PostgreSQL.
+/// A leakproof condition that costs fewer operator calls than this may run before the conditions of lower security
+/// levels, as in PostgreSQL.
 const CHEAP_CALLS: u64 = 10;
 
-/// A table with rows of its own, as one relation of a statement reads it.
+/// A table that stores rows itself (not a partitioned one), with its indexes and estimates for one relation in FROM.
 pub(super) struct StoredTable {
     table: Table,
     pub columns: Vec<(ColumnId, ScanColumn)>,
@@ -47,18 +49,18 @@ pub(super) struct StoredTable {
     pub inverted: Vec<InvertedIndex>,
 }
 
-/// One choice among the access paths of a table.
+/// Chooses among the access paths of one table, for one request.
 pub(super) struct ScanPlanner<'a> {
     pub table: &'a StoredTable,
     catalog: &'a dyn AccessCatalog,
     request: Request<'a>,
     /// All conditions, in the order in which they are tested.
     conditions: Vec<&'a Condition>,
-    /// Those that an index may enforce.
+    /// The conditions that an index may enforce.
     pub clauses: Vec<IndexClause<'a>>,
-    /// The rows that meet all conditions.
+    /// The estimated number of rows that satisfy all conditions.
     rows: f64,
-    /// Not where an estimate from the sample would tell of rows that a policy hides.
+    /// Whether estimates may use the table's sample. Not under row security, where they could reveal hidden rows.
     may_sample: bool,
 }
 
@@ -82,17 +84,17 @@ impl StoredTable {
         StoredTable { table, columns, estimate, indexes, inverted }
     }
 
-    /// At most one row meets these predicates.
+    /// Returns whether at most one row satisfies `predicates`.
     pub fn is_unique_for(&self, predicates: &[&Predicate]) -> bool {
         self.indexes.iter().any(|index| index.predicate.is_none() && index.is_unique_for(predicates))
     }
 
-    /// A `ctid` gives the key of its row, as a rule.
+    /// Returns whether a row's key can normally be computed from its `ctid`.
     pub fn has_exact_ctid(&self) -> bool {
         locator::integer_key(&self.table).is_some()
     }
 
-    /// `security` has the conditions of each security level of `relation`.
+    /// Returns the cheapest scan for `request`. `security` has the conditions of each security level of `relation`.
     pub fn plan(
         &self,
         catalog: &mut dyn AccessCatalog,
@@ -128,7 +130,7 @@ impl StoredTable {
     }
 }
 
-/// Completes an order whose last key is sorted by its first `kept` characters only.
+/// Adds an incremental sort above an index scan whose last sort key is ordered by only its first `kept` characters.
 fn sort_long_texts(catalog: &mut dyn AccessCatalog, input: Node, order: &[(Expr, SortOrder)], kept: usize) -> Node {
     let Some(((text, text_order), first)) = order.split_last() else { return input };
     let texts = [first_characters(text.clone(), kept), text.clone()].map(|expr| (expr, text_order.clone()));
@@ -177,13 +179,13 @@ impl<'a> ScanPlanner<'a> {
         self.table.estimate.is_read_by(expr, self.catalog.estimator())
     }
 
-    /// The rows that meet these conditions.
+    /// Returns the estimated number of rows that satisfy `conditions`.
     pub fn rows_for(&self, conditions: &[&Expr]) -> f64 {
         let (known, runtime) = (&self.table.estimate, self.may_sample.then(|| self.catalog.runtime()));
         cost::clamp_rows(known.rows * known.selectivity(conditions, self.catalog.estimator(), runtime))
     }
 
-    /// An index with this predicate has all rows that meet the scan's conditions and `clauses`.
+    /// Returns whether an index with this predicate contains all rows that satisfy the scan's conditions and `clauses`.
     pub fn has_all_rows(&self, predicate: Option<&Expr>, clauses: &[IndexClause]) -> bool {
         predicate.is_none_or(|predicate| {
             let own =
@@ -193,7 +195,8 @@ impl<'a> ScanPlanner<'a> {
         })
     }
 
-    /// The number of entries within the bounds, and the time of reading them without round trips.
+    /// Returns the estimated number of index entries within the bounds, and the cost of reading them without round
+    /// trips.
     pub fn entries(&self, index: &Index, found: &IndexMatch) -> (f64, f64) {
         let bytes = if index.codec.is_some() { ENTRY_BYTES } else { self.table.estimate.row_bytes };
         if found.is_whole_key {
@@ -206,12 +209,12 @@ impl<'a> ScanPlanner<'a> {
         (entries, seeks * SEEK + entries * (SCAN_ROW + bytes * BYTE))
     }
 
-    /// The time of reading one row by its key.
+    /// Returns the cost of reading one row by its key.
     pub fn fetch_cost(&self) -> f64 {
         GET + self.table.estimate.row_bytes * BYTE
     }
 
-    /// What a scan with this filter must decode.
+    /// Returns the columns that a scan with this filter must decode.
     fn columns(&self, filter: &[&Condition]) -> impl Iterator<Item = (ColumnId, ScanColumn)> {
         let is_read =
             move |id: &ColumnId| self.request.needed.contains(id) || filter.iter().any(|own| own.columns.contains(id));
@@ -236,14 +239,14 @@ impl<'a> ScanPlanner<'a> {
             && self.clauses.iter().any(has_index)
     }
 
-    /// `indexes` begins with the primary key.
+    /// Returns the cheapest scan over `indexes`, whose first element must be the primary key.
     fn cheapest(&self, indexes: &[Index]) -> Candidate<'a> {
         let is_single_row = |own: &Candidate| matches!(&own.access, Access::Index(scan) if scan.bounds.is_single_row());
         let primary = self.index_scan(&indexes[0], IndexMatch::new(&indexes[0], &self.clauses));
         if is_single_row(&primary) {
             return primary;
         }
-        // A unique key wins whatever the statistics say of other conditions.
+        // A lookup by a unique key wins, whatever the statistics say about other conditions.
         let rank = |own: &Candidate| {
             let cost = self.request.goal.cost(own.estimate, own.order.keys, self.catalog.estimator());
             (!is_single_row(own), if self.refines(own, &primary) { cost - FULL_SCAN_PENALTY } else { cost })
@@ -253,8 +256,9 @@ impl<'a> ScanPlanner<'a> {
         best.filter(|best| rank(best) < rank(&primary)).unwrap_or(primary)
     }
 
-    /// `other` has the bounds of a prefix of the primary key, and also further bounds or the order of a page. A prefix such as a
-    /// tenant is like a table: one of them may be far larger than the average, and a generic plan must serve it too.
+    /// Returns whether `other` has the primary key scan's prefix conditions, plus further bounds or the order for a
+    /// LIMIT. It is then preferred: one prefix value, such as a tenant, may have far more rows than the average, and a
+    /// generic plan must serve that value too.
     fn refines(&self, other: &Candidate, primary: &Candidate) -> bool {
         let Access::Index(IndexScan { bounds: prefix, .. }) = &primary.access else { return false };
         if prefix.equal.is_empty() || prefix.is_whole_key || self.table.estimate.rows <= LEAST_ROWS as f64 {

@@ -1,4 +1,4 @@
-//! Scans of system tables. They have no statistics, so their sizes are those of a database with some hundred tables.
+//! Plans scans of system tables. They have no statistics, so estimates assume a database of a few hundred tables.
 
 use pg::{
     eval::as_column,
@@ -14,7 +14,7 @@ use crate::{
     predicate::{Predicate, Test},
 };
 
-/// Copying one row from memory.
+/// The cost of copying one row from memory, in microseconds.
 const SYSTEM_ROW: f64 = 0.15;
 
 fn table_rows(relation: &SystemRelation) -> f64 {
@@ -28,7 +28,8 @@ fn table_rows(relation: &SystemRelation) -> f64 {
     }
 }
 
-/// The catalogs name their columns by one pattern (manual, chapter 53).
+/// Guesses a catalog column's number of distinct values from its name, since the names follow a pattern (manual,
+/// chapter 53).
 fn distinct_values(column: &str, rows: f64) -> f64 {
     match column {
         "oid" | "indexrelid" | "seqrelid" | "partrelid" | "inhrelid" => rows,
@@ -41,7 +42,7 @@ fn distinct_values(column: &str, rows: f64) -> f64 {
     }
 }
 
-/// Makes the columns known to `estimator`.
+/// Registers estimates for the scan's columns with `estimator`.
 pub(crate) fn describe(scan: &SystemScan, estimator: &Estimator) {
     let table_rows = table_rows(&scan.relation);
     for (id, name) in &scan.columns {
@@ -52,7 +53,7 @@ pub(crate) fn describe(scan: &SystemScan, estimator: &Estimator) {
     }
 }
 
-/// The scan by the most selective equality.
+/// Plans a scan of a system table, using its most selective equality as the lookup key.
 pub(crate) fn plan(scan: &SystemScan, request: Request, estimator: &Estimator) -> Path {
     let (all, is_own) = (table_rows(&scan.relation), |id: ColumnId| scan.columns.iter().any(|own| own.0 == id));
     let rows_for = |conditions: &[&Expr]| cost::clamp_rows(all * estimator.selectivity_for(conditions, &is_own));

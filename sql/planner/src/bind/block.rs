@@ -1,4 +1,4 @@
-//! The clauses of one SELECT above its FROM and WHERE.
+//! Binds the clauses of one SELECT that apply after FROM and WHERE.
 
 use std::{cmp::Reverse, mem, rc::Rc};
 
@@ -17,7 +17,8 @@ use crate::{
 
 /// PostgreSQL's limit, which the analyser has checked.
 const MAX_GROUPING_SETS: usize = 4096;
-/// Deeper queries are not offered to the columnar engine on their own, because each level copies all levels below it.
+/// Queries nested deeper than this are not offered separately to the columnar engine, because each level would copy all
+/// levels below it.
 const MAX_ORIGIN_DEPTH: usize = 8;
 
 impl Binder<'_, '_> {
@@ -39,7 +40,7 @@ impl Binder<'_, '_> {
             grouping.having = self.exprs(&query.having)?;
             grouping.calls = mem::take(&mut self.level.aggregates);
             grouping.sets = self.grouping_sets(query)?;
-            // Without keys and aggregates nothing depends on the rows, and PostgreSQL reads none.
+            // Without keys and aggregates the result does not depend on the rows, so read none, like PostgreSQL.
             if grouping.keys.is_empty() && grouping.calls.is_empty() {
                 block.tree = inner_join([block.tree], vec![boolean(false)]);
             }
@@ -73,7 +74,7 @@ impl Binder<'_, '_> {
         }
     }
 
-    /// `None` where the columnar engine has certainly no use for the query.
+    /// Returns a copy of the query for the columnar engine; `None` if the engine is certain not to be used.
     fn origin(&self, query: &Query, output: &[ColumnId]) -> Option<Rc<BlockOrigin>> {
         let may_be_large = |relation: &tree::Relation| {
             relation.values.is_none() && (relation.oid == 0 || !pg::oids::is_system(relation.oid))
@@ -96,7 +97,7 @@ impl Binder<'_, '_> {
             let mut target = query.targets[item.target].expr.clone();
             let operand = key_operand(&mut target, item);
             let value = self.expr(operand)?;
-            // Grouping sets make a key NULL, while aggregates and equal keys still need its value.
+            // With grouping sets a key needs its own register: it is set to NULL while aggregates still need the value.
             let column = match has_grouping_sets(query) {
                 true => self.assign(value, &mut grouping.inputs),
                 false => self.register(value, &mut grouping.inputs),
@@ -130,7 +131,7 @@ impl Binder<'_, '_> {
         for set in &sets {
             check_comparable(set.iter().map(|at| &query.group[*at]), "GROUP BY")?;
         }
-        // Totals follow their details.
+        // Larger sets come first, so that totals follow their detail rows.
         sets.sort_by_key(|set| Reverse(set.len()));
         let groupings = self.level.groupings.iter().map(|(column, targets)| (*column, positions(targets))).collect();
         Ok(Some(GroupingSets { sets, groupings }))
@@ -161,7 +162,8 @@ impl Binder<'_, '_> {
         items.iter().map(|item| self.key(item, &mut targets[item.target], assignments)).collect()
     }
 
-    /// Gives a key a register, which its target reads from then on. So a volatile key is computed once.
+    /// Assigns a sort key to a register and makes its target read that register, so that a volatile key is computed
+    /// once.
     fn key(&mut self, item: &SortGroup, target: &mut Expr, assignments: &mut Assignments) -> SortKey {
         let operand = key_operand(target, item);
         let column = self.register(operand.clone(), assignments);
@@ -174,7 +176,8 @@ fn has_grouping_sets(query: &Query) -> bool {
     !query.grouping_sets.is_empty()
 }
 
-/// The part of a target that a key's operators apply to. rupg writes the casts of a set operation into the targets of its inputs.
+/// Returns the part of a target that a key's operators apply to. It may lie below implicit casts, which the analyser
+/// (rupg) adds to the targets of a set operation's inputs.
 fn key_operand<'e>(target: &'e mut Expr, item: &SortGroup) -> &'e mut Expr {
     fn has_operand(expr: &mut Expr, type_oid: u32) -> bool {
         let operand_type = cast_operand(expr).ty;
@@ -186,7 +189,7 @@ fn key_operand<'e>(target: &'e mut Expr, item: &SortGroup) -> &'e mut Expr {
     }
 }
 
-/// The operand of an implicit cast; any other expression itself.
+/// Returns the operand of an implicit cast, or `expr` itself if it is not one.
 fn cast_operand(expr: &mut Expr) -> &mut Expr {
     match expr {
         Expr { kind: ExprKind::Func(Func { form: FuncForm::ImplicitCast, args, .. }), .. } => &mut args[0],
@@ -212,7 +215,7 @@ fn window_order(query: &Query) -> Vec<usize> {
     order
 }
 
-/// 0A000, as in PostgreSQL, for keys that can neither all be sorted nor all be hashed.
+/// Fails with 0A000, as PostgreSQL does, unless the keys are all sortable or all hashable.
 pub(super) fn check_comparable<'k>(
     keys: impl IntoIterator<Item = &'k SortGroup> + Clone,
     clause: &str,

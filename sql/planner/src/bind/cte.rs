@@ -1,6 +1,8 @@
-//! WITH (manual, 7.8.3). A query with one reader and no side effect is a subquery of that reader. Any other is computed once.
+//! Binds WITH queries (manual, 7.8.3). One with a single reference and no side effects is inlined as a subquery. Any
+//! other is computed once.
 //!
-//! rupg puts a copy of the query at each reader, and only the copies have SEARCH and CYCLE applied. The first copy is planned.
+//! The analyser (rupg) puts a copy of the query at each reference, and applies SEARCH and CYCLE only to these copies.
+//! So the first copy is the one that is planned.
 
 use catalog::error::{SqlError, SqlResult};
 use pg::tree::{self, CteRef, Expr, ExprKind, Query, Relation};
@@ -19,16 +21,17 @@ const UNKNOWN_ROWS: f64 = 10.0;
 /// A WITH query in scope.
 pub(super) struct CteScope {
     name: String,
-    /// It becomes a subquery of each reader, unless it turns out volatile.
+    /// Whether the query is inlined at each reference, unless it turns out to be volatile.
     may_inline: bool,
-    /// How many of the entries of [`Binder::ctes`] it sees itself.
+    /// The number of entries of [`Binder::ctes`] that are visible in the query's own definition.
     visible: usize,
-    /// Its position in [`crate::plan::Plan::ctes`], once it is planned.
+    /// The query's index in [`crate::plan::Plan::ctes`], once it is planned.
     plan: Option<usize>,
 }
 
 impl Binder<'_, '_> {
-    /// Runs `work` with the WITH of `query` in scope. The writing parts are planned first, because they run without a reader too.
+    /// Runs `work` with the WITH clause of `query` in scope. Data-modifying parts are planned first, because they run
+    /// even if nothing references them.
     pub(super) fn with_ctes<T>(&mut self, query: &Query, work: impl FnOnce(&mut Self) -> SqlResult<T>) -> SqlResult<T> {
         let first = self.ctes.len();
         for (at, cte) in query.ctes.iter().enumerate() {
@@ -47,7 +50,7 @@ impl Binder<'_, '_> {
         result
     }
 
-    /// Runs `work` with the WITH queries that the definition of one of them sees.
+    /// Runs `work` with only those WITH queries in scope that are visible in the definition of the WITH query `at`.
     fn in_definition<T>(&mut self, at: usize, work: impl FnOnce(&mut Self) -> T) -> T {
         let hidden = self.ctes.split_off(self.ctes[at].visible);
         let result = work(self);
@@ -99,7 +102,7 @@ impl Binder<'_, '_> {
         Ok(Source::Leaf(JoinTree::Derived(relation), columns))
     }
 
-    /// A work table or a transition table.
+    /// Binds a reference to a recursive query's work table or to a trigger's transition table.
     fn stored_rows(&mut self, relation: &Relation, reference: &CteRef) -> SqlResult<Source> {
         let columns = self.new_columns(relation);
         let work_table =
@@ -124,7 +127,7 @@ impl Binder<'_, '_> {
     }
 }
 
-/// How many relations of a query, and of these of its WITH queries, read the WITH query `name`.
+/// Counts the references to the WITH query `name` in `query` and in the WITH queries `ctes`.
 fn readers_in(query: &Query, ctes: &[tree::Cte], name: &str) -> usize {
     let in_from = query.relations.iter().map(|relation| match (&relation.cte, &relation.subquery) {
         (Some(reference), _) => usize::from(reference.name == name),
@@ -134,7 +137,7 @@ fn readers_in(query: &Query, ctes: &[tree::Cte], name: &str) -> usize {
     in_from.chain(parts).chain(query.exprs().into_iter().map(|expr| readers_in_expr(expr, name))).sum()
 }
 
-/// The same for a nested query, whose own WITH may hide the name.
+/// Like `readers_in`, for a nested query whose own WITH clause may shadow the name.
 fn readers(query: &Query, name: &str) -> usize {
     match query.ctes.iter().position(|cte| cte.name == name) {
         None => readers_in(query, &query.ctes, name),

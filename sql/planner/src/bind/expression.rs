@@ -27,7 +27,7 @@ impl Binder<'_, '_> {
         source.as_ref().map(|source| self.expr(source)).transpose()
     }
 
-    /// An expression that may read the `output` of the subquery whose test it is.
+    /// Binds an expression that may be a subquery's ANY or ALL test, and may then read the subquery's `output`.
     pub(super) fn test(&mut self, source: &Expr, output: &[ColumnId]) -> SqlResult<Expr> {
         let mut expr = source.clone();
         try_walk::<SqlError>(&mut expr, |part| {
@@ -38,7 +38,7 @@ impl Binder<'_, '_> {
         Ok(expr)
     }
 
-    /// `None` for a node that stays, so that its operands come next.
+    /// Returns the bound replacement of one node; `None` if the node stays and its operands must be visited.
     fn replacement(&mut self, source: &Expr, output: &[ColumnId]) -> SqlResult<Option<Expr>> {
         let column = match &source.kind {
             ExprKind::Const(_) => return Ok(None),
@@ -87,12 +87,12 @@ impl Binder<'_, '_> {
         let relation = level.relations.get(var.relation);
         let value =
             relation.ok_or_else(|| SqlError::internal("a column of no relation"))?.attribute(var.attnum, source.ty)?;
-        // The column's type is the analyser's, which is more exact for the types of extensions.
+        // Use the analyser's type for the column, which is more exact for extension types.
         let column = eval::as_column(&value).filter(|_| var.attnum > 0);
         Ok(column.map_or(value, |column| eval::column(column, source.ty, source.typmod)))
     }
 
-    /// Adds a call to the query whose rows it aggregates.
+    /// Adds an aggregate call to the query level whose rows it aggregates, and returns its register.
     fn aggregate(&mut self, call: &Aggref, source: &Expr) -> SqlResult<ColumnId> {
         let levels_up = if call.levels_up == 0 { 0 } else { nearest_level(source).unwrap_or(call.levels_up) };
         let mut call = Box::new(Aggref { levels_up: 0, ..call.clone() });
@@ -107,7 +107,7 @@ impl Binder<'_, '_> {
         Ok(column)
     }
 
-    /// Equal calls share a register, unless they are volatile.
+    /// Returns the register of an aggregate or window call. Equal calls share one, unless they are volatile.
     fn call_register(&mut self, call: Expr, calls: &mut Assignments) -> ColumnId {
         match calls.iter().find(|(_, known)| *known == call && !self.state.estimator.is_volatile(known)) {
             Some((column, _)) => *column,
@@ -115,14 +115,15 @@ impl Binder<'_, '_> {
         }
     }
 
-    /// A new register for a value.
+    /// Assigns `value` to a new register, and returns the register.
     pub(super) fn assign(&mut self, value: Expr, assignments: &mut Assignments) -> ColumnId {
         let column = self.state.new_column(value.ty);
         assignments.push((column, value));
         column
     }
 
-    /// A register of this query that holds a value. Those of outer queries are copied, because nodes store and overwrite their own.
+    /// Returns a register of this query that holds `value`. Registers of outer queries are copied, because nodes store
+    /// and overwrite the registers of their own query.
     pub(super) fn register(&mut self, value: Expr, assignments: &mut Assignments) -> ColumnId {
         let is_own = |column: &ColumnId| *column >= self.level.start && !self.outer_aggregates.contains(column);
         let is_typed = |column: &ColumnId| self.state.columns[column.index()].type_oid == value.ty;
@@ -133,7 +134,8 @@ impl Binder<'_, '_> {
     }
 }
 
-/// The innermost query whose columns an aggregate call reads. In a copy of a WITH query, rupg adjusts only the levels of columns.
+/// Returns the innermost query level whose columns an aggregate call reads. The call's own level is unreliable: in a
+/// copy of a WITH query, the analyser adjusts only the levels of columns.
 fn nearest_level(call: &Expr) -> Option<usize> {
     let mut levels = Vec::new();
     call.find(0, &mut |part, depth| {

@@ -1,4 +1,4 @@
-//! FROM and WHERE.
+//! Binds FROM and WHERE.
 
 use catalog::error::{SqlError, SqlResult};
 use pg::tree::{Expr, FromItem, Gate, Join, JoinKind, Query};
@@ -11,12 +11,13 @@ use crate::{
     plan::{ColumnId, JoinType},
 };
 
-/// Where an item stands among the outer joins of its query.
+/// The position of a FROM item relative to the outer joins of its query.
 #[derive(Clone, Copy)]
 pub(super) struct Position {
-    /// Some outer join can make its columns NULL.
+    /// Whether an outer join can make the item's columns NULL.
     pub is_nullable: bool,
-    /// The conditions of a LATERAL item can become join conditions if they read none of the query's registers below this one.
+    /// A LATERAL item's conditions can become join conditions only if they read no register of this query below this
+    /// one.
     pub reach: ColumnId,
 }
 
@@ -26,7 +27,7 @@ impl Binder<'_, '_> {
         let mut items =
             query.from.iter().map(|item| self.item(query, item, position)).collect::<SqlResult<Vec<_>>>()?;
         let mut conditions = query.filter.iter().flat_map(conjuncts);
-        // A write through views with `security_barrier` has their conditions first.
+        // In a write through `security_barrier` views, the first conjuncts are the views' conditions.
         if let Some(JoinTree::Table(table)) = items.first_mut() {
             for count in &query.barrier {
                 table.security.push(conjunction(self.exprs(conditions.by_ref().take(*count))?));
@@ -68,7 +69,7 @@ impl Binder<'_, '_> {
         }
     }
 
-    /// Takes the conditions that read the left side of a join out of its right side.
+    /// Removes from `right` the conditions that read the join's `left` side, and returns them.
     pub(super) fn take_lateral_conditions(&self, right: &mut JoinTree, left: &Columns) -> Vec<Expr> {
         match right {
             JoinTree::Project { input, .. } => self.take_lateral_conditions(input, left),

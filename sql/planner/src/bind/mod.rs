@@ -1,4 +1,5 @@
-//! From the analyser's tree to query blocks: each column of each relation gets a register, so query levels disappear.
+//! Converts the analyser's tree to query blocks. Each column of each relation gets its own register (value slot), so
+//! expressions need no query levels.
 //!
 //! Simple views and subqueries are pulled up on the way, and EXISTS and IN become semi joins. Nothing is folded yet, because an
 //! expression that nobody reads must not fail.
@@ -31,17 +32,17 @@ struct Binder<'s, 'a> {
     state: &'s mut PlannerState<'a>,
     /// The query that is being bound.
     level: Level,
-    /// The queries around it, the outermost first.
+    /// The enclosing queries, outermost first.
     outer_levels: Vec<Level>,
     /// The visible WITH queries, the innermost last.
     ctes: Vec<CteScope>,
     /// The analyser's numbers of the work tables in scope, with their registers.
     work_tables: Vec<(usize, ColumnId)>,
-    /// The registers of the aggregate calls that stand in a subquery of their query.
+    /// The registers of aggregate calls that appear in a subquery but belong to an outer query.
     outer_aggregates: Vec<ColumnId>,
 }
 
-/// The plan of a statement before the last pass.
+/// Binds and plans a statement. The result still needs the `finalize` pass.
 pub(crate) fn plan_statement(state: &mut PlannerState, query: &Query) -> SqlResult<Branch> {
     let rows = state.request.wanted_rows;
     let (outer_levels, ctes, work_tables, outer_aggregates) = Default::default();
@@ -58,7 +59,7 @@ impl Binder<'_, '_> {
         self.plan_whole(block, rows)
     }
 
-    /// Plans a block with all its columns, for a reader of so many rows.
+    /// Plans a block with all its columns, for a consumer that wants `rows` rows (`None`: all).
     fn plan_whole(&mut self, mut block: Block, rows: Option<f64>) -> SqlResult<Branch> {
         rewrite::simplify_block(self.state, &mut block)?;
         Ok(Branch { node: upper::plan_query(self.state, &block, rows)?, columns: block.output })
@@ -82,7 +83,7 @@ impl Binder<'_, '_> {
         [&mut self.level].into_iter().chain(self.outer_levels.iter_mut().rev()).nth(levels_up).ok_or_else(no_such_level)
     }
 
-    /// The register that will be made next.
+    /// Returns the id that the next new register will get.
     fn next_column(&self) -> ColumnId {
         ColumnId(self.state.columns.len() as u32)
     }

@@ -1,6 +1,7 @@
 //! Merges a simple subquery into the query that reads it (PostgreSQL's `pull_up_simple_subquery`).
 //!
-//! Its relations join the outer ones, and its targets are computed where the outer query reads them.
+//! The subquery's relations join those of the outer query, and its targets are computed where the outer query reads
+//! them.
 
 use pg::tree::Expr;
 
@@ -13,7 +14,8 @@ use crate::{
 };
 
 impl Binder<'_, '_> {
-    /// The tree of a subquery and the values of its columns. `is_locked`: a locking clause of the outer query covers it.
+    /// Binds a subquery in FROM, pulling it up if possible. Returns its join tree and the expressions of its columns.
+    /// `is_locked` means that a locking clause of the outer query covers it.
     pub(super) fn subquery(&mut self, block: Block, position: Position, is_locked: bool) -> (JoinTree, Vec<Expr>) {
         let mut values = self.values_of(&block.output);
         if !self.is_simple(&block, is_locked) || !self.is_within_reach(&block, position) {
@@ -37,7 +39,7 @@ impl Binder<'_, '_> {
             && !self.usage().assignments(&block.projection).exprs(items_of(&block.tree).1).is_volatile
     }
 
-    /// The LATERAL references of a block stay valid once it is pulled up.
+    /// Returns whether the block's LATERAL references would stay valid after it is pulled up.
     fn is_within_reach(&self, block: &Block, position: Position) -> bool {
         let is_lateral = |column: &ColumnId| *column >= self.level.start;
         let (items, conditions) = items_of(&block.tree);

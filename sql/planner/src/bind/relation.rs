@@ -27,10 +27,10 @@ use crate::{
 /// `xmin` of the rows of system tables (PostgreSQL's `FrozenTransactionId`).
 const FROZEN_TRANSACTION: u32 = 2;
 
-/// A relation that is no table.
+/// A bound FROM item that is not a table.
 #[allow(clippy::large_enum_variant)]
 pub(super) enum Source {
-    /// It may be pulled up.
+    /// A subquery, which may be pulled up.
     Block(Block),
     /// A leaf of the join tree, with its registers.
     Leaf(JoinTree, Vec<ColumnId>),
@@ -76,7 +76,7 @@ impl Binder<'_, '_> {
         Ok(tree)
     }
 
-    /// `None` for a table or a sequence.
+    /// Binds a subquery, WITH reference, VALUES or function; `None` for a table or a sequence.
     fn source(&mut self, relation: &Relation) -> SqlResult<Option<Source>> {
         Ok(Some(if let Some(reference) = &relation.cte {
             self.cte_reference(relation, reference)?
@@ -191,7 +191,7 @@ impl Binder<'_, '_> {
         columns.iter().map(|column| self.state.column_expr(*column)).collect()
     }
 
-    /// The leaf for a relation that is planned on its own.
+    /// Registers a relation that is planned separately, and returns its leaf for the join tree.
     pub(super) fn derived(&mut self, derived: Derived) -> JoinTree {
         let mut usage = self.usage();
         usage.derived(&derived);

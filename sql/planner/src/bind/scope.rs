@@ -1,4 +1,4 @@
-//! What the columns of the analyser's tree stand for.
+//! The binder's scopes, which map the analyser's column references to expressions over registers.
 
 use std::collections::BTreeMap;
 
@@ -20,15 +20,15 @@ const SYSTEM_COLUMNS: [&str; 6] = ["ctid", "xmin", "cmin", "xmax", "cmax", "tabl
 pub(super) const CTID: i16 = -1;
 pub(super) const XMIN: i16 = -2;
 pub(super) const TABLE_OID: i16 = -6;
-/// Stands for the row's key. No statement can name it.
+/// A pseudo attribute number for the row's storage key. SQL cannot reference it.
 pub(super) const ROW_KEY: i16 = -7;
 
-/// One query of the analyser's tree, and what its expressions have contributed so far.
+/// The scope of one query level, with the aggregates, window calls and row marks found in it so far.
 pub(super) struct Level {
-    /// Lower registers belong to other queries.
+    /// The first register of this query. Lower registers belong to other queries.
     pub start: ColumnId,
     pub relations: Vec<RelationScope>,
-    /// In the order of their targets. Empty while expressions read the rows before grouping.
+    /// The GROUP BY keys, in target order. Empty while binding expressions that read the rows before grouping.
     pub group_keys: Vec<GroupKey>,
     pub aggregates: Assignments,
     /// The calls of GROUPING, with their arguments as positions among the targets.
@@ -41,7 +41,7 @@ pub(super) struct Level {
 
 /// An item of GROUP BY.
 pub(super) struct GroupKey {
-    /// As the analyser has it.
+    /// The key's expression in the analyser's tree.
     pub source: Expr,
     pub column: ColumnId,
 }
@@ -49,15 +49,16 @@ pub(super) struct GroupKey {
 /// The columns of one relation.
 #[derive(Clone, Default)]
 pub(super) struct RelationScope {
-    /// By attribute number.
+    /// The bound expression of each column, by attribute number.
     pub columns: BTreeMap<i16, Expr>,
     /// The attribute numbers and names of the whole row's fields.
     fields: Vec<(i16, String)>,
-    /// NULL exactly where an outer join has found no row of the relation. `None` where that cannot happen.
+    /// An expression that is NULL exactly where an outer join has no row of the relation; `None` if it cannot be
+    /// NULL-extended.
     pub presence: Option<Expr>,
-    /// For a stored table.
+    /// The table, if the relation is a stored table.
     pub table: Option<TableRelation>,
-    /// For a subquery.
+    /// The analysed query for the columnar engine, if the relation is a subquery.
     pub origin: Option<std::rc::Rc<BlockOrigin>>,
 }
 
@@ -83,9 +84,10 @@ impl RelationScope {
         RelationScope { columns: columns.into_iter().collect(), fields, presence: None, table: None, origin: None }
     }
 
-    /// A column, or the whole row for 0. 0A000 for a system column that the relation lacks.
+    /// Returns the column with this attribute number, or the whole row for 0. Fails with 0A000 for a missing system
+    /// column.
     pub fn attribute(&self, number: i16, type_oid: u32) -> SqlResult<Expr> {
-        // rupg reads the id of a row version as a `ctid` of another type.
+        // The analyser (rupg) represents a row version's id as a `ctid` of a type other than `tid`.
         let is_version = number == CTID && type_oid != oid::TID;
         match self.columns.get(&ROW_KEY).filter(|_| is_version).or_else(|| self.columns.get(&number)) {
             Some(value) if number < 0 && value.as_const().is_some() => Ok(self.if_present(value.clone())),
@@ -104,7 +106,7 @@ impl RelationScope {
         Ok(self.if_present(pg::eval::named_row(names, fields, type_oid)))
     }
 
-    /// A value that is NULL where an outer join has found no row of the relation.
+    /// Wraps `value` so that it is NULL where an outer join has no row of the relation.
     fn if_present(&self, value: Expr) -> Expr {
         let (Some(presence), type_oid) = (&self.presence, value.ty) else { return value };
         let default = Box::new(Expr::new(ExprKind::Const(Value::Null), type_oid));

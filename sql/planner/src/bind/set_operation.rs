@@ -1,4 +1,4 @@
-//! UNION, INTERSECT and EXCEPT. Their query is a block whose FROM is the operation.
+//! Binds UNION, INTERSECT and EXCEPT. Such a query becomes a block whose only FROM item is the set operation.
 
 use catalog::error::{SqlError, SqlResult};
 use pg::{
@@ -18,7 +18,7 @@ use crate::{
 };
 
 impl Binder<'_, '_> {
-    /// The analyser's targets read the operation's columns as those of its leftmost input.
+    /// Binds a query's set operation. The analyser's targets refer to its result as the columns of its leftmost input.
     pub(super) fn set_query(&mut self, query: &Query, operation: &SetOp) -> SqlResult<JoinTree> {
         let Block { tree, output, .. } = self.set_operation(query, operation)?;
         let leftmost = operation.left.leftmost();
@@ -62,7 +62,7 @@ impl Binder<'_, '_> {
         Ok(Block::new(self.derived(Derived::Set(set)), columns))
     }
 
-    /// Brings the work table of a recursive UNION into scope.
+    /// Returns the operator of a set operation. For a recursive UNION, also brings its work table into scope.
     fn set_operator(&mut self, operation: &SetOp) -> SqlResult<SetOperator> {
         if let Some(number) = operation.work {
             if !operation.groups.iter().all(|group| group.hashable) {

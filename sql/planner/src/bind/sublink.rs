@@ -35,7 +35,7 @@ impl Binder<'_, '_> {
             if self.can_join(&subquery, &left) {
                 let (right, mut on) = self.join_input(subquery, &left);
                 if join_type == JoinType::Semi {
-                    // What reads only the left side is tested once for its row, and not for each pair.
+                    // Conditions that read only the left side are tested once per left row, not once per pair of rows.
                     let own = tree_columns(&right);
                     conditions.extend(on.extract_if(.., |part| {
                         link.test.is_none() && self.state.estimator.columns(part).is_disjoint(&own)
@@ -53,7 +53,8 @@ impl Binder<'_, '_> {
         Ok(inner_join(items, conditions))
     }
 
-    /// Only the future join condition reads this query, and it reads only `left`.
+    /// Returns whether a subquery can become a semi or anti join. It may reference this query only in the part that
+    /// becomes the join condition, and only the columns in `left`.
     fn can_join(&self, SubQuery { block, test, .. }: &SubQuery, left: &Columns) -> bool {
         let (items, conditions) = items_of(&block.tree);
         let (mut right, mut on) = (self.usage(), self.usage());
@@ -84,7 +85,7 @@ impl Binder<'_, '_> {
         (tree, vec![test])
     }
 
-    /// A condition has moved up to this query, so its subqueries are correlated with this query's rows.
+    /// Marks the subqueries of a condition that has moved up to this query as correlated with this query's rows.
     fn adopt_sublinks(&mut self, condition: &Expr) {
         condition.find(0, &mut |part, _| {
             if let SubLink::Unplanned(subquery) = &mut self.state.sublinks[as_subplan(part)?.index()] {
@@ -126,7 +127,7 @@ impl Binder<'_, '_> {
         Ok(SubQuery { kind: link.kind, block, test, level_start, has_level_rows, updated_row: Vec::new() })
     }
 
-    /// The block has a row exactly if its FROM and WHERE have one (PostgreSQL's `simplify_EXISTS_query`).
+    /// Returns whether the block has a row exactly if its FROM and WHERE do (PostgreSQL's `simplify_EXISTS_query`).
     fn has_rows_of_from(&mut self, block: &mut Block) -> SqlResult<bool> {
         let aggregates = block.grouping.as_ref().is_some_and(|grouping| {
             grouping.keys.is_empty()

@@ -1,4 +1,4 @@
-//! The parts of a write, as `modify` asks for them.
+//! Binds and plans the parts of a write statement on behalf of `modify`.
 
 use std::collections::BTreeMap;
 
@@ -42,7 +42,7 @@ impl<'a> QueryPlanner<'a> for Binder<'_, 'a> {
 
     fn plan_clause(&mut self, clause: &Query, rows: Vec<BTreeMap<i16, Expr>>) -> SqlResult<Clause> {
         self.in_level(clause, |binder| {
-            // The given rows are the clause's own, although their registers are older.
+            // Treat the given rows as this level's own, although their registers were allocated earlier.
             binder.level.start = crate::plan::ColumnId(0);
             let relations = clause.relations.iter().zip(rows);
             binder.level.relations = relations.map(|(relation, row)| RelationScope::new(relation, row)).collect();

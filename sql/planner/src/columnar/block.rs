@@ -1,4 +1,5 @@
-//! Makes a query self-contained for the columnar engine: folded, with its tables, and without anything that asks the session.
+//! Makes a query self-contained for the columnar engine: constants folded, tables attached, and session-dependent
+//! values turned into arguments.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -13,10 +14,12 @@ use crate::{
     state::PlannerState,
 };
 
-/// Most relations or branches of one query level. The engine plans them as a tree of that depth, in more than linear time.
+/// The maximum number of relations or branches in one query level. The engine plans them as a tree of that depth, in
+/// superlinear time.
 const MAX_RELATIONS: usize = 101;
 
-/// The block of a query and its arguments. `scans` are those of its row plan. `None` for a query that must not leave the executor.
+/// Returns the columnar block for a query, and its arguments; `None` if the query must stay in the row executor.
+/// `scans` are the scans of its row plan.
 pub(super) fn prepare(state: &PlannerState, mut query: Query, scans: &[&Scan]) -> Option<(ColumnarBlock, Vec<Scalar>)> {
     state.request.runtime.activate();
     // Each reader of a WITH query has a copy of it.
@@ -31,7 +34,7 @@ pub(super) fn prepare(state: &PlannerState, mut query: Query, scans: &[&Scan]) -
     if !is_closed {
         return None;
     }
-    // A constant that nobody reads may fail here. The row plan has reported all others.
+    // Folding can only fail here for a constant that is never read. Planning the row plan has reported all others.
     pg::fold::query(&mut query, state.request.parameters, state.request.runtime).ok()?;
     let mut arguments = Vec::new();
     query.each_expr_mut(0, &mut |expr, _| expr.each_mut(0, &mut |part, _| take_argument(part, &mut arguments)));
@@ -39,7 +42,8 @@ pub(super) fn prepare(state: &PlannerState, mut query: Query, scans: &[&Scan]) -
     Some((ColumnarBlock { query, tables, names }, arguments.into_iter().map(Scalar::new).collect()))
 }
 
-/// Adds the tables of a relation. `false` for a system table, and for a WITH query whose copy might differ from its stored rows.
+/// Adds a relation's tables to `tables`. Returns `false` for a system table, and for a materialized WITH query whose
+/// recomputation might give different rows.
 fn add_relation(
     state: &PlannerState,
     relation: &Relation,
@@ -73,9 +77,10 @@ fn add_relation(
     true
 }
 
-/// Replaces an expression that has one value in a run, such as `$1` or `now() - interval '1 day'`, by a parameter of the block.
+/// Replaces an expression that is constant within a run, such as `$1` or `now() - interval '1 day'`, with a parameter
+/// of the block. Returns whether the walk must skip its operands.
 fn take_argument(expr: &mut Expr, arguments: &mut Vec<Expr>) -> bool {
-    // The comparisons of two rows' fields are no values by themselves.
+    // The field comparisons of a row comparison must stay in place. Only their operands can become arguments.
     if let ExprKind::RowCompare(rows) = &mut expr.kind {
         for comparison in &mut rows.ops {
             let mut is_root = true;
@@ -94,7 +99,7 @@ fn take_argument(expr: &mut Expr, arguments: &mut Vec<Expr>) -> bool {
     true
 }
 
-/// It reads no row and calls no function of a user, whose calls could be counted.
+/// Returns whether `expr` reads no row and calls no user-defined function, whose number of calls could be observed.
 fn is_invariant(expr: &Expr) -> bool {
     use ExprKind::{Agg, CaseTest, CurrentOf, Grouping, SubColumn, SubLink, Var, Window};
     let varies = match &expr.kind {

@@ -1,7 +1,8 @@
 //! The choice between a row plan and the columnar engine.
 //!
-//! Each block is offered twice: its FROM and WHERE, and then the whole block. The engine reads whole tables, or ranges of their
-//! primary keys, and joins by hash tables. So its cost follows from the tables that the row plan scans, without a plan of its own.
+//! Each query block is considered twice: first its FROM and WHERE, then the whole block. The engine reads whole tables
+//! or primary key ranges, and uses hash joins. So its cost can be derived from the tables that the row plan scans,
+//! without building a columnar plan.
 
 mod block;
 
@@ -22,35 +23,36 @@ use crate::{
 
 /// Microseconds to make and start the operators of a run.
 const STARTUP: f64 = 500.0;
-/// The same for each scan, with its join.
+/// The additional startup cost of each scan and its join, in microseconds.
 const SCAN_STARTUP: f64 = 300.0;
 /// Microseconds to read one row of a column block, and to filter, join or aggregate it.
 const INPUT_ROW: f64 = 0.025;
-/// That covers values of so many bytes, which is also the width of a column without statistics.
+/// The value width in bytes that `INPUT_ROW` covers. It is also the assumed width of a column without statistics.
 const NARROW_BYTES: f64 = 32.0;
 /// Microseconds to hand one value of the result to the executor.
 const OUTPUT_VALUE: f64 = 0.02;
-/// The same for each of its bytes, which are copied twice.
+/// Microseconds for each byte of the result, which is copied twice.
 const OUTPUT_BYTE: f64 = 0.003;
-/// Stores keep no column blocks worth the start for scans of fewer rows.
+/// The minimum number of input rows for the engine. For smaller scans, column blocks do not repay the startup cost.
 const MIN_ROWS: f64 = 4000.0;
-/// The engine holds a result until it is complete, so a larger one streams from the row plan.
+/// The maximum estimated result size for the engine, which buffers its whole result. The row plan streams larger ones.
 const MAX_OUTPUT_BYTES: f64 = 256e6;
 
-/// What the reader of a block wants.
+/// The consumer's requirements on a block that is offered to the columnar engine.
 #[derive(Clone, Copy)]
 pub(crate) struct Offer<'a> {
     /// One register for each column of the offered query.
     pub columns: &'a [ColumnId],
-    /// It stops after about so many rows.
+    /// The approximate number of rows after which the consumer stops; `None` if it reads all.
     pub wanted_rows: Option<f64>,
-    /// It must sort the engine's rows, but not those of the row plan.
+    /// Whether the consumer would have to sort the engine's rows, while the row plan delivers the order.
     pub loses_order: bool,
-    /// The block only computes targets over its FROM and WHERE, which the executor does without converting them.
+    /// Whether the block only adds a projection to its FROM and WHERE. The executor does that without converting
+    /// values.
     pub only_projects: bool,
 }
 
-/// A columnar leaf in the place of `row_plan`, if it is cheaper or forced. `query` must give the same rows as `row_plan`.
+/// Returns a columnar node to replace `row_plan`, if that is cheaper or forced. `query` must give the same rows.
 pub(crate) fn choose(
     state: &PlannerState,
     row_plan: &Node,
@@ -86,7 +88,8 @@ pub(crate) fn choose(
     Some(Node::new(NodeKind::Columnar(leaf), estimate))
 }
 
-/// The factor on the cost of a row plan. Without a sample the sizes of its joins are guesses, on which the engine's cost does not depend.
+/// Returns a risk factor for the row plan's cost. Without table samples its join sizes are guesses, whereas the
+/// engine's cost does not depend on them.
 fn risk(state: &PlannerState, scans: &[&Scan]) -> f64 {
     let is_guessed = |scan: &&Scan| {
         (state.request.statistics)(&scan.table).is_some_and(|known| known.drawn == 0 && known.summary.rows > 0)
@@ -94,8 +97,8 @@ fn risk(state: &PlannerState, scans: &[&Scan]) -> f64 {
     if scans.len() > 1 && scans.iter().any(is_guessed) { 2.0 } else { 1.0 }
 }
 
-/// The scans of a plan, of its subplans and of the WITH queries that it reads. With them comes the cost of the subplans that run
-/// once, which the plan's own estimate leaves out.
+/// Returns the scans of a plan, including its subplans and the WITH queries that it reads. Also returns the cost of the
+/// subplans that run once, which the plan's own estimate leaves out.
 fn scans_below<'p>(state: &'p PlannerState, root: &'p Node) -> (Vec<&'p Scan>, f64) {
     let (mut nodes, mut exprs, mut scans) = (vec![root], Vec::<&Expr>::new(), Vec::new());
     let (mut ctes, mut subplans, mut init_cost) = (BTreeSet::new(), BTreeSet::new(), 0.0);
@@ -119,14 +122,16 @@ fn scans_below<'p>(state: &'p PlannerState, root: &'p Node) -> (Vec<&'p Scan>, f
     (scans, init_cost)
 }
 
-/// Wide columns have no blocks until a scan builds them from the rows, and they push other blocks out of the stores' memory.
+/// Returns the engine's cost for one scan. Wide columns cost extra: they have no column blocks until a scan builds them
+/// from the rows, and they evict other blocks from the stores' memory.
 fn scan_cost(state: &PlannerState, scan: &Scan) -> f64 {
     let widths = scan.columns.iter().map(|(column, _)| state.estimator.width([*column]));
     let wide_bytes: f64 = widths.filter(|bytes| *bytes > NARROW_BYTES).sum();
     SCAN_STARTUP + input_rows(state, scan) * (INPUT_ROW + wide_bytes * cost::BYTE)
 }
 
-/// The rows of a scan's table that the engine reads. Only constant bounds on the first column of the primary key spare any.
+/// Returns the number of rows that the engine reads for a scan. Only constant bounds on the first primary key column
+/// reduce it.
 fn input_rows(state: &PlannerState, scan: &Scan) -> f64 {
     let first = scan.table.key.first().filter(|at| !scan.table.columns[**at].column_type.is_opaque());
     let key = scan.columns.iter().find(|(_, column)| Some(*column) == first.copied().map(ScanColumn::Column));
@@ -136,7 +141,8 @@ fn input_rows(state: &PlannerState, scan: &Scan) -> f64 {
     rows as f64 * state.estimator.selectivity(&bounds)
 }
 
-/// The scan finds the partners of an outer row without an equality. The engine would compare all pairs.
+/// Returns whether the scan is the inner side of a join without an equality, for which the engine would compare all
+/// pairs.
 fn joins_by_range(scan: &Scan) -> bool {
     let reads_row = |expr: &Expr| expr.find(0, &mut |part, _| as_column(part)).is_some();
     let bounds = match &scan.access {

@@ -1,4 +1,4 @@
-//! What the planning of one statement has learned about its registers and subplans.
+//! The statistics and subplan properties known while planning one statement, and the estimates derived from them.
 
 use std::{
     cell::{Cell, RefCell},
@@ -14,34 +14,34 @@ use pg::{
 
 use super::{OPERATOR, clamp_rows, selectivity};
 
-/// The distinct values of an expression of which nothing is known, as in PostgreSQL.
+/// The default number of distinct values of an expression without statistics, as in PostgreSQL.
 pub(super) const UNKNOWN_DISTINCT: f64 = 200.0;
-/// The bytes of a value of which nothing is known.
+/// The default width of a value without statistics, in bytes.
 pub(super) const UNKNOWN_WIDTH: f64 = 32.0;
-/// Subqueries and nested joins are planned again for other conditions so many times in one statement. The number would
-/// otherwise grow exponentially with their depth.
+/// The maximum number of times per statement that subqueries and nested joins are replanned for other conditions.
+/// Without a limit, the number would grow exponentially with their depth.
 const MAX_ALTERNATIVES: usize = 256;
 
-/// The values of a table's column before any condition.
+/// The statistics of a table column, before any filter.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ColumnEstimate {
-    /// At least 1, without NULL.
+    /// The number of distinct non-NULL values; at least 1.
     pub distinct: f64,
     pub null_share: f64,
     pub width: f64,
     pub table_rows: f64,
-    /// The figures come from an analysis.
+    /// Whether the figures come from ANALYZE rather than from defaults.
     pub is_measured: bool,
 }
 
-/// What the planning of an expression must know of a subquery in it.
+/// The properties of a subquery that matter for planning the expression that contains it.
 #[derive(Clone, Debug, Default)]
 pub struct SubplanSummary {
-    /// The registers from outside that it or its test reads.
+    /// The outer registers that the subquery or its test reads.
     pub columns: Vec<ColumnId>,
-    /// Two evaluations with the same registers may differ.
+    /// Whether two evaluations with the same registers may give different results.
     pub is_volatile: bool,
-    /// Microseconds of one evaluation.
+    /// The cost of one evaluation, in microseconds.
     pub cost: f64,
 }
 
@@ -57,22 +57,24 @@ pub struct Estimator {
 }
 
 impl Estimator {
-    /// `example_parameters` are those of one execution, or none. They tell how narrow the ranges of a generic plan are.
+    /// Creates an estimator. `example_parameters` are the values of one execution, or empty. They are used to estimate
+    /// the selectivity of range conditions in a generic plan.
     pub fn new(example_parameters: &[Value]) -> Self {
         Estimator { example_parameters: example_parameters.to_vec(), ..Estimator::default() }
     }
 
-    /// Makes a subplan known.
+    /// Registers the properties of a subplan.
     pub fn add_subplan(&self, id: SubplanId, summary: SubplanSummary) {
         self.subplans.borrow_mut().insert(id.0 as usize, summary);
     }
 
-    /// Says that a register has the values of an expression.
+    /// Records that `column` is computed by `expr`, so that it inherits the statistics of the one column that `expr`
+    /// reads.
     pub fn add_alias(&self, column: ColumnId, expr: &Expr) {
         self.sources.borrow_mut().extend(self.only_column(expr).map(|source| (column, source)));
     }
 
-    /// Adds the rows of a table, or of one more partition, to those that assign a register.
+    /// Sets the statistics of a register. If it has some already, merges in those of one more partition.
     pub(crate) fn add_column(&self, column: ColumnId, added: ColumnEstimate) {
         let merge = |known: &mut ColumnEstimate| {
             let grows = added.distinct * 10.0 > added.table_rows;
@@ -87,7 +89,7 @@ impl Estimator {
         self.columns.borrow_mut().remove(&column);
     }
 
-    /// Counts one more optional plan of a subquery. `false` when there have been too many.
+    /// Counts one more optional replanning of a subquery. Returns `false` once `MAX_ALTERNATIVES` is reached.
     pub(crate) fn allows_alternative(&self) -> bool {
         self.alternatives.replace(self.alternatives.get() + 1) < MAX_ALTERNATIVES
     }
@@ -102,12 +104,12 @@ impl Estimator {
         as_column(expr).or_else(|| Some(self.columns(expr)).filter(|all| all.len() == 1)?.pop_first())
     }
 
-    /// An expression of one column counts as that column.
+    /// Returns the statistics of the column that `expr` reads, if it reads exactly one.
     pub(crate) fn origin(&self, expr: &Expr) -> Option<ColumnEstimate> {
         self.column(self.only_column(expr)?)
     }
 
-    /// The expression reads a register that is meant, perhaps in a subplan.
+    /// Returns whether `expr`, or a subplan in it, reads a register that `is_meant` accepts.
     pub(crate) fn reads(&self, expr: &Expr, mut is_meant: impl FnMut(ColumnId) -> bool) -> bool {
         let subplans = self.subplans.borrow();
         let found = expr.find(0, &mut |expr, _| match expr.kind {
@@ -127,7 +129,7 @@ impl Estimator {
         all
     }
 
-    /// Two evaluations of an expression with the same registers may differ.
+    /// Returns whether two evaluations of `expr` with the same registers may give different results.
     pub fn is_volatile(&self, expr: &Expr) -> bool {
         let is_volatile = |oid| tree::function(oid).is_none_or(|known| known.volatility == Volatility::Volatile);
         let own = match &expr.kind {
@@ -139,7 +141,7 @@ impl Estimator {
         own || expr.children().into_iter().any(|child| self.is_volatile(child))
     }
 
-    /// Microseconds of one evaluation.
+    /// Returns the cost of one evaluation of `expr`, in microseconds.
     pub fn cost(&self, expr: &Expr) -> f64 {
         let own = match &expr.kind {
             ExprKind::SubColumn(id) => self.subplans.borrow().get(id).map_or(0.0, |subplan| subplan.cost),
@@ -148,36 +150,37 @@ impl Estimator {
         own + expr.children().into_iter().map(|child| self.cost(child)).sum::<f64>()
     }
 
-    /// Bytes of a row of these registers.
+    /// Returns the estimated width of a row of `columns`, in bytes.
     pub fn width(&self, columns: impl IntoIterator<Item = ColumnId>) -> f64 {
         columns
             .into_iter()
             .fold(0.0, |sum, column| sum + self.column(column).map_or(UNKNOWN_WIDTH, |known| known.width))
     }
 
-    /// The number of distinct keys among so many rows.
+    /// Returns the estimated number of distinct values of `keys` among `rows` rows.
     pub fn groups(&self, keys: &[Expr], rows: f64) -> f64 {
         let (truths, others): (Vec<_>, Vec<_>) = keys.iter().partition(|key| key.ty == oid::BOOL);
         let columns = BTreeSet::from_iter(others.into_iter().flat_map(|key| self.columns(key)));
         clamp_rows((self.combinations(columns, UNKNOWN_DISTINCT) * (truths.len() as f64).exp2()).min(rows))
     }
 
-    /// The number of distinct values that these registers can have together. One without statistics has `unknown` values.
+    /// Returns the number of distinct value combinations of `columns`. A column without statistics has `unknown`
+    /// values.
     pub(crate) fn combinations(&self, columns: impl IntoIterator<Item = ColumnId>, unknown: f64) -> f64 {
         columns.into_iter().map(|column| self.column(column).map_or(unknown, |known| known.distinct)).product()
     }
 
-    /// An analysis has counted the values of a register.
+    /// Returns whether a register's statistics come from ANALYZE.
     pub(crate) fn is_measured(&self, column: ColumnId) -> bool {
         self.column(column).is_some_and(|known| known.is_measured)
     }
 
-    /// The share of rows that meet all conditions, from 0 to 1.
+    /// Returns the fraction of rows that satisfy all conditions, from 0 to 1.
     pub fn selectivity(&self, conditions: &[Expr]) -> f64 {
         self.selectivity_for(&Vec::from_iter(conditions), &|_| true)
     }
 
-    /// The same, where other registers than those of the relation count as constants.
+    /// Like `selectivity`, but registers that `is_own` rejects count as constants.
     pub(crate) fn selectivity_for(&self, conditions: &[&Expr], is_own: &dyn Fn(ColumnId) -> bool) -> f64 {
         let reads_row = |expr: &Expr| self.reads(expr, is_own);
         selectivity::Model { reads_row: &reads_row, origin: &|expr| self.origin(expr) }.all(conditions)

@@ -1,7 +1,7 @@
-//! Whether a plan for unknown parameters can stand in for plans for their values (manual, PREPARE).
+//! Decides whether a statement's generic plan can replace its custom plans (manual, PREPARE).
 //!
-//! Costs alone cannot say that. The cost of a range between two parameters is a guess, and a plan that lacks a partial index
-//! does not know how rare its rows are.
+//! Costs alone cannot decide that. The cost of a range between two parameters is a guess, and a generic plan that
+//! cannot use a partial index does not know how rare the matching rows are.
 
 use std::{
     collections::BTreeSet,
@@ -13,12 +13,12 @@ use pg::tree::{Expr, ExprKind};
 
 use crate::plan::{Access, IndexBounds, KeySet, Node, NodeKind, Plan};
 
-/// The time that planning takes, for each scan.
+/// The planning cost per scan, in microseconds.
 const PLANNING: f64 = 100.0;
-/// A statement that runs so many times as long as its planning is always planned for its values.
+/// A statement that runs this many times longer than its planning takes always gets a custom plan.
 const LONG_RUN: f64 = 50.0;
 
-/// What decides the speed of a plan.
+/// The features of a plan that determine its speed.
 #[derive(Default, PartialEq)]
 struct Shape {
     /// The ids of each table and index that is read, and how many of its columns have bounds.
@@ -60,7 +60,7 @@ impl Shape {
     }
 }
 
-/// `generic` serves the parameters of `custom` about as fast as planning and running `custom` does.
+/// Returns whether running `generic` is about as fast as planning and running `custom`, for the parameters of `custom`.
 pub fn is_generic_as_good(generic: &Plan, custom: &Plan) -> bool {
     let (generic_shape, custom_shape) = (Shape::of(generic), Shape::of(custom));
     let planning = PLANNING * (custom_shape.indexes.len() + 1) as f64;
@@ -74,14 +74,16 @@ pub fn is_generic_as_good(generic: &Plan, custom: &Plan) -> bool {
             && generic.root.estimate.total <= custom.root.estimate.total + planning)
 }
 
-/// The plan calls a function of a user elsewhere than in the bounds of a scan that starts once.
+/// Returns whether the plan may call a user-defined function repeatedly: anywhere but in the bounds of a scan that runs
+/// once.
 pub fn calls_users_for_each_row(plan: &Plan) -> bool {
     let subplans = plan.subplans.iter().map(|subplan| (&subplan.root, &subplan.outer_columns));
     let mut others = subplans.chain(plan.ctes.iter().map(|cte| (&cte.root, &cte.outer_columns)));
     repeats_user_call(&plan.root, false) || others.any(|(root, outer)| repeats_user_call(root, !outer.is_empty()))
 }
 
-/// `restarts`: the node starts again for each row of another one.
+/// Returns whether `node` may call a user-defined function repeatedly. `restarts` means that it is rescanned per outer
+/// row.
 fn repeats_user_call(node: &Node, restarts: bool) -> bool {
     let calls_users = |expr: &Expr| {
         let call = expr.find(0, &mut |part, _| match &part.kind {

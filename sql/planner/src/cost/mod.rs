@@ -1,6 +1,6 @@
 //! The cost model and the estimation of row counts. A cost is a time in microseconds.
 //!
-//! Where a region's leader is counts for nothing, because leaders move under a cached plan.
+//! Costs ignore where a region's leader is, because leaders move while a plan is cached.
 
 mod estimator;
 mod generic;
@@ -15,60 +15,60 @@ pub(crate) use selectivity::list_length;
 
 use crate::plan::{Access, Estimate, Node, NodeKind};
 
-/// Passing one row to the next node.
+/// The cost of passing one row to the next node.
 pub const ROW: f64 = 0.03;
-/// One call of a function whose `pg_proc.procost` is 1.
+/// The cost of one call of a function whose `pg_proc.procost` is 1.
 pub const OPERATOR: f64 = 0.03;
-/// Putting one row into a hash table.
+/// The cost of inserting one row into a hash table.
 pub const HASH_BUILD: f64 = 0.2;
-/// Looking one row up in a hash table.
+/// The cost of looking one row up in a hash table.
 pub const HASH_PROBE: f64 = 0.1;
-/// A request to a store that must be waited for.
+/// The cost of waiting for one request to a store.
 pub const ROUND_TRIP: f64 = 60.0;
-/// Reading one key of a request.
+/// The cost of reading one key within a request.
 pub const GET: f64 = 2.5;
-/// Finding the start of one range of a request.
+/// The cost of seeking to the start of one range within a request.
 pub const SEEK: f64 = 6.0;
-/// Reading and decoding the next entry of a range, without its bytes.
+/// The cost of reading and decoding the next entry of a range, excluding its per-byte cost.
 pub const SCAN_ROW: f64 = 0.35;
-/// Moving one byte of a row.
+/// The cost of transferring one byte of a row.
 pub const BYTE: f64 = 0.001;
-/// The rows of a LIMIT whose value is not known. Applications ask for pages.
+/// The assumed value of a LIMIT that is not a constant: a typical page size.
 pub const UNKNOWN_LIMIT: f64 = 25.0;
-/// One comparison of a sort.
+/// The cost of one comparison in a sort.
 const COMPARISON: f64 = 0.02;
-/// An incremental sort reads about so many rows before it gives the first.
+/// An incremental sort reads about this many rows before it returns the first.
 const INCREMENTAL_ROWS: f64 = 32.0;
 
-/// A count of rows that further arithmetic can neither make zero nor infinite.
+/// Clamps a row count to 1..=1e30, so that further arithmetic cannot make it zero or infinite.
 pub fn clamp_rows(rows: f64) -> f64 {
     if rows.is_nan() { 1.0 } else { rows.clamp(1.0, 1e30) }
 }
 
-/// A node that spends `cost` on each row of its input as it comes, and gives `rows` rows.
+/// Estimates a streaming node that spends `cost` on each input row and returns `rows` rows.
 pub fn per_row(input: Estimate, cost: f64, rows: f64) -> Estimate {
     Estimate { rows: clamp_rows(rows), total: input.total + input.rows * cost, ..input }
 }
 
-/// The same for a node that reads its whole input first.
+/// Like `per_row`, for a node that reads its whole input before it returns a row.
 pub fn blocking(input: Estimate, cost: f64, rows: f64) -> Estimate {
     let startup = input.total + input.rows * cost;
     Estimate { rows: clamp_rows(rows), startup, total: startup + rows * ROW, ..input }
 }
 
-/// A sort that keeps only its `top` rows.
+/// Estimates a sort. With `top`, it keeps only that many rows.
 pub fn sort(input: Estimate, top: Option<f64>) -> Estimate {
     let kept = top.map_or(input.rows, |top| top.min(input.rows));
     blocking(input, HASH_PROBE + input.width * BYTE + COMPARISON * kept.max(2.0).log2(), input.rows)
 }
 
-/// A sort of rows that are sorted by the first keys already.
+/// Estimates an incremental sort, whose input is already sorted by the first keys.
 pub fn incremental_sort(input: Estimate) -> Estimate {
     let all = per_row(input, HASH_PROBE + input.width * BYTE + COMPARISON * INCREMENTAL_ROWS.log2(), input.rows);
     Estimate { startup: for_rows(all, Some(INCREMENTAL_ROWS)), ..all }
 }
 
-/// OFFSET and LIMIT.
+/// Estimates OFFSET and LIMIT.
 pub fn limit(input: Estimate, offset: f64, count: Option<f64>) -> Estimate {
     Estimate {
         rows: clamp_rows((input.rows - offset).min(count.unwrap_or(f64::INFINITY))),
@@ -78,13 +78,13 @@ pub fn limit(input: Estimate, offset: f64, count: Option<f64>) -> Estimate {
     }
 }
 
-/// The time until a node has given so many rows. `None`: all.
+/// Returns the cost until a node has returned `rows` rows; `None` means all rows.
 pub fn for_rows(estimate: Estimate, rows: Option<f64>) -> f64 {
     let share = rows.map_or(1.0, |rows| (rows / estimate.rows.max(1.0)).clamp(0.0, 1.0));
     estimate.startup + (estimate.total - estimate.startup) * share
 }
 
-/// The time of the round trips that a lookup join makes once for a whole batch of runs of this node.
+/// Returns the round-trip cost of `node` that a lookup join pays once per batch instead of once per outer row.
 pub(crate) fn shared_round_trips(node: &Node) -> f64 {
     match &*node.kind {
         NodeKind::Scan(scan) => match &scan.access {

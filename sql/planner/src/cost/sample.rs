@@ -1,4 +1,4 @@
-//! The rows of one stored table. Conditions run over its sample, which also shows correlated columns.
+//! Row estimates for one stored table. Conditions are evaluated on its sample, which also captures correlated columns.
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc, sync::Arc};
 
@@ -20,15 +20,15 @@ use crate::{
     predicate::{Predicate, Test, has_parameter},
 };
 
-/// The rows of a table without statistics.
+/// The assumed row count of a table without statistics.
 const UNKNOWN_ROWS: f64 = 1000.0;
-/// So many conditions of a table run over its sample at most.
+/// The maximum number of conditions per table that are evaluated on its sample.
 const MAX_SAMPLED_CONDITIONS: usize = 16;
 /// A condition with more calls than this, by `pg_proc.procost`, does not run over the sample.
 const MAX_SAMPLED_CALLS: f64 = 32.0;
-/// The rows of the sample for a condition over documents, arrays or long texts, which take microseconds each.
+/// The number of sampled rows used for a condition on JSON, arrays or long texts, which takes microseconds per row.
 const SLOW_SAMPLE_ROWS: usize = 100;
-/// A longer value is slow.
+/// Values wider than this many bytes count as slow to test.
 const SLOW_WIDTH: f64 = 100.0;
 
 /// Whether each of the sample's first rows meets a condition.
@@ -41,20 +41,20 @@ pub(crate) struct TableEstimate {
     pub row_bytes: f64,
     table: Table,
     statistics: Option<Arc<TableStatistics>>,
-    /// With the position of each in the table, unless it is a system column.
+    /// The statistics of each register, with its position in the table (`None` for a system column).
     columns: BTreeMap<ColumnId, (Option<usize>, ColumnEstimate)>,
     matches: RefCell<Vec<(Expr, Option<SampleMatches>)>>,
 }
 
 impl TableEstimate {
-    /// Also makes the columns known to `estimator`.
+    /// Builds the estimates of a table, and registers its columns with `estimator`.
     pub fn new(
         table: &Table,
         statistics: Option<Arc<TableStatistics>>,
         columns: &[(ColumnId, ScanColumn)],
         estimator: &Estimator,
     ) -> Self {
-        // A table that was empty at its analysis is about to be filled.
+        // Ignore statistics that say the table is empty: it is probably about to be filled.
         let statistics = statistics.filter(|known| known.summary.rows > 0);
         let rows = statistics.as_ref().map_or(UNKNOWN_ROWS, |known| known.summary.rows as f64);
         let column = |at: usize| column_estimate(table, at, rows, statistics.as_deref());
@@ -75,12 +75,12 @@ impl TableEstimate {
         TableEstimate { rows, row_bytes, table: Arc::clone(table), statistics, columns, matches: RefCell::default() }
     }
 
-    /// The expression reads a row of the table.
+    /// Returns whether `expr` reads a column of this table.
     pub fn is_read_by(&self, expr: &Expr, estimator: &Estimator) -> bool {
         estimator.reads(expr, |column| self.columns.contains_key(&column))
     }
 
-    /// The share of the rows that meet all conditions. Without a runtime the sample is not used.
+    /// Returns the fraction of rows that satisfy all conditions. The sample is only used if `runtime` is given.
     pub fn selectivity(&self, conditions: &[&Expr], estimator: &Estimator, runtime: Option<&Runtime>) -> f64 {
         let model = Model {
             reads_row: &|expr| self.is_read_by(expr, estimator),
@@ -99,9 +99,10 @@ impl TableEstimate {
         let Some(drawn) = matches.iter().map(|found| found.len()).min() else { return model.all(&others) };
         let hits = (0..drawn).filter(|row| matches.iter().all(|found| found[*row])).count() as f64;
         let expected = model.all(&sampled) * drawn as f64;
-        // A difference that chance explains must not change a plan.
+        // Ignore a difference from the model that is within the sampling error, so that chance does not change a plan.
         let is_chance = (drawn as f64) < self.rows && (hits - expected).abs() <= 2.0 * expected.sqrt() + 1.0;
-        // An example may narrow a range but not widen it: a plan for many rows is far worse for few than the reverse.
+        // Example parameters may lower the estimate but not raise it: a plan for many rows is far worse for few than
+        // the reverse.
         let is_wide_example = hits > expected && sampled.iter().copied().any(has_parameter);
         model.all(&others) * if is_chance || is_wide_example { expected } else { hits.max(0.5) } / drawn as f64
     }
@@ -122,7 +123,8 @@ impl TableEstimate {
         found
     }
 
-    /// The condition can run over the sample at a small cost, and the counts do not say enough.
+    /// Returns whether `condition` is cheap and safe to evaluate on the sample, and distinct counts alone do not
+    /// suffice.
     fn needs_sample(&self, condition: &Expr, estimator: &Estimator) -> bool {
         let predicate = Predicate::of(condition, &|expr| self.is_read_by(expr, estimator));
         let is_range = match predicate.as_ref().map(|own| &own.test) {
@@ -149,7 +151,7 @@ impl TableEstimate {
             && matches!(behaviour(condition), (Volatility::Immutable | Volatility::Stable, false))
     }
 
-    /// `None` where the condition fails. The user must not see an error about a sampled row.
+    /// Evaluates `condition` on the sampled rows. Returns `None` on an error, which the user must not see.
     fn run(
         &self,
         condition: &Expr,
@@ -178,7 +180,7 @@ impl TableEstimate {
     }
 }
 
-/// A step by which the first rows come from all parts of a sample, which is sorted, and no row comes twice.
+/// Returns a stride that visits each row of the sorted sample once, and spreads the first visits over all of it.
 fn coprime_stride(rows: usize) -> usize {
     const PRIME: usize = 617;
     if rows.is_multiple_of(PRIME) { 1 } else { PRIME }
@@ -191,7 +193,7 @@ fn column_estimate(table: &Table, at: usize, rows: f64, statistics: Option<&Tabl
         Some(known) => (known.distinct, known.null_share, f64::from(known.width)),
         None => {
             let length = Some(f64::from(column.column_type.pg_type.row().len)).filter(|length| *length > 0.0);
-            // Who makes an index expects few rows for each value, however large the table gets.
+            // An indexed column is assumed to have few rows per value, however large the table is.
             let is_indexed =
                 table.key.first() == Some(&at) || table.indexes.iter().any(|own| own.positions().next() == Some(at));
             let distinct = if is_indexed { rows * UNKNOWN_DISTINCT / UNKNOWN_ROWS } else { UNKNOWN_DISTINCT };

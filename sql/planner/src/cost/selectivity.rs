@@ -1,4 +1,4 @@
-//! The share of rows that meet a condition, by counts alone (manual, 75.1). The guesses are PostgreSQL's.
+//! Estimates the selectivity of conditions from column statistics alone (manual, 75.1), with PostgreSQL's defaults.
 
 use pg::{
     Value, oid,
@@ -9,16 +9,17 @@ use pg::{
 use super::estimator::{ColumnEstimate, UNKNOWN_DISTINCT};
 use crate::predicate::{Predicate, Test, operands};
 
-/// Of an inequality, and of a condition of which nothing is known.
+/// The default selectivity of an inequality, and of any unrecognised condition.
 const INEQUALITY: f64 = 1.0 / 3.0;
-/// Of two bounds, a pattern, a containment and IS NULL.
+/// The default selectivity of a range with two bounds, a pattern match, a containment test and IS NULL.
 pub(super) const NARROW: f64 = 0.005;
-/// Such a condition is expected to leave so many rows at most. An application's searches do not widen as its tables grow.
+/// A `NARROW` condition is expected to match at most this many rows, because an application's searches do not widen as
+/// its tables grow.
 const NARROW_ROWS: f64 = 100.0;
-/// The elements of an array that is not known.
+/// The assumed number of elements of a non-constant array.
 const UNKNOWN_ELEMENTS: f64 = 10.0;
 
-/// What is known of the rows of one relation.
+/// The selectivity model of one relation: which expressions read its rows, and their column statistics.
 pub(super) struct Model<'a> {
     pub reads_row: &'a dyn Fn(&Expr) -> bool,
     pub origin: &'a dyn Fn(&Expr) -> Option<ColumnEstimate>,
@@ -35,7 +36,8 @@ pub(crate) fn list_length(test: &Test) -> f64 {
 }
 
 impl Model<'_> {
-    /// Conditions count as independent, but for the bounds of one subject.
+    /// Returns the selectivity of all `conditions`. They count as independent, except for bounds on the same
+    /// expression.
     pub fn all(&self, conditions: &[&Expr]) -> f64 {
         // Each subject with whether it has a lower and an upper bound.
         let (mut share, mut ranges) = (1.0, Vec::<(&Expr, [bool; 2])>::new());

@@ -13,7 +13,8 @@ use pg::{
 use super::Property;
 use crate::plan::{ColumnId, JoinKey, NodeKind, Plan, Scalar, SortKey, SubplanKind};
 
-/// So many computed registers are written out in one expression. Each may read another twice, so the text could be exponential.
+/// The maximum number of computed registers expanded in one expression. Each may read another twice, so the text could
+/// otherwise grow exponentially.
 const MAX_EXPANSIONS: usize = 64;
 
 enum Definition<'a> {
@@ -27,7 +28,7 @@ pub(super) struct ExprWriter<'a> {
     plan: &'a Plan,
     runtime: &'a Runtime<'a>,
     definitions: BTreeMap<ColumnId, Definition<'a>>,
-    /// Columns have the names of their relations before them.
+    /// Whether column names are qualified with their relation's name.
     is_qualified: bool,
     is_verbose: bool,
 }
@@ -68,14 +69,14 @@ impl<'a> ExprWriter<'a> {
         format!("{} {}", self.subplan_kind(id), id + 1)
     }
 
-    /// An init plan gives one value for the whole statement.
+    /// Returns "InitPlan" for a subplan that gives one value for the whole statement, otherwise "SubPlan".
     pub fn subplan_kind(&self, id: usize) -> &'static str {
         let is_init =
             self.plan.subplans.get(id).is_some_and(|own| own.outer_columns.is_empty() && own.kind.scalars().is_empty());
         if is_init { "InitPlan" } else { "SubPlan" }
     }
 
-    /// `scanned` is the relation whose columns need no qualifier.
+    /// Formats an expression. `scanned` is the relation whose columns need no qualifier.
     fn expr_within(&self, expr: &Expr, scanned: Option<&str>, expansions: &Cell<usize>) -> String {
         let reference = |expr: &Expr| match expr.kind {
             ExprKind::SubColumn(id) => {
@@ -115,7 +116,7 @@ impl<'a> ExprWriter<'a> {
         columns.into_iter().map(|id| self.column_within(id, None, &Cell::new(0))).collect()
     }
 
-    /// Conditions as one AND.
+    /// Formats conditions as one AND.
     pub fn conjunction<'e>(&self, conditions: impl IntoIterator<Item = &'e Expr>, scanned: Option<&str>) -> Property {
         and(conditions.into_iter().map(|condition| self.expr_within(condition, scanned, &Cell::new(0))).collect())
     }
@@ -131,7 +132,7 @@ impl<'a> ExprWriter<'a> {
             .collect())
     }
 
-    /// Keys without their directions.
+    /// Formats grouping keys, without sort directions.
     pub fn group_keys(&self, keys: &[SortKey]) -> Property {
         Property::List(self.columns(keys.iter().map(|key| key.column)))
     }

@@ -34,21 +34,21 @@ pub enum Format {
 /// The options of EXPLAIN.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// The statement runs, and the nodes show what they did.
+    /// ANALYZE: run the statement, and show each node's actual rows and loops.
     pub analyze: bool,
-    /// The nodes show their output, and names are qualified.
+    /// VERBOSE: show each node's output, and qualify names.
     pub verbose: bool,
-    /// The nodes show their estimates, and scans their regions.
+    /// COSTS: show each node's estimates, and the regions of scans.
     pub costs: bool,
-    /// The nodes show their times.
+    /// TIMING: show each node's actual times.
     pub timing: bool,
-    /// The times of planning and execution follow.
+    /// SUMMARY: append the planning and execution times.
     pub summary: bool,
     /// The form of the result.
     pub format: Format,
 }
 
-/// The value of one key.
+/// The value of one property of an EXPLAIN node.
 #[derive(Clone, Debug)]
 pub enum Property {
     /// A string.
@@ -71,28 +71,28 @@ pub type Properties = Vec<(&'static str, Property)>;
 /// One node as EXPLAIN shows it.
 #[derive(Clone, Debug, Default)]
 pub struct ExplainNode {
-    /// Its first line in FORMAT TEXT.
+    /// The node's first line in FORMAT TEXT.
     pub title: String,
-    /// What the title says, for the other formats. "Node Type" comes first.
+    /// The information in the title, as properties for the structured formats. "Node Type" comes first.
     pub identity: Properties,
-    /// The name of the subplan or WITH query whose top it is.
+    /// The name of the subplan or WITH query that this node is the root of, if any.
     pub subplan_name: Option<String>,
-    /// `None` for a node that the planner has not costed.
+    /// The planner's estimate; `None` for a node that was not costed.
     pub estimate: Option<Estimate>,
-    /// `None` for a node that was not measured.
+    /// The run-time metrics; `None` for a node that was not measured.
     pub actual: Option<Instrumentation>,
-    /// What all formats show.
+    /// The properties that every format shows.
     pub properties: Properties,
-    /// Each with its "Parent Relationship".
+    /// The child nodes, each with its "Parent Relationship".
     pub children: Vec<(&'static str, ExplainNode)>,
 }
 
-/// The plan of one query, and what follows it.
+/// The EXPLAIN output of one query: its plan and its summary.
 #[derive(Clone, Debug)]
 pub struct ExplainQuery {
     /// The top node.
     pub plan: ExplainNode,
-    /// Figures of the whole query.
+    /// The properties of the whole query, such as its execution time.
     pub summary: Properties,
 }
 
@@ -109,7 +109,7 @@ impl From<usize> for Property {
 }
 
 impl Property {
-    /// Without quotes and unit.
+    /// Formats the value without quotes or unit.
     fn plain(&self) -> String {
         match self {
             Property::Text(text) => text.clone(),
@@ -127,7 +127,7 @@ impl ExplainNode {
         ExplainNode { title: node_type.to_owned(), identity: vec![("Node Type", node_type.into())], ..Self::default() }
     }
 
-    /// With another title, whose further words the other formats show under a key.
+    /// Replaces the title. The structured formats show the added information as the property `key` with `value`.
     pub fn titled(mut self, title: String, key: &'static str, value: &str) -> Self {
         self.identity.push((key, value.into()));
         ExplainNode { title, ..self }
@@ -140,13 +140,13 @@ impl ExplainNode {
         }
     }
 
-    /// With a property, unless that is empty.
+    /// Adds a property, unless its value is empty.
     fn with(mut self, key: &'static str, value: Property) -> Self {
         self.properties.extend((!value.plain().is_empty()).then_some((key, value)));
         self
     }
 
-    /// Its estimates and measurements. Those of several runs are averages.
+    /// Returns the node's estimates and metrics. The metrics are averaged over its loops.
     fn figures(&self, options: Options) -> Properties {
         let mut all = Vec::new();
         if let Some(Estimate { rows, width, startup, total }) = self.estimate.filter(|_| options.costs) {
@@ -166,7 +166,7 @@ impl ExplainNode {
     }
 }
 
-/// The rows of EXPLAIN's result. Rules may have made any number of queries of a statement.
+/// Returns the rows of EXPLAIN's result. Rewrite rules may have turned the statement into any number of queries.
 pub fn render(queries: &[ExplainQuery], options: Options) -> Vec<String> {
     match options.format {
         Format::Text => text::lines(queries, options),

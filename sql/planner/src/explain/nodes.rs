@@ -10,7 +10,7 @@ use super::{
 use crate::plan::{Aggregate, Append, FunctionScan, JoinType, ModifyTable, Node, NodeKind, OnConflict};
 
 impl TreeBuilder<'_> {
-    /// A node without its inputs and figures.
+    /// Returns a node's title and properties, without its children, estimates and metrics.
     pub(super) fn describe(&self, node: &Node) -> ExplainNode {
         let (new, writer) = (ExplainNode::new, &self.writer);
         match &*node.kind {

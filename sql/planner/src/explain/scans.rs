@@ -1,4 +1,4 @@
-//! The nodes that read tables.
+//! EXPLAIN output for the nodes that read tables.
 
 use catalog::descriptor::ROW_ID_COLUMN;
 use pg::{eval::RowEnvironment, plan_text::function_name, quoted, tree::ExprKind};
@@ -9,7 +9,7 @@ use crate::plan::{
     SystemRelation, SystemScan,
 };
 
-/// Adds what a node reads or writes. `key` says which kind of object that is.
+/// Adds "on name alias" for the object that a node reads or writes. `key` is the property name for that kind of object.
 pub(super) fn on(
     mut node: ExplainNode,
     key: &'static str,
@@ -69,7 +69,7 @@ impl TreeBuilder<'_> {
         shown.with("Index Cond", self.writer.conjunction(conditions, Some(&scan.alias)))
     }
 
-    /// The regions that a scan will ask, where its bounds are known without running anything.
+    /// Describes the regions that a scan will read, if its bounds are known without running anything.
     fn regions(&self, bounds: &IndexBounds) -> Vec<String> {
         let input = self.input;
         let is_known = |value: &Scalar| match value.expr().kind {
@@ -113,7 +113,8 @@ impl TreeBuilder<'_> {
             .with("Filter", self.writer.conditions(&scan.filter, Some(&scan.alias)))
     }
 
-    /// The row plan is shown if it has run, or if the engine has no operators to show.
+    /// Explains a columnar node. Its fallback row plan is shown too if it ran, or if the engine has no operators to
+    /// show.
     pub(super) fn columnar(&mut self, node: &Node, scan: &ColumnarScan) -> ExplainNode {
         let (mut shown, measured) = (self.describe(node), self.input.instrumentation);
         let operators = measured.get(node.id).and_then(|own| own.columnar.as_ref());

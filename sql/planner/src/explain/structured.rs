@@ -5,7 +5,7 @@ use super::{ExplainNode, ExplainQuery, Format, Options, Properties, Property};
 enum Element {
     Leaf(Property),
     Object(Vec<(&'static str, Element)>),
-    /// With the XML tag of its items.
+    /// An array, with the XML tag of its items.
     Array(&'static str, Vec<Element>),
 }
 
@@ -44,7 +44,7 @@ fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
 
-/// Here and below, `newline` begins a line at the element's own depth.
+/// Formats an element as JSON. As in `yaml` and `xml`, `newline` is a line break plus the element's indentation.
 fn json(element: &Element, newline: &str) -> String {
     let inner = format!("{newline}  ");
     match element {

@@ -1,4 +1,5 @@
-//! The walk over a plan. As in PostgreSQL, filters and projections are shown as parts of the nodes below them.
+//! Builds the EXPLAIN tree of a plan. As in PostgreSQL, filters and projections are shown as part of the node below
+//! them.
 
 use std::collections::BTreeSet;
 
@@ -11,20 +12,20 @@ use proto::KeyRange;
 use super::{ExplainNode, Options, Property, expression::ExprWriter};
 use crate::plan::{ColumnId, Filter, Instrumentation, Node, NodeKind, Plan};
 
-/// A plan with all that EXPLAIN shows of it.
+/// A plan together with everything that EXPLAIN needs to describe it.
 #[derive(Clone, Copy)]
 pub struct PlanExplainer<'a> {
     /// The plan.
     pub plan: &'a Plan,
     /// The statement's options.
     pub options: Options,
-    /// Shows constants.
+    /// The runtime used to format constants.
     pub runtime: &'a Runtime<'a>,
     /// The values of the parameters, as far as they are known.
     pub parameters: &'a [Value],
-    /// By [`Node::id`]. May be empty.
+    /// The run-time metrics, indexed by [`Node::id`]. May be empty.
     pub instrumentation: &'a [Instrumentation],
-    /// Describes the regions that hold ascending ranges, one line each.
+    /// Returns one line of description for each region that holds part of the given ascending ranges.
     pub regions: &'a dyn Fn(&[KeyRange]) -> Vec<String>,
 }
 
@@ -36,7 +37,7 @@ pub(super) struct TreeBuilder<'a> {
 }
 
 impl PlanExplainer<'_> {
-    /// The top node.
+    /// Builds the EXPLAIN tree, and returns its root.
     pub fn explain(self) -> ExplainNode {
         self.runtime.activate();
         let writer = ExprWriter::new(self.plan, self.runtime, self.options.verbose);
@@ -83,7 +84,7 @@ impl TreeBuilder<'_> {
         shown
     }
 
-    /// The input of a filter, where PostgreSQL's node of that kind tests conditions itself.
+    /// Explains a filter as a property of its input, if PostgreSQL's node of that kind tests conditions itself.
     fn with_filter(&mut self, filter: &Filter) -> Option<ExplainNode> {
         let scanned = match &*filter.input.kind {
             NodeKind::Values(values) if filter.is_one_time && values.columns.is_empty() => None,
@@ -131,7 +132,7 @@ pub(super) fn filter_key(filter: &Filter) -> &'static str {
     if filter.is_one_time { "One-Time Filter" } else { "Filter" }
 }
 
-/// PostgreSQL has a node for the hash table of a join.
+/// Wraps a hash join's inner input in a Hash node, as PostgreSQL shows it.
 fn hash(input: ExplainNode) -> ExplainNode {
     ExplainNode {
         estimate: input.estimate.map(|own| crate::plan::Estimate { startup: own.total, ..own }),

@@ -21,7 +21,7 @@ use crate::{
     },
 };
 
-/// `inner` is the side of the equality that reads the hashed input.
+/// Converts a hashable equality to a join key. `inner` is the index of the operand that reads the hashed input.
 fn join_key(condition: &Condition, inner: usize) -> Option<JoinKey> {
     let (sides, order) = hash_equality(condition)?;
     Some(JoinKey { outer: Scalar::new(sides[1 - inner].clone()), inner: Scalar::new(sides[inner].clone()), order })
@@ -56,7 +56,7 @@ impl Search<'_> {
         Node::new(NodeKind::Filter(Filter { input, conditions, is_one_time: false }), candidate.estimate)
     }
 
-    /// `is_swapped`: the step's item is `outer`.
+    /// Builds a hash join. With `is_swapped`, the step's item is the `outer` (probe) side.
     fn hash_join(&self, step: &Step, outer: Node, inner: Node, is_swapped: bool) -> NodeKind {
         let (mut keys, mut rest) = (Vec::new(), Vec::new());
         for clause in step.on.iter().map(|at| &self.graph.clauses[*at]) {
@@ -70,7 +70,7 @@ impl Search<'_> {
         NodeKind::HashJoin(HashJoin { join_type, outer, inner, keys, conditions: in_test_order(&rest) })
     }
 
-    /// The right side of a semi join with one row for each key. All its clauses are hashable equalities.
+    /// Deduplicates the right side of a semi join by its join keys. All its clauses must be hashable equalities.
     pub(super) fn distinct(&mut self, item: usize) -> Node {
         let (mut input, clauses) = (Node::clone(&self.bases[item].plans[0].0), &self.graph.vertices[item].clauses);
         if self.is_unique(item, clauses) {
@@ -99,7 +99,7 @@ impl Search<'_> {
     }
 }
 
-/// A full join commutes with no other, and is always hashed.
+/// Plans a full join. It cannot be reordered with other joins, and is always a hash join.
 pub(super) fn full_join(
     host: &mut dyn JoinHost,
     sides: &mut [Relation; 2],

@@ -15,14 +15,14 @@ use pg::{
 
 use crate::{access::Condition, cost::Estimator};
 
-/// A larger class gets no further equalities: their number is quadratic.
+/// A class with more members gets no derived equalities, because their number is quadratic.
 const MAX_MEMBERS: usize = 16;
 
-/// Columns of inner items that are equal in every joined row.
+/// An equivalence class: columns of inner-joined items that are equal in every joined row.
 pub(super) struct Equivalence {
-    /// Each is a register, perhaps relabeled.
+    /// The equal columns. Each is a register, possibly under a binary-compatible cast.
     pub members: Vec<Expr>,
-    /// What they all equal. It reads no item.
+    /// An expression that all members equal and that reads no join item, if there is one.
     pub constant: Option<Expr>,
     operator: Operator,
     /// The statement's equalities between two members.
@@ -42,7 +42,8 @@ impl Equivalence {
         self.members.iter().any(|member| is_same(member, expr) && order_class(member.ty) == order_class(expr.ty))
     }
 
-    /// The classes of some conditions. `is_inner` says whether a register is of an inner item; `None` if it is of no item.
+    /// Finds the equivalence classes of `conditions`. `is_inner` says whether a register belongs to an inner-joined
+    /// item, and returns `None` if it belongs to no item.
     pub fn all(
         conditions: &[Rc<Condition>],
         is_inner: &dyn Fn(ColumnId) -> Option<bool>,
@@ -74,8 +75,8 @@ impl Equivalence {
         classes
     }
 
-    /// Takes its links out of `conditions`, and returns what replaces them: an equality of each member with the constant, or else
-    /// with each other member. Changes nothing where an operator is missing.
+    /// Removes this class's `links` from `conditions`, and returns their replacement: an equality of each member with
+    /// the constant, or else with each other member. Changes nothing if a needed operator does not exist.
     pub fn expand(&self, conditions: &mut Vec<Rc<Condition>>, estimator: &Estimator) -> Vec<Rc<Condition>> {
         let says = |condition: &Condition, left: &Expr, right: &Expr| {
             equality(condition).is_some_and(|(_, [a, b])| {

@@ -1,4 +1,4 @@
-//! Where each condition of a join list can be tested, and which items must come before which.
+//! The join graph: where each condition of a join list can be tested, and which items must be joined before which.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,7 +21,7 @@ use crate::{
 /// The items of a join list and the conditions between them.
 #[derive(Default)]
 pub(super) struct JoinGraph {
-    /// One for each item.
+    /// One vertex for each item of the join list.
     pub vertices: Vec<Vertex>,
     pub clauses: Vec<JoinClause>,
     /// The conditions that read no item.
@@ -29,7 +29,7 @@ pub(super) struct JoinGraph {
     /// The registers that are read above the plans of the items.
     pub needed: BTreeSet<ColumnId>,
     equivalences: Vec<Equivalence>,
-    /// The item of each register.
+    /// The index of the item that assigns each register.
     owners: BTreeMap<ColumnId, usize>,
 }
 
@@ -37,20 +37,20 @@ pub(super) struct Vertex {
     pub join_type: JoinType,
     /// The conditions that the item's own plan tests.
     pub restrictions: Vec<Rc<Condition>>,
-    /// The items that it reads itself.
+    /// The other items that this item references laterally.
     pub lateral: ItemSet,
-    /// The positions of the clauses that cannot be tested without it.
+    /// The indexes in `clauses` of the join clauses that need this item.
     pub clauses: Vec<usize>,
 }
 
 /// A condition that is tested at a join, or above it.
 pub(super) struct JoinClause {
     pub condition: Rc<Condition>,
-    /// It is tested as soon as these are joined.
+    /// The items that must be joined before the clause can be tested.
     pub items: ItemSet,
-    /// The item whose ON it belongs to.
+    /// The item whose ON condition contains the clause, for an outer, semi or anti join.
     pub on_of: Option<usize>,
-    /// The class whose members it compares. Of several such clauses, a join needs one.
+    /// The equivalence class whose members the clause compares. A join needs only one clause per class.
     pub equivalence: Option<usize>,
     /// The items that each side of a hashable equality reads.
     pub sides: Option<[ItemSet; 2]>,
@@ -64,7 +64,7 @@ pub(super) fn hash_equality(condition: &Condition) -> Option<([&Expr; 2], SortOr
 }
 
 impl JoinClause {
-    /// The side of a hashable equality that reads just this item, where the other side reads other items.
+    /// Returns which operand of a hashable equality reads only `item`, provided that the other reads only other items.
     pub fn side_of(&self, item: usize) -> Option<usize> {
         let sides = self.sides.as_ref()?;
         (0..2).find(|&at| sides[at].only() == Some(item) && !sides[1 - at].is_empty() && !sides[1 - at].contains(item))
@@ -138,7 +138,8 @@ impl JoinGraph {
         self.clauses.push(JoinClause { condition, items, on_of, equivalence, sides });
     }
 
-    /// `(a.x = 1 AND b.y = 2) OR (a.x = 3 AND b.y = 4)` says of `a` that `a.x = 1 OR a.x = 3`.
+    /// Derives a restriction on one item from an OR: `(a.x = 1 AND b.y = 2) OR (a.x = 3 AND b.y = 4)` implies `a.x = 1
+    /// OR a.x = 3`.
     fn restriction_in(&self, condition: &Condition, item: usize, estimator: &Estimator) -> Option<Rc<Condition>> {
         let (ExprKind::Bool(BoolOp::Or, arms), false) = (&condition.expr().kind, condition.is_volatile) else {
             return None;
@@ -151,8 +152,8 @@ impl JoinGraph {
         Some(Condition::new(combine(BoolOp::Or, arms.iter().map(own_part).collect::<Option<_>>()?), estimator))
     }
 
-    /// The first keys of a goal's order over the columns of one item, without those that are constant. The list says for each
-    /// number of these keys, from 0, by how many keys of the goal the rows are sorted then.
+    /// Returns the goal for one item: the leading sort keys that it can provide, without the constant ones. Element `n`
+    /// of the returned list is the number of the original goal's keys that are satisfied if the item delivers `n` keys.
     pub fn goal_for(&self, item: usize, goal: &Goal, estimator: &Estimator) -> (Goal, Vec<usize>) {
         let (mut order, mut reach, mut end) = (Vec::new(), Vec::new(), 0);
         for (expr, wanted) in goal.order.iter().take_while(|(expr, _)| !estimator.is_volatile(expr)) {
@@ -168,7 +169,7 @@ impl JoinGraph {
         }
         reach.push(end);
         let rows = goal.rows.filter(|_| end == goal.order.len() || !order.is_empty());
-        // An order by constants alone is no start of a sort.
+        // Leading constant keys alone do not count as presorted, unless they are the whole order.
         reach[0] = if reach[0] == goal.order.len() { end } else { 0 };
         (Goal { order, can_hash: goal.can_hash, rows }, reach)
     }

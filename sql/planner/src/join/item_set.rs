@@ -4,7 +4,7 @@ use smallvec::SmallVec;
 
 const BITS: usize = u64::BITS as usize;
 
-/// Positions in a list. The last word is never zero.
+/// A bit set of positions in a join list. The last word is never zero.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ItemSet(SmallVec<[u64; 1]>);
 
@@ -34,7 +34,7 @@ impl ItemSet {
         })
     }
 
-    /// The item of a set of one.
+    /// Returns the only item, if the set has exactly one.
     pub fn only(&self) -> Option<usize> {
         let mut items = self.iter();
         items.next().filter(|_| items.next().is_none())

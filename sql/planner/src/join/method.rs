@@ -11,11 +11,12 @@ use crate::{
     plan::{Estimate, JoinType, Node, NodeKind},
 };
 
-/// The outer rows of a lookup join's batch, on average.
+/// The average number of outer rows in a lookup join's batch.
 const BATCH_ROWS: f64 = 512.0;
-/// A cache pays from so many outer rows for each key.
+/// Memoizing pays off from this many outer rows per distinct key.
 const MEMOIZE_FROM_REPEATS: f64 = 4.0;
-/// A loop over stored rows counts as at least so many runs, because its cost explodes where the estimate is too low.
+/// A loop over materialized rows is costed with at least this many rescans, because its cost explodes if the row
+/// estimate is too low.
 const LEAST_RESCANS: f64 = 4.0;
 
 #[derive(Clone)]
@@ -33,34 +34,34 @@ pub(super) enum Method {
     HashOuter,
 }
 
-/// What is known of an item for the clauses of one join.
+/// The cached result of planning an item as the inner side of a join, for one set of clauses.
 pub(super) struct Lookup {
-    /// An outer row has one match at most.
+    /// Whether an outer row has at most one match.
     is_unique: bool,
-    /// A plan for one outer row. `None` where that would read as much as a plan for all.
+    /// The parameterized plan for one outer row; `None` if it would read as much as the unparameterized plan.
     plan: Option<Rc<Node>>,
     pushed: Rc<[usize]>,
-    /// The distinct values of the outer registers that `plan` reads.
+    /// The number of distinct values of the outer registers that `plan` reads.
     outer_values: f64,
 }
 
-/// A plan for the only outer row. Its order is that of the whole join.
+/// A sorted inner plan for a join with a single outer row. Its order is then the order of the whole join.
 struct SortedLookup {
     plan: Rc<Node>,
     pushed: Rc<[usize]>,
-    /// The number of the goal's keys that it is sorted by.
+    /// The number of the goal's leading keys by which the plan is sorted.
     presorted: usize,
 }
 
-/// The estimate of a hash join, without its conditions and its result.
+/// Estimates a hash join, excluding the cost of its conditions and its output rows.
 pub(super) fn hash_join(probe: Estimate, build: Estimate) -> Estimate {
     let built = build.total + build.rows * HASH_BUILD;
     let total = built + probe.total + probe.rows * HASH_PROBE;
     Estimate { rows: probe.rows, width: probe.width + build.width, startup: built + probe.startup, total }
 }
 
-/// The work of a loop over stored rows, in pairs of rows. A product has PostgreSQL's order: of two functions the shorter is the
-/// outer side, and of other relations the longer.
+/// Returns the number of row pairs to charge for a loop over materialized rows. It is biased to give cross joins
+/// PostgreSQL's order: the shorter of two functions is the outer side, but the longer of two other relations.
 fn stored_pairs(outer_rows: f64, inner: &Node, step: &Step) -> f64 {
     match *inner.kind {
         NodeKind::FunctionScan(_) if step.on.is_empty() => outer_rows * (inner.estimate.rows + 1.0),
@@ -69,14 +70,14 @@ fn stored_pairs(outer_rows: f64, inner: &Node, step: &Step) -> f64 {
 }
 
 impl Step {
-    /// The inner rows that one outer row needs.
+    /// Returns the number of inner rows needed per outer row: one for a semi or anti join, otherwise all (`None`).
     fn wanted_rows(&self) -> Option<f64> {
         matches!(self.join_type, JoinType::Semi | JoinType::Anti).then_some(1.0)
     }
 }
 
 impl Search<'_> {
-    /// All plans that join one more item to a set.
+    /// Returns all candidate plans that join the step's item to the set `outer`.
     pub(super) fn join(&mut self, outer: &JoinSet, step: Rc<Step>) -> SqlResult<JoinSet> {
         let sorted = if outer.is_single { self.sorted_lookup(&step)? } else { None };
         let (lookup, base) = (self.lookup(&step)?, &self.bases[step.item]);
@@ -134,7 +135,7 @@ impl Search<'_> {
         Ok(JoinSet { rows, is_single, is_volatile, candidates })
     }
 
-    /// The method and the time of all runs of an inner plan that reads the outer row.
+    /// Returns the join method and the total cost of all runs of an inner plan that is parameterized by the outer row.
     fn lookup_join(&self, outer: &JoinSet, step: &Step, lookup: &Lookup, inner: &Node) -> (Method, f64) {
         let is_repeated = !outer.is_single && !self.bases[step.item].is_volatile;
         let shared = if is_repeated && !outer.is_volatile { cost::shared_round_trips(inner) } else { 0.0 };
@@ -147,7 +148,8 @@ impl Search<'_> {
         (method, shared * (1.0 + runs / BATCH_ROWS) + runs * each + cache)
     }
 
-    /// `None` unless the goal is a page of sorted rows, and the step's item is a table that can give their order.
+    /// Plans the step's item in the goal's order; `None` unless the goal has a row limit and the item is a table that
+    /// can deliver the order.
     fn sorted_lookup(&mut self, step: &Step) -> SqlResult<Option<SortedLookup>> {
         let relation = &self.list.items[step.item].relation;
         if self.goal.rows.is_none() || step.wanted_rows().is_some() || !relation.is_table() {
@@ -177,7 +179,8 @@ impl Search<'_> {
         pushed.retain(|at| relation.can_use(&self.graph.clauses[*at].condition));
         let mut plan = None;
         if !pushed.is_empty() && self.may_plan_again(item) {
-            // A scan only gets cheaper by an index. A subquery also does by a filter, but must not be read whole for each row.
+            // A table scan only gets cheaper through an index. A subquery also gets cheaper through a mere filter, so
+            // demand a factor of 2, or it might be read whole for each outer row.
             let gain = if relation.is_table() { 1.0 } else { 2.0 };
             let node = self.plan_item(item, &pushed, &Goal { rows: step.wanted_rows(), ..Goal::default() })?.node;
             let without_trips = |node: &Node| node.estimate.total - cost::shared_round_trips(node);
@@ -191,7 +194,7 @@ impl Search<'_> {
         let read =
             pushed.iter().flat_map(|at| &self.graph.clauses[*at].condition.columns).chain(&relation.outer_columns);
         let outer_columns = &BTreeSet::from_iter(read.copied()) - &relation.columns;
-        // As in PostgreSQL, a guess is no reason for a cache.
+        // As in PostgreSQL, memoize only if the distinct counts come from real statistics.
         let estimator = self.host.estimator();
         let is_measured = outer_columns.iter().all(|column| estimator.is_measured(*column));
         let outer_values = if is_measured { estimator.combinations(outer_columns, 1.0) } else { f64::INFINITY };

@@ -6,8 +6,9 @@
 //!                           can be tested     methods
 //! ```
 //!
-//! A plan adds one relation at a time. The right side of an outer, semi or anti join is one relation, which may come as soon as
-//! all that its ON reads is there. That covers the identities by which such joins commute with inner joins and with each other.
+//! A plan joins one relation at a time. The right side of an outer, semi or anti join counts as one relation, which may
+//! be joined as soon as everything that its ON reads is available. That covers the identities by which such joins
+//! commute with inner joins and with each other.
 
 mod build;
 mod equivalence;
@@ -23,7 +24,7 @@ pub use problem::{DerivedRelation, DerivedSource, JoinHost, JoinProblem, JoinTre
 
 use crate::access::{Path, Request};
 
-/// The cheapest plan for the problem's goal. Fails where `host` does.
+/// Returns the cheapest plan for the problem's goal. Passes on the errors of `host`.
 pub fn plan(host: &mut dyn JoinHost, problem: JoinProblem) -> SqlResult<Path> {
     let JoinProblem { tree, mut needed, goal } = problem;
     needed.extend(goal.order.iter().flat_map(|(expr, _)| host.estimator().columns(expr)));

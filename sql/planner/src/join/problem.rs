@@ -1,4 +1,4 @@
-//! What join planning takes and gives: FROM and WHERE of one query block, over registers.
+//! The input of join planning: FROM and WHERE of one query block, expressed over registers.
 //!
 //! A register that no relation of the tree assigns comes from outside, and counts as a constant of unknown value.
 
@@ -12,7 +12,7 @@ use crate::{
     plan::{ColumnId, JoinType, SystemScan},
 };
 
-/// FROM and WHERE of a query block, and what the block wants of their rows.
+/// FROM and WHERE of a query block, with the columns and the order that the block needs from them.
 #[derive(Clone, Debug)]
 pub struct JoinProblem {
     /// The relations and conditions.
@@ -34,7 +34,7 @@ pub enum JoinTree {
     Derived(DerivedRelation),
     /// An inner join. Without items it has one empty row.
     Inner {
-        /// Any number.
+        /// The joined relations; any number of them.
         items: Vec<JoinTree>,
         /// WHERE or ON.
         conditions: Vec<Expr>,
@@ -52,9 +52,9 @@ pub enum JoinTree {
     },
     /// Computes expressions below an outer join, which may then make them NULL (PostgreSQL's PlaceHolderVar).
     Project {
-        /// The rows.
+        /// The rows over which the expressions are computed.
         input: Box<JoinTree>,
-        /// Computed in this order.
+        /// The registers and their expressions, computed in this order.
         columns: Vec<(ColumnId, Expr)>,
     },
 }
@@ -62,13 +62,14 @@ pub enum JoinTree {
 /// A subquery, a function, VALUES or a WITH query in FROM.
 #[derive(Clone, Debug)]
 pub struct DerivedRelation {
-    /// How its plan is made.
+    /// Where the relation's plan comes from.
     pub source: DerivedSource,
-    /// The registers that it assigns.
+    /// The registers that the relation assigns.
     pub columns: Vec<ColumnId>,
-    /// The registers from outside that it reads, as LATERAL does.
+    /// The outer registers that the relation reads, such as LATERAL references.
     pub outer_columns: Vec<ColumnId>,
-    /// It calls a volatile function, locks or writes. So it runs once unless it is LATERAL, and nothing reads ahead in it.
+    /// Whether the relation calls a volatile function, locks or writes. It then runs only once, unless it is LATERAL,
+    /// and is never read ahead.
     pub is_volatile: bool,
     /// Sets of `columns` in which no two rows are equal. An empty set says that there is one row at most.
     pub unique_keys: Vec<Vec<ColumnId>>,
@@ -81,9 +82,9 @@ pub enum DerivedSource {
     Node(crate::plan::Node),
     /// A subquery that [`JoinHost::plan_subquery`] plans for given conditions, perhaps several times.
     Subquery {
-        /// The host's number for it.
+        /// The id by which the `JoinHost` knows the subquery.
         id: usize,
-        /// The columns whose conditions can move into the subquery. Only these are worth a plan for each outer row.
+        /// The columns whose conditions can be pushed into the subquery. Only these justify a plan per outer row.
         pushable: Vec<ColumnId>,
     },
 }

@@ -15,12 +15,12 @@ use crate::{
     predicate::{Predicate, Test},
 };
 
-/// What a join takes as a whole.
+/// A unit of join ordering: a table, a subquery, or a nested join that is planned as a whole.
 pub(super) struct Relation {
     source: Source,
-    /// The registers that it assigns.
+    /// The registers that the relation assigns.
     pub columns: BTreeSet<ColumnId>,
-    /// The registers from outside that it reads.
+    /// The outer registers that the relation reads.
     pub outer_columns: BTreeSet<ColumnId>,
     pub is_volatile: bool,
 }
@@ -34,7 +34,7 @@ enum Source {
     Project(Box<Relation>, Vec<(ColumnId, Expr)>),
 }
 
-/// Relations that are joined in an order of the planner's choice. The first is an inner item.
+/// Relations that may be joined in any valid order. The first item is inner-joined.
 #[derive(Default)]
 pub(super) struct JoinList {
     pub items: Vec<Item>,
@@ -46,7 +46,7 @@ pub(super) struct Item {
     pub relation: Relation,
     /// Inner, left, semi or anti.
     pub join_type: JoinType,
-    /// Empty for an inner item.
+    /// The ON conditions of an outer, semi or anti join; empty for an inner-joined item.
     pub on: Vec<Rc<Condition>>,
 }
 
@@ -134,7 +134,8 @@ impl Flattener<'_> {
         Condition::split(conditions, self.host.estimator())
     }
 
-    /// WHERE of a right side means the same in ON, where a correlated equality can be hashed.
+    /// Builds the item for the right side of a non-inner join. That side's WHERE moves into ON, where it means the same
+    /// and a correlated equality can be hashed.
     fn right_side(&mut self, join_type: JoinType, tree: JoinTree, on: &[Expr]) -> SqlResult<Item> {
         let mut list = JoinList::default();
         self.add(tree, &mut list)?;
@@ -198,12 +199,12 @@ impl Relation {
         Footprint::of(list.items.iter().map(|item| &item.relation), conditions).relation(Source::List(list))
     }
 
-    /// Planning it takes a time that no nesting multiplies.
+    /// Returns whether this is a plain table, whose planning time does not multiply with nesting.
     pub fn is_table(&self) -> bool {
         matches!(self.source, Source::Table(_) | Source::System(_))
     }
 
-    /// Another goal may give another plan.
+    /// Returns whether a different goal may give a different plan.
     pub fn follows_goals(&self) -> bool {
         match &self.source {
             Source::Derived(derived) => matches!(derived.source, DerivedSource::Subquery { .. }),
@@ -211,7 +212,7 @@ impl Relation {
         }
     }
 
-    /// A plan for this condition may read less than the whole relation.
+    /// Returns whether pushing `condition` down may let a plan read less than the whole relation.
     pub fn can_use(&self, condition: &Condition) -> bool {
         let is_repeatable = !condition.is_volatile && !self.is_volatile;
         is_repeatable
@@ -220,8 +221,9 @@ impl Relation {
             && self.admits(condition)
     }
 
-    /// Each subquery that a join condition reads may test it below its groups. That takes a comparison of a column in the column's
-    /// own order. Any other condition might tell equal keys apart, or fail for a row that the subquery rejects.
+    /// Returns whether every subquery that a join condition reads may test it below its grouping. The condition must
+    /// compare a column by that column's own order. Any other might distinguish equal group keys, or fail on a row that
+    /// the subquery rejects.
     fn admits(&self, condition: &Condition) -> bool {
         match &self.source {
             _ if condition.columns.is_disjoint(&self.columns) => true,
@@ -242,7 +244,7 @@ impl Relation {
         }
     }
 
-    /// The source tests this condition itself.
+    /// Returns whether the source tests `condition` itself, so that no Filter node is needed above it.
     fn takes(&self, condition: &Condition) -> bool {
         match &self.source {
             Source::Table(_) | Source::System(_) | Source::List(_) => true,
@@ -252,7 +254,7 @@ impl Relation {
         }
     }
 
-    /// At most one row meets the conditions, for given registers from outside.
+    /// Returns whether at most one row satisfies `conditions`, for fixed values of the outer registers.
     pub fn is_unique_for(&self, conditions: &[Rc<Condition>], estimator: &Estimator) -> bool {
         let reads_row = |expr: &Expr| estimator.reads(expr, |id| self.columns.contains(&id));
         let predicates =

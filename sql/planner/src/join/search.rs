@@ -1,6 +1,7 @@
 //! The search for a join order: dynamic programming over sets of items (Selinger et al., 1979).
 //!
-//! Up to eight items all sets are kept. Beyond that only the cheapest sets of each size are, and in the end just one: a greedy search.
+//! With up to eight items, the search is exhaustive. With more, only the cheapest sets of each size are kept, down to a
+//! single one, which makes the search greedy.
 
 use std::{collections::BTreeMap, rc::Rc};
 
@@ -20,11 +21,13 @@ use crate::{
     plan::{Estimate, Filter, JoinType, Node, NodeKind, Sort},
 };
 
-/// The sets that are kept of one size are this divided by the square of the number of items: all 70 for eight.
+/// The number of sets kept per size is this constant divided by the squared number of items: all 70 sets for eight
+/// items.
 const SEARCH_EFFORT: usize = 4500;
 /// Costs within this factor are equal, and the statement's order decides.
 const FUZZ: f64 = 1.01;
-/// An anti join is expected to keep at least this share of its rows: nobody asks for what is never missing.
+/// An anti join is expected to keep at least this fraction of its rows, since queries rarely look for rows that never
+/// exist.
 const LEAST_UNMATCHED: f64 = 0.1;
 
 pub(super) struct Search<'a> {
@@ -32,45 +35,46 @@ pub(super) struct Search<'a> {
     pub list: &'a mut JoinList,
     pub graph: JoinGraph,
     pub goal: &'a Goal,
-    /// One for each item.
+    /// The base plans of each item.
     pub bases: Vec<Base>,
-    /// One for each clause.
+    /// The estimate of each join clause.
     statistics: Vec<ClauseEstimate>,
-    /// By item and the clauses of its join.
+    /// The cached inner-side plans, by item and join clauses.
     pub lookups: BTreeMap<(usize, Vec<usize>), Rc<Lookup>>,
 }
 
-/// The plans of one item for its restrictions.
+/// The plans of one item with only its own restrictions, before any join.
 pub(super) struct Base {
-    /// The cheapest for all rows, then those for the goal. Each with the number of the goal's keys that it is sorted by.
+    /// The cheapest plan for all rows, then plans for the goal. Each has the number of the goal's keys that it is
+    /// sorted by.
     pub plans: Vec<(Rc<Node>, usize)>,
-    /// It has one row at most.
+    /// Whether the item has at most one row.
     pub is_single: bool,
     pub is_volatile: bool,
 }
 
 struct ClauseEstimate {
     selectivity: f64,
-    /// Of the sides of a hashable equality.
+    /// The numbers of distinct values of the two sides of a hashable equality.
     distinct: [f64; 2],
-    /// The rows of the smaller of their tables.
+    /// The row count of the smaller of the two sides' tables.
     table_rows: f64,
 }
 
-/// The join of one more item, by any method.
+/// The join of one more item to a set of items, independent of the join method.
 pub(super) struct Step {
     pub item: usize,
     pub join_type: JoinType,
     /// The positions of the clauses that a match must meet.
     pub on: Vec<usize>,
-    /// Those that are tested above an outer join.
+    /// The positions of the clauses that are tested above an outer join.
     pub after: Vec<usize>,
 }
 
 /// One plan of a set of items.
 #[derive(Clone)]
 pub(super) struct Candidate {
-    /// `None` for the first item.
+    /// The outer plan, the step and the method of the last join; `None` for a single item.
     pub join: Option<(Rc<Candidate>, Rc<Step>, Method)>,
     /// The plan of the last item.
     pub inner: Rc<Node>,
@@ -78,7 +82,7 @@ pub(super) struct Candidate {
     pub presorted: usize,
 }
 
-/// The plans of a set of items, of which none is worse than another in every way.
+/// The candidate plans for a set of items. None is worse than another in every respect.
 pub(super) struct JoinSet {
     pub rows: f64,
     pub is_single: bool,
@@ -88,7 +92,7 @@ pub(super) struct JoinSet {
 
 type Level = BTreeMap<ItemSet, JoinSet>;
 
-/// The cheapest plan of a list.
+/// Returns the cheapest plan for a join list.
 pub(super) fn plan(host: &mut dyn JoinHost, list: &mut JoinList, request: Request) -> SqlResult<Path> {
     let graph = JoinGraph::new(list, request, host.estimator());
     let conditions = in_test_order(&graph.one_time);
@@ -129,7 +133,7 @@ impl Search<'_> {
             .plan(self.host, Request { conditions: &conditions, needed: &self.graph.needed, goal })
     }
 
-    /// At most one row of an item meets its restrictions and some clauses.
+    /// Returns whether at most one row of `item` satisfies its restrictions and `clauses`.
     pub fn is_unique(&self, item: usize, clauses: &[usize]) -> bool {
         let conditions = [self.graph.vertices[item].restrictions.clone(), self.conditions(clauses)].concat();
         self.list.items[item].relation.is_unique_for(&conditions, self.host.estimator())
@@ -191,11 +195,11 @@ impl Search<'_> {
         cost::clamp_rows(self.bases[item].plans[0].0.estimate.rows)
     }
 
-    /// A value without statistics counts as unique in its item.
+    /// Estimates a join clause. An expression without statistics counts as unique within its item.
     fn clause_estimate(&self, clause: &JoinClause) -> ClauseEstimate {
         let (estimator, expr) = (self.host.estimator(), clause.condition.expr());
         let Some(sides) = clause.sides.as_ref().filter(|sides| sides.iter().all(|side| !side.is_empty())) else {
-            // The statistics of a column say nothing of the NULLs that an outer join puts there.
+            // Column statistics do not include the NULLs that an outer join adds, so keep a minimum selectivity.
             let least = if clause.items.only().is_some() { LEAST_UNMATCHED } else { 0.0 };
             let selectivity = estimator.selectivity(std::slice::from_ref(expr)).max(least);
             return ClauseEstimate { selectivity, distinct: [1.0; 2], table_rows: 1.0 };
@@ -211,7 +215,8 @@ impl Search<'_> {
         }
     }
 
-    /// The plans that begin with an item. The right side of a semi join can come first once its keys are distinct.
+    /// Returns the plans that start with `item`, if it may come first. The right side of a semi join may, once it is
+    /// deduplicated.
     fn first(&mut self, item: usize) -> Option<JoinSet> {
         let (vertex, Base { is_single, is_volatile, .. }) = (&self.graph.vertices[item], &self.bases[item]);
         let mut set = JoinSet { rows: 1.0, is_single: *is_single, is_volatile: *is_volatile, candidates: Vec::new() };
@@ -234,7 +239,7 @@ impl Search<'_> {
         Some(set)
     }
 
-    /// The join of an item to a set. `None` while it needs other items.
+    /// Returns the step that joins `item` to `outer`; `None` if it is already joined or needs other items first.
     fn step(&self, outer: &ItemSet, item: usize) -> Option<Step> {
         let (vertex, all) = (&self.graph.vertices[item], outer.clone().with(item));
         if outer.contains(item) || !vertex.lateral.is_subset(outer) {
@@ -255,7 +260,8 @@ impl Search<'_> {
         Some(step)
     }
 
-    /// Adds the joins of a set with each further item. A product of two sides with many rows waits until nothing else is left.
+    /// Adds to `next` the joins of a set with each further item. A cross join of two multi-row sides is postponed until
+    /// no other join is possible.
     fn extend(&mut self, items: &ItemSet, outer: &JoinSet, next: &mut Level) -> SqlResult<()> {
         self.host.check_interrupts()?;
         let mut steps = Vec::from_iter((0..self.bases.len()).filter_map(|item| self.step(items, item)));
@@ -275,7 +281,7 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// The rows that a step gives for each outer row.
+    /// Returns the estimated number of rows that a step produces per outer row.
     pub fn fanout(&self, step: &Step, is_unique: bool) -> f64 {
         let (mut of_keys, mut of_others, mut matched) = (1.0_f64, 1.0_f64, 1.0_f64);
         let (mut rarest, mut table_rows) = (1.0_f64, f64::INFINITY);
@@ -288,7 +294,7 @@ impl Search<'_> {
             (rarest, table_rows) = (rarest.min(known.selectivity), table_rows.min(known.table_rows));
             matched = matched.min(known.distinct[side] / known.distinct[1 - side]);
         }
-        // Several equalities are mostly one foreign key, which has no more values than its parent has rows.
+        // Several equalities are usually one foreign key, which has at most as many values as its parent has rows.
         let matches = self.base_rows(step.item) * of_keys.max(rarest.min(1.0 / table_rows)) * of_others;
         let matches = if is_unique { matches.min(1.0) } else { matches };
         let joined = match step.join_type {
@@ -300,7 +306,7 @@ impl Search<'_> {
         step.after.iter().fold(joined, |rows, at| rows * self.statistics[*at].selectivity)
     }
 
-    /// Also gives all plans of a set one number of rows.
+    /// Keeps the `count` cheapest sets of a level. Also gives all plans of a set the same row estimate.
     fn keep_cheapest(&self, mut level: Level, count: usize) -> Level {
         for set in level.values_mut() {
             set.candidates.iter_mut().for_each(|candidate| Rc::make_mut(candidate).estimate.rows = set.rows);
@@ -310,7 +316,7 @@ impl Search<'_> {
         }
         let mut sets = Vec::from_iter(level);
         sets.sort_by_cached_key(|(_, set)| {
-            // Each row is expected to cost a lookup in a later join. The bits of positive numbers have their order.
+            // Charge each row a lookup in a later join. The bit patterns of positive floats sort like their values.
             let cost = |own: &Candidate| {
                 self.goal.cost(cost::per_row(own.estimate, cost::GET, set.rows), own.presorted, self.host.estimator())
             };

@@ -1,4 +1,5 @@
-//! Query blocks over registers: what `bind` makes, `rewrite` simplifies and `upper` plans.
+//! Query blocks over registers, the logical form of a query: `bind` builds them, `rewrite` simplifies them and `upper`
+//! plans them.
 //!
 //! A block may be planned several times, for different conditions. All its plans assign the same registers.
 
@@ -32,20 +33,20 @@ pub(crate) struct Block {
     pub grouping: Option<Grouping>,
     /// The computed keys of `windows`.
     pub window_keys: Assignments,
-    /// In the order of their evaluation.
+    /// The windows, in evaluation order.
     pub windows: Vec<WindowClause>,
-    /// The targets that are no register of the block already.
+    /// The computed targets: those that are not already a register of the block.
     pub projection: Assignments,
     pub distinct: Vec<SortKey>,
     pub is_distinct_on: bool,
     pub sort: Vec<SortKey>,
     pub row_marks: Vec<RowMark>,
     pub limit: LimitClause,
-    /// The registers of the result. `rewrite` drops those that nobody reads.
+    /// The registers of the result. `rewrite` drops the unused ones.
     pub output: Vec<ColumnId>,
-    /// It is the query of a view with `security_barrier`.
+    /// Whether the block is the query of a view with `security_barrier`.
     pub is_barrier: bool,
-    /// For the columnar engine. Whoever changes which rows the block gives must remove it.
+    /// The analysed query, for the columnar engine. Any rewrite that changes the block's rows must clear it.
     pub origin: Option<Rc<BlockOrigin>>,
 }
 
@@ -85,7 +86,7 @@ pub(crate) struct RowMark {
     pub wait: WaitPolicy,
 }
 
-/// A relation of FROM that is no table.
+/// A relation in FROM that is not a table.
 #[derive(Clone, Debug)]
 #[allow(clippy::large_enum_variant)]
 pub(crate) enum Derived {
@@ -101,10 +102,10 @@ pub(crate) enum Derived {
 pub(crate) struct SetOperation {
     pub kind: SetOperator,
     pub all: bool,
-    /// Two, or more for [`SetOperator::Union`]. Each has one output for each of `columns`.
+    /// The inputs: two, or more for [`SetOperator::Union`]. Each has one output column for each of `columns`.
     pub inputs: Vec<Block>,
     pub columns: Vec<ColumnId>,
-    /// The equality of `columns`; empty for UNION ALL.
+    /// The keys by which rows are compared for equality; empty for UNION ALL.
     pub keys: Vec<SortKey>,
 }
 
@@ -125,7 +126,7 @@ pub(crate) struct FunctionCalls {
     pub calls: Vec<(Expr, Vec<Column>)>,
     /// The columns of all calls, then that of WITH ORDINALITY.
     pub columns: Vec<ColumnId>,
-    /// They stand in a subquery, which may run several times.
+    /// Whether the calls are inside a subquery, which may run several times.
     pub is_nested: bool,
 }
 
@@ -136,12 +137,13 @@ pub(crate) enum SubLink {
     Unplanned(SubQuery),
     Planned {
         plan: Subplan,
-        /// It answers EXISTS by a hash table, so its NULL stands for false.
+        /// Whether the plan answers EXISTS with a hash table, so that a NULL result means false.
         is_hashed_exists: bool,
-        /// How many expressions run it. Each reader of a pulled-up column has a copy of that column's expression.
+        /// The number of expressions that run the plan. Each use of a pulled-up column has its own copy of the
+        /// expression.
         readers: usize,
     },
-    /// Only while it is being planned.
+    /// A placeholder while the subquery is being planned.
     Taken,
 }
 
@@ -153,13 +155,13 @@ pub(crate) struct SubQuery {
     pub test: Option<Expr>,
     /// The first register of the query that holds the expression. Lower registers belong to the queries around that.
     pub level_start: ColumnId,
-    /// The query that it stands in has a FROM.
+    /// Whether the query that contains the expression has a FROM clause.
     pub has_level_rows: bool,
     /// For `SET (a, b) = (SELECT …)`: the registers of the updated row.
     pub updated_row: Vec<ColumnId>,
 }
 
-/// The plan of a [`Derived`], with what it was made for.
+/// A cached plan of a [`Derived`], with the conditions and goal that it was made for.
 pub(crate) struct DerivedPath {
     pub id: usize,
     pub conditions: Vec<Expr>,
@@ -187,13 +189,13 @@ impl Block {
         }
     }
 
-    /// It neither merges, sorts nor counts the rows of its FROM.
+    /// Returns whether the block has no grouping, DISTINCT, windows, ORDER BY, LIMIT or OFFSET.
     pub fn is_plain(&self) -> bool {
         let merges = self.grouping.is_some() || !self.distinct.is_empty();
         !merges && self.windows.is_empty() && self.sort.is_empty() && !self.limit.is_present()
     }
 
-    /// The assignments that are computed from one row, the last first.
+    /// Returns the block's per-row assignments, in reverse order of evaluation.
     pub fn row_assignments(&self) -> impl Iterator<Item = &Assignments> {
         let group_keys = self.grouping.iter().filter(|grouping| grouping.sets.is_none());
         [&self.projection, &self.window_keys].into_iter().chain(group_keys.map(|grouping| &grouping.inputs))

@@ -1,5 +1,5 @@
-//! The analysed query that a block was made of. The columnar engine takes queries, not blocks: it orders joins and removes
-//! correlation by itself.
+//! The analysed query that a block was built from. The columnar engine takes queries rather than blocks, because it
+//! orders joins and decorrelates subqueries itself.
 
 use std::rc::Rc;
 
@@ -13,21 +13,22 @@ use crate::{
     plan::ColumnId,
 };
 
-/// The register of each column of a relation that has one, and the origin of a subquery.
+/// For one relation: the register of each column, if it has one, and the origin of its subquery, if any.
 type RelationOrigin = (Vec<Option<ColumnId>>, Option<Rc<BlockOrigin>>);
 
 /// A query with the registers that stand for its columns.
 #[derive(Debug)]
 pub(crate) struct BlockOrigin {
     pub query: Query,
-    /// One for each target that is no junk.
+    /// The register of each non-junk target.
     pub output: Vec<ColumnId>,
-    /// One for each relation of `query`.
+    /// The registers and origin of each relation of `query`.
     pub relations: Vec<RelationOrigin>,
 }
 
 impl BlockOrigin {
-    /// A query of `columns` of those result rows that meet `conditions`. `None` if these read more than the result.
+    /// Returns a query for `columns` of the result rows that satisfy `conditions`; `None` if the conditions read
+    /// anything else.
     pub fn result_query(&self, columns: &[ColumnId], conditions: &[Expr]) -> Option<Query> {
         let mut query = Query { write: None, ..self.query.clone() };
         let mut wanted = columns.iter().peekable();
@@ -64,7 +65,8 @@ impl BlockOrigin {
         })
     }
 
-    /// A query of `columns` of the rows of FROM and WHERE. `None` for a system column and for a register from outside.
+    /// Returns a query for `columns` of the rows of FROM and WHERE; `None` if one is a system column or an outer
+    /// register.
     pub fn join_query(&self, columns: &[ColumnId]) -> Option<Query> {
         let Query { mut relations, from, filter, set_op: None, .. } = self.query.clone() else { return None };
         let targets = columns
@@ -74,7 +76,7 @@ impl BlockOrigin {
         Some(Query { relations, from, filter, targets, ..Query::default() })
     }
 
-    /// The variable for a register. A register inside of a pulled-up subquery becomes a new column of that subquery.
+    /// Returns the column reference for a register. A register inside a pulled-up subquery becomes a new column of it.
     fn expose(&self, relations: &mut [Relation], column: ColumnId) -> Option<Expr> {
         self.relations.iter().zip(relations).enumerate().find_map(|(at, ((registers, inner), relation))| {
             if let Some(place) = registers.iter().position(|own| *own == Some(column)) {

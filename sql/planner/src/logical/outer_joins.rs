@@ -1,4 +1,5 @@
-//! Outer joins whose NULL-extended rows a condition above rejects, or alone accepts (PostgreSQL's `reduce_outer_joins`).
+//! Simplifies an outer join if a condition above rejects its NULL-extended rows, or accepts only those (PostgreSQL's
+//! `reduce_outer_joins`).
 //!
 //! ```text
 //!   a LEFT JOIN b ON … WHERE b.x = 1                   →   a JOIN b
@@ -22,7 +23,8 @@ pub(crate) fn reduce_outer_joins(tree: JoinTree) -> JoinTree {
     reduce(tree, &[], &[])
 }
 
-/// A row of `tree` counts only where `strict` hold. `exact` hold too, and no outer join stands between them and the tree.
+/// Reduces the outer joins in `tree`. Its rows only matter if they satisfy the conditions `strict`. `exact` are those
+/// of the conditions that have no outer join between them and the tree.
 fn reduce(tree: JoinTree, strict: &[&Expr], exact: &[&Expr]) -> JoinTree {
     match tree {
         JoinTree::Inner { items, mut conditions } => {
@@ -62,20 +64,20 @@ fn extended<'e>(above: &[&'e Expr], own: &'e [Expr]) -> Vec<&'e Expr> {
     above.iter().copied().chain(own).collect()
 }
 
-/// No row passes in which `side` is NULL-extended.
+/// Returns whether `conditions` reject every row in which `side` is NULL-extended.
 fn is_required(side: &JoinTree, conditions: &[&Expr]) -> bool {
     let columns = tree_columns(side);
     conditions.iter().any(|condition| rejects_null(condition, &|column| columns.contains(&column)))
 }
 
-/// No row passes in which `side` has matched by `on`.
+/// Returns whether `conditions` reject every row in which `side` has matched the join condition `on`.
 fn is_excluded(side: &JoinTree, on: &[Expr], conditions: &[&Expr]) -> bool {
     conditions.iter().filter_map(|condition| tested_for_null(condition)).any(|tested| {
         on.iter().any(|on| rejects_null(on, &|column| column == tested)) && tree_columns(side).contains(&tested)
     })
 }
 
-/// The register of `register IS NULL`. A row of NULLs passes that test without being NULL.
+/// Returns the register of `register IS NULL`. Row types are excluded: a row of NULLs passes without being NULL.
 fn tested_for_null(condition: &Expr) -> Option<ColumnId> {
     match &condition.kind {
         ExprKind::NullTest(operand, true) if !pg::operators::is_row_type(operand.ty) => as_column(operand),

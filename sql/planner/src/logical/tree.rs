@@ -9,7 +9,7 @@ use crate::{
     plan::{ColumnId, JoinType, Node},
 };
 
-/// An inner join, merged with the inner joins among its items. Their conditions come first.
+/// Builds an inner join of `parts`, flattening nested inner joins. Their conditions come before `own`.
 pub(crate) fn inner_join(parts: impl IntoIterator<Item = JoinTree>, own: Vec<Expr>) -> JoinTree {
     let (mut items, mut conditions) = (Vec::new(), Vec::new());
     for (more_items, more_conditions) in parts.into_iter().map(into_items) {
@@ -20,7 +20,7 @@ pub(crate) fn inner_join(parts: impl IntoIterator<Item = JoinTree>, own: Vec<Exp
     if items.len() == 1 && conditions.is_empty() { items.remove(0) } else { JoinTree::Inner { items, conditions } }
 }
 
-/// The items and conditions of a tree that is taken as an inner join.
+/// Splits an inner join into its items and conditions. Any other tree is a single item without conditions.
 pub(crate) fn into_items(tree: JoinTree) -> (Vec<JoinTree>, Vec<Expr>) {
     match tree {
         JoinTree::Inner { items, conditions } => (items, conditions),
@@ -36,7 +36,7 @@ pub(crate) fn items_of(tree: &JoinTree) -> (&[JoinTree], &[Expr]) {
     }
 }
 
-/// One row without columns.
+/// Returns the tree of one row without columns, as for a query without FROM.
 pub(crate) fn one_row() -> JoinTree {
     JoinTree::Inner { items: Vec::new(), conditions: Vec::new() }
 }
@@ -49,12 +49,12 @@ pub(crate) fn outer_join(join_type: JoinType, left: JoinTree, right: JoinTree, c
     JoinTree::Outer { join_type, left: Box::new(left), right: Box::new(right), conditions }
 }
 
-/// Adds placeholders to a tree.
+/// Computes the placeholder expressions `columns` above `input`, so that an outer join can make them NULL.
 pub(crate) fn with_placeholders(input: JoinTree, columns: Assignments) -> JoinTree {
     if columns.is_empty() { input } else { JoinTree::Project { input: Box::new(input), columns } }
 }
 
-/// A relation whose plan is known.
+/// Wraps a finished plan as a leaf of a join tree.
 pub(crate) fn planned_relation(node: Node, columns: Vec<ColumnId>, outer_columns: Vec<ColumnId>) -> JoinTree {
     let source = DerivedSource::Node(node);
     JoinTree::Derived(DerivedRelation { source, columns, outer_columns, is_volatile: false, unique_keys: Vec::new() })

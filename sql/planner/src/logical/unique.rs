@@ -1,4 +1,4 @@
-//! Sets of registers in which no two rows of a relation are equal. An empty set says that there is one row at most.
+//! Finds the unique keys of relations, as sets of registers. An empty key means that there is at most one row.
 
 use super::{Block, Derived, SetOperator};
 use crate::{
@@ -8,7 +8,7 @@ use crate::{
     plan::{ColumnId, ScanColumn, SortKey},
 };
 
-/// The registers of a unique key, by the positions of its columns. `None` if children may repeat a key.
+/// Returns the registers of a unique key, given its column positions; `None` if child tables may repeat a key.
 fn key_columns(relation: &TableRelation, positions: impl Iterator<Item = usize>) -> Option<Vec<ColumnId>> {
     // The key of a partitioned table may have been made with ONLY, so that no partition enforces it.
     if !relation.only && relation.table.family.has_others_rows() {
@@ -18,12 +18,12 @@ fn key_columns(relation: &TableRelation, positions: impl Iterator<Item = usize>)
     positions.map(|at| Some(register(at)?.0)).collect()
 }
 
-/// The primary key, which is never NULL.
+/// Returns the registers of the primary key, which is never NULL.
 pub(crate) fn primary_key(relation: &TableRelation) -> Option<Vec<ColumnId>> {
     key_columns(relation, relation.table.key.iter().copied())
 }
 
-/// The keys of a tree that holds one relation. Rows with a NULL in a key may repeat.
+/// Returns the unique keys of a tree that has a single relation. Rows with a NULL in a key may repeat.
 pub(crate) fn tree_keys(tree: &JoinTree) -> Vec<Vec<ColumnId>> {
     match tree {
         JoinTree::Table(relation) => {
@@ -54,7 +54,7 @@ fn block_keys(block: &Block) -> Vec<Vec<ColumnId>> {
     groups.chain(Some(&block.distinct).filter(|keys| !keys.is_empty())).map(|keys| registers(keys)).collect()
 }
 
-/// The keys among the columns of a relation that is no table.
+/// Returns the unique keys of a subquery or set operation that consist only of its output columns.
 pub(crate) fn derived_keys(derived: &Derived) -> Vec<Vec<ColumnId>> {
     let mut keys = match derived {
         Derived::Block(block) => block_keys(block),

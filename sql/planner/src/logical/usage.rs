@@ -10,12 +10,12 @@ use crate::{
     plan::{ColumnId, SortKey},
 };
 
-/// The sum of the parts that were added.
+/// Accumulates the registers that the added parts of a statement read and assign.
 pub(crate) struct Usage<'e> {
     estimator: &'e Estimator,
     pub read: Columns,
     pub assigned: Columns,
-    /// Some part calls a volatile function or locks rows.
+    /// Whether any part calls a volatile function or locks rows.
     pub is_volatile: bool,
 }
 
@@ -24,7 +24,7 @@ impl<'e> Usage<'e> {
         Usage { estimator, read: Columns::new(), assigned: Columns::new(), is_volatile: false }
     }
 
-    /// The registers that come from outside.
+    /// Returns the registers that are read but not assigned, and so come from outside.
     pub fn outer_columns(&self) -> Vec<ColumnId> {
         self.read.difference(&self.assigned).copied().collect()
     }

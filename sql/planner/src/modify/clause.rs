@@ -16,7 +16,7 @@ pub(super) const CTID: i16 = -1;
 const XMAX: i16 = -4;
 pub(super) const TABLE_OID: i16 = -6;
 
-/// The columns of a new row that do not simply keep their values. `values` are the planned targets of `query`.
+/// Returns the assignments of the columns that an update changes. `values` are the planned targets of `query`.
 pub(super) fn assignments(query: &Query, values: Vec<Expr>, width: usize) -> Vec<(usize, Scalar)> {
     let is_kept = |at: usize| {
         query.targets[at].expr.kind == ExprKind::Var(Var { relation: 0, attnum: at as i16 + 1, levels_up: 0 })
@@ -42,8 +42,8 @@ fn attributes_read(clause: &Query, relation: usize) -> BTreeSet<i16> {
 }
 
 impl WritePlanner<'_, '_> {
-    /// New registers for what a clause reads of one of its relations, and the same as expressions by attribute number.
-    /// `table_oid` is the number under which it reads `tableoid`.
+    /// Allocates registers for the columns that a clause reads from one of its relations. Also returns them as
+    /// expressions by attribute number. `table_oid` is the attribute number under which the clause reads `tableoid`.
     fn row(&mut self, clause: &Query, relation: usize, table_oid: i16) -> (RowRegisters, BTreeMap<i16, Expr>) {
         let (read, columns) = (attributes_read(clause, relation), &clause.relations[relation].columns);
         let own = (1..).zip(columns).map(|(attnum, column)| {
@@ -66,7 +66,8 @@ impl WritePlanner<'_, '_> {
         (registers, exprs)
     }
 
-    /// rupg numbers `tableoid` and the `carried` values of other relations like further columns of the written row.
+    /// Plans RETURNING. The analyser numbers `tableoid` and the `carried` values of other relations like extra columns
+    /// of the written row.
     pub(super) fn returning(&mut self, carried: Vec<Expr>) -> SqlResult<Option<Returning>> {
         let Some(clause) = self.write.returning.as_deref() else { return Ok(None) };
         let next = clause.relations[0].columns.len() as i16 + 1;

@@ -1,6 +1,6 @@
 //! Plans writes and row locks. The joins below them are planned like those of any query.
 //!
-//! rupg describes a write as a query whose targets are, in this order:
+//! The analyser (rupg) describes a write as a query with these targets, in this order:
 //!
 //! ```text
 //!   INSERT   new row
@@ -36,20 +36,20 @@ const LOCK_COST: f64 = 3.0;
 /// Microseconds to write one row into the transaction.
 const WRITE_COST: f64 = 5.0;
 
-/// One write while it is planned.
+/// The state for planning one write.
 struct WritePlanner<'p, 'a> {
     planner: &'p mut dyn QueryPlanner<'a>,
     write: &'p WriteClause,
     relation: Arc<ResultRelation>,
 }
 
-/// The input of a write, and what is done with its rows.
+/// The input plan of a write, and the actions applied to its rows.
 struct WriteInput {
     node: Node,
     old_row: OldRow,
     recheck: Vec<RecheckStep>,
     actions: Vec<WriteAction>,
-    /// What RETURNING reads of other relations.
+    /// The values of other relations that RETURNING reads.
     carried: Vec<Expr>,
 }
 
@@ -87,7 +87,8 @@ pub(crate) fn plan(planner: &mut dyn QueryPlanner<'_>, query: &Query) -> SqlResu
 }
 
 impl WritePlanner<'_, '_> {
-    /// rupg wraps new rows in a query that computes generated columns and checks. These belong behind the BEFORE triggers.
+    /// Strips the wrapper query in which the analyser computes generated columns and checks. Those must run after the
+    /// BEFORE triggers instead.
     fn without_checks<'q>(&self, query: &'q Query) -> &'q Query {
         let mut columns = self.relation.table.iter().flat_map(|table| &table.columns);
         let may_wrap = !self.write.checks.is_empty() || columns.any(|column| column.generated.is_some());
@@ -99,12 +100,12 @@ impl WritePlanner<'_, '_> {
         }
     }
 
-    /// Rows say which table they are in.
+    /// Returns whether the analyser's targets include `tableoid`, as they do for inheritance and partitioned tables.
     fn has_table_oid(&self) -> bool {
         self.write.inherit || self.relation.table.as_ref().is_some_and(|table| table.family.partitioned_by.is_some())
     }
 
-    /// INSERT, and any write to a view: nothing is locked, so the input computes all values.
+    /// Plans the input of an INSERT or a write to a view. No row is locked, so the input computes all values.
     fn computed_input(&mut self, query: &Query) -> SqlResult<WriteInput> {
         let Branch { node, mut columns } = self.planner.plan_rows(query)?;
         let (kind, state) = (self.write.kind, self.planner.state());

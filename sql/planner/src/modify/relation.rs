@@ -1,4 +1,4 @@
-//! Finds the tables and triggers of a write, and what their functions can see of it.
+//! Resolves the tables and triggers of a write, and works out which functions can observe it.
 
 use std::sync::{Arc, OnceLock};
 
@@ -32,7 +32,7 @@ pub(super) fn members<'a>(
         .map(|table| (oid_of(table.id), Arc::clone(table)))
 }
 
-/// 42809 for a materialized view, 0A000 for a system table.
+/// Resolves the target of a write. Fails with 42809 for a materialized view and 0A000 for a system table.
 pub(super) fn resolve(state: &PlannerState<'_>, query: &Query, write: &WriteClause) -> SqlResult<ResultRelation> {
     let names = state.request.statement.names();
     let stored = || state.find_table(write.table).ok_or_else(|| SqlError::unsupported("a change of a system table"));
@@ -90,7 +90,7 @@ pub(super) fn function_effects(state: &PlannerState<'_>) -> Effects {
     effects
 }
 
-/// The same with the triggers and constraints of a relation.
+/// Like `function_effects`, plus the effects of the relation's triggers and constraints.
 pub(super) fn effects(state: &PlannerState<'_>, relation: &ResultRelation) -> SqlResult<Effects> {
     let mut effects = function_effects(state);
     effects.has_triggers = relation.operations.iter().any(|of| !of.before.is_empty() || !of.after.is_empty());

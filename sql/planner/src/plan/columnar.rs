@@ -20,9 +20,9 @@ pub enum ColumnarMode {
     /// The cheaper plan runs.
     #[default]
     Auto,
-    /// Every block that the engine accepts runs over columns.
+    /// Every block that the columnar engine accepts runs on it.
     Force,
-    /// No block runs over columns.
+    /// The columnar engine is never used.
     Off,
 }
 
@@ -43,16 +43,16 @@ pub struct ColumnarScan {
     pub arguments: Vec<Scalar>,
     /// One register for each column of the block.
     pub columns: Vec<ColumnId>,
-    /// Assigns the same registers, row by row. It runs when [`ColumnarRun::start`] gives up.
+    /// The fallback plan, which assigns the same registers. It runs if [`ColumnarRun::start`] gives up.
     pub row_plan: Node,
 }
 
 /// A query without writes, row locks, outer references and volatile functions.
 #[derive(Clone, Debug)]
 pub struct ColumnarBlock {
-    /// Its constants are folded. `Param(n)` is the nth of [`ColumnarScan::arguments`], from 1.
+    /// The query, with its constants folded. `Param(n)` is the nth of [`ColumnarScan::arguments`], from 1.
     pub query: Query,
-    /// The tables that it reads, by their oids.
+    /// The tables that the query reads, by OID.
     pub tables: BTreeMap<u32, ColumnarTable>,
     /// The analyser's catalog.
     pub names: Arc<pg::Names>,
@@ -61,27 +61,28 @@ pub struct ColumnarBlock {
 /// A table of a [`ColumnarBlock`].
 #[derive(Clone, Debug)]
 pub struct ColumnarTable {
-    /// Its descriptor.
+    /// The table's descriptor.
     pub table: Table,
-    /// `None` until the table has been analysed.
+    /// The table's statistics; `None` until it has been analysed.
     pub statistics: Option<Arc<TableStatistics>>,
-    /// The oids of the tables that hold the wanted rows, where it has partitions or inheritance children.
+    /// For a table with partitions or inheritance children: the OIDs of the tables that must be scanned.
     pub members: Vec<u32>,
 }
 
 /// An engine that runs query blocks over Arrow batches.
 pub trait ColumnarEngine: Debug + Send + Sync {
-    /// A plan of the block. `None` where the engine lacks an operator, a type or a function with PostgreSQL's meaning.
+    /// Returns a plan for the block; `None` if the engine lacks an operator, type or function with PostgreSQL's
+    /// semantics.
     fn accept(&self, block: ColumnarBlock) -> Option<Arc<dyn ColumnarPlan>>;
 }
 
 /// The engine's plan of one block. Any number of sessions may run it at a time.
 pub trait ColumnarPlan: Debug + Send + Sync {
-    /// Makes the operators of one run, and reads nothing. `None` where the engine has no plan for these arguments.
+    /// Creates the operators of one run without reading anything; `None` if the engine has no plan for these arguments.
     fn open(&self, input: ColumnarInput) -> BoxFuture<'_, Option<Box<dyn ColumnarRun>>>;
 }
 
-/// What one run of a [`ColumnarPlan`] depends on.
+/// The inputs of one run of a [`ColumnarPlan`].
 pub struct ColumnarInput {
     /// The values of [`ColumnarScan::arguments`].
     pub arguments: Vec<Value>,
@@ -89,19 +90,19 @@ pub struct ColumnarInput {
     pub reader: Reader,
     /// The session's settings, for stable functions.
     pub facts: Arc<pg::Facts>,
-    /// The memory and the temporary files of all statements.
+    /// The memory pool and spill files that all statements share.
     pub space: SpillSpace,
-    /// Other sessions are busy, so a large scan runs at low priority.
+    /// Whether a large scan should run at low priority, because other sessions are busy.
     pub yields: bool,
 }
 
 /// One run of a [`ColumnarPlan`]. Dropping it ends the run.
 pub trait ColumnarRun: Send {
-    /// How each column's values stand in the batches, as `catalog::types::arrow` reads them.
+    /// The type of each column in the batches, as `catalog::types::arrow` maps it to Arrow.
     fn column_types(&self) -> &[ColumnType];
 
-    /// Runs until no limit of the engine can be met any more. `false`: a number exceeded 38 digits or a hash table exceeded the
-    /// memory, and the row plan must run.
+    /// Runs until the engine can no longer hit one of its limits. Returns `false` if it did hit one, such as 38 digits
+    /// or the memory for a hash table; the row plan must then run.
     fn start(&mut self) -> BoxFuture<'_, SqlResult<bool>>;
 
     /// The next rows after a successful start; `None` at the end.
@@ -114,20 +115,20 @@ pub trait ColumnarRun: Send {
 /// An operator of the columnar engine, as EXPLAIN shows it.
 #[derive(Clone, Debug, Default)]
 pub struct ColumnarOperator {
-    /// Its kind.
+    /// The operator's name.
     pub name: String,
-    /// Its tables, keys and expressions.
+    /// A description of the operator's tables, keys and expressions.
     pub detail: String,
     /// The expected number of rows.
     pub estimated_rows: Option<u64>,
-    /// The number of rows that it gave; of a scan, that it read.
+    /// The number of rows that the operator returned; for a scan, the number it read.
     pub rows: Option<usize>,
-    /// The time that it computed, without its inputs.
+    /// The operator's compute time, excluding its inputs.
     pub time: Option<Duration>,
-    /// The bytes of the batches that it gave.
+    /// The total size of the batches that the operator returned, in bytes.
     pub bytes: Option<usize>,
-    /// The requests of a scan.
+    /// A scan's requests to the stores.
     pub trips: Option<kv::RoundTrips>,
-    /// Its inputs.
+    /// The operator's inputs.
     pub inputs: Vec<ColumnarOperator>,
 }

@@ -1,4 +1,4 @@
-//! Plans: what the planner makes, the plan cache keeps, EXPLAIN shows and the executor runs.
+//! Physical plans. The planner builds them, the plan cache keeps them, EXPLAIN shows them and the executor runs them.
 //!
 //! A plan is immutable and `Send + Sync`. Every value that passes between nodes has a [`ColumnId`], unique in the plan. An execution
 //! has one register for each id: a node yields a row by assigning its registers, and an expression reads them. So a join copies
@@ -49,17 +49,19 @@ pub struct PlanColumn {
 /// A subquery of an expression.
 #[derive(Clone, Debug)]
 pub struct Subplan {
-    /// How its rows become one value.
+    /// How the subquery's rows become one value.
     pub kind: SubplanKind,
     /// The top node.
     pub root: Node,
-    /// The registers of its columns.
+    /// The registers of the subquery's result columns.
     pub output: Vec<ColumnId>,
-    /// Registers from outside that `root` reads, also through subplans and WITH queries. Its result is kept while they stay the same.
+    /// The outer registers that `root` reads, also through subplans and WITH queries. The result is cached while they
+    /// stay the same.
     pub outer_columns: Vec<ColumnId>,
-    /// It runs at every evaluation: it is correlated with its own query level and volatile.
+    /// Whether the subquery must run at every evaluation, because it is volatile and correlated with its own query
+    /// level.
     pub reruns: bool,
-    /// For a volatile subquery, the outer registers of its own query level. They count as changed at each of its runs.
+    /// For a volatile subquery: the outer registers of its own query level. They count as changed at each of its runs.
     pub row_columns: Vec<ColumnId>,
 }
 
@@ -88,27 +90,27 @@ pub enum SubplanKind {
     Row,
     /// `ARRAY(SELECT …)`.
     Array,
-    /// OR of a test over all rows. The test reads [`Subplan::output`].
+    /// ANY: true if the test is true for some row. The test reads [`Subplan::output`].
     Any(Scalar),
-    /// AND of a test over all rows.
+    /// ALL: true if the test is true for every row.
     All(Scalar),
-    /// A test of at most one row.
+    /// A row comparison with the subquery's only row, if any.
     RowCompare(Scalar),
     /// `(left, …) IN (SELECT right, …)` by a hash table of the right sides, with SQL's rules for NULL.
     Hashed(Vec<JoinKey>),
 }
 
-/// A WITH query whose rows are computed once, as far as its readers ask for them.
+/// A materialized WITH query. Its rows are computed once, as far as its readers request them.
 #[derive(Clone, Debug)]
 pub struct CtePlan {
-    /// Its name in the statement.
+    /// The query's name in the statement.
     pub name: String,
     /// The top node.
     pub root: Node,
-    /// The registers of its columns.
+    /// The registers of the query's result columns.
     pub output: Vec<ColumnId>,
-    /// Registers from outside that it reads. It starts again when a reader starts and one of them has changed.
+    /// The outer registers that the query reads. It restarts when a reader starts and one of them has changed.
     pub outer_columns: Vec<ColumnId>,
-    /// It writes, so it runs to its end when the statement ends.
+    /// Whether the query modifies data, and so must run to completion when the statement ends.
     pub writes: bool,
 }

@@ -14,10 +14,10 @@ pub use result_relation::*;
 
 use super::{Node, RecheckStep, ScanColumn};
 
-/// The registers by which a joined row tells its part from one table.
+/// The registers that identify one table's row within a joined row.
 #[derive(Clone, Debug)]
 pub struct RowIdentity {
-    /// The named table, whose columns [`ScanColumn::Column`] counts.
+    /// The table that the statement names. [`ScanColumn::Column`] positions refer to its columns.
     pub table: Table,
     /// The row's key. NULL where an outer join has found no row.
     pub key: ColumnId,
@@ -27,29 +27,30 @@ pub struct RowIdentity {
     pub columns: Vec<(ColumnId, ScanColumn)>,
 }
 
-/// FOR UPDATE and its kin. A row passes when its parts are locked, and still meet the conditions if they have changed.
+/// FOR UPDATE, FOR SHARE and their variants. Locks the table rows of each input row, and rechecks the conditions if one
+/// has changed.
 #[derive(Clone, Debug)]
 pub struct LockRows {
-    /// The rows.
+    /// The input plan.
     pub input: Node,
-    /// Locked in this order.
+    /// The tables to lock, in locking order.
     pub tables: Vec<LockedTable>,
-    /// The test of a changed row.
+    /// The steps that recheck a row after a concurrent change.
     pub recheck: Vec<RecheckStep>,
-    /// The statement has no volatile function, so nothing can tell if rows are read and locked ahead.
+    /// Whether rows may be read and locked ahead. That is only unobservable if the statement has no volatile function.
     pub is_batched: bool,
 }
 
 /// A table of a locking clause.
 #[derive(Clone, Debug)]
 pub struct LockedTable {
-    /// Its registers.
+    /// The table's registers.
     pub row: RowIdentity,
-    /// The tables that store its rows, by oid.
+    /// The tables that store this table's rows (itself, or its partitions or children), by OID.
     pub members: BTreeMap<u32, Table>,
     /// The lock's mode.
     pub strength: Strength,
-    /// NOWAIT or SKIP LOCKED.
+    /// Whether to wait for a locked row, fail (NOWAIT) or skip it (SKIP LOCKED).
     pub wait: WaitPolicy,
 }
 
@@ -59,89 +60,90 @@ impl LockRows {
         self.recheck.iter().map(RecheckStep::scalar).collect()
     }
 
-    /// The registers that it reads outside of expressions.
+    /// The registers that the node reads outside of expressions.
     pub fn reads(&self) -> Vec<ColumnId> {
         self.tables.iter().flat_map(|table| [table.row.key, table.row.table_oid]).collect()
     }
 }
 
-/// INSERT, UPDATE, DELETE and MERGE. It computes the new values itself, so that it can do so again after a wait.
+/// INSERT, UPDATE, DELETE and MERGE. The node computes the new values itself, so that it can recompute them after a
+/// lock wait.
 #[derive(Clone, Debug)]
 pub struct ModifyTable {
     /// The rows of INSERT, or the joined rows of the other statements.
     pub input: Node,
-    /// The statement.
+    /// The kind of statement.
     pub kind: WriteKind,
-    /// What it writes.
+    /// The table or view that is written.
     pub relation: Arc<ResultRelation>,
-    /// The existing row in a row of the input.
+    /// Where the existing row is found in an input row.
     pub old_row: OldRow,
-    /// The test of a row that another transaction has changed.
+    /// The steps that recheck a row that another transaction has changed.
     pub recheck: Vec<RecheckStep>,
-    /// The first that applies to a row is taken. Only MERGE has several.
+    /// The possible actions; the first that applies to a row is taken. Only MERGE has several.
     pub actions: Vec<WriteAction>,
     /// ON CONFLICT.
     pub on_conflict: Option<OnConflict>,
-    /// The checks of row security. The names of their conditions are the messages.
+    /// The row security checks. The name of each condition is its error message.
     pub policies: Vec<(RowCheck, RowConditions)>,
-    /// WITH CHECK OPTION. The names of the conditions are those of the views.
+    /// WITH CHECK OPTION. The name of each condition is that of its view.
     pub view_checks: Option<RowConditions>,
     /// RETURNING. Without it the node yields no row.
     pub returning: Option<Returning>,
-    /// What functions can do and see.
+    /// What the statement's functions and triggers can do and observe.
     pub effects: Effects,
 }
 
 /// Where a write finds the existing row.
 #[derive(Clone, Debug)]
 pub enum OldRow {
-    /// INSERT has none.
+    /// There is no existing row, as for INSERT.
     None,
     /// A row of a table.
     Stored {
-        /// Its registers.
+        /// The row's registers.
         row: RowIdentity,
-        /// The register of its stored value.
+        /// The register of the row's stored (encoded) value.
         value: ColumnId,
-        /// A join may give it more than once.
+        /// Whether a join may return the same row more than once.
         may_repeat: bool,
     },
-    /// The columns of a view.
+    /// A row of a view, in these registers.
     View(Vec<ColumnId>),
 }
 
 /// What the functions and triggers of a writing statement can do. That limits how its rows are batched.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Effects {
-    /// The statement calls a volatile function.
+    /// Whether the statement calls a volatile function.
     pub is_volatile: bool,
-    /// It calls a function of a user.
+    /// Whether the statement calls a user-defined function.
     pub calls_users: bool,
-    /// A trigger of a user may fire.
+    /// Whether a user-defined trigger may fire.
     pub has_triggers: bool,
-    /// A BEFORE trigger or a volatile function of a user runs between two rows, and sees the earlier ones.
+    /// Whether a BEFORE trigger or a volatile user-defined function runs between rows, and can see the earlier ones.
     pub is_observed: bool,
-    /// An update or a delete may queue events for constraints.
+    /// Whether an update or delete may queue constraint events.
     pub queues_events: bool,
 }
 
-/// What is done for a row of the input: a WHEN clause of MERGE, or the whole of another statement.
+/// The action for an input row: one WHEN clause of MERGE, or the only action of another statement.
 #[derive(Clone, Debug)]
 pub struct WriteAction {
-    /// It applies to rows with an existing row, not to those without one.
+    /// Whether the action applies to input rows that matched an existing row, or to those that did not.
     pub is_matched: bool,
-    /// AND of the clause.
+    /// The extra condition of `WHEN … AND condition`.
     pub condition: Option<Scalar>,
-    /// What it does.
+    /// The write to perform.
     pub command: WriteCommand,
 }
 
 /// The kinds of actions. Columns are counted from 0 among the visible columns of the named relation.
 #[derive(Clone, Debug)]
 pub enum WriteCommand {
-    /// A value for each column.
+    /// INSERT, with a value for each column.
     Insert(Vec<Scalar>),
-    /// The columns that get new values.
+    /// UPDATE, with the assigned columns and their new values.
     Update(Vec<(usize, Scalar)>),
     /// DELETE.
     Delete,
@@ -186,16 +188,16 @@ pub enum RowColumn {
 /// Conditions that a written row must meet.
 #[derive(Clone, Debug)]
 pub struct RowConditions {
-    /// What they read.
+    /// The registers of the written row that the conditions read.
     pub row: RowRegisters,
-    /// Each with its name.
+    /// The conditions, each with the name that its error reports.
     pub conditions: Vec<(String, Scalar)>,
 }
 
 /// RETURNING.
 #[derive(Clone, Debug)]
 pub struct Returning {
-    /// What it reads of the written row. It may also read the input.
+    /// The registers of the written row that RETURNING reads. It may also read the node's input.
     pub row: RowRegisters,
     /// The result's registers.
     pub columns: Vec<(ColumnId, Scalar)>,
@@ -225,7 +227,7 @@ impl ModifyTable {
         all
     }
 
-    /// The registers that it reads outside of expressions.
+    /// The registers that the node reads outside of expressions.
     pub fn reads(&self) -> Vec<ColumnId> {
         match &self.old_row {
             OldRow::None => Vec::new(),
@@ -234,7 +236,7 @@ impl ModifyTable {
         }
     }
 
-    /// Its own registers.
+    /// The registers that the node itself assigns.
     pub fn assigns(&self) -> Vec<ColumnId> {
         let mut rows = Vec::from_iter(self.row_conditions().map(|check| &check.row));
         rows.extend(self.returning.iter().map(|returning| &returning.row));

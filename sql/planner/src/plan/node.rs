@@ -11,19 +11,19 @@ use super::{ColumnarScan, LockRows, ModifyTable, Pruning, Scan, SystemScan};
 /// One node of a plan.
 #[derive(Clone, Debug)]
 pub struct Node {
-    /// Unique in the plan, from 0. Set by the planner's last pass.
+    /// The node's number, unique in the plan and counted from 0. Set by the planner's last pass.
     pub id: usize,
-    /// What it does.
+    /// The operator, with its inputs and parameters.
     pub kind: Box<NodeKind>,
-    /// The registers that it or its inputs assign and that are read above it. A node that stores the rows of an input stores these.
-    /// Set by the planner's last pass.
+    /// The registers that this subtree assigns and that are read above it. A node that buffers an input's rows stores
+    /// that input's `output`. Set by the planner's last pass.
     pub output: Vec<ColumnId>,
-    /// The registers from outside that it or its inputs read. Set by the planner's last pass.
+    /// The outer registers that this subtree reads. Set by the planner's last pass.
     pub outer_columns: Vec<ColumnId>,
-    /// Its rows depend only on `outer_columns`: no volatile function is below it. So a stored copy can serve
-    /// a rescan. Set by the planner's last pass.
+    /// Whether the rows depend only on `outer_columns`, because the subtree has no volatile function. A cached copy can
+    /// then serve a rescan. Set by the planner's last pass.
     pub is_repeatable: bool,
-    /// For one run.
+    /// The estimated rows and cost of one run.
     pub estimate: Estimate,
 }
 
@@ -32,7 +32,7 @@ pub struct Node {
 pub struct Estimate {
     /// Number of rows.
     pub rows: f64,
-    /// Bytes of a row.
+    /// The average width of a row, in bytes.
     pub width: f64,
     /// Microseconds until the first row.
     pub startup: f64,
@@ -45,15 +45,15 @@ pub struct Estimate {
 pub struct Instrumentation {
     /// Number of runs.
     pub loops: u64,
-    /// Rows that it yielded.
+    /// The number of rows that the node returned.
     pub rows: u64,
-    /// Rows that its own conditions rejected.
+    /// The number of rows that the node's own conditions rejected.
     pub removed_rows: u64,
     /// Time until the first row of each run.
     pub startup: std::time::Duration,
-    /// All time.
+    /// The total time of all runs.
     pub total: std::time::Duration,
-    /// It wrote rows to disk.
+    /// Whether the node spilled rows to disk.
     pub has_spilled: bool,
     /// The requests of a scan to the stores. Clones share the count.
     pub round_trips: kv::RoundTrips,
@@ -62,7 +62,7 @@ pub struct Instrumentation {
 }
 
 impl Node {
-    /// A node before the planner's last pass.
+    /// Creates a node. The fields that the planner's last pass sets are left empty.
     pub fn new(kind: NodeKind, estimate: Estimate) -> Self {
         let kind = Box::new(kind);
         Node { id: 0, kind, output: Vec::new(), outer_columns: Vec::new(), is_repeatable: false, estimate }
@@ -131,7 +131,7 @@ pub struct CteScan {
     pub columns: Vec<ColumnId>,
 }
 
-/// Reads the rows of the last round of a [`RecursiveUnion`].
+/// Reads the work table of a [`RecursiveUnion`]: the rows of its previous iteration.
 #[derive(Clone, Debug)]
 pub struct WorkTableScan {
     /// The relation's name.
@@ -145,7 +145,7 @@ pub struct WorkTableScan {
 /// Reads a transition table of the running trigger.
 #[derive(Clone, Debug)]
 pub struct TransitionScan {
-    /// Its name in REFERENCING.
+    /// The transition table's name in REFERENCING.
     pub name: String,
     /// One register for each column.
     pub columns: Vec<ColumnId>,
@@ -154,48 +154,50 @@ pub struct TransitionScan {
 /// Passes the rows for which all conditions are true.
 #[derive(Clone, Debug)]
 pub struct Filter {
-    /// The rows.
+    /// The input plan.
     pub input: Node,
-    /// Tested in this order.
+    /// The conditions, tested in this order.
     pub conditions: Vec<Scalar>,
-    /// The conditions read no row of `input`, and are tested once before it runs (PostgreSQL's One-Time Filter).
+    /// Whether the conditions read no row of `input`, and are tested once before it runs (PostgreSQL's One-Time
+    /// Filter).
     pub is_one_time: bool,
 }
 
 /// Computes expressions for each row. The input's registers stay readable.
 #[derive(Clone, Debug)]
 pub struct Project {
-    /// The rows.
+    /// The input plan.
     pub input: Node,
-    /// Computed in this order, so an expression may read an earlier one.
+    /// The registers and their expressions, computed in this order. An expression may read an earlier register.
     pub columns: Vec<(ColumnId, Scalar)>,
 }
 
 /// Repeats each row for the values of set-returning functions, which run side by side.
 #[derive(Clone, Debug)]
 pub struct ProjectSet {
-    /// The rows.
+    /// The input plan.
     pub input: Node,
-    /// Calls without set-returning arguments.
+    /// The set-returning calls with their result registers. None has a set-returning argument.
     pub calls: Vec<(ColumnId, SetCall)>,
-    /// Volatile targets beside the calls. As in PostgreSQL, they also run at the step which finds that all calls have ended.
+    /// The volatile targets next to the calls. As in PostgreSQL, they are also evaluated in the final step, which finds
+    /// that all calls have ended.
     pub columns: Vec<(ColumnId, Scalar)>,
 }
 
 /// OFFSET and LIMIT.
 #[derive(Clone, Debug)]
 pub struct Limit {
-    /// The rows.
+    /// The input plan.
     pub input: Node,
-    /// A bigint; NULL is 0.
+    /// OFFSET, a bigint. NULL counts as 0.
     pub offset: Option<Scalar>,
-    /// A bigint; NULL is no limit.
+    /// LIMIT, a bigint. NULL means no limit.
     pub count: Option<Scalar>,
     /// WITH TIES: rows that equal the last one in these keys pass too.
     pub ties: Vec<SortKey>,
 }
 
-/// A register with an order, or with an equality where only that is asked.
+/// A register with its sort order. Grouping and DISTINCT use only the order's notion of equality.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SortKey {
     /// The register.
@@ -207,9 +209,9 @@ pub struct SortKey {
 /// A stable sort. Below a [`Limit`] it keeps only the top rows.
 #[derive(Clone, Debug)]
 pub struct Sort {
-    /// The rows.
+    /// The input plan.
     pub input: Node,
-    /// Most significant first.
+    /// The sort keys, most significant first.
     pub keys: Vec<SortKey>,
     /// How many of the first keys the input is sorted by already (PostgreSQL's Incremental Sort).
     pub presorted: usize,
@@ -218,11 +220,11 @@ pub struct Sort {
 /// Passes the first row of each key.
 #[derive(Clone, Debug)]
 pub struct Distinct {
-    /// The rows.
+    /// The input plan.
     pub input: Node,
-    /// NULLs are equal.
+    /// The keys by which rows are compared. NULLs count as equal.
     pub keys: Vec<SortKey>,
-    /// Equal keys are adjacent in the input. Otherwise they are hashed, and the input's order is lost after a spill.
+    /// Whether equal keys are adjacent in the input. Otherwise they are hashed, and a spill loses the input's order.
     pub is_sorted: bool,
 }
 
@@ -230,11 +232,11 @@ pub struct Distinct {
 /// values of each group's first row.
 #[derive(Clone, Debug)]
 pub struct Aggregate {
-    /// The rows.
+    /// The input plan.
     pub input: Node,
-    /// Without keys there is one group, also for no rows.
+    /// The group keys. Without keys there is exactly one group, even for an empty input.
     pub keys: Vec<SortKey>,
-    /// Equal keys are adjacent in the input. Otherwise they are hashed.
+    /// Whether equal keys are adjacent in the input. Otherwise they are hashed.
     pub is_sorted: bool,
     /// The calls, with the registers of their results.
     pub calls: Vec<(ColumnId, AggregateCall)>,
@@ -245,7 +247,7 @@ pub struct Aggregate {
 /// Several groupings of one input. The register of a key that is not in the row's set is NULL.
 #[derive(Clone, Debug)]
 pub struct GroupingSets {
-    /// Positions in [`Aggregate::keys`].
+    /// The grouping sets, each as positions in [`Aggregate::keys`].
     pub sets: Vec<Vec<usize>>,
     /// Calls of GROUPING: the result's register, and the arguments as positions in [`Aggregate::keys`].
     pub groupings: Vec<(ColumnId, Vec<usize>)>,
@@ -254,7 +256,7 @@ pub struct GroupingSets {
 /// The functions of one window, over rows that are sorted by `partition` and `order`.
 #[derive(Clone, Debug)]
 pub struct Window {
-    /// The rows.
+    /// The input plan.
     pub input: Node,
     /// PARTITION BY.
     pub partition: Vec<SortKey>,
@@ -271,11 +273,11 @@ pub struct Window {
 pub enum JoinType {
     /// The matching pairs.
     Inner,
-    /// Also the outer rows without a match.
+    /// The matching pairs, and the outer rows without a match.
     Left,
-    /// Also the inner rows without a match. Only for [`HashJoin`].
+    /// The matching pairs, and the inner rows without a match. Only for [`HashJoin`].
     Right,
-    /// Also the rows of both sides without a match. Only for [`HashJoin`].
+    /// The matching pairs, and the rows of both sides without a match. Only for [`HashJoin`].
     Full,
     /// Each outer row that has a match, once. The inner registers hold the first match.
     Semi,
@@ -288,63 +290,63 @@ pub enum JoinType {
 pub struct NestedLoop {
     /// Inner, left, semi or anti.
     pub join_type: JoinType,
-    /// Read once.
+    /// The outer input, which is read once.
     pub outer: Node,
-    /// May read the registers of `outer`.
+    /// The inner input, which may read the registers of `outer`.
     pub inner: Node,
-    /// What a match must meet.
+    /// The join conditions.
     pub conditions: Vec<Scalar>,
-    /// A lookup join: outer rows are read ahead, and the scans of `inner` fetch their keys for a whole batch at once.
-    /// Never where `outer` locks, writes or is volatile.
+    /// Whether this is a lookup join: outer rows are read ahead, and the scans of `inner` fetch the keys of a whole
+    /// batch at once. Never set if `outer` locks, writes or is volatile.
     pub is_batched: bool,
 }
 
 /// A strict equality whose sides can be hashed.
 #[derive(Clone, Debug)]
 pub struct JoinKey {
-    /// Of the outer row.
+    /// The key expression over the outer row.
     pub outer: Scalar,
-    /// Of the inner row.
+    /// The key expression over the inner row.
     pub inner: Scalar,
-    /// Encodes both sides alike.
+    /// The encoding that both sides share.
     pub order: SortOrder,
 }
 
 /// Hashes `inner` and probes with `outer`. The outer order is lost after a spill.
 #[derive(Clone, Debug)]
 pub struct HashJoin {
-    /// Any type.
+    /// The join type; all types are supported.
     pub join_type: JoinType,
     /// The probing side.
     pub outer: Node,
     /// The hashed side.
     pub inner: Node,
-    /// May be empty: then every pair is tested.
+    /// The hashed equalities. If there are none, every pair of rows is tested.
     pub keys: Vec<JoinKey>,
-    /// What a match must meet besides.
+    /// The remaining join conditions.
     pub conditions: Vec<Scalar>,
 }
 
 /// Stores the rows of its input for rescans, while the input's outer registers stay the same. Volatile rows are stored too.
 #[derive(Clone, Debug)]
 pub struct Materialize {
-    /// The rows.
+    /// The input plan.
     pub input: Node,
 }
 
 /// Caches the rows of its input for each value of the input's outer registers.
 #[derive(Clone, Debug)]
 pub struct Memoize {
-    /// The rows.
+    /// The input plan.
     pub input: Node,
 }
 
 /// An input whose registers are copied to those of its parent.
 #[derive(Clone, Debug)]
 pub struct Branch {
-    /// The rows.
+    /// The input plan.
     pub node: Node,
-    /// One for each of the parent's `columns`. Where both are the same register, nothing is copied.
+    /// The input's register for each of the parent's `columns`. Nothing is copied where both are the same register.
     pub columns: Vec<ColumnId>,
 }
 
@@ -355,18 +357,19 @@ pub struct Append {
     pub branches: Vec<Branch>,
     /// The assigned registers.
     pub columns: Vec<ColumnId>,
-    /// Keys among `columns` by which all branches are sorted and are merged (PostgreSQL's Merge Append). Empty: one after another.
+    /// The keys among `columns` by which the sorted branches are merged (PostgreSQL's Merge Append). If empty, the
+    /// branches are concatenated.
     pub merge_keys: Vec<SortKey>,
-    /// Chooses the branches at each start.
+    /// The run-time partition pruning, which chooses the branches at each start.
     pub pruning: Option<Pruning>,
 }
 
 /// INTERSECT and EXCEPT.
 #[derive(Clone, Debug)]
 pub struct SetOp {
-    /// INTERSECT, not EXCEPT.
+    /// `true` for INTERSECT, `false` for EXCEPT.
     pub intersects: bool,
-    /// ALL.
+    /// Whether duplicates are kept, as with ALL.
     pub all: bool,
     /// The left input.
     pub left: Branch,
@@ -374,15 +377,15 @@ pub struct SetOp {
     pub right: Branch,
     /// The assigned registers.
     pub columns: Vec<ColumnId>,
-    /// The equality of rows, over `columns`.
+    /// The keys over `columns` by which rows are compared.
     pub keys: Vec<SortKey>,
 }
 
 /// The UNION of WITH RECURSIVE.
 #[derive(Clone, Debug)]
 pub struct RecursiveUnion {
-    /// The register that names the work table. It gets a new value in each round, and counts as read by [`WorkTableScan`], so
-    /// whatever is stored above such a scan is computed again.
+    /// The register that identifies the work table. It gets a new value in each iteration and counts as read by
+    /// [`WorkTableScan`], so results cached above such a scan are recomputed.
     pub work_table: ColumnId,
     /// The non-recursive term.
     pub initial: Branch,
@@ -390,6 +393,6 @@ pub struct RecursiveUnion {
     pub recursive: Branch,
     /// The assigned registers.
     pub columns: Vec<ColumnId>,
-    /// The equality of `columns`; `None` for UNION ALL.
+    /// The keys by which duplicate rows are removed; `None` for UNION ALL.
     pub distinct: Option<Vec<SortKey>>,
 }

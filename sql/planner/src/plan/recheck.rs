@@ -1,8 +1,8 @@
-//! The test of a joined row after a locked table has given a newer version of its part (PostgreSQL's EvalPlanQual).
+//! The recheck of a joined row after locking has found a newer version of one table's row (PostgreSQL's EvalPlanQual).
 
 use super::{ColumnId, Scalar};
 
-/// One step of that test. The registers of the other relations keep the rows that were joined before.
+/// One step of a recheck. The registers of the other relations keep the rows that were originally joined.
 #[derive(Clone, Debug)]
 pub enum RecheckStep {
     /// The row is skipped unless this is true.
@@ -14,7 +14,7 @@ pub enum RecheckStep {
 }
 
 impl RecheckStep {
-    /// What the step computes.
+    /// The expression that the step evaluates.
     pub fn scalar(&self) -> &Scalar {
         let (RecheckStep::Condition(scalar) | RecheckStep::Assign(_, scalar) | RecheckStep::OuterJoin(scalar, _)) =
             self;

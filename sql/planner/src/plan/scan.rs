@@ -20,7 +20,7 @@ use proto::KeyRange;
 pub use pruning::*;
 use table::{codec::Shards, read::key_filter::KeyFilter};
 
-/// Reads the rows that one table stores itself.
+/// Reads the rows of one stored table, without partitions or inheritance children.
 #[derive(Clone, Debug)]
 pub struct Scan {
     /// The table.
@@ -31,15 +31,16 @@ pub struct Scan {
     pub columns: Vec<(ColumnId, ScanColumn)>,
     /// How the rows are found.
     pub access: Access,
-    /// What a found row must meet, tested in this order.
+    /// The conditions that a row must satisfy, tested in this order.
     pub filter: Vec<Scalar>,
     /// TABLESAMPLE, which applies before `filter`. `access` then reads the whole table.
     pub sample: Option<TableSample>,
-    /// It may read much of the table for a parameter's rare value, for which a custom plan would take another index.
+    /// Whether the scan may read much of the table for a rare parameter value, where a custom plan would use another
+    /// index.
     pub depends_on_values: bool,
 }
 
-/// What a scan can give of a row.
+/// A value that a scan can output for a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScanColumn {
     /// The column at this position of the descriptor's columns.
@@ -68,15 +69,15 @@ pub enum Access {
 pub struct IndexScan {
     /// The index and its spans.
     pub bounds: IndexBounds,
-    /// Of columns that the spans leave open: the position of each in the index, and its bounds as if it were the first column.
-    /// [`Scan::filter`] tests their conditions again.
+    /// Bounds on index columns that the spans do not restrict: each column's position in the index, and its bounds as
+    /// if it were the first column. [`Scan::filter`] tests their conditions again.
     pub later_bounds: Vec<(usize, IndexBounds)>,
-    /// The plan relies on the order of its rows.
+    /// Whether the plan relies on the scan returning rows in index order.
     pub is_ordered: bool,
-    /// From the greatest key to the least.
+    /// Whether the scan runs from the greatest key to the least.
     pub is_backward: bool,
-    /// The entries of the secondary index give all of [`Scan::columns`], so no row is fetched. Each column is then a key of the
-    /// index or of the primary key whose type [`KeyType::is_recoverable`], or is the row's key or `tableoid`.
+    /// Whether the secondary index's entries supply all of [`Scan::columns`], so that no row is fetched. Each column is
+    /// then an index or primary key column with [`KeyType::is_recoverable`], the row's key, or `tableoid`.
     pub is_index_only: bool,
 }
 
@@ -85,7 +86,7 @@ pub struct IndexScan {
 pub struct TableSample {
     /// `pg_proc.oid` of the method's handler.
     pub handler: u32,
-    /// The share of the rows, a real from 0 to 100.
+    /// The percentage of rows to sample, a real from 0 to 100.
     pub percentage: Scalar,
     /// REPEATABLE, a double precision.
     pub seed: Option<Scalar>,
@@ -97,7 +98,7 @@ impl IndexScan {
         if self.is_ordered && self.bounds.equal.is_empty() { self.bounds.shards } else { Shards::default() }
     }
 
-    /// [`IndexBounds::spans`], which are unsharded ones if the scan merges shards.
+    /// Computes [`IndexBounds::spans`]. If the scan merges hash shards, the spans are left unsharded.
     pub fn spans(&self, environment: &mut dyn Environment) -> SqlResult<Spans> {
         match self.merged_shards().is_sharded() {
             true => self.bounds.unspread_spans(environment),
@@ -110,7 +111,8 @@ impl IndexScan {
         [&self.bounds].into_iter().chain(self.later_bounds.iter().map(|(_, bounds)| bounds))
     }
 
-    /// [`IndexScan::later_bounds`] for the current parameters and outer registers. Fails where an expression does.
+    /// Evaluates [`IndexScan::later_bounds`] for the current parameters and outer registers. Passes on expression
+    /// errors.
     pub fn key_filters(&self, environment: &mut dyn Environment) -> SqlResult<Vec<KeyFilter>> {
         let prefix = &self.bounds.prefix;
         // Only the end of the whole index lacks the prefix.
@@ -137,8 +139,8 @@ impl Scan {
         all
     }
 
-    /// All rows of the key set meet the last condition of the filter, for the current parameters. The test of a text search would
-    /// parse each document again. Fails where an expression does.
+    /// Returns whether all rows of the key set are known to satisfy the filter's last condition, for the current
+    /// parameters. That saves a text search from parsing each document again. Passes on expression errors.
     pub fn proves_last_condition(&self, environment: &mut dyn Environment) -> SqlResult<bool> {
         let (Access::KeySet(KeySet::Terms(search)), Some(last)) = (&self.access, self.filter.last()) else {
             return Ok(false);
@@ -149,7 +151,7 @@ impl Scan {
             && pg::terms::is_exact_union(&search.operand.eval(environment)?))
     }
 
-    /// The oids of the enums for which it reads one span for each label.
+    /// The OIDs of the enums for which the scan reads one span per label.
     pub fn enums_by_label(&self) -> Vec<u32> {
         let all: Vec<&IndexBounds> = match &self.access {
             Access::Index(scan) => scan.all_bounds().collect(),
@@ -172,7 +174,7 @@ impl Scan {
         }
     }
 
-    /// It reads one row at most, by a unique key. No parameter value gives a better plan.
+    /// Returns whether the scan reads at most one row, by a unique key. No parameter value can then give a better plan.
     pub fn is_unique_lookup(&self) -> bool {
         matches!(&self.access, Access::Index(scan) if scan.bounds.is_single_row())
     }
@@ -183,27 +185,27 @@ impl Scan {
 pub struct SystemScan {
     /// The relation.
     pub relation: SystemRelation,
-    /// Its name in the statement.
+    /// The relation's name in the statement.
     pub alias: String,
     /// The assigned registers, with the names of their columns. `tableoid` gives the relation's oid in the statement. Any other
     /// column that the rows lack is NULL.
     pub columns: Vec<(ColumnId, String)>,
     /// Lets the scan skip rows through a hash index. `filter` tests the same condition again.
     pub key: Option<SystemKey>,
-    /// What a row must meet, tested in this order.
+    /// The conditions that a row must satisfy, tested in this order.
     pub filter: Vec<Scalar>,
 }
 
-/// A relation that is no stored table.
+/// A relation that is not a stored table.
 #[derive(Clone, Debug)]
 pub enum SystemRelation {
     /// A table of `pg_catalog`, `information_schema` or `flaredb`.
     Table {
-        /// Its oid in the statement.
+        /// The table's OID in the statement.
         oid: u32,
-        /// Its schema.
+        /// The table's schema.
         schema: String,
-        /// Its name.
+        /// The table's name.
         name: String,
     },
     /// The one row of a sequence.
@@ -215,7 +217,7 @@ pub enum SystemRelation {
 pub struct SystemKey {
     /// The column's name.
     pub column: String,
-    /// Computed at each start. An array stands for its elements, and NULL finds no row.
+    /// The value to look up, computed at each start. An array looks up each of its elements, and NULL finds no row.
     pub value: Scalar,
 }
 

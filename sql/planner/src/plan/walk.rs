@@ -54,7 +54,7 @@ impl Plan {
 }
 
 impl SubplanKind {
-    /// The expressions of its test.
+    /// The expressions of the subplan's test.
     pub fn scalars(&self) -> Vec<&Scalar> {
         match self {
             SubplanKind::Exists | SubplanKind::Scalar | SubplanKind::Row | SubplanKind::Array => Vec::new(),
@@ -65,7 +65,7 @@ impl SubplanKind {
 }
 
 impl Node {
-    /// Its inputs, the outer one first. That of a columnar leaf is its row plan.
+    /// The node's inputs, the outer one first. The input of a columnar node is its row plan.
     pub fn inputs(&self) -> Vec<&Node> {
         inputs!(self, iter)
     }

@@ -1,4 +1,5 @@
-//! A left join changes nothing if nobody reads its right side and no row has two matches (PostgreSQL's `remove_useless_joins`).
+//! Removes a left join whose right side is never read and matches each row at most once (PostgreSQL's
+//! `remove_useless_joins`).
 
 use pg::{
     eval::as_column,
@@ -14,7 +15,8 @@ use crate::{
     state::PlannerState,
 };
 
-/// `conditions` are the conjuncts of ON, and `read` has the registers that are read above the join.
+/// Returns whether a left join with `right` can be removed. `conditions` are the conjuncts of ON, and `read` has the
+/// registers that are read above the join.
 pub(super) fn is_removable(state: &PlannerState, right: &JoinTree, conditions: &[Expr], read: &Columns) -> bool {
     let own = tree_columns(right);
     if !own.is_disjoint(read) || Usage::new(&state.estimator).trees([right]).is_volatile {
@@ -28,7 +30,8 @@ pub(super) fn is_removable(state: &PlannerState, right: &JoinTree, conditions: &
     tree_keys(right).iter().any(|key| key.iter().all(|column| fixed.contains(column)))
 }
 
-/// The register of an operand whose values differ where the register's do. `character` would ignore trailing spaces.
+/// Returns the register that `operand` reads, if distinct register values stay distinct. A cast to `character` does not
+/// qualify, because it ignores trailing spaces.
 fn key_column(operand: &Expr) -> Option<ColumnId> {
     match &operand.kind {
         ExprKind::Relabel(inner, _) if operand.ty != oid::BPCHAR => key_column(inner),

@@ -1,6 +1,7 @@
 //! Simplifies query blocks from the top down, so that each part knows which of its registers are read.
 //!
-//! What nobody reads is dropped before it is folded. So `SELECT a FROM (SELECT a, 1 / 0 FROM t) s` does not fail, as in PostgreSQL.
+//! Unused expressions are dropped before constant folding. So, as in PostgreSQL, `SELECT a FROM (SELECT a, 1 / 0 FROM
+//! t) s` does not fail.
 
 mod join_removal;
 mod subplan;
@@ -20,7 +21,7 @@ use crate::{
     state::PlannerState,
 };
 
-/// Simplifies a block for a reader of all of [`Block::output`].
+/// Simplifies a block, assuming that all of [`Block::output`] is read.
 pub(crate) fn simplify_block(state: &mut PlannerState, block: &mut Block) -> SqlResult<()> {
     state.check_interrupts()?;
     let read = &mut Columns::from_iter(block.output.iter().copied());
@@ -57,7 +58,7 @@ pub(crate) fn fold(state: &mut PlannerState, expr: &mut Expr) -> SqlResult<()> {
     subplan::plan_sublinks(state, expr)
 }
 
-/// [`fold`] for conditions that must all be true. Nothing behind a false one is folded.
+/// Like [`fold`], for a conjunction of conditions. Those after a false one are not folded.
 fn fold_conditions(state: &mut PlannerState, conditions: Vec<Expr>) -> SqlResult<Vec<Expr>> {
     if conditions.is_empty() {
         return Ok(conditions);
@@ -75,7 +76,8 @@ fn add_reads<'e>(state: &PlannerState, read: &mut Columns, exprs: impl IntoItera
     read.extend(exprs.into_iter().flat_map(|expr| state.estimator.columns(expr)));
 }
 
-/// Keeps and folds what is read, is volatile or multiplies rows. One assignment reads another only if that is a key, which is read.
+/// Drops the assignments that are unread, not volatile and not set-returning, and folds the rest. One pass suffices: an
+/// assignment only reads another if that is a key, and keys are always read.
 fn simplify_assignments(state: &mut PlannerState, assignments: &mut Assignments, read: &mut Columns) -> SqlResult<()> {
     assignments
         .retain(|(column, expr)| read.contains(column) || state.estimator.is_volatile(expr) || returns_set(expr));
@@ -87,7 +89,8 @@ fn simplify_assignments(state: &mut PlannerState, assignments: &mut Assignments,
     Ok(())
 }
 
-/// Drops the keys of GROUP BY that a primary key among them determines. Their registers keep the group's first row.
+/// Drops the GROUP BY keys that a primary key among them determines. Their registers get the values of the group's
+/// first row.
 fn drop_dependent_keys(grouping: &mut Grouping, tree: &JoinTree) {
     if grouping.sets.is_some() || grouping.keys.len() < 2 {
         return;

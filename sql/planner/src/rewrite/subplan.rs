@@ -19,7 +19,7 @@ use crate::{
     upper,
 };
 
-/// A correlated EXISTS is hashed if the hash table costs no more than so many runs that find no row.
+/// A correlated EXISTS is hashed if building the hash table costs at most this many runs that find no row.
 const RUNS_PER_HASH_TABLE: f64 = 4.0;
 
 pub(super) fn plan_sublinks(state: &mut PlannerState, expr: &mut Expr) -> SqlResult<()> {
@@ -59,7 +59,7 @@ fn plan_sublink(state: &mut PlannerState, id: SubplanId, mut subquery: SubQuery)
     if is_volatile && subquery.has_level_rows {
         plan.row_columns.extend(plan.outer_columns.iter().filter(|column| **column >= subquery.level_start));
     }
-    // Each assigned column evaluates the subquery of SET, which must run once for the row.
+    // The subquery of `SET (a, b) = …` is evaluated for each assigned column, but must run only once per row.
     match plan.kind {
         SubplanKind::Row if is_volatile => plan.outer_columns.extend(subquery.updated_row),
         _ => plan.reruns = is_volatile,
@@ -103,7 +103,7 @@ fn subplan_kind(state: &PlannerState, subquery: &SubQuery, is_correlated: bool) 
     })
 }
 
-/// An equality of which one side reads only the subquery's registers, and the other none of them.
+/// Converts an equality to a hash key, if one side reads only the subquery's registers and the other none of them.
 fn hash_key(state: &PlannerState, condition: &Expr, own: &Columns) -> Option<JoinKey> {
     let (left, right, order) = as_equality(condition)?;
     let fits = |(outer, inner): &(&Expr, &Expr)| {
@@ -113,7 +113,8 @@ fn hash_key(state: &PlannerState, condition: &Expr, own: &Columns) -> Option<Joi
     Some(JoinKey { outer: Scalar::new(outer.clone()), inner: Scalar::new(inner.clone()), order })
 }
 
-/// `EXISTS (SELECT FROM t WHERE t.a = x)` as `x IN (SELECT a FROM t)`, where no index makes the `correlated` plan cheap.
+/// Plans `EXISTS (SELECT FROM t WHERE t.a = x)` as a hashed `x IN (SELECT a FROM t)`, unless an index makes the
+/// `correlated` plan cheap.
 fn hashed_exists(state: &mut PlannerState, subquery: &SubQuery, correlated: &Node) -> SqlResult<Option<Subplan>> {
     let outer: Columns =
         correlated.outer_columns.iter().copied().filter(|column| *column >= subquery.level_start).collect();

@@ -18,7 +18,7 @@ use crate::{
     upper,
 };
 
-/// `read` has the registers that are read above the tree, and gets those that the tree reads.
+/// Simplifies a join tree. `read` has the registers that are read above it, and is extended by those that it reads.
 pub(crate) fn simplify_tree(state: &mut PlannerState, tree: JoinTree, read: &mut Columns) -> SqlResult<JoinTree> {
     Ok(match tree {
         JoinTree::Table(table) => JoinTree::Table(simplify_table(state, table, read)?),

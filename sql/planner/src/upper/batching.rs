@@ -1,4 +1,4 @@
-//! Correlated subqueries of a select list as lookup joins, so that one request reads for many rows.
+//! Turns correlated subqueries in a select list into lookup joins, so that one request reads for many rows.
 //!
 //! ```text
 //!   SELECT (SELECT count(*) FROM b WHERE b.a = a.id) FROM a     →     SELECT n FROM a LEFT JOIN LATERAL (SELECT count(*) n …) ON true
@@ -18,10 +18,11 @@ use crate::{
     state::PlannerState,
 };
 
-/// Each join stores the results of those before it, so further subqueries stay subplans.
+/// The maximum number of subqueries turned into joins, since each join buffers the results of all earlier ones.
 const MAX_JOINS: usize = 32;
 
-/// Joins `input` with the scalar and EXISTS subqueries that `assignments` run for each of its rows, and has them read the joined registers.
+/// Joins `input` with the scalar and EXISTS subqueries that `assignments` run for each row, and rewrites the
+/// assignments to read the joined registers.
 pub(super) fn join_subqueries(state: &mut PlannerState, mut input: Node, assignments: &mut Assignments) -> Node {
     let mut candidates = Vec::new();
     assignments.iter().for_each(|(_, expr)| unconditional_subplans(expr, &mut candidates));
@@ -56,7 +57,7 @@ pub(super) fn join_subqueries(state: &mut PlannerState, mut input: Node, assignm
     input
 }
 
-/// The first row of a subquery, with a register that is true.
+/// Limits a subquery to its first row, and adds a marker register that is true for that row.
 fn first_row(state: &mut PlannerState, root: Node) -> (Node, ColumnId) {
     let count = Some(Expr::new(ExprKind::Const(Value::Int8(1)), oid::INT8));
     let input = Stream::unordered(root).limit(&LimitClause { count, ..LimitClause::default() }, &[]).node;
@@ -76,7 +77,7 @@ fn unconditional_subplans(expr: &Expr, found: &mut Vec<SubplanId>) {
     expr.children().into_iter().take(certain_operands).for_each(|operand| unconditional_subplans(operand, found));
 }
 
-/// No side effect comes of reading the node's rows early. Collects the registers that it assigns.
+/// Returns whether reading the node's rows early has no side effects. Adds the registers that it assigns to `assigned`.
 fn can_read_ahead(state: &PlannerState, node: &Node, assigned: &mut Columns) -> bool {
     assigned.extend(node.assigned_columns());
     let is_pure = match &*node.kind {
@@ -87,7 +88,8 @@ fn can_read_ahead(state: &PlannerState, node: &Node, assigned: &mut Columns) -> 
     is_pure && node.inputs().into_iter().all(|input| can_read_ahead(state, input, assigned))
 }
 
-/// The subquery reads a table for each row with the registers `outer`, and cannot fail with a second row.
+/// Returns whether a subquery reads a table for each row of the registers `outer`, and cannot fail by returning two
+/// rows.
 fn is_lookup(plan: &Subplan, outer: &Columns) -> bool {
     let is_single = matches!(plan.kind, SubplanKind::Scalar) && has_one_row_at_most(&plan.root);
     (is_single || matches!(plan.kind, SubplanKind::Exists))

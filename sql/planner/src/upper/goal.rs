@@ -1,4 +1,4 @@
-//! Which order and how many rows each step of a block wants of the step below.
+//! Derives the order and number of rows that each step of a query block wants from the step below.
 
 use pg::tree::Expr;
 
@@ -12,7 +12,7 @@ use crate::{
     state::PlannerState,
 };
 
-/// The expected size of a group, before the joins have been planned.
+/// The assumed number of rows per group, before the joins have been planned.
 const ROWS_PER_GROUP: f64 = 10.0;
 
 /// A [`Goal`] whose keys are registers.
@@ -29,7 +29,7 @@ impl Demand {
         Demand { rows: rows.filter(|rows| rows.is_finite()), ..self.clone() }
     }
 
-    /// The demand of a step that needs `order`, and reads `fan_in` rows for each that it yields.
+    /// Returns the demand on the input of a step that needs `order`, and reads `fan_in` rows per output row.
     fn below(&self, order: Vec<SortKey>, can_hash: bool, fan_in: f64) -> Demand {
         // A full sort above the step reads all rows.
         let stops_early = self.order.is_empty() || common_prefix(&self.order, &order) > 0;
@@ -45,13 +45,13 @@ pub(super) fn bound_rows(bound: &Option<Expr>) -> Option<f64> {
     }
 }
 
-/// How many rows OFFSET and LIMIT read, for a reader of `wanted` rows.
+/// Returns the number of input rows that OFFSET and LIMIT read, for a consumer that wants `wanted` rows.
 pub(super) fn rows_below_limit(limit: &LimitClause, wanted: Option<f64>) -> Option<f64> {
     let rows = bound_rows(&limit.count).into_iter().chain(wanted).reduce(f64::min)?;
     Some((rows + bound_rows(&limit.offset).unwrap_or(0.0)).max(1.0))
 }
 
-/// The keys in this order, each once.
+/// Returns `keys` in their order, without duplicates.
 fn merged<'k>(keys: impl Iterator<Item = &'k SortKey>) -> Vec<SortKey> {
     let mut order = Vec::new();
     for key in keys {
@@ -71,7 +71,7 @@ pub(super) fn window_order(window: &WindowClause) -> Vec<SortKey> {
     merged(window.partition.iter().chain(&window.order))
 }
 
-/// The keys of GROUP BY, those with which ORDER BY starts first.
+/// Returns the GROUP BY keys, reordered so that those that are a prefix of ORDER BY come first.
 pub(super) fn group_order(block: &Block, grouping: &Grouping) -> Vec<SortKey> {
     merged(block.sort.iter().take_while(|key| grouping.keys.contains(key)).chain(&grouping.keys))
 }
@@ -90,7 +90,7 @@ pub(super) fn of_joins(
     demand.rows = rows_below_limit(&block.limit, demand.rows);
     if !block.distinct.is_empty() {
         let can_hash = !block.is_distinct_on;
-        // Hashed rows stream, so a LIMIT without an order has no use for sorted ones.
+        // A hashed DISTINCT streams its rows, so a LIMIT without ORDER BY gains nothing from sorted input.
         let is_streaming = can_hash && demand.order.is_empty() && demand.rows.is_some();
         demand = demand.below(if is_streaming { Vec::new() } else { distinct_order(block) }, can_hash, ROWS_PER_GROUP);
     }

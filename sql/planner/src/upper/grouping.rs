@@ -19,10 +19,11 @@ use crate::{
     state::PlannerState,
 };
 
-/// PostgreSQL never hashes groups for a call with DISTINCT or ORDER BY. Up to so many rows, its order of groups costs little.
+/// PostgreSQL sorts instead of hashing if an aggregate has DISTINCT or ORDER BY. Up to this many input rows we sort
+/// too, because it is cheap and gives the same order of groups.
 const SORTED_GROUP_ROWS: f64 = 1000.0;
 
-/// The groups before HAVING. They stream if the input is sorted by their keys, and are hashed otherwise.
+/// Plans the aggregation, without HAVING. It streams if the input is sorted by the group keys, and hashes otherwise.
 pub(super) fn aggregate(state: &mut PlannerState, input: Stream, block: &Block, grouping: &Grouping) -> Stream {
     let Grouping { keys, sets, .. } = grouping;
     let mut input = project(state, input, grouping.inputs.clone());

@@ -14,9 +14,9 @@ use crate::{
     state::PlannerState,
 };
 
-/// The expected length of an array that is no constant, as in PostgreSQL.
+/// The assumed length of a non-constant array, as in PostgreSQL.
 const UNKNOWN_ELEMENTS: f64 = 10.0;
-/// The expected rows of any other built-in function. Most expand one JSON value or one text.
+/// The assumed row count of a built-in set-returning function. Most expand one JSON value or one text.
 const UNKNOWN_ROWS: f64 = 100.0;
 
 pub(crate) fn plan_values(state: &PlannerState, columns: Vec<ColumnId>, rows: Vec<Vec<Expr>>) -> Node {

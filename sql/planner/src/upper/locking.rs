@@ -1,4 +1,5 @@
-//! Joins whose rows are locked above them. After a wait, the block's conditions are tested again on the newest version of the row.
+//! Plans joins whose rows are locked above them. After a lock wait, the block's conditions are rechecked on the newest
+//! version of the row.
 
 use catalog::error::{SqlError, SqlResult, SqlState};
 use pg::tree::{Expr, Strength};
@@ -13,7 +14,7 @@ use crate::{
     state::PlannerState,
 };
 
-/// Plans a tree, and its re-check for the tables whose registers are `locked`.
+/// Plans a join tree, and the recheck steps for the tables whose registers are `locked`.
 pub(crate) fn plan_joins(
     state: &mut PlannerState,
     tree: JoinTree,
@@ -34,7 +35,7 @@ pub(crate) fn plan_joins(
 
 struct Recheck<'e> {
     estimator: &'e Estimator,
-    /// The registers that a newer version can change.
+    /// The registers that may change when a newer row version is found.
     changed: Columns,
     steps: Vec<RecheckStep>,
 }
@@ -49,7 +50,7 @@ impl Recheck<'_> {
         below
     }
 
-    /// Adds the steps that bring the tree's registers up to date. Returns what must hold for its row to exist.
+    /// Adds the steps that recompute the tree's registers. Returns the conditions that must still hold for its row.
     fn visit(&mut self, tree: &JoinTree) -> Vec<Expr> {
         match tree {
             JoinTree::Table(table) => self.affected(Vec::new(), &table.security),
@@ -68,7 +69,7 @@ impl Recheck<'_> {
                 }
                 below
             }
-            // PostgreSQL looks for no new match: the row had none, and so it has none.
+            // As in PostgreSQL, an anti join is not rechecked: a row that had no match is assumed to still have none.
             JoinTree::Outer { join_type: JoinType::Anti, left, .. } => self.visit(left),
             JoinTree::Outer { join_type, left, right, conditions } => {
                 let (mut below, of_right) = (self.visit(left), self.visit(right));
@@ -86,7 +87,7 @@ impl Recheck<'_> {
     }
 }
 
-/// 0A000 for a locked table that an outer join can leave without a row.
+/// Fails with 0A000 if a locked table is on the nullable side of an outer join.
 pub(super) fn check_outer_joins(tree: &JoinTree, marks: &[RowMark]) -> SqlResult<()> {
     if marks.is_empty() {
         return Ok(());

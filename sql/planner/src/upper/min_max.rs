@@ -24,7 +24,7 @@ use crate::{
     state::PlannerState,
 };
 
-/// The cheaper of `plain`, which aggregates all rows, and one short scan for each call.
+/// Returns the cheaper of `plain`, which aggregates all rows, and a plan with one short index scan per call.
 pub(super) fn choose(
     state: &mut PlannerState,
     plain: Stream,
@@ -58,7 +58,7 @@ fn as_extremum(call: &Expr) -> Option<(&Expr, bool)> {
     (matches!(name, "min" | "max") && !pg::operators::is_row_type(argument.ty)).then_some((argument, name == "max"))
 }
 
-/// `None` if no index has the argument's order.
+/// Plans one `min` or `max` call as an index scan with LIMIT 1; `None` if no index has the argument's order.
 fn plan_call(state: &mut PlannerState, tree: &JoinTree, column: ColumnId, call: &Expr) -> SqlResult<Option<Node>> {
     let Some((argument, descending)) = as_extremum(call) else { return Ok(None) };
     for nulls_first in [descending, !descending] {

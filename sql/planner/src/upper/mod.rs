@@ -40,7 +40,7 @@ use crate::{
     state::PlannerState,
 };
 
-/// Plans a simplified block for a reader of so many rows; `None` for all.
+/// Plans a simplified block for a consumer that wants `rows` rows (`None`: all).
 pub(crate) fn plan_query(state: &mut PlannerState, block: &Block, rows: Option<f64>) -> SqlResult<Node> {
     Ok(plan_block(state, block, Vec::new(), &Demand { rows, ..Demand::default() })?.node)
 }
@@ -67,7 +67,8 @@ fn plan_block(state: &mut PlannerState, block: &Block, conditions: Vec<Expr>, de
     Ok(leaf.map_or(stream, |node| Stream { node, order }))
 }
 
-/// The block's windows read so few rows of its joins that the columnar engine would gain nothing, and lose the partitions' order.
+/// Returns whether the block's windows read so few rows that the columnar engine would gain nothing, and would only
+/// lose the order of the partitions.
 fn has_small_windows(block: &Block, plan: &Node) -> bool {
     const FEW_ROWS: f64 = 1000.0;
     let mut nodes = std::iter::successors(Some(plan), |node| node.inputs().first().copied());
@@ -92,7 +93,7 @@ fn plan_clauses(state: &mut PlannerState, block: &Block, demand: &Demand) -> Sql
     if !block.row_marks.is_empty() {
         recheck.extend(early.iter().map(|(column, expr)| RecheckStep::Assign(*column, Scalar::new(expr.clone()))));
     }
-    // PostgreSQL computes volatile keys of DISTINCT for all rows, also under a LIMIT. A sort does that.
+    // PostgreSQL evaluates volatile DISTINCT keys for all rows, even under a LIMIT. A sort forces the same here.
     let reads_all = block.limit.count.is_some()
         && !block.distinct.is_empty()
         && early.iter().any(|(_, expr)| state.estimator.is_volatile(expr));

@@ -19,13 +19,13 @@ use crate::{
     state::PlannerState,
 };
 
-/// A target that costs more than so many operators is computed only for the rows within LIMIT, as in PostgreSQL.
+/// A target that costs more than this many operator calls is computed only for the rows within LIMIT, as in PostgreSQL.
 const CHEAP_OPERATORS: f64 = 10.0;
 
 /// The targets that are computed before DISTINCT and ORDER BY, and those after (PostgreSQL's `make_sort_input_target`).
 pub(super) fn split(state: &PlannerState, block: &Block) -> (Assignments, Assignments) {
     let keys: Columns = block.sort.iter().chain(&block.distinct).map(|key| key.column).collect();
-    // Set-returning functions run side by side, so they all stand on one side of the sort.
+    // Set-returning functions run in lockstep, so they must all be on the same side of the sort.
     let sorts_sets = block.projection.iter().any(|(column, expr)| keys.contains(column) && returns_set(expr));
     let is_postponed = |column: &ColumnId, expr: &Expr| match () {
         _ if keys.contains(column) => false,
@@ -49,7 +49,7 @@ pub(super) fn project(
         let rows = calls.iter().map(|(_, call)| call_rows(state, call)).fold(1.0, f64::max);
         let per_row = row_cost(state, calls.iter().map(|(_, call)| call)) + rows * cost::ROW;
         let estimate = cost::per_row(node.estimate, per_row, node.estimate.rows * rows);
-        // The node computes the whole select list if no expression stands above its calls.
+        // Volatile targets are computed in this node if no remaining expression reads the results of its calls.
         let results: Columns = calls.iter().map(|(column, _)| *column).collect();
         let is_top = assignments.iter().all(|(_, expr)| state.estimator.columns(expr).is_disjoint(&results));
         let volatile = assignments.extract_if(.., |(_, expr)| is_top && state.estimator.is_volatile(expr));

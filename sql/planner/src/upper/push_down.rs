@@ -1,4 +1,4 @@
-//! Moves the conditions on a subquery's columns into it, and those of HAVING into WHERE, where that changes no row.
+//! Pushes conditions on a subquery's columns into it, and HAVING conditions into WHERE, if the result stays the same.
 //!
 //! The rules are those of PostgreSQL's `subquery_is_pushdown_safe`. A volatile condition moves exactly where it does there, because that
 //! decides how often it and the subquery's targets run.
@@ -16,7 +16,7 @@ use crate::{
     state::PlannerState,
 };
 
-/// Adds conditions on the output to a block. Returns those that must be tested above it.
+/// Pushes conditions on a block's output into the block. Returns those that must stay above it.
 pub(super) fn push_into_block(
     state: &PlannerState,
     block: &mut Cow<Block>,
@@ -37,7 +37,7 @@ pub(super) fn push_into_block(
     if let Some(grouping) = &mut block.grouping {
         for condition in mem::take(&mut grouping.having).into_iter().chain(mem::take(&mut below)) {
             let moved = below_groups(state, grouping, &condition);
-            // Without keys there is a group even of no rows, which the condition must still reject.
+            // Without keys, even an empty input has one group, which the condition must still reject.
             if moved.is_none() || grouping.keys.is_empty() {
                 grouping.having.push(condition);
             }
@@ -49,7 +49,8 @@ pub(super) fn push_into_block(
     Ok(above)
 }
 
-/// An expression over the inputs of `assignments`. `None` if it could then have another value, or if a subplan needs their registers.
+/// Rewrites `expr` to read the inputs of `assignments`; `None` if that could change its value, or if a subplan needs
+/// their registers.
 pub(super) fn below_assignments(state: &PlannerState, assignments: &Assignments, mut expr: Expr) -> Option<Expr> {
     let is_volatile = |(column, _): &(ColumnId, Expr)| {
         let mut value = state.column_expr(*column);
@@ -69,7 +70,7 @@ pub(super) fn below_assignments(state: &PlannerState, assignments: &Assignments,
     (is_complete && !returns_set(&expr)).then_some(expr)
 }
 
-/// With the condition inside of the block, the volatile functions of both run as often as in PostgreSQL.
+/// Returns whether volatile functions would run as often as in PostgreSQL with `condition` pushed into the block.
 fn keeps_call_counts(state: &PlannerState, block: &Block, condition: &Expr) -> bool {
     let is_volatile = state.estimator.is_volatile(condition);
     if block.grouping.as_ref().is_some_and(|grouping| grouping.sets.is_some()) || has_row_subplan(state, condition) {
@@ -79,12 +80,13 @@ fn keeps_call_counts(state: &PlannerState, block: &Block, condition: &Expr) -> b
     !is_volatile || (block.distinct.is_empty() && block.windows.is_empty() && !multiplies_rows())
 }
 
-/// The condition has a subquery that reads the row, which PostgreSQL moves nowhere.
+/// Returns whether `condition` has a correlated subquery. PostgreSQL never pushes such a condition down.
 pub(super) fn has_row_subplan(state: &PlannerState, condition: &Expr) -> bool {
     condition.find(0, &mut |part, _| as_subplan(part).filter(|_| !state.estimator.columns(part).is_empty())).is_some()
 }
 
-/// A condition on the output as one of HAVING, or of WHERE in a block without groups.
+/// Rewrites a condition on the block's output for HAVING, or for WHERE if there is no grouping; `None` if that is
+/// unsafe.
 pub(super) fn below_targets(state: &PlannerState, block: &Block, condition: &Expr) -> Option<Expr> {
     let read = state.estimator.columns(condition);
     let own = || read.iter().filter(|column| block.output.contains(column));
@@ -99,11 +101,11 @@ pub(super) fn below_targets(state: &PlannerState, block: &Block, condition: &Exp
     below_assignments(state, &block.window_keys, moved)
 }
 
-/// A condition of HAVING as one of WHERE.
+/// Rewrites a HAVING condition for WHERE; `None` if it must stay in HAVING.
 fn below_groups(state: &PlannerState, grouping: &Grouping, condition: &Expr) -> Option<Expr> {
     let read = state.estimator.columns(condition);
     let reads_calls = grouping.calls.iter().any(|(column, _)| read.contains(column));
-    // A subquery would run for each row, not for each group.
+    // In WHERE, a subquery would run for each row instead of once per group.
     let is_costly = has_subplan(condition) && state.estimator.cost(condition) > crate::cost::ROUND_TRIP;
     if grouping.sets.is_some() || reads_calls || is_costly || state.estimator.is_volatile(condition) {
         return None;
@@ -111,19 +113,20 @@ fn below_groups(state: &PlannerState, grouping: &Grouping, condition: &Expr) -> 
     below_assignments(state, &grouping.inputs, condition.clone())
 }
 
-/// A condition on the result may be applied to each input instead.
+/// Returns whether a condition on the operation's result may be applied to each input instead.
 pub(super) fn passes_conditions(set: &SetOperation) -> bool {
     matches!(set.kind, SetOperator::Union | SetOperator::Intersect)
 }
 
-/// The columns whose join conditions reach the FROM of a subquery.
+/// Returns the columns of a subquery whose join conditions can be pushed down to its FROM.
 pub(crate) fn pushable_columns(state: &PlannerState, derived: &Derived) -> Vec<ColumnId> {
     let in_from = |block: &Block, at: usize| {
         let expr = below_targets(state, block, &state.column_expr(block.output[at]))?;
         block.grouping.iter().try_fold(expr, |expr, grouping| below_groups(state, grouping, &expr))
     };
     let is_pushable = |at: &usize| match derived {
-        // PostgreSQL pushes no join condition into such a block, so its WHERE may be what keeps a target from failing.
+        // Only plain columns qualify. PostgreSQL pushes no join condition into such a block, so the query may rely on
+        // WHERE to keep a computed target from failing.
         Derived::Block(block) => in_from(block, *at).is_some_and(|expr| as_column(without_relabeling(&expr)).is_some()),
         Derived::Set(set) => passes_conditions(set) && set.inputs.iter().any(|input| in_from(input, *at).is_some()),
         Derived::Values(..) | Derived::Functions(_) => false,

@@ -1,4 +1,4 @@
-//! A bound on `row_number()` stops its subquery (PostgreSQL's run condition of a window).
+//! Turns an upper bound on `row_number()` into a LIMIT of its subquery (PostgreSQL's window run condition).
 //!
 //! ```text
 //!   SELECT * FROM (SELECT row_number() OVER (ORDER BY a) n FROM t) s WHERE n <= 20     →     … FROM t LIMIT 20) s WHERE n <= 20

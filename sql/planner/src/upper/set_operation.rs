@@ -18,7 +18,7 @@ use crate::{
     state::PlannerState,
 };
 
-/// The expected rounds of a recursive query, as in PostgreSQL.
+/// The assumed number of iterations of a recursive query, as in PostgreSQL.
 const RECURSION_ROUNDS: f64 = 10.0;
 
 /// Plans the rows of an operation that meet `conditions`.
@@ -38,7 +38,7 @@ pub(super) fn plan_set(
         let demand = Demand { order: input_order(set, input, &demand.order), ..demand };
         inputs.push((plan_block(state, input, conditions, &demand)?, demand.order));
     }
-    // Merging pays where it spares a sort of some input.
+    // A Merge Append pays off if it saves sorting some input.
     let is_sorted = |(input, order): &(Stream, Vec<SortKey>)| common_prefix(&input.order, order) > 0;
     let is_encodable = demand.order.iter().all(|key| key.order.is_encodable());
     let merges =
@@ -56,7 +56,8 @@ pub(super) fn plan_set(
     Ok(stream.filter(state, above))
 }
 
-/// Where equal rows merge, a volatile condition moves only if each input takes it, as in PostgreSQL.
+/// Returns whether `condition` is pushed into the inputs. If the operation compares rows, a volatile condition is only
+/// pushed if every input accepts it, as in PostgreSQL.
 fn moves_into_inputs(state: &PlannerState, set: &SetOperation, condition: &Expr) -> bool {
     let takes = |input: &Block| {
         let Some(own) = input_condition(state, set, input, condition).and_then(|own| below_targets(state, input, &own))
@@ -72,7 +73,7 @@ fn moves_into_inputs(state: &PlannerState, set: &SetOperation, condition: &Expr)
             || (!has_row_subplan(state, condition) && (appends || set.inputs.iter().all(takes))))
 }
 
-/// The set operation that is all of a block's FROM.
+/// Returns the set operation that forms a block's whole FROM, if any.
 fn nested_set<'a>(state: &'a PlannerState, block: &Block) -> Option<&'a SetOperation> {
     let JoinTree::Derived(DerivedRelation { source: DerivedSource::Subquery { id, .. }, .. }) = &block.tree else {
         return None;

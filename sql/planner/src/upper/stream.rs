@@ -1,4 +1,4 @@
-//! A plan with the known order of its rows, and the steps that need nothing else.
+//! `Stream`, a plan with the known order of its rows, and the simple steps on it: filter, sort, DISTINCT and LIMIT.
 
 use pg::tree::Expr;
 
@@ -12,7 +12,7 @@ use crate::{
 
 pub(super) struct Stream {
     pub node: Node,
-    /// May name a register that a later step computes from the same rows.
+    /// The order of the rows. It may name a register that only a later step computes from the same rows.
     pub order: Vec<SortKey>,
 }
 
@@ -21,7 +21,7 @@ pub(super) fn common_prefix(first: &[SortKey], second: &[SortKey]) -> usize {
     first.iter().zip(second).take_while(|(first, second)| first == second).count()
 }
 
-/// The expected number of different keys among so many rows.
+/// Returns the estimated number of distinct values of `keys` among `rows` rows.
 pub(super) fn group_count<'k>(state: &PlannerState, keys: impl IntoIterator<Item = &'k SortKey>, rows: f64) -> f64 {
     let keys: Vec<Expr> = keys.into_iter().map(|key| state.column_expr(key.column)).collect();
     if keys.is_empty() { 1.0 } else { state.estimator.groups(&keys, rows) }
@@ -37,7 +37,7 @@ impl Stream {
         Stream { node, order: Vec::new() }
     }
 
-    /// Rows with equal keys are adjacent.
+    /// Returns whether rows with equal `keys` are adjacent.
     pub fn is_grouped_by(&self, keys: &[SortKey]) -> bool {
         let length = self.order.iter().take_while(|known| keys.contains(known)).count();
         keys.iter().all(|key| self.order[..length].contains(key))
@@ -54,7 +54,7 @@ impl Stream {
         Stream { node: Node::new(NodeKind::Filter(filter), estimate), order: self.order }
     }
 
-    /// `top`: only so many of the sorted rows are read.
+    /// Adds a sort by `keys`, unless the rows already have that order. With `top`, only that many rows will be read.
     pub fn sort(self, keys: &[SortKey], top: Option<f64>) -> Self {
         let presorted = common_prefix(&self.order, keys);
         let estimate = match presorted {
@@ -78,7 +78,7 @@ impl Stream {
         Stream { node, order: if is_sorted { self.order } else { Vec::new() } }
     }
 
-    /// `sort` is the ORDER BY that decides ties.
+    /// Adds OFFSET and LIMIT. `sort` is the ORDER BY that defines WITH TIES.
     pub fn limit(self, clause: &LimitClause, sort: &[SortKey]) -> Self {
         let scalar = |bound: &Option<Expr>| bound.clone().map(Scalar::new);
         let is_zero = |offset: &Scalar| offset.expr().as_const().is_some_and(|rows| rows.as_i64() == Some(0));
@@ -94,7 +94,8 @@ impl Stream {
     }
 }
 
-/// Anonymous rows are sorted and not hashed, as in PostgreSQL. The sort reports fields that cannot be compared.
+/// Returns whether a key is an anonymous record. As in PostgreSQL these are sorted, not hashed, and the sort reports
+/// incomparable fields.
 pub(super) fn needs_sort(state: &PlannerState, keys: &[SortKey]) -> bool {
     keys.iter().any(|key| state.columns[key.column.index()].type_oid == pg::oid::RECORD)
 }

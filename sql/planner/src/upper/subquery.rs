@@ -1,4 +1,4 @@
-//! The subqueries of FROM that were not pulled up, as join planning asks for them.
+//! Plans the subqueries in FROM that were not pulled up, on behalf of the join search.
 
 use std::rc::Rc;
 

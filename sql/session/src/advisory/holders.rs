@@ -1,7 +1,7 @@
-//! The record of who holds an advisory lock, and what a session counts of its own. PURE.
+//! The replicated record of an advisory lock's holders, and a session's own hold counts. PURE.
 //!
 //! ```text
-//!   record := version u8 (1) ‖ { gateway u64 BE ‖ process id u32 BE ‖ shared u8 } …     none: nobody, and no record
+//!   record := version u8 (1) ‖ { gateway u64 BE ‖ process id u32 BE ‖ shared u8 } …     deleted when it has no holder
 //! ```
 
 use std::collections::BTreeMap;
@@ -11,32 +11,32 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use super::Name;
 
 const VERSION: u8 = 1;
-/// Sessions that share one lock at most: the record is read and written whole.
+/// Maximum number of sessions that share one lock. Bounded because the record is read and written whole.
 pub const MAX_HOLDERS: usize = 10_000;
 
 /// A session that holds a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Holder {
-    /// Its gateway; a process has another one after each start.
+    /// The id of the session's gateway. A node gets a new gateway id at each start.
     pub gateway: u64,
-    /// Its process id.
+    /// The session's process id.
     pub pid: u32,
-    /// Beside others.
+    /// Whether the lock is held in shared mode rather than exclusively.
     pub shared: bool,
 }
 
 impl Holder {
-    /// The same session.
+    /// Returns whether both holders are the same session.
     pub fn is(&self, other: &Holder) -> bool {
         (self.gateway, self.pid) == (other.gateway, other.pid)
     }
-    /// Two sessions that cannot hold a lock like this at once.
+    /// Returns whether the holders conflict: they are different sessions, and at least one is exclusive.
     pub fn excludes(&self, other: &Holder) -> bool {
         !(self.is(other) || (self.shared && other.shared))
     }
 }
 
-/// For a record.
+/// Encodes the holders of a lock as its record.
 pub fn encode(holders: &[Holder]) -> Bytes {
     let mut out = BytesMut::with_capacity(1 + holders.len() * 13);
     out.put_u8(VERSION);
@@ -48,7 +48,7 @@ pub fn encode(holders: &[Holder]) -> Bytes {
     out.freeze()
 }
 
-/// From a record; `None` when it is damaged.
+/// Decodes a lock's record; `None` if it is corrupt.
 pub fn decode(mut record: Bytes) -> Option<Vec<Holder>> {
     if record.is_empty() || record.get_u8() != VERSION || !record.len().is_multiple_of(13) {
         return None;
@@ -60,7 +60,7 @@ pub fn decode(mut record: Bytes) -> Option<Vec<Holder>> {
     Some(holders)
 }
 
-/// How often a session holds a lock, by mode and by whose end ends it.
+/// How many times a session holds a lock, by scope and by mode (index 0 is exclusive, 1 is shared).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Counts {
     session: [u32; 2],
@@ -68,7 +68,7 @@ struct Counts {
 }
 
 impl Counts {
-    /// Whether it is held in the shared mode, or else in the exclusive one.
+    /// Returns whether the lock is held in the given mode, in either scope.
     fn has(&self, shared: bool) -> bool {
         self.session[usize::from(shared)] > 0 || self.transaction[usize::from(shared)] > 0
     }
@@ -83,32 +83,32 @@ pub enum Scope {
     Transaction,
 }
 
-/// What a session holds.
+/// The advisory locks that a session holds.
 #[derive(Debug, Default)]
 pub struct Held {
     locks: BTreeMap<Name, Counts>,
-    /// Of the transaction, in the order taken: ROLLBACK TO gives back the last ones.
+    /// The transaction-level locks in acquisition order, so that ROLLBACK TO can release the latest ones.
     order: Vec<(Name, bool)>,
 }
 
 impl Held {
-    /// Nothing.
+    /// Returns whether no lock is held.
     pub fn is_empty(&self) -> bool {
         self.locks.is_empty()
     }
-    /// Locks.
+    /// Returns the number of distinct locks held.
     pub fn len(&self) -> usize {
         self.locks.len()
     }
-    /// It is held in this mode or a stronger one: nobody has to be asked.
+    /// Returns whether the lock is already held in this mode or a stronger one, so that no request is needed.
     pub fn covers(&self, name: Name, shared: bool) -> bool {
         self.locks.get(&name).is_some_and(|counts| counts.has(false) || shared)
     }
-    /// It is held.
+    /// Returns whether the lock is held in any mode.
     pub fn holds(&self, name: Name) -> bool {
         self.locks.contains_key(&name)
     }
-    /// Once more.
+    /// Counts one more acquisition of a lock.
     pub fn add(&mut self, name: Name, shared: bool, scope: Scope) {
         let counts = self.locks.entry(name).or_default();
         match scope {
@@ -119,18 +119,19 @@ impl Held {
             }
         }
     }
-    /// The session unlocks. `None`: it did not hold it so; otherwise whether the lock is now weaker or free.
+    /// Releases one session-level hold. Returns whether that downgraded or freed the lock, or `None` if there is no
+    /// such hold.
     pub fn remove(&mut self, name: Name, shared: bool) -> Option<bool> {
         let counts = self.locks.get_mut(&name)?;
         let count = &mut counts.session[usize::from(shared)];
         *count = count.checked_sub(1)?;
         Some(self.settle(name, shared))
     }
-    /// How many the transaction has taken: a place for [`Held::end_since`].
+    /// Returns the number of transaction-level acquisitions so far, as a position for [`Held::end_since`].
     pub fn place(&self) -> usize {
         self.order.len()
     }
-    /// The transaction gives back what it took since `place`: the locks that are now weaker or free.
+    /// Releases the transaction-level holds taken since `place`. Returns the locks that this downgrades or frees.
     pub fn end_since(&mut self, place: usize) -> Vec<Name> {
         let mut gone = Vec::new();
         for (name, shared) in self.order.split_off(place.min(self.order.len())) {
@@ -143,7 +144,7 @@ impl Held {
         }
         gone
     }
-    /// All that the session has taken for itself is unlocked: the locks that are now weaker or free.
+    /// Releases all session-level holds. Returns the locks that this downgrades or frees.
     pub fn end_session(&mut self) -> Vec<Name> {
         let names: Vec<Name> = self.locks.keys().copied().collect();
         let unlock = |name: &Name| {
@@ -156,7 +157,7 @@ impl Held {
         names.into_iter().filter(unlock).collect()
     }
 
-    /// Forgets a lock of which nothing is left. Returns whether the lock no longer covers the mode that was given back.
+    /// Removes a lock's entry if all its counts are zero. Returns whether the released mode is no longer covered.
     fn settle(&mut self, name: Name, shared: bool) -> bool {
         if self.locks.get(&name).is_some_and(|counts| !counts.has(true) && !counts.has(false)) {
             self.locks.remove(&name);

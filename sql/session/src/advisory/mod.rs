@@ -2,21 +2,22 @@
 //!
 //! ```text
 //!   take   a row lock on the name's key: fair queue, deadlocks, lock_timeout, pg_locks             in a leader's memory
-//!          enter the name's record, in which nobody who lives stands against it                    replicated
-//!   free   leave the record ─► give the row lock up
+//!          join the name's holder record, once it lists no live conflicting holder                 replicated
+//!   free   leave the record ─► release the row lock
 //! ```
 //!
-//! The record is what counts: a queue that is lost with its leader lets the next one come as far as the record, and there it
-//! waits for whom it finds. A holder counts as long as its session lives. That its node says; and when the node is silent, PD, for a session
-//! that holds one ends before its gateway's catalog lease does: it is ended, and told so, when the lease could not be renewed.
+//! The record is authoritative. If a leader change loses the queue, the next waiter gets the row lock but still waits
+//! for the holders in the record. A holder counts while its session is alive. The session's node reports that; if the
+//! node does not answer, PD reports whether its gateway's catalog lease is still valid. This is safe because a session
+//! with advisory locks is terminated when that lease cannot be renewed.
 //!
-//! A session stands in the queues with a transaction of its own, its owner, as locks may outlive the session's transaction. For deadlocks over
-//! advisory and other locks the two are twins: while one of them waits, the other does not go on (`kv::deadlock`).
+//! Locks may outlive the session's transaction, so a session queues with a separate transaction, the *owner*. For
+//! deadlock detection the two are paired as twins: while one waits, the other counts as blocked (`kv::deadlock`).
 //!
 //! | file | |
 //! | --- | --- |
 //! | `name` | keys (PURE) |
-//! | `holders` | the record, and what a session counts (PURE) |
+//! | `holders` | the holder record, and a session's hold counts (PURE) |
 
 pub mod holders;
 pub mod name;
@@ -41,12 +42,13 @@ use crate::config::GatewayConfig;
 
 pub use self::{holders::Scope, name::Name};
 
-/// Locks of one session at most, each with a row in some leader's memory.
+/// Maximum number of advisory locks per session. Each takes a row lock in some leader's memory.
 const MAX_LOCKS: usize = 10_000;
-/// Pauses of one that waits for a holder whose queue was lost.
+/// Backoff for polling the holder record, which is needed when a leader change has lost the lock's queue.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const MAX_PAUSE: Duration = Duration::from_millis(200);
-/// How often a record is tried to be left. One that is not left lies until its session's end is seen by whoever comes.
+/// Attempts to remove the session from a holder record. After that, the entry stays until another session finds that
+/// this one has ended.
 const LEAVE_ATTEMPTS: usize = 20;
 
 /// A session's advisory locks.
@@ -60,7 +62,7 @@ pub struct Advisory {
     state: Mutex<State>,
 }
 
-/// The two transactions of a session, when they are there.
+/// The start timestamps of the session's owner and of its SQL transaction, paired for deadlock detection.
 #[derive(Default)]
 struct Twins {
     owner: Twin,
@@ -70,34 +72,34 @@ struct Twins {
 #[derive(Default)]
 struct State {
     held: Held,
-    /// Leases of the gateway that had lapsed when the first of them was taken.
+    /// The gateway's count of lapsed leases when the first held lock was taken. If it changes, the locks are lost.
     lapses: u64,
-    /// Holds the places in the queues.
+    /// The transaction that holds the row locks in the locks' queues.
     owner: Option<Txn>,
-    /// Callers that ask through the owner.
+    /// The number of lock requests in progress that use `owner`.
     asking: usize,
-    /// Locks that are being freed; what comes next comes behind them.
+    /// The background release in progress. Later acquisitions and releases wait for it.
     freeing: Option<Shared<BoxFuture<'static, ()>>>,
-    /// lock_timeout; `None`: as long as it takes.
+    /// `lock_timeout`; `None` means no limit.
     timeout: Option<Duration>,
 }
 
-/// What is asked for.
+/// A request for an advisory lock.
 #[derive(Clone, Debug)]
 pub struct Ask {
-    /// Which lock.
+    /// The lock's name.
     pub name: Name,
-    /// Beside others who share it.
+    /// Whether to lock in shared mode rather than exclusively.
     pub shared: bool,
-    /// Until when.
+    /// Whether the lock lasts for the session or for the transaction.
     pub scope: Scope,
-    /// Or the answer is "no" at once.
+    /// Whether to wait for a conflicting holder. If false, the request returns `false` at once.
     pub wait: bool,
-    /// For those who look at who waits for whom: the statement.
+    /// The statement's text, shown in lock views and deadlock reports.
     pub label: Bytes,
 }
 
-/// A lock that is being taken; given up again when that ends otherwise.
+/// Guard for an acquisition in progress. If the acquisition fails or is cancelled, dropping it releases the lock.
 struct Taking<'a> {
     advisory: &'a Arc<Advisory>,
     name: Name,
@@ -105,7 +107,7 @@ struct Taking<'a> {
 }
 
 impl Advisory {
-    /// Of a new session.
+    /// Creates the empty lock set of a new session.
     pub(crate) fn new(
         config: GatewayConfig,
         catalog: Arc<LeasedCatalog>,
@@ -116,17 +118,17 @@ impl Advisory {
         Arc::new(Advisory { config, catalog, gateway, pid, plant, twins: Twins::default(), state: Mutex::default() })
     }
 
-    /// 57P01 when the session's locks may be others' by now.
+    /// Fails with 57P01 if the session has lost its locks because the gateway's lease lapsed.
     pub fn check(&self) -> SqlResult<()> {
         if self.are_lost() { Err(SqlError::locks_lost()) } else { Ok(()) }
     }
 
-    /// How long whoever waits for a lock waits; `None`: as long as it takes.
+    /// Sets how long a lock request may wait; `None` means no limit.
     pub fn set_timeout(&self, timeout: Option<Duration>) {
         self.state.lock().timeout = timeout;
     }
 
-    /// The session's locks may be others' by now.
+    /// Returns whether the gateway's lease has lapsed while the session held locks, so that others may have taken them.
     pub fn are_lost(&self) -> bool {
         self.lost(&self.state.lock())
     }
@@ -136,28 +138,29 @@ impl Advisory {
         !state.held.is_empty() && !kept() && !self.plant.has(Planted::KeepLostLocks)
     }
 
-    /// The session has locks, which end with its gateway's lease.
+    /// Returns whether the session holds any advisory lock.
     pub(crate) fn holds_any(&self) -> bool {
         !self.state.lock().held.is_empty()
     }
 
-    /// The transaction that stands in the queues for the session.
+    /// Returns the start timestamp of the transaction that represents the session in the lock queues.
     pub(crate) fn owner(&self) -> Option<proto::Timestamp> {
         self.state.lock().owner.as_ref().map(Txn::start_ts)
     }
 
-    /// The session's transaction has begun: while one of both waits, the other does not go on.
+    /// Pairs the session's new transaction with the owner, so that deadlock detection treats both as one waiter.
     pub(crate) fn begins(&self, txn: &Txn) {
         txn.pair_with(&self.twins.owner);
         self.twins.transaction.set(txn.start_ts());
     }
 
-    /// The session's transaction has ended.
+    /// Removes the pairing with the session's transaction, which has ended.
     pub(crate) fn ends(&self) {
         self.twins.transaction.set(proto::Timestamp::ZERO);
     }
 
-    /// Takes a lock; `false`: somebody else has it, and nobody waits. 40P01, 55P03 as for row locks.
+    /// Takes a lock. Returns `false` if another session holds it and `ask.wait` is false. Fails with 40P01 or 55P03
+    /// like a row lock.
     pub async fn take(self: &Arc<Self>, ask: Ask) -> SqlResult<bool> {
         let Ask { name, shared, scope, wait, .. } = ask;
         self.freed().await;
@@ -204,7 +207,7 @@ impl Advisory {
         }
     }
 
-    /// Unlocks once what the session has locked for itself; `false`: it had not locked it so.
+    /// Releases one session-level hold of a lock. Returns `false` if the session has no such hold.
     pub async fn unlock(self: &Arc<Self>, name: Name, shared: bool) -> bool {
         let Some(gone) = self.state.lock().held.remove(name, shared) else { return false };
         if gone {
@@ -214,25 +217,25 @@ impl Advisory {
         true
     }
 
-    /// Unlocks all that the session has locked for itself.
+    /// Releases all session-level locks.
     pub async fn unlock_all(self: &Arc<Self>) {
         let gone = self.state.lock().held.end_session();
         self.free(gone);
         self.freed().await;
     }
 
-    /// How many the transaction has taken: a place for [`Advisory::end_since`].
+    /// Returns the number of transaction-level acquisitions so far, as a position for [`Advisory::end_since`].
     pub(crate) fn place(&self) -> usize {
         self.state.lock().held.place()
     }
 
-    /// The transaction ends, or goes back to a place: its locks are freed, in the background.
+    /// Releases, in the background, the transaction-level locks taken since `place` (transaction end or ROLLBACK TO).
     pub(crate) fn end_since(self: &Arc<Self>, place: usize) {
         let gone = self.state.lock().held.end_since(place);
         self.free(gone);
     }
 
-    /// The session ends.
+    /// Releases all locks in the background, at the end of the session.
     pub(crate) fn end(self: &Arc<Self>) {
         let gone = {
             let mut state = self.state.lock();
@@ -241,7 +244,7 @@ impl Advisory {
         self.free(gone);
     }
 
-    /// Until what is being freed is free.
+    /// Waits until the background releases in progress have finished.
     pub(crate) async fn freed(&self) {
         let freeing = self.state.lock().freeing.clone();
         if let Some(freeing) = freeing {
@@ -249,7 +252,7 @@ impl Advisory {
         }
     }
 
-    /// The owner, for one more question.
+    /// Returns the owner transaction, beginning it if necessary, and counts one more request in progress.
     async fn ask(&self) -> SqlResult<Txn> {
         let known = self.state.lock().owner.clone();
         let begun = match known {
@@ -268,7 +271,7 @@ impl Advisory {
         Holder { gateway: self.gateway, pid: self.pid, shared }
     }
 
-    /// Enters a lock's record as soon as nobody who lives stands in it against this session.
+    /// Adds this session to the lock's holder record once the record lists no live conflicting holder.
     async fn enter(&self, ask: &Ask) -> SqlResult<bool> {
         let (me, key) = (self.me(ask.shared), ask.name.holders());
         let until = self.state.lock().timeout.map(|limit| self.config.clock.now() + limit);
@@ -303,7 +306,7 @@ impl Advisory {
         }
     }
 
-    /// Those of `holders` whose session has ended.
+    /// Returns those `holders` whose session has ended.
     async fn dead(&self, holders: &[Holder]) -> SqlResult<Vec<Holder>> {
         let mut dead = Vec::new();
         if holders.is_empty() {
@@ -322,7 +325,7 @@ impl Advisory {
         Ok(dead)
     }
 
-    /// Starts to free locks that the session does not count any more, or to weaken those that it now only shares.
+    /// Starts a background task that releases these locks, or downgrades those that the session still holds shared.
     fn free(self: &Arc<Self>, names: Vec<Name>) {
         if names.is_empty() {
             return;
@@ -413,7 +416,7 @@ async fn read(txn: &Txn, key: &[u8]) -> SqlResult<Vec<Holder>> {
     decode(record).ok_or_else(|| SqlError::new(SqlState::DATA_CORRUPTED, "the record of an advisory lock is damaged"))
 }
 
-/// `false`: another session was there first, or the answer is lost; look again.
+/// Commits holder records. Returns `false` on a write conflict or an unknown outcome; the caller then retries.
 async fn write(txn: Txn, records: &[(Bytes, Vec<Holder>)]) -> SqlResult<bool> {
     for (key, holders) in records {
         match holders.is_empty() {

@@ -1,18 +1,18 @@
-//! What an advisory lock is called, and under which keys it lives. PURE.
+//! Names of advisory locks, and the keys derived from them. PURE.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use proto::keyspace::{PREFIX_LEN, SQL_KEYSPACE, index_prefix};
 
 /// The system table of advisory locks.
 pub const TABLE: u32 = 8;
-/// Its index of who holds what.
+/// The index id of the holder records.
 const HOLDERS: u32 = 0;
-/// Its index of keys that are locked and never written.
+/// The index id of the queue keys, which are row-locked but never written.
 const QUEUES: u32 = 1;
 /// Bytes of a name in a key.
 const NAME_LEN: usize = 9;
 
-/// One bigint, or two integers: they never mean the same lock.
+/// The name of an advisory lock: one bigint or two integers. The two forms never denote the same lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Name {
     /// `pg_advisory_lock(bigint)`
@@ -39,12 +39,12 @@ impl Name {
         key.freeze()
     }
 
-    /// Where its holders are recorded.
+    /// Returns the key of the lock's holder record.
     pub fn holders(self) -> Bytes {
         self.key(HOLDERS)
     }
 
-    /// The row whose lock is the place in its queue.
+    /// Returns the key whose row lock serves as the lock's wait queue.
     pub fn queue(self) -> Bytes {
         self.key(QUEUES)
     }

@@ -2,13 +2,15 @@
 //!
 //! ```text
 //!   backup    begin: hold, timestamp, catalog, ranges ─► export of each range, run by run ─► release
-//!   restore   begin: the cluster must be new, DDL is closed ─► load of each run ─► finish: the catalog in one transaction
+//!   restore   begin: the cluster must be new, DDL is refused ─► load of each run ─► finish: the catalog in one
+//! transaction
 //! ```
 //!
-//! Every step may be repeated, on any node. Rows are invisible until their catalog is there, so a restore is atomic.
+//! A run is a sorted batch of keys and values. Every step may be repeated, on any node. Rows are invisible until their
+//! catalog is written, so a restore is atomic.
 //!
-//! Two things could take rows away from under a backup. Garbage collection is held back by a snapshot that each node keeps open.
-//! The deletion of dropped tables waits for a replicated [`hold`].
+//! Two things could delete rows that a backup still needs. Garbage collection is held back by a snapshot that each node
+//! keeps open. The deletion of dropped tables is held back by a replicated [`hold`].
 
 mod restore;
 
@@ -24,23 +26,23 @@ use proto::{
 
 use crate::{backup_hold as hold, gateway::Gateway, thread::yield_now};
 
-/// A run ends with the row that brings it to so many bytes.
+/// Target size of an exported run. The run ends with the row that reaches this size.
 const RUN_BYTES: usize = 16 << 20;
-/// Bytes of a page. Sessions on the same thread wait while a page is read.
+/// Bytes of a scan page. Kept small because sessions on the same thread wait while a page is read.
 const PAGE_BYTES: u64 = 256 << 10;
 
-/// What a backup consists of.
+/// The contents of a backup.
 #[derive(Debug)]
 pub struct Contents {
-    /// Names the backup's hold.
+    /// The id of the hold that keeps dropped tables from being deleted during the backup.
     pub hold: u64,
-    /// The snapshot.
+    /// The timestamp of the backup's snapshot.
     pub ts: Timestamp,
-    /// Above all row ids and namespace ids in the snapshot.
+    /// An id greater than all row ids and namespace ids in the snapshot.
     pub next_id: u64,
     /// The system tables, and the names of the public KV service's namespaces.
     pub catalog: Run,
-    /// All other keys, in key order.
+    /// The ranges of all other keys to back up, in key order.
     pub ranges: Vec<KeyRange>,
 }
 
@@ -89,7 +91,7 @@ fn temporary(all: &CatalogSnapshot) -> (BTreeSet<Bytes>, Vec<KeyRange>) {
     (keys, ranges)
 }
 
-/// What `holes` leave of `range`. The holes lie inside of the range and may overlap.
+/// Returns `range` minus `holes`. The holes lie inside the range and may overlap.
 fn without(range: KeyRange, mut holes: Vec<KeyRange>) -> Vec<KeyRange> {
     holes.sort_by(|a, b| a.start.cmp(&b.start));
     let (mut left, mut start) = (Vec::new(), range.start);
@@ -142,7 +144,7 @@ impl Gateway {
         hold::release(self.client(), hold).await
     }
 
-    /// Holds garbage collection back for one term.
+    /// Keeps a snapshot at `ts` open for `hold::TERM`, which holds garbage collection back.
     fn pin(&self, ts: Timestamp) {
         let (snapshot, term) = (self.client().begin_at(ts), self.config().clock.sleep(hold::TERM));
         self.config().spawn.spawn(Box::pin(async move {
@@ -151,7 +153,8 @@ impl Gateway {
         }));
     }
 
-    /// The first run of `range` at `ts`, and the key at which the next run starts. Equal rows give equal runs. 72000 for a snapshot that is gone.
+    /// Returns the first run of `range` at `ts`, and the start key of the next run. The same rows always give the same
+    /// runs. Fails with 72000 if the snapshot is too old.
     pub async fn export(&self, ts: Timestamp, range: KeyRange) -> SqlResult<(Run, Option<Bytes>)> {
         let txn = self.client().begin_at(ts);
         let mut scan = txn.scan(ScanOptions { range, page_bytes: PAGE_BYTES, ..Default::default() });

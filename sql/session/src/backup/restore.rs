@@ -1,7 +1,7 @@
 //! Restore into a new cluster. Tables keep their ids, so rows are loaded under the keys that they had.
 //!
-//! Two counters of the catalog say how far a restore is. `RESTORED` names the backup by its timestamp.
-//! `NEXT_ID` has the value `RESTORING` until the catalog is written, and no object can be made in that time.
+//! Two catalog counters record the state of a restore. `RESTORED` identifies the backup by its timestamp. `NEXT_ID` has
+//! the value `RESTORING` until the catalog is written, which prevents the creation of objects.
 
 use bytes::Bytes;
 use catalog::{
@@ -18,7 +18,7 @@ use proto::{
 use super::{catalog_ranges, catalog_rows, data_ranges};
 use crate::gateway::{Gateway, split};
 
-/// Ids that PD gives in one request at most.
+/// Maximum number of ids that PD allocates in one request.
 const IDS_AT_ONCE: u64 = 1 << 20;
 
 #[derive(PartialEq)]
@@ -47,7 +47,8 @@ async fn stage(txn: &Txn, backup: Timestamp) -> SqlResult<Stage> {
     }
 }
 
-/// The cluster has never had a table, another object, a role or a namespace. So no node has cached or written anything under an id.
+/// Returns whether the cluster has never had a table, other object, role or namespace. Only then is it certain that no
+/// node has cached or written anything under an id that the backup uses.
 async fn is_new(txn: &Txn) -> SqlResult<bool> {
     let namespaces = keyspace_range(NAMESPACES_KEYSPACE);
     Ok(store::next_id(txn).await? == FIRST_USER_TABLE
@@ -56,7 +57,8 @@ async fn is_new(txn: &Txn) -> SqlResult<bool> {
 }
 
 impl Gateway {
-    /// Begins or continues the restore of a backup. False: that restore has finished before. 55000 for a cluster that is not new.
+    /// Begins or resumes the restore of a backup. Returns `false` if that restore has already finished. Fails with
+    /// 55000 if the cluster is not new.
     pub async fn begin_restore(&self, backup: Timestamp, next_id: u64) -> SqlResult<bool> {
         let txn = self.client().begin().await?;
         match stage(&txn, backup).await? {
@@ -93,7 +95,8 @@ impl Gateway {
         if !data_ranges().iter().any(|range| range.contains(first) && range.contains(last)) {
             return Err(misplaced());
         }
-        // The stage is read at the load's own timestamp. So even a late load lies below all that clients write after the restore.
+        // The stage is read at the load's own timestamp, so even a delayed load is older than every write after the
+        // restore.
         let txn = self.client().begin().await?;
         if stage(&txn, backup).await? != Stage::Loading {
             return Err(refused("no restore of this backup is under way"));

@@ -1,4 +1,4 @@
-//! `flaredb.jobs`.
+//! The rows of the system table `flaredb.jobs`.
 
 use catalog::{
     CatalogSnapshot, Table,

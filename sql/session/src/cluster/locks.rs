@@ -1,4 +1,4 @@
-//! Row locks as rows: ours, and in PostgreSQL's words.
+//! The rows of `flaredb.locks` and `pg_locks`.
 
 use catalog::{
     CatalogSnapshot, Table,
@@ -96,7 +96,7 @@ fn advisory(rows: &mut SystemTable, lock: &RowLockStatus, locked: Name, owners: 
     ]);
 }
 
-/// Rows of `pg_locks` for what a session has of a table, or waits for.
+/// Adds a row to `pg_locks` for each mode of a table lock that a session holds or waits for.
 pub(super) fn pg_table_lock(rows: &mut SystemTable, used: &TableUse, catalog: &CatalogSnapshot) {
     let relation = if catalog.object(used.table).is_some() { oids::view(used.table) } else { oids::of(used.table) };
     let transaction = if used.transaction == 0 { Datum::Null } else { text(name(used.transaction)) };
@@ -109,7 +109,7 @@ pub(super) fn pg_table_lock(rows: &mut SystemTable, used: &TableUse, catalog: &C
             ("pid", int4(used.pid as i32)),
             ("mode", text(mode.pg_name())),
             ("granted", truth(!used.waits)),
-            // Granted by the session's own gateway, without a word to anybody.
+            // The session's own gateway grants weak locks without contacting other nodes.
             ("fastpath", truth(!mode.is_strong() && !used.waits)),
         ]);
     }
@@ -117,7 +117,7 @@ pub(super) fn pg_table_lock(rows: &mut SystemTable, used: &TableUse, catalog: &C
 
 /// A row of `pg_locks`.
 pub(super) fn pg_lock(rows: &mut SystemTable, lock: &RowLockStatus, tables: &[Table], owners: &Owners) {
-    /// PostgreSQL names its modes of tables, not of rows: the ones that `SELECT … FOR` takes of a tuple.
+    /// PostgreSQL shows a row lock mode as the table lock mode that `SELECT … FOR` takes on the tuple.
     fn tuple_mode(mode: RowLockMode) -> &'static str {
         match mode {
             RowLockMode::Probe | RowLockMode::KeyShare => "AccessShareLock",
@@ -130,7 +130,7 @@ pub(super) fn pg_lock(rows: &mut SystemTable, lock: &RowLockStatus, tables: &[Ta
         return advisory(rows, lock, name, owners);
     }
     if table_of_queue(&lock.key).is_some() {
-        // A place in a queue; the sessions say what it is for.
+        // This row lock only orders a table lock's queue. `pg_table_lock` shows the table lock itself.
         return;
     }
     let relation = table_at(tables, &lock.key).map_or(Datum::Null, |table| Datum::Oid(oids::of(table.id)));

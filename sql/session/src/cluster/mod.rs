@@ -1,13 +1,13 @@
-//! The schema `flaredb`: the cluster as tables, as PD knows it when the statement runs.
+//! The schema `flaredb`: views of the cluster's state at the time the statement runs.
 //!
 //! ```text
-//!   flaredb.regions        a row a region: borders (decoded too), table and index, leader, size, load, what PD does with it,
-//!                          its placement policy and what breaks it
+//!   flaredb.regions        one row per region: boundaries (also decoded), table and index, leader, size, load,
+//!                          running operator, placement policy and its violations
 //!   flaredb.placement      the placement policies of the cluster, of the system tables, and of tables that set or inherit one
-//!   flaredb.region_peers   a row a replica: store, role, how far behind
-//!   flaredb.stores         a row a store
-//!   flaredb.operators      what PD is doing, and has done lately
-//!   flaredb.locks          a row for each row lock that is held or waited for (pg_locks has the same, in PostgreSQL's words)
+//!   flaredb.region_peers   one row per replica: store, role, replication lag
+//!   flaredb.stores         one row per store
+//!   flaredb.operators      PD's running and recently finished operators
+//!   flaredb.locks          one row per held or awaited row lock (also in pg_locks, under PostgreSQL's names)
 //!   flaredb.transactions   a row for each transaction that a session of any node has open (pg_stat_activity has the sessions)
 //!   flaredb.statements     a row for each kind of statement that has run, while some database has pg_stat_statements
 //!   flaredb.jobs           a row for each background job of any node that runs, or has ended lately

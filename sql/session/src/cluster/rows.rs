@@ -1,4 +1,4 @@
-//! What PD says, as rows.
+//! Fetches the rows of the cluster views, and builds those that come from PD.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ use super::{
     sessions::{self, Owners},
 };
 
-/// Regions of one request to PD.
+/// Number of regions fetched from PD per request.
 const PAGE: u32 = 1_000;
 
 pub(super) fn number(value: u64) -> Datum {
@@ -34,7 +34,7 @@ fn optional(value: Option<u64>) -> Datum {
     value.map_or(Datum::Null, number)
 }
 
-/// The rows of a view, now.
+/// Fetches the current rows of a view.
 pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -> Result<SystemTable, SqlError> {
     let tables: &[Table] = &catalog.tables().cloned().collect::<Vec<_>>();
     let pd = &**client.pd();
@@ -111,7 +111,7 @@ fn hex(key: &[u8]) -> String {
     key.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The table whose rows begin at or around a key.
+/// Returns the table whose key range contains `key`.
 pub(super) fn table_at<'a>(tables: &'a [Table], key: &[u8]) -> Option<&'a Table> {
     let head: [u8; 8] = key.get(..8)?.try_into().ok()?;
     let (space, storage) = head.split_at(4);
@@ -133,7 +133,7 @@ fn region(rows: &mut SystemTable, status: &RegionStatus, tables: &[Table], busy:
     let (range, epoch) = (region.range.unwrap_or_default(), region.epoch.unwrap_or_default());
     let load = status.load.unwrap_or_default();
     let table = table_at(tables, &range.start_key);
-    // All that lie in it, in the order of their keys.
+    // The names of all tables that overlap the region, in key order.
     let whole = KeyRange::from(range.clone());
     let inside = |t: &&Table| keyspace::table_range(keyspace::SQL_KEYSPACE, t.storage_id).intersect(&whole).is_some();
     let mut here: Vec<_> = tables.iter().filter(inside).collect();

@@ -1,4 +1,4 @@
-//! Sessions of all nodes as rows: `pg_stat_activity`, and their transactions.
+//! The rows of `pg_stat_activity`, the progress views and `flaredb.transactions`, for the sessions of all nodes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,7 +21,7 @@ use proto::{
 
 use super::{View, rows::number};
 
-/// Who has which transaction open, by its start timestamp.
+/// Maps the start timestamp of each open transaction to its session's process id.
 pub(super) struct Owners(BTreeMap<u64, u32>);
 
 impl Owners {
@@ -57,7 +57,8 @@ fn query(session: &SessionStatus) -> Datum {
     text(String::from_utf8_lossy(&session.query))
 }
 
-/// The rows of `pg_stat_activity`. Without `pg_read_all_stats` a user sees only who the sessions of other roles are.
+/// Adds the rows of `pg_stat_activity`. Without `pg_read_all_stats`, a user sees only the identifying columns of other
+/// roles' sessions.
 pub(super) fn activity(
     rows: &mut SystemTable,
     catalog: &CatalogSnapshot,
@@ -104,13 +105,13 @@ pub(super) fn activity(
     }
 }
 
-/// The user may see what a session does.
+/// Returns whether the current user may see a session's activity.
 fn sees(catalog: &CatalogSnapshot, session: &SessionStatus) -> bool {
     let role = catalog.roles().named(&session.user).map(|role| role.oid);
     role.into_iter().chain([READ_ALL_STATS]).any(|role| catalog.acts_as(catalog.user(), role))
 }
 
-/// A session's row of one of the three views of progress. What is not counted is NULL.
+/// Adds a session's row to one of the three progress views. Columns that are not tracked are NULL.
 pub(super) fn progress(rows: &mut SystemTable, catalog: &CatalogSnapshot, session: &SessionStatus, view: View) {
     let is_shown = |progress: &&Progress| match view {
         View::IndexProgress => progress.index != 0,

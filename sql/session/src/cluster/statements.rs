@@ -10,7 +10,7 @@ use proto::wire::StatementStatus;
 
 use super::rows::number;
 
-/// Without `pg_read_all_stats` a user sees only the figures of other roles' statements.
+/// Adds a statement's row. Without `pg_read_all_stats`, the text and query id of other roles' statements are hidden.
 pub(super) fn statement(rows: &mut SystemTable, catalog: &CatalogSnapshot, status: &StatementStatus) {
     let sees = catalog.user() == status.role_oid || catalog.acts_as(catalog.user(), READ_ALL_STATS);
     rows.push(&[

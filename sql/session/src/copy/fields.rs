@@ -1,4 +1,4 @@
-//! A line to its fields. PURE.
+//! Splits a line of COPY input into fields. PURE.
 
 use bytes::{Bytes, BytesMut};
 use catalog::error::SqlResult;
@@ -6,8 +6,8 @@ use catalog::error::SqlResult;
 use super::bad_format;
 use crate::statement::copy::{Kind, Layout};
 
-/// Adds the fields of a line to `fields`, `most` of them at most: `None` is NULL, which is what looks like [`Layout::null`] as it stands
-/// there. Fields without escapes or quotes share the line's buffer. 22P04 for a quote without an end.
+/// Appends up to `most` fields of a line to `fields`. A field whose raw text equals [`Layout::null`] becomes `None`.
+/// Fields without escapes or quotes share the line's buffer. Fails with 22P04 for an unterminated quote.
 pub fn split(line: &Bytes, layout: &Layout, most: usize, fields: &mut Vec<Option<Bytes>>) -> SqlResult<()> {
     if layout.kind != Kind::Csv {
         fields.extend(Fields::new(line, layout.delimiter, layout.null.as_bytes()).take(most));
@@ -22,7 +22,7 @@ pub fn split(line: &Bytes, layout: &Layout, most: usize, fields: &mut Vec<Option
     Ok(())
 }
 
-/// The field of CSV that begins at `start`, and where the next one does.
+/// Returns the CSV field that begins at `start`, and the start of the next field.
 fn quoted(line: &Bytes, start: usize, layout: &Layout) -> SqlResult<(Option<Bytes>, Option<usize>)> {
     let (delimiter, quote, escape) = (layout.delimiter, layout.quote, layout.escape);
     let is_end = |byte: &u8| *byte == delimiter || *byte == quote;
@@ -52,7 +52,7 @@ fn quoted(line: &Bytes, start: usize, layout: &Layout) -> SqlResult<(Option<Byte
     }
 }
 
-/// The fields of a line of text.
+/// An iterator over the fields of a line in COPY's text format.
 struct Fields<'a> {
     line: &'a Bytes,
     /// Start of the next field; `None` after the last.
@@ -80,7 +80,7 @@ impl Iterator for Fields<'_> {
                 break;
             }
             escapes = true;
-            // The byte behind the backslash, if there is one.
+            // Skip the backslash and the escaped byte, if there is one.
             len = (len + 2).min(bytes.len());
         }
         let found = bytes.get(len).is_some_and(|byte| *byte == self.delimiter);
@@ -109,7 +109,7 @@ fn unescaped(field: &[u8]) -> Bytes {
     out.freeze()
 }
 
-/// What follows a backslash: the byte it stands for, and its length. A backslash at the end of a line stands for nothing.
+/// Decodes the escape sequence after a backslash. Returns its byte (none at the end of a line) and its length.
 fn escape(rest: &[u8]) -> (Option<u8>, usize) {
     let digits = |from: &[u8], radix: u32, most: usize| {
         let values = from.iter().take(most).map_while(|byte| (*byte as char).to_digit(radix));

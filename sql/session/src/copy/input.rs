@@ -1,4 +1,4 @@
-//! Chunks to rows of a table. PURE.
+//! Parses chunks of COPY input into table rows. PURE.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ use table::write::Target;
 /// Most characters of a line or value that an error shows, as in PostgreSQL.
 const SHOWN: usize = 100;
 
-/// What COPY FROM STDIN reads: chunks in, rows out.
+/// The parser of COPY FROM STDIN: takes chunks and returns rows.
 ///
 /// ```text
 ///   feed(chunk), next_row() until None, feed(chunk) …, finish(), next_row() until None
@@ -35,24 +35,25 @@ pub struct Input {
     layout: Layout,
     /// The columns that are copied.
     columns: Vec<Copied>,
-    /// What rows are without them: defaults, and NULL where a value goes.
+    /// The initial value of each row: constant defaults, and NULL in the copied columns.
     template: Vec<Datum>,
-    /// Defaults that differ from row to row, with their columns; and when the transaction began.
+    /// The volatile defaults with their column positions, and the transaction's start time in microseconds.
     computed: (Vec<(usize, Scalar)>, i64),
-    /// Columns that a sequence fills, each with what it makes of a row that holds the sequence's value.
+    /// The columns filled from a sequence, each with the expression that casts the sequence's value to the column's
+    /// type.
     drawn: Vec<(usize, Scalar)>,
-    /// Whole rows are checked against it as they are read, so that an error names its line.
+    /// The table whose constraints are checked while parsing, so that an error can name its line.
     target: Option<Target>,
     source: Source,
     /// Number of the line or tuple read last, from 1.
     line: u64,
     /// The line read last; empty for a tuple.
     text: Bytes,
-    /// The first line, while it has not come.
+    /// How to treat the header line. Becomes `Header::No` once the first line is read.
     header: Header,
-    /// Of the row that is read: their room is used again.
+    /// The fields of the current row. The allocation is reused.
     fields: Vec<Option<Bytes>>,
-    /// What the names in columns of `regclass` and its kin mean.
+    /// Resolves the names in columns of `regclass` and the other OID alias types.
     pub names: Option<(Arc<pg::Names>, pg::Facts)>,
 }
 
@@ -65,9 +66,9 @@ enum Source {
 /// A column that is copied.
 #[derive(Clone, Copy, Debug)]
 struct Copied {
-    /// Its position in the table.
+    /// The column's position in the table.
     column: usize,
-    /// Where its value goes in a row.
+    /// The column's position in the returned rows.
     at: usize,
     column_type: ColumnType,
     /// FORCE_NULL.
@@ -77,7 +78,8 @@ struct Copied {
 }
 
 impl Input {
-    /// For the values of the columns that COPY names, in its order. 42703, 42701 and 42P10 for those columns.
+    /// Creates a parser whose rows have only the columns that COPY names, in that order. Fails with 42703, 42701 or
+    /// 42P10 for a bad column list.
     pub fn of_values(table: &Table, copy: &CopyStatement, settings: &FormatSettings) -> SqlResult<Self> {
         let (positions, layout) = (columns_of(table, &copy.what.columns)?, copy.layout.clone());
         let names: Vec<&str> = positions.iter().map(|at| table.columns[*at].name.as_str()).collect();
@@ -110,8 +112,8 @@ impl Input {
         })
     }
 
-    /// For whole rows of `target`, in the descriptor's column order. `now_us` is when the transaction began, for defaults. As
-    /// [`Input::of_values`], and what goes wrong in a default.
+    /// Creates a parser for whole rows of `target`, in the descriptor's column order. `now_us` is the transaction's
+    /// start time, for defaults. Fails like [`Input::of_values`], or with the error of a default.
     pub fn new(target: Target, copy: &CopyStatement, settings: &FormatSettings, now_us: i64) -> SqlResult<Self> {
         let mut input = Self::of_values(&target.table, copy, settings)?;
         input.columns.iter_mut().for_each(|column| column.at = column.column);
@@ -135,7 +137,7 @@ impl Input {
                 }
             }
         }
-        // Conditions have to wait for the values of sequences.
+        // CHECK and partition constraints cannot be evaluated before the sequence values are filled in.
         let has_conditions = !target.checks.is_empty() || target.table.family.partition.is_some();
         input.target = (input.drawn.is_empty() || !has_conditions).then_some(target);
         Ok(input)
@@ -145,11 +147,11 @@ impl Input {
     pub fn width(&self) -> usize {
         self.columns.len()
     }
-    /// It reads tuples.
+    /// Returns whether the input is in the binary format.
     pub fn is_binary(&self) -> bool {
         self.layout.kind == Kind::Binary
     }
-    /// Positions of the columns that a sequence fills: rows come with 0 there, and their writer puts the values in.
+    /// Returns the columns filled from a sequence. Parsed rows have 0 there, which the writer replaces.
     pub fn drawn(&self) -> &[(usize, Scalar)] {
         &self.drawn
     }
@@ -157,14 +159,14 @@ impl Input {
     pub fn skip_checks(&mut self) {
         self.target = None;
     }
-    /// Adds a chunk. All rows of the one before must have been taken.
+    /// Adds a chunk. All rows of the previous chunk must have been taken.
     pub fn feed(&mut self, chunk: Bytes) {
         match &mut self.source {
             Source::Lines(lines) => lines.feed(chunk),
             Source::Tuples(tuples) => tuples.feed(&chunk),
         }
     }
-    /// No chunk follows.
+    /// Marks the end of the input.
     pub fn finish(&mut self) {
         match &mut self.source {
             Source::Lines(lines) => lines.finish(),
@@ -172,9 +174,11 @@ impl Input {
         }
     }
 
-    /// The next row; whole ones are checked. `None` when another chunk is needed, or all is over. A hidden row id is 0: the writer of
-    /// the row gives it one. 22P04 for what does not have the format or has too few or too many columns, 22021 for bytes that are not UTF-8, what
-    /// the types' input functions refuse, 23502 and 23514; each with its line in the error's place.
+    /// Returns the next row, or `None` if another chunk is needed or the input has ended. Whole table rows are checked
+    /// against the constraints. A hidden row id is 0; the writer assigns it.
+    ///
+    /// Errors name their line: 22P04 for a bad format or column count, 22021 for invalid UTF-8, 23502, 23514, and the
+    /// errors of the types' input functions.
     pub fn next_row(&mut self) -> SqlResult<Option<Vec<Datum>>> {
         let mut fields = std::mem::take(&mut self.fields);
         let row = self.next_fields(&mut fields).and_then(|found| found.then(|| self.row(&fields)).transpose());
@@ -183,7 +187,7 @@ impl Input {
         row
     }
 
-    /// `error` about the row taken last, with its line; for what happens to it after it was read.
+    /// Adds the line number of the last row to the context of `error`.
     pub fn placed(&self, error: SqlError) -> SqlError {
         error.with_place(self.place())
     }
@@ -192,7 +196,7 @@ impl Input {
         format!("COPY {}, line {}", self.table.name, self.line)
     }
 
-    /// The same with the line's text.
+    /// Adds the line number and the text of the last row to the context of `error`.
     pub fn in_line(&self, error: SqlError) -> SqlError {
         match self.source {
             Source::Lines(_) => error.with_place(format!("{}: \"{}\"", self.place(), shown(&self.text))),
@@ -319,7 +323,7 @@ impl Input {
             None => text::parse(field, of, &self.settings),
         };
         parsed.map_err(|error| {
-            // Bytes that are no text belong to no column yet.
+            // An encoding error is reported for the line, not for a column.
             if error.sqlstate == SqlState::CHARACTER_NOT_IN_REPERTOIRE {
                 return self.placed(error);
             }
@@ -329,7 +333,7 @@ impl Input {
 }
 
 fn shown(bytes: &[u8]) -> String {
-    // Four bytes a character at most; what is cut off is not looked at.
+    // A character has at most four bytes, so the rest of the input need not be decoded.
     let text = String::from_utf8_lossy(&bytes[..bytes.len().min(SHOWN * 4 + 4)]);
     match text.char_indices().nth(SHOWN) {
         Some((end, _)) => format!("{}...", &text[..end]),

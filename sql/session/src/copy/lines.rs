@@ -1,7 +1,7 @@
-//! Chunks to lines. PURE.
+//! Splits chunks of COPY input into lines. PURE.
 //!
-//! The first line's end says how all lines end: `\n`, `\r\n` or `\r`. A backslash takes the byte behind it into the line, whatever it
-//! is; in CSV quotes do that with what is between them. The line `\.` is the end; what follows it is dropped.
+//! The first line determines the line terminator: LF, CRLF or CR. In text format a backslash escapes the next byte,
+//! even a terminator; in CSV, quotes protect their contents. The line `\.` ends the data, and the rest is ignored.
 
 use bytes::{Bytes, BytesMut};
 use catalog::error::{SqlError, SqlResult};
@@ -15,11 +15,11 @@ enum LineEnd {
     Cr,
 }
 
-/// Where a line of CSV stands between its quotes.
+/// The quoting state within a CSV line.
 #[derive(Clone, Copy, Debug)]
 struct Quotes {
     quote: u8,
-    /// Before a quote that does not count; `None` when a quote itself says so.
+    /// The character that escapes a quote; `None` if quotes are escaped by doubling.
     escape: Option<u8>,
     inside: bool,
     /// The last byte was an escape that is not escaped itself.
@@ -32,11 +32,11 @@ pub struct Lines {
     /// The line that began in earlier chunks.
     begun: BytesMut,
     chunk: Bytes,
-    /// The last byte of `begun` is a backslash that takes the next byte with it.
+    /// The last byte of `begun` is a backslash, which escapes the next byte.
     escaped: bool,
-    /// Of CSV.
+    /// The quoting state; `None` unless the format is CSV.
     quotes: Option<Quotes>,
-    /// Ends of lines within the quotes of the line that was taken last.
+    /// The number of quoted line breaks in the line returned last.
     inner: u64,
     /// `begun` is a whole line but for the `\n` that may follow its `\r`.
     after_cr: bool,
@@ -46,25 +46,26 @@ pub struct Lines {
 }
 
 impl Lines {
-    /// Lines of CSV.
+    /// Creates a splitter for CSV.
     pub fn csv(quote: u8, escape: u8) -> Self {
         let escape = (escape != quote).then_some(escape);
         Lines { quotes: Some(Quotes { quote, escape, inside: false, escaped: false }), ..Lines::default() }
     }
-    /// Adds a chunk; all lines of the one before must have been taken.
+    /// Adds a chunk. All lines of the previous chunk must have been taken.
     pub fn feed(&mut self, chunk: Bytes) {
         debug_assert!(self.chunk.is_empty() && !self.finished);
         if !self.ended {
             self.chunk = chunk;
         }
     }
-    /// No chunk follows: the last line may lack its end.
+    /// Marks the end of the input. The last line may lack its terminator.
     pub fn finish(&mut self) {
         self.finished = true;
     }
 
-    /// The next line without its end; `None` when another chunk is needed, or all is over. 22P04 for mixed ends of lines and for
-    /// `\.` within a line, 54000 for a line longer than [`super::MAX_LINE_BYTES`].
+    /// Returns the next line without its terminator, or `None` if another chunk is needed or the input has ended. Fails
+    /// with 22P04 for mixed terminators or `\.` within a line, and with 54000 for a line longer than
+    /// [`super::MAX_LINE_BYTES`].
     pub fn next_line(&mut self) -> SqlResult<Option<Bytes>> {
         if self.begun.is_empty() {
             self.inner = 0;
@@ -84,7 +85,7 @@ impl Lines {
         }
     }
 
-    /// How many ends of lines stand within the quotes of the line that was read last.
+    /// Returns the number of quoted line breaks in the line returned last.
     pub fn inner(&self) -> u64 {
         self.inner
     }
@@ -121,7 +122,7 @@ impl Lines {
         Ok(None)
     }
 
-    /// Where the chunk's first `\n` or `\r` is without a backslash.
+    /// Returns the position of the chunk's first unescaped LF or CR.
     fn unescaped_end(&mut self) -> Option<usize> {
         let mut at = usize::from(self.escaped && !self.chunk.is_empty());
         self.escaped &= at == 0;
@@ -139,7 +140,7 @@ impl Lines {
         None
     }
 
-    /// Where the chunk's first `\n` or `\r` is that no quotes are around.
+    /// Returns the position of the chunk's first unquoted LF or CR.
     fn unquoted_end(&mut self) -> Option<usize> {
         let quotes = self.quotes.as_mut()?;
         let counted = if self.end == Some(LineEnd::Lf) { b'\n' } else { b'\r' };
@@ -162,7 +163,8 @@ impl Lines {
         None
     }
 
-    /// How long the end of a line is that begins with the `\r` at `at`; `None` when the next byte decides it.
+    /// Returns the length of the terminator that starts with the `\r` at `at`; `None` if that depends on the next
+    /// chunk.
     fn carriage_return(&mut self, at: usize) -> SqlResult<Option<usize>> {
         match (self.end, self.chunk.get(at + 1)) {
             (Some(LineEnd::Cr), _) => Ok(Some(1)),
@@ -173,7 +175,7 @@ impl Lines {
         }
     }
 
-    /// The line whose `\r` was the last byte before this chunk, once the next byte is known.
+    /// Returns the line whose `\r` ended the previous chunk, once the next byte is known.
     fn decide_cr(&mut self) -> SqlResult<Option<Bytes>> {
         let len = match self.chunk.first() {
             None if !self.finished => return Ok(None),
@@ -205,7 +207,7 @@ impl Lines {
         }
     }
 
-    /// The line up to `at`, whose end is `len` bytes long.
+    /// Takes the line that ends at `at`, and skips its terminator of `len` bytes.
     fn take(&mut self, at: usize, len: usize) -> SqlResult<Bytes> {
         let tail = self.chunk.split_to(at);
         let _ = self.chunk.split_to(len);
@@ -226,7 +228,7 @@ impl Lines {
         bad_format("literal carriage return found in data").with_hint("Use \"\\r\" to represent carriage return.")
     }
 
-    /// Keeps the chunk up to `at` for later and drops it.
+    /// Appends the chunk's first `at` bytes to the unfinished line, and discards the chunk.
     fn keep(&mut self, at: usize) -> SqlResult<()> {
         check_length(self.begun.len() + at)?;
         self.begun.extend_from_slice(&self.chunk[..at]);

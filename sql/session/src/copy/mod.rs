@@ -1,4 +1,4 @@
-//! COPY's formats, in and out. PURE.
+//! Parsing and writing of COPY's text, CSV and binary formats. PURE.
 //!
 //! ```text
 //!   CopyData chunks ─┬─ lines.rs ──▶ lines ── fields.rs ──▶ fields ─┬─ input.rs ──▶ rows of datums
@@ -6,8 +6,8 @@
 //!   rows of datums ──out.rs──▶ lines or tuples
 //! ```
 //!
-//! Chunks may end anywhere, in the middle of an escape or of a character. What is kept between them is at most one line, and that
-//! is bounded. All refusals are PostgreSQL's, with the line and the column they are about.
+//! A chunk may end anywhere, even inside an escape or a character. At most one line, of bounded length, is buffered
+//! between chunks. Errors match PostgreSQL's, including the line and column that they name.
 //!
 //! Not here: the statement's syntax and options (`statement::copy`), where rows come from and go (`session::copy`).
 
@@ -28,11 +28,11 @@ use catalog::{
 use crate::statement::copy::Columns;
 use table::codec::row::MAX_ROW_BYTES;
 
-/// Longest line or tuple, in bytes: the longest row with each of its bytes written as an escape of four.
+/// Maximum bytes of a line or tuple: the longest row with every byte written as a four-byte escape.
 pub const MAX_LINE_BYTES: usize = 4 * MAX_ROW_BYTES;
 
-/// Positions in `table` of the columns COPY names, in that order; all that a client may fill when it names none. 42703, 42701, and
-/// 42P10 for generated ones.
+/// Returns the positions in `table` of the columns that COPY names, or of all visible, non-generated columns if it
+/// names none. Fails with 42703 for an unknown column, 42701 for a duplicate and 42P10 for a generated one.
 pub fn columns_of(table: &TableDescriptor, names: &[String]) -> SqlResult<Vec<usize>> {
     if names.is_empty() {
         return Ok(table.visible().filter(|(_, column)| column.generated.is_none()).map(|(at, _)| at).collect());
@@ -55,7 +55,8 @@ pub fn columns_of(table: &TableDescriptor, names: &[String]) -> SqlResult<Vec<us
     Ok(positions)
 }
 
-/// Which of the columns that are copied the option `option` (`FORCE_QUOTE` …) names. 42703 and 42P10 for others.
+/// Returns, for each copied column, whether `option` (such as `FORCE_QUOTE`) names it. Fails with 42703 or 42P10 if the
+/// option names a column that is not copied.
 pub fn forced(
     columns: &Columns,
     (copied, table): (&[&str], Option<&TableDescriptor>),
@@ -75,12 +76,12 @@ pub fn forced(
     Ok(copied.iter().map(|copied| names.iter().any(|name| name == copied)).collect())
 }
 
-/// 22P04.
+/// Returns error 22P04 (`bad_copy_file_format`).
 fn bad_format(message: impl Into<String>) -> SqlError {
     SqlError::new(SqlState::BAD_COPY_FILE_FORMAT, message)
 }
 
-/// 54000 for what has more than [`MAX_LINE_BYTES`].
+/// Fails with 54000 if `len` exceeds [`MAX_LINE_BYTES`].
 fn check_length(len: usize) -> SqlResult<()> {
     if len > MAX_LINE_BYTES {
         let message = format!("a line of COPY data has more than {MAX_LINE_BYTES} bytes");

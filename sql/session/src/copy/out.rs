@@ -1,4 +1,4 @@
-//! Rows out as lines or tuples. PURE.
+//! Formats rows as COPY output: text or CSV lines, or binary tuples. PURE.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use catalog::{
@@ -21,7 +21,7 @@ pub struct RowWriter {
     types: Vec<ColumnType>,
     settings: FormatSettings,
     layout: Layout,
-    /// Columns that have quotes in any case.
+    /// For each column, whether FORCE_QUOTE applies.
     quoted: Vec<bool>,
     scratch: String,
     begun: bool,
@@ -30,7 +30,7 @@ pub struct RowWriter {
     ends: Vec<usize>,
 }
 
-/// What the client gets in messages of its own: a row each, as PostgreSQL sends them. Drivers count on it.
+/// The payloads of several CopyData messages. Each holds one row, as in PostgreSQL, because drivers rely on that.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CopyMessages {
     data: Bytes,
@@ -43,14 +43,15 @@ impl CopyMessages {
         let starts = std::iter::once(0).chain(self.ends.iter().copied());
         starts.zip(&self.ends).map(|(start, end)| &self.data[start..*end])
     }
-    /// All of them.
+    /// Returns the concatenated data of all messages.
     pub fn data(&self) -> &Bytes {
         &self.data
     }
 }
 
 impl RowWriter {
-    /// For rows with these columns, of `table` if they are a table's. 42703 and 42P10 for columns of FORCE_QUOTE that are not among them.
+    /// Creates a writer for rows with these columns. `table` is the source table, if there is one. Fails with 42703 or
+    /// 42P10 if FORCE_QUOTE names another column.
     pub fn new(
         columns: impl IntoIterator<Item = (String, ColumnType)>,
         table: Option<&TableDescriptor>,
@@ -76,7 +77,7 @@ impl RowWriter {
     pub fn width(&self) -> usize {
         self.types.len()
     }
-    /// It writes tuples.
+    /// Returns whether the output is in the binary format.
     pub fn is_binary(&self) -> bool {
         self.layout.kind == Kind::Binary
     }
@@ -91,7 +92,7 @@ impl RowWriter {
         self.ends.push(out.len());
         self.out = out;
     }
-    /// No row follows.
+    /// Ends the output, with the trailer if the format is binary.
     pub fn finish(&mut self) {
         self.begin();
         if self.is_binary() {
@@ -99,13 +100,13 @@ impl RowWriter {
             self.ends.push(self.out.len());
         }
     }
-    /// What was written since the last time; `None` for nothing.
+    /// Takes the messages written since the last call; `None` if there are none.
     pub fn take(&mut self) -> Option<CopyMessages> {
         let ends = std::mem::take(&mut self.ends);
         (!ends.is_empty()).then(|| CopyMessages { data: self.out.split().freeze(), ends })
     }
 
-    /// What stands before the first row: a line of names, or a file's signature, which is in the first tuple's message.
+    /// Writes the header once: a line of column names, or the binary signature, which shares the first tuple's message.
     fn begin(&mut self) {
         if std::mem::replace(&mut self.begun, true) {
             return;
@@ -158,7 +159,7 @@ impl RowWriter {
         }
     }
 
-    /// Appends a field so that it reads back as it is.
+    /// Appends a field, escaped or quoted as the format requires.
     fn field(&self, at: usize, text: &str, quoted: bool, out: &mut BytesMut) {
         if at > 0 {
             out.put_u8(self.layout.delimiter);
@@ -168,7 +169,7 @@ impl RowWriter {
         }
         let (quote, escape) = (self.layout.quote, self.layout.escape);
         let special = |byte: &u8| matches!(byte, b'\n' | b'\r') || *byte == quote || *byte == self.layout.delimiter;
-        // Alone in its line it would be the end.
+        // Unquoted and alone on its line, `\.` would be read as the end-of-data marker.
         let is_end = self.types.len() == 1 && text == "\\.";
         if !quoted && !is_end && text != self.layout.null && !text.as_bytes().iter().any(special) {
             return out.put_slice(text.as_bytes());
@@ -184,7 +185,7 @@ impl RowWriter {
     }
 }
 
-/// Appends `text` so that it reads back as it is.
+/// Appends `text` with the backslash escapes of the text format.
 fn escape(text: &[u8], delimiter: u8, out: &mut BytesMut) {
     let special = |byte: &u8| matches!(byte, 8..=13 | b'\\') || *byte == delimiter;
     let mut rest = text;

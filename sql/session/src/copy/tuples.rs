@@ -1,4 +1,4 @@
-//! Binary COPY: chunks to the fields of tuples. PURE.
+//! Splits chunks of binary COPY input into tuples and their fields. PURE.
 //!
 //! ```text
 //!   "PGCOPY\n\xff\r\n\0"  flags: int32  length: int32, as many bytes
@@ -11,17 +11,17 @@ use catalog::error::SqlResult;
 
 use super::{bad_format, check_length};
 
-/// What a file begins with.
+/// The signature at the start of a binary COPY file.
 pub const SIGNATURE: &[u8; 11] = b"PGCOPY\n\xff\r\n\0";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Stage {
     #[default]
     Signature,
-    /// So many bytes of the header are to be skipped.
+    /// This many bytes of the header extension remain to be skipped.
     Extension(usize),
     Rows,
-    /// -1 was read.
+    /// The trailer (-1) has been read.
     End,
 }
 
@@ -29,24 +29,24 @@ enum Stage {
 #[derive(Debug, Default)]
 pub struct Tuples {
     buffer: BytesMut,
-    /// With fewer bytes than these nothing can be read.
+    /// The buffer length needed before parsing the current tuple is worth another attempt.
     needed: usize,
     stage: Stage,
     finished: bool,
 }
 
 impl Tuples {
-    /// Adds a chunk; all tuples of the one before must have been taken.
+    /// Adds a chunk. All tuples of the previous chunk must have been taken.
     pub fn feed(&mut self, chunk: &Bytes) {
         self.buffer.extend_from_slice(chunk);
     }
-    /// No chunk follows.
+    /// Marks the end of the input.
     pub fn finish(&mut self) {
         self.finished = true;
     }
 
-    /// Puts the next tuple's fields into `fields`, `None` for NULL; `false` when another chunk is needed, or all is over. 22P04 for what is no
-    /// such file, 54000 for a tuple that is too long.
+    /// Puts the next tuple's fields into `fields`, with `None` for NULL. Returns `false` if another chunk is needed or
+    /// the input has ended. Fails with 22P04 for malformed input and 54000 for a tuple that is too long.
     pub fn next_tuple(&mut self, width: usize, fields: &mut Vec<Option<Bytes>>) -> SqlResult<bool> {
         loop {
             match self.stage {
@@ -74,7 +74,7 @@ impl Tuples {
         }
     }
 
-    /// Reads the header up to its extension; `false` when it is not all there.
+    /// Reads the header up to its extension. Returns `false` if it is still incomplete.
     fn header(&mut self) -> SqlResult<bool> {
         let known = self.buffer.len().min(SIGNATURE.len());
         let number = |at: usize| self.buffer.get(at..at + 4)?.try_into().ok().map(i32::from_be_bytes);

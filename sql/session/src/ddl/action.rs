@@ -17,7 +17,7 @@ use pg::{
 use super::{Pending, foreign_key, sequence};
 use crate::gateway::Gateway;
 
-/// IF EXISTS makes a notice of an error.
+/// Returns `error`, or with IF EXISTS a "skipping" notice instead.
 fn skipped(error: SqlError, if_exists: bool) -> SqlResult<Option<SqlError>> {
     match if_exists {
         true => Ok(Some(SqlError::notice(Severity::Notice, SqlState::SUCCESS, format!("{}, skipping", error.message)))),
@@ -25,7 +25,7 @@ fn skipped(error: SqlError, if_exists: bool) -> SqlResult<Option<SqlError>> {
     }
 }
 
-/// 55000.
+/// Returns error 55000: the column is not of the kind `what`.
 fn is_not(table: &Table, column: &str, what: &str) -> SqlError {
     let message = format!("column \"{column}\" of relation \"{}\" is not {what}", table.name);
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
@@ -71,7 +71,7 @@ pub(super) fn drop_identity(
     Ok(None)
 }
 
-/// DROP EXPRESSION, also in the heirs. Returns the notice of IF EXISTS.
+/// Runs DROP EXPRESSION on the table and its descendants. Returns the notice of IF EXISTS.
 pub(super) fn drop_expression(
     pending: &mut Pending,
     table: &Table,
@@ -100,7 +100,7 @@ pub(super) fn drop_expression(
     Ok(None)
 }
 
-/// The table with its partitions.
+/// Returns the table and, unless `only`, all its partitions.
 fn with_partitions(pending: &Pending, table: &Table, only: bool) -> Vec<Table> {
     let count = if only || table.family.partitioned_by.is_none() { 1 } else { usize::MAX };
     pending.catalog.descendants(table.id).into_iter().take(count).cloned().collect()
@@ -165,7 +165,7 @@ pub(super) fn switch_triggers(
     for trigger in triggers(table.id) {
         let target = format!("{}{}.{}", if only { "ONLY " } else { "" }, quoted(&table.schema), quoted(&table.name));
         let mut new = (**trigger).clone();
-        // The last word counts.
+        // This statement replaces the trigger's earlier ENABLE and DISABLE statements.
         new.statements
             .retain(|statement| !statement.starts_with(if only { "ALTER TABLE ONLY " } else { "ALTER TABLE " }));
         new.statements.push(format!("ALTER TABLE {target} {verb} TRIGGER {}", quoted(&trigger.name)));

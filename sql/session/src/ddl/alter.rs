@@ -1,11 +1,12 @@
-//! One subcommand of ALTER TABLE on one table. [`super::alter_table`] orders the subcommands and passes them on to heirs.
+//! Runs one subcommand of ALTER TABLE on one table. [`super::alter_table`] orders the subcommands and recurses to child
+//! tables.
 //!
-//! | change | rows |
+//! | change | stored rows |
 //! | --- | --- |
-//! | ADD COLUMN | stay as they are: what they lack is in the descriptor; a default that differs from row to row has them rewritten |
-//! | DROP COLUMN, SET and DROP DEFAULT, RENAME | stay |
-//! | SET NOT NULL | are looked through |
-//! | TYPE | stay where each value is kept in the same way, otherwise they are rewritten |
+//! | ADD COLUMN | unchanged: the descriptor has the missing value; rewritten for a volatile default |
+//! | DROP COLUMN, SET and DROP DEFAULT, RENAME | unchanged |
+//! | SET NOT NULL | scanned for NULLs |
+//! | TYPE | unchanged if both types have the same encoding, otherwise rewritten |
 
 use std::sync::Arc;
 
@@ -41,20 +42,20 @@ use super::{
 };
 use crate::gateway::Gateway;
 
-/// What a change may ask of its statement.
+/// The context of an ALTER TABLE statement, shared by its subcommands.
 pub struct Altering<'a> {
-    /// Where it runs.
+    /// The gateway that runs the statement.
     pub gateway: &'a Arc<Gateway>,
-    /// Its transaction.
+    /// The statement's transaction.
     pub transaction: &'a DdlTransaction<'a>,
-    /// What the constants of partition bounds are read with.
+    /// The session settings used to parse the constants of partition bounds.
     pub facts: &'a pg::Facts,
     /// ALTER TABLE ONLY.
     pub only: bool,
 }
 
 impl Altering<'_> {
-    /// One change of a table, which all that is made of it follows; notices for the client.
+    /// Applies one subcommand to a table and updates the objects that depend on it. Returns notices for the client.
     pub async fn change(
         &self,
         pending: &mut Pending,
@@ -119,7 +120,7 @@ impl Altering<'_> {
         Ok(notices)
     }
 
-    /// Adds a column whose name is free. Its constraints are subcommands of their own.
+    /// Adds a column whose name is not taken. The column's constraints are added by separate subcommands.
     async fn add_column(&self, pending: &mut Pending, table: &Table, definition: &ColumnDefinition) -> SqlResult<()> {
         let (column, draws) = column::read(definition, table.next_column_id, &pending.catalog)?;
         if table.columns.len() >= MAX_COLUMNS {
@@ -133,7 +134,7 @@ impl Altering<'_> {
         self.fill_column(pending, table, new, draws).await
     }
 
-    /// Puts a table with a new last column into `pending`: its rows get what the column's default says.
+    /// Puts a table with a new last column into `pending`, and gives its existing rows the column's default.
     async fn fill_column(
         &self,
         pending: &mut Pending,
@@ -199,7 +200,7 @@ impl Altering<'_> {
         rewrite(self.gateway, pending, table, change, self.transaction).await
     }
 
-    /// The same for a last column that is computed from the others.
+    /// Like `fill_column`, for a new generated column.
     async fn fill_generated(
         &self,
         pending: &mut Pending,
@@ -215,7 +216,7 @@ impl Altering<'_> {
         rewrite(self.gateway, pending, table, change, self.transaction).await
     }
 
-    /// Has a column draw its default from a sequence, which is made if need be; its id.
+    /// Makes a column take its default from a sequence, creating the sequence if necessary. Returns the sequence's id.
     async fn draw(
         &self,
         pending: &mut Pending,
@@ -372,7 +373,8 @@ impl Altering<'_> {
     }
 }
 
-/// What DROP COLUMN or DROP CONSTRAINT names; nothing for another subcommand. 42703, 42704.
+/// Returns the drop request for DROP COLUMN or DROP CONSTRAINT, and an empty one for other subcommands. Fails with
+/// 42703 or 42704 for an unknown name.
 pub fn dropped_by(table: &Table, operation: &AlterAction) -> SqlResult<Request> {
     let (found, if_exists, cascade) = match operation {
         AlterAction::DropColumn { name, if_exists, cascade } => {
@@ -387,7 +389,7 @@ pub fn dropped_by(table: &Table, operation: &AlterAction) -> SqlResult<Request> 
     request.add(found.map(|address| vec![address]), *if_exists).map(|()| request)
 }
 
-/// 0A000 for another type of a column that a generated column or an object uses, as in PostgreSQL.
+/// Fails with 0A000 if a generated column or another object uses the column: as in PostgreSQL, its type cannot change.
 fn check_unused(catalog: &CatalogSnapshot, table: &Table, at: usize) -> SqlResult<()> {
     let column = &table.columns[at].name;
     for row in dependency::on(catalog, table.column_address(at)) {
@@ -429,7 +431,7 @@ fn is_identity(table: &TableDescriptor, column: &str) -> SqlError {
     SqlError::syntax(format!("column \"{column}\" of relation \"{}\" is an identity column", table.name))
 }
 
-/// 55000.
+/// Returns error 55000 with the reason why the column cannot become an identity column.
 fn not_for_identity(table: &TableDescriptor, column: &ColumnDescriptor) -> SqlError {
     let (name, relation) = (&column.name, &table.name);
     let message = match (column.identity.is_some(), column.default.is_some()) {
@@ -452,7 +454,7 @@ fn cannot_cast(what: &str, column: &ColumnDescriptor, to: ColumnType) -> SqlErro
     }
 }
 
-/// Rows that hold a value of one type hold it as one of the other, whatever it is.
+/// Returns whether every stored value of type `from` is also a valid stored value of type `to`.
 fn keeps_values(from: ColumnType, to: ColumnType) -> bool {
     let is_text = |column_type: ColumnType| matches!(column_type.pg_type, PgType::Text | PgType::Varchar);
     let width = |pg_type: PgType| [PgType::Int2, PgType::Int4, PgType::Int8].iter().position(|known| *known == pg_type);
@@ -471,12 +473,13 @@ fn keeps_values(from: ColumnType, to: ColumnType) -> bool {
     }
 }
 
-/// Whether the values stay as they are in memory too. PostgreSQL rewrites no table then.
+/// Returns whether the values also keep their in-memory form. PostgreSQL does not rewrite the table in that case.
 fn is_binary_coercible(from: ColumnType, to: ColumnType) -> bool {
     keeps_values(from, to) && !from.pg_type.is_integer() && from.is_opaque() == to.is_opaque()
 }
 
-/// Foreign keys on a table name its columns by their positions.
+/// Updates the column positions in the foreign keys that reference `parent`. `kept` lists the old positions in their
+/// new order.
 pub(super) fn moved_columns(pending: &mut Pending, parent: &Table, kept: &[usize]) {
     for child in parent.family.referrers.iter().filter(|child| **child != parent.id) {
         let Some(table) = pending.catalog.by_id(*child) else { continue };
@@ -542,7 +545,7 @@ pub fn rename_relation(pending: &mut Pending, table: &Table, old: &str, name: &s
     Ok(())
 }
 
-/// ALTER TABLE … SET SCHEMA: sequences of its columns go with the table. 3F000, 42P07.
+/// Runs ALTER TABLE … SET SCHEMA. The sequences owned by the table's columns move too. Fails with 3F000 or 42P07.
 pub fn move_table(pending: &mut Pending, table: &Table, schema: &str) -> SqlResult<()> {
     let name = |name: &str| RelationName { schema: Some(schema.to_owned()), name: name.to_owned() };
     let schema = pending.catalog.creation_schema(&name(&table.name), false)?;

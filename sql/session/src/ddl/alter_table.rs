@@ -1,4 +1,4 @@
-//! ALTER TABLE as a whole: the relation that it names, the order of its subcommands, and the heirs that follow.
+//! ALTER TABLE as a whole: resolves the relation, orders the subcommands and recurses to child tables.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -24,10 +24,10 @@ use super::{
 enum Pass {
     Drop,
     AlterType,
-    /// DROP of a column that a USING reads: USING computes over the old row.
+    /// DROP of a column that a USING clause reads. It runs after the type change, because USING sees the old row.
     LateDrop,
     AddColumn,
-    /// ADD CONSTRAINT waits here, and then joins its own pass behind the constraints of new columns.
+    /// ADD CONSTRAINT is requeued from here into its real pass, behind the constraints of new columns.
     AddConstraint,
     NotNull,
     UsingIndex,
@@ -78,7 +78,8 @@ pub fn table<'a>(catalog: &'a CatalogSnapshot, alter: &AlterTable) -> Option<&'a
     }
 }
 
-/// The statement is an ALTER TABLE that does what ALTER VIEW does. [`super::object::define`] runs such a statement.
+/// Returns whether this ALTER TABLE names a view and acts as ALTER VIEW. [`super::object::define`] runs such a
+/// statement.
 pub fn is_of_view(catalog: &CatalogSnapshot, alter: &AlterTable) -> bool {
     let is_view = |found: Securable| found.class == Class::View && !found.is_builtin();
     alter.class == Class::Table
@@ -89,7 +90,7 @@ pub fn is_of_view(catalog: &CatalogSnapshot, alter: &AlterTable) -> bool {
         && catalog.securable_relation(&alter.name.pair()).is_ok_and(is_view)
 }
 
-/// PostgreSQL takes the subcommand for a relation of this class.
+/// Returns whether PostgreSQL accepts the subcommand for a relation of this class.
 fn applies_to(action: &AlterAction, class: Class) -> bool {
     match action {
         AlterAction::Rename(_) | AlterAction::Owner(_) | AlterAction::Hint(_) => true,
@@ -257,7 +258,8 @@ async fn change_with_heirs(
     family::check_keys(pending, table.id).map(|()| notices)
 }
 
-/// Of several ALTER TYPE for one column the last counts, because each computes over the old row. 0A000 if an earlier one changes the type.
+/// Keeps only the last ALTER TYPE of each column, because each one computes from the old row. Fails with 0A000 if an
+/// earlier one changes the type.
 fn without_superseded(
     catalog: &CatalogSnapshot,
     table: &Table,

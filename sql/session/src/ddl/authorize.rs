@@ -1,7 +1,8 @@
 //! Whether the user may change the objects that a statement names. PURE.
 //!
-//! The checks of tables run before their locks are taken, so a stranger cannot block a table. They run again after the locks.
-//! An unknown name passes, and the statement reports it. [`super::owner::settle`] checks the privilege CREATE afterwards.
+//! Privileges on tables are checked before locking, so that an unprivileged user cannot block a table, and again after
+//! locking. An unknown name passes here, and the statement itself reports it. [`super::owner::settle`] checks the
+//! CREATE privilege afterwards.
 
 use catalog::{
     CatalogSnapshot, Entity, Table,
@@ -17,7 +18,7 @@ use pg::{
 
 use super::{alter_table, locks, type_name};
 
-/// A table, an index or a sequence, found as the statement about that class finds it.
+/// Resolves the name of a table, an index or a sequence, as a statement about that class would.
 fn relation(
     catalog: &CatalogSnapshot,
     class: Class,
@@ -32,12 +33,12 @@ fn relation(
     }
 }
 
-/// The user must own a table, an index or a sequence.
+/// Checks that the user owns the named table, index or sequence.
 pub fn owner(catalog: &CatalogSnapshot, class: Class, name: &RelationName) -> SqlResult<()> {
     relation(catalog, class, name).map_or(Ok(()), |found| catalog.check_owner(&found))
 }
 
-/// A statement about tables, indexes and sequences.
+/// Checks the privileges for a DDL statement about tables, indexes or sequences.
 pub fn statement(catalog: &CatalogSnapshot, statement: &Ddl) -> SqlResult<()> {
     match statement {
         Ddl::CreateTable(create) => {
@@ -61,7 +62,8 @@ fn locked<'a>(catalog: &'a CatalogSnapshot, statement: &Ddl) -> impl Iterator<It
     locks::of(statement, catalog).into_iter().filter_map(|(id, _)| catalog.by_id(id))
 }
 
-/// The named tables and those that follow by CASCADE need TRUNCATE. Partitions and heirs need nothing.
+/// Checks the TRUNCATE privilege on the named tables and those added by CASCADE. Their partitions and children need
+/// none.
 fn truncate(catalog: &CatalogSnapshot, truncate: &Truncate, statement: &Ddl) -> SqlResult<()> {
     let named: Vec<&Table> = truncate.tables.iter().filter_map(|target| catalog.relation(&target.name).ok()).collect();
     let below: Vec<u32> = named.iter().flat_map(|table| catalog.descendants(table.id)).map(|table| table.id).collect();
@@ -75,7 +77,8 @@ fn truncate(catalog: &CatalogSnapshot, truncate: &Truncate, statement: &Ddl) -> 
     Ok(())
 }
 
-/// The user must own the relation, the heirs that follow, and the other side of ATTACH PARTITION, INHERIT and their kin.
+/// Checks that the user owns the relation, the affected descendants, and the other table of ATTACH PARTITION, INHERIT
+/// and the like.
 fn alter_relation(catalog: &CatalogSnapshot, alter: &AlterTable) -> SqlResult<()> {
     let Ok(found) = catalog.securable_relation(&alter.name.pair()) else { return Ok(()) };
     catalog.check_owner(&found)?;
@@ -113,7 +116,7 @@ fn references(catalog: &CatalogSnapshot, constraints: &[Constraint]) -> SqlResul
     })
 }
 
-/// A statement about a database.
+/// Checks the privileges for a statement about a database.
 pub fn database(catalog: &CatalogSnapshot, statement: &DatabaseStatement) -> SqlResult<()> {
     let (name, creates) = match statement {
         DatabaseStatement::Create { .. } => (None, Some("create")),
@@ -131,7 +134,8 @@ pub fn database(catalog: &CatalogSnapshot, statement: &DatabaseStatement) -> Sql
     }
 }
 
-/// A statement that the crate `pg` has run on `names`, judged by its effects. `id` is that of the new object.
+/// Checks the privileges for a statement that the crate `pg` has run on `names`, based on its effects. `id` is the id
+/// of the new object.
 pub fn definition(catalog: &CatalogSnapshot, defined: &Defined, (id, names): (u32, &pg::Names)) -> SqlResult<()> {
     if catalog.is_superuser() {
         return Ok(());
@@ -151,7 +155,7 @@ pub fn definition(catalog: &CatalogSnapshot, defined: &Defined, (id, names): (u3
         .try_for_each(|found| catalog.check_owner(&found))
 }
 
-/// The user must be allowed to use what a new or changed object is made of.
+/// Checks that the user may use the objects that a new or changed object refers to.
 fn parts(catalog: &CatalogSnapshot, object: &pg::Object, (id, names): (u32, &pg::Names)) -> SqlResult<()> {
     let relation = || {
         names
@@ -185,7 +189,7 @@ fn parts(catalog: &CatalogSnapshot, object: &pg::Object, (id, names): (u32, &pg:
     Ok(())
 }
 
-/// A new expression of a table may only name objects in schemas that the user may use.
+/// Checks that a table's new expression names only objects in schemas on which the user has USAGE.
 pub fn expression(catalog: &CatalogSnapshot, bound: &str) -> SqlResult<()> {
     let mut named = pg::aliases::ids(bound).into_iter().filter_map(|id| Securable::object(catalog.object(id)?));
     named.try_for_each(|part| catalog.check_schema_usage(&part))

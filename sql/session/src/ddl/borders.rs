@@ -1,4 +1,4 @@
-//! Keys at which the regions of a table or an index are cut. PURE.
+//! Computes the split keys of a SPLIT clause for a table or an index. PURE.
 
 use bytes::Bytes;
 use catalog::{
@@ -16,23 +16,24 @@ use crate::{
     statement::borders::Borders,
 };
 
-/// Regions that one statement may ask for: each is a Raft group on three stores, and PD takes a thousand keys at a time.
+/// Maximum number of regions that one statement may ask for. Each is a Raft group on three stores, and PD accepts a
+/// thousand split keys at a time.
 pub const REGIONS_AT_MOST: usize = 500;
 
-/// Keys of a table, and what the client should know about them.
+/// The split keys of a SPLIT clause, with an optional notice.
 pub struct Keys {
-    /// In no order.
+    /// The split keys, unordered.
     pub keys: Vec<Bytes>,
-    /// A notice.
+    /// A notice for the client.
     pub remark: Option<&'static str>,
 }
 
-/// The index whose keys are cut.
+/// The index to split, which may be the primary key.
 struct SplitIndex {
-    /// Its key columns; those of a special index are named by their expressions.
+    /// The index's key columns. Those of a special index are named by their expressions.
     columns: Vec<ColumnDescriptor>,
     encoding: Encoding,
-    /// SPLIT INTO also cuts at its ends, so that the regions hold nothing else.
+    /// The index's key range. SPLIT INTO also splits at both ends, so that the regions hold nothing else.
     range: KeyRange,
     /// The first key of each hash shard; empty without shards.
     shard_starts: Vec<Bytes>,
@@ -83,7 +84,7 @@ impl SplitIndex {
         })
     }
 
-    /// The beginning of the keys with these values in the first columns.
+    /// Returns the key prefix for these values of the leading columns.
     fn key_of(&self, values: Vec<Datum>) -> SqlResult<Bytes> {
         match &self.encoding {
             Encoding::Rows(codec) => codec.key_of(&values),
@@ -92,8 +93,8 @@ impl SplitIndex {
     }
 }
 
-/// The keys that a clause names, in the table's `index` or else in its primary key. 22023 for what can't be spread so, 22004 for NULL,
-/// 42804 and its kin for values of other types, 0A000 for an index without ordered entries.
+/// Returns the split keys of a clause for the table's `index`, or for its primary key. Fails with 22023 for an
+/// impossible split, 22004 for NULL, 42804 or similar for a value of another type, and 0A000 for an unordered index.
 pub fn keys(table: &TableDescriptor, index: Option<&str>, borders: &Borders, env: &Env<'_>) -> SqlResult<Keys> {
     let index = SplitIndex::of(table, index)?;
     match borders {
@@ -160,7 +161,7 @@ fn into_regions(index: &SplitIndex, regions: u64, between: Option<&(Expr, Expr)>
         }
         None => spread.range(),
     };
-    // Both ends belong to it.
+    // The range includes both ends.
     let values = high.checked_sub(low).map_or(0, |last| last.saturating_add(1));
     let regions = u128::from(regions);
     if values < regions {
@@ -176,7 +177,7 @@ fn into_regions(index: &SplitIndex, regions: u64, between: Option<&(Expr, Expr)>
     Ok(Keys { keys, remark })
 }
 
-/// Types whose values can be counted, and by what they are shifted so that the smallest is 0.
+/// The key types that SPLIT INTO can divide evenly. Their values map to unsigned numbers, the smallest to 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Spread {
     Int2,
@@ -243,7 +244,7 @@ mod tests {
     };
     use catalog::types::FormatSettings;
 
-    /// The keys of a CREATE TABLE, decoded: the first key column of each that lies in the table.
+    /// Returns the first column of each inner split key of a CREATE TABLE, and whether there was a notice.
     fn borders(sql: &str) -> SqlResult<(Vec<Datum>, bool)> {
         let Some(split) = statement::borders::parse(sql, "postgres")? else { panic!("{sql}") };
         let Target::Create(create) = &split.target else { panic!("{sql}") };

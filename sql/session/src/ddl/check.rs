@@ -13,7 +13,7 @@ use table::expression::Expression;
 
 use super::Pending;
 
-/// A new constraint of a table; `taken` are the names of its other constraints.
+/// Builds the descriptor of a new CHECK constraint. `taken` are the names of the table's other constraints.
 pub fn described(
     pending: &Pending,
     table: &TableDescriptor,

@@ -1,4 +1,4 @@
-//! COLLATE of a column, and DROP COLLATION. Each collation that FlareDB has orders texts by their bytes. PURE.
+//! The COLLATE clause of a column, and DROP COLLATION. All of FlareDB's collations order text by its bytes. PURE.
 
 use catalog::{
     TableDescriptor,

@@ -11,15 +11,15 @@ use pg::ddl::{ColumnDefinition, ColumnValue, Expression, ExpressionForm, Identit
 
 use super::{collation, type_name};
 
-/// From which sequence a column's default is drawn.
+/// The sequence that supplies a column's default.
 pub enum Draws {
-    /// From one that is made with the table: serial, identity.
+    /// A sequence created with the column, for serial and identity columns.
     New(Box<SequenceOptions>),
-    /// From one that is there: `DEFAULT nextval('name')`.
+    /// An existing sequence: `DEFAULT nextval('name')`.
     Named(String),
 }
 
-/// 42939 and 42701 for names that no column of a user may have.
+/// Fails with 42939 or 42701 if `name` is reserved for the hidden row id or a system column.
 pub fn check_name(name: &str) -> SqlResult<()> {
     match name {
         ROW_ID_COLUMN => Err(SqlError::new(SqlState::RESERVED_NAME, format!("column name \"{name}\" is reserved"))),
@@ -39,7 +39,7 @@ pub fn read(
 ) -> SqlResult<(ColumnDescriptor, Option<Draws>)> {
     let name = &definition.name;
     check_name(name)?;
-    // Only a partition's column has no type, and then the partitioned table lacks the column.
+    // Only a partition's column definition may omit the type. If it gets here, the parent has no such column.
     let missing = || SqlError::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist"));
     let column_type = type_name::resolve(definition.type_name.as_ref().ok_or_else(missing)?, catalog)?;
     storable(name, column_type)?;
@@ -58,7 +58,7 @@ pub fn read(
     Ok((column, draws))
 }
 
-/// Keeps the collation and the storage of the new column at a position.
+/// Records the collation and the storage mode of the new column at position `at`.
 pub fn annotate(table: &mut TableDescriptor, at: usize, definition: &ColumnDefinition) -> SqlResult<()> {
     table.annotate(Topic::Storage, table.columns[at].id, definition.storage.clone());
     collation::set(table, at, definition.collation.as_ref())
@@ -74,9 +74,10 @@ pub fn set_identity(column: &mut ColumnDescriptor, identity: &IdentityClause) ->
     Ok(Draws::New(Box::new(identity.options.clone())))
 }
 
-/// Gives a column another DEFAULT, which is not bound yet. Returns the sequence that the column then draws from.
+/// Sets a column's DEFAULT, without binding it. Returns the sequence if the default is a plain `nextval` call.
 pub fn set_default(column: &mut ColumnDescriptor, expr: &Expression) -> Option<Draws> {
-    // DEFAULT NULL says nothing, unless a domain has a default. PostgreSQL also keeps it for a type with a modifier.
+    // DEFAULT NULL is not stored, except for a domain (it overrides the domain's default) and, as in PostgreSQL, for a
+    // type with a modifier.
     let ColumnType { pg_type, type_mod } = column.column_type;
     let is_kept = expr.form != ExpressionForm::Null || pg::types::is_domain(pg_type.oid()) || type_mod != NO_TYPE_MOD;
     (column.default, column.sequence) = (is_kept.then(|| expr.text.clone()), None);

@@ -1,6 +1,7 @@
-//! Comments on tables, their parts, sequences and the schema `public`. Other objects keep a comment among their statements.
+//! COMMENT ON tables, their parts, sequences and the schema `public`. Other objects store the COMMENT with their
+//! defining statements.
 //!
-//! Each comment is an object of the kind `Note`. The note names its subject by oids, so a new name changes nothing.
+//! Each comment is an object of the kind `Note`. It identifies its subject by oids, so renaming does not affect it.
 
 use std::sync::Arc;
 
@@ -18,7 +19,8 @@ use pg::{Address, ObjectKind, comment::Commented, dependencies::PG_NAMESPACE};
 
 use super::Pending;
 
-/// The subject of a comment, and the object whose owner may comment. `None` for a subject that has no notes.
+/// Returns the subject of a comment, and the object whose owner may set it. `None` if the subject's comment is not
+/// stored as a `Note`.
 pub fn find(catalog: &CatalogSnapshot, commented: &Commented) -> SqlResult<Option<(Address, Securable)>> {
     let (holder, class) = match commented {
         Commented::Schema(name) if name == PUBLIC_SCHEMA => {
@@ -42,7 +44,8 @@ pub fn find(catalog: &CatalogSnapshot, commented: &Commented) -> SqlResult<Optio
     Ok(Some((subject, holder)))
 }
 
-/// Keeps a comment under the new id `id`, in the place of the comment before. 42501 unless the user owns the holder.
+/// Stores a comment, replacing the subject's previous one or else using the new id `id`. Fails with 42501 unless the
+/// user owns `holder`.
 pub fn put(pending: &mut Pending, id: u32, (subject, holder): (Address, Securable), text: String) -> SqlResult<()> {
     let (catalog, relation) = (Arc::clone(&pending.catalog), pg::oids::id_of(holder.oid));
     catalog.check_owner(&holder)?;

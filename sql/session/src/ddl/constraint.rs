@@ -26,26 +26,27 @@ use table::expression::{Check, SharedEvaluator};
 pub struct DdlTransaction<'a> {
     /// Computes defaults, constraints and index keys for the stored rows.
     pub evaluator: SharedEvaluator<'a>,
-    /// It consists of this statement.
+    /// Whether this statement is the transaction's only one.
     pub single: bool,
-    /// If it has begun.
+    /// The KV transaction, if it has begun.
     pub txn: Option<Txn>,
-    /// The snapshot of its later statements, if that is taken already.
+    /// The snapshot that the transaction's later statements will read, if it is already taken.
     pub snapshot: Option<Timestamp>,
-    /// The session's time zone and styles, and when the transaction began. New values of rows depend on them.
+    /// The session's time zone and styles, and the transaction's start time. Computed column values depend on them.
     pub settings: FormatSettings,
-    /// How long the statement waits for each lock: lock_timeout; `None`: as long as it takes.
+    /// `lock_timeout`, which applies to each lock wait; `None` means no limit.
     pub lock_timeout: Option<Duration>,
-    /// What ends the statement while it reads and writes many rows.
+    /// Interrupts the statement during long scans and writes.
     pub(crate) guard: Guard,
     /// Shows the progress of index builds and copies.
     pub(crate) backend: Arc<crate::backend::Backend>,
-    /// Others still write the table, until the statement takes this lock.
+    /// A lock that the statement has not taken yet. Until it does, other transactions still write to the table.
     pub(crate) late_lock: Option<super::rewrite::LateLock>,
 }
 
 impl DdlTransaction<'_> {
-    /// Reads these tables, which nobody else writes now: what is committed, and what the transaction itself has changed.
+    /// Returns a transaction that sees all committed rows of these tables and this transaction's own changes. The
+    /// caller must have blocked other writers.
     pub async fn reader(&self, gateway: &Gateway, tables: &[&TableDescriptor]) -> SqlResult<Txn> {
         let written = |table: &&&TableDescriptor| {
             let range = rows_of(table.storage_id);
@@ -198,7 +199,7 @@ pub(super) fn names_of(table: &TableDescriptor) -> Vec<String> {
     checks.chain(keys).chain(indexes).chain(&table.primary_key).cloned().collect()
 }
 
-/// 42704.
+/// Returns error 42704 for an unknown constraint.
 pub(super) fn unknown(table: &TableDescriptor, name: &str) -> SqlError {
     SqlError::new(
         SqlState::UNDEFINED_OBJECT,
@@ -206,7 +207,7 @@ pub(super) fn unknown(table: &TableDescriptor, name: &str) -> SqlError {
     )
 }
 
-/// VALIDATE CONSTRAINT. Whoever writes keeps the constraint already, so nobody is held.
+/// Runs VALIDATE CONSTRAINT. Writers already enforce the constraint, so they are not blocked.
 pub async fn validate(
     gateway: &Gateway,
     pending: &mut Pending,

@@ -60,7 +60,7 @@ pub async fn create(gateway: &Arc<Gateway>, pending: &mut Pending, create: &Crea
     }
     let usual = format!("{}_pkey", design.table.name);
     if design.table.primary_key.as_ref() == Some(&usual) {
-        // The usual name may be too long, or that of a table that had this name before.
+        // The default name may be too long, or still be used by a table that was renamed.
         let free = pending.catalog.free_name(&design.table.schema, [&design.table.name, ""], "pkey", &[]);
         design.table.primary_key = Some(free);
     }
@@ -72,7 +72,7 @@ pub async fn create(gateway: &Arc<Gateway>, pending: &mut Pending, create: &Crea
     Ok(None)
 }
 
-/// The constraints of a table whose id is known; the ids behind the table's own and those of what is made with it are theirs.
+/// Adds the foreign keys of a new table. They get the ids after those of the table, its sequences, indexes and checks.
 fn add_references(
     catalog: &CatalogSnapshot,
     table: &mut TableDescriptor,
@@ -92,7 +92,8 @@ fn add_references(
     Ok(())
 }
 
-/// The table of a design, whose sequences go into `pending`, under new ids; `more` ids behind theirs are free.
+/// Assigns new ids to a design and returns its table. Puts its sequences into `pending`, and reserves `more` further
+/// ids.
 async fn made(gateway: &Gateway, pending: &mut Pending, design: Design, more: usize) -> SqlResult<TableDescriptor> {
     let catalog = &Arc::clone(&pending.catalog);
     let Design { mut table, draws, uniques, checks, .. } = design;
@@ -176,7 +177,8 @@ pub(super) fn owned_sequence(
     Ok(sequence)
 }
 
-/// The table that a CREATE TABLE with SPLIT describes, without ids. 0A000 unless the statement has all of the table's columns and rows.
+/// Returns the table that a CREATE TABLE … SPLIT describes, without ids. Fails with 0A000 for LIKE, INHERITS or
+/// partitioning.
 pub fn described(create: &CreateTable, catalog: &CatalogSnapshot) -> SqlResult<TableDescriptor> {
     if !create.likes.is_empty() || !create.parents.is_empty() || create.partition_key.is_some() {
         return Err(SqlError::unsupported("CREATE TABLE … SPLIT with LIKE, INHERITS or partitions"));
@@ -185,7 +187,7 @@ pub fn described(create: &CreateTable, catalog: &CatalogSnapshot) -> SqlResult<T
     describe(create, name, catalog).map(|design| design.table)
 }
 
-/// A table, and what is to be made with it.
+/// A new table, and the sequences, indexes and constraints to create with it.
 struct Design {
     table: TableDescriptor,
     /// Positions of columns whose default is drawn from a sequence.
@@ -239,7 +241,8 @@ fn describe(create: &CreateTable, (schema, name): (String, String), catalog: &Ca
     Ok(Design { table, draws, uniques, checks, references })
 }
 
-/// Leaves out each UNIQUE that says the same as the primary key or an earlier one. That one takes its name, if it has none.
+/// Removes each UNIQUE that duplicates the primary key or an earlier UNIQUE. If that constraint has no name, it takes
+/// the duplicate's.
 fn without_repeats(key: &mut Option<Key>, said: Vec<Unique>) -> Vec<Unique> {
     let mut kept: Vec<Unique> = Vec::new();
     for unique in said {
@@ -258,7 +261,7 @@ fn without_repeats(key: &mut Option<Key>, said: Vec<Unique>) -> Vec<Unique> {
     kept
 }
 
-/// What a generated column is computed by. 42P17 for what gives another value each time.
+/// Compiles the expression of a generated column. Fails with 42P17 if it is volatile.
 pub fn generation(text: &str, table: &TableDescriptor, column: &ColumnDescriptor) -> SqlResult<Expression> {
     let computed = Expression::assigned(text, table, column)?;
     match computed.is_volatile() {
@@ -267,20 +270,21 @@ pub fn generation(text: &str, table: &TableDescriptor, column: &ColumnDescriptor
     }
 }
 
-/// A PRIMARY KEY as it was said.
+/// A PRIMARY KEY clause with its columns resolved.
 pub struct Key {
-    /// Its name, if it has one.
+    /// The constraint's name, if one was given.
     pub name: Option<String>,
-    /// Positions of its columns.
+    /// Positions of the key's columns.
     pub columns: Vec<usize>,
-    /// When it is checked.
+    /// Whether and how the constraint is deferrable.
     pub deferral: Deferral,
     /// See [`TableDescriptor::hash_shards`].
     pub hash_shards: u8,
 }
 
 impl Key {
-    /// One that may be deferred is no key that rows can be kept by: an index.
+    /// Converts a deferrable key into a unique index, because rows cannot be stored by it. Returns any other key as
+    /// `Err`.
     pub fn beside_rows(self) -> Result<Unique, Key> {
         if self.deferral == Deferral::Never {
             return Err(self);
@@ -296,8 +300,8 @@ pub fn read_key(primary: &KeyClause, columns: &[ColumnDescriptor]) -> SqlResult<
     Ok(Key { name, columns, deferral, hash_shards })
 }
 
-/// The primary key's name and columns, which get NOT NULL; or the hidden row id, which is added. Then maybe the primary key that is an
-/// index beside it.
+/// Chooses the key that rows are stored by: the primary key, or else a new hidden row id. Makes the primary key's
+/// columns NOT NULL. Returns the key's name, its columns, and the index of a deferrable primary key.
 fn keyed_by(
     key: Option<Key>,
     table: &str,
@@ -321,7 +325,7 @@ fn set_key(key: &mut Option<Key>, table: &str, new: Key) -> SqlResult<()> {
     Ok(())
 }
 
-/// 42P16.
+/// Returns error 42P16 for a second primary key.
 pub fn multiple_keys(table: &str) -> SqlError {
     SqlError::new(
         SqlState::INVALID_TABLE_DEFINITION,
@@ -329,7 +333,7 @@ pub fn multiple_keys(table: &str) -> SqlError {
     )
 }
 
-/// The hidden key of a table without one. Its id is 0, so that it takes no `attnum`.
+/// Returns the hidden row id column of a table without a primary key. Its id is 0, so that it takes no `attnum`.
 pub fn row_id() -> ColumnDescriptor {
     let column = ColumnDescriptor::new(0, ROW_ID_COLUMN, PgType::Int8.plain());
     ColumnDescriptor { nullable: false, hidden: true, ..column }

@@ -1,6 +1,7 @@
-//! CREATE, DROP and ALTER DATABASE (PostgreSQL 23).
+//! CREATE, DROP and ALTER DATABASE (PostgreSQL manual, chapter 23).
 //!
-//! A new database is an object that all databases have in their catalogs; its schemas are there from then on ([`catalog::database`]).
+//! A database is a catalog object that is visible from all databases. Its schemas exist as soon as it does
+//! ([`catalog::database`]).
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use pg::{DatabaseStatement, ObjectKind, RoleName};
 use super::Pending;
 use crate::gateway::Gateway;
 
-/// Where texts are ordered by their bytes.
+/// The locales that order text by bytes.
 const BYTEWISE: [&str; 6] = ["c", "posix", "c.utf8", "c.utf-8", "ucs_basic", ""];
 
 fn missing(name: &str) -> SqlError {
@@ -29,7 +30,7 @@ fn check_free(catalog: &CatalogSnapshot, name: &str) -> SqlResult<()> {
     }
 }
 
-/// Runs one in `pending`; `all` is the catalog of all databases. Notices for the client.
+/// Runs a database statement in `pending`, and returns notices for the client. `all` is the catalog of all databases.
 pub async fn run(
     gateway: &Gateway,
     pending: &mut Pending,
@@ -120,7 +121,7 @@ fn limit_connections(pending: &mut Pending, database: u32, limit: Option<i32>) {
     pending.put_roles(roles);
 }
 
-/// The database that a new one is a copy of. 3D000.
+/// Returns the template of a new database, by default `template1`. Fails with 3D000 if it does not exist.
 pub fn template(catalog: &CatalogSnapshot, name: Option<&str>) -> SqlResult<Database> {
     let name = name.unwrap_or("template1");
     let message = format!("template database \"{name}\" does not exist");
@@ -132,7 +133,7 @@ fn ordered_by_bytes(collation: &String) -> SqlError {
     SqlError::notice(Severity::Warning, SqlState::WARNING, message)
 }
 
-/// One that may be dropped or renamed.
+/// Returns the named database, if it may be dropped or renamed.
 fn changed(catalog: &CatalogSnapshot, name: &str) -> SqlResult<Database> {
     let database = catalog.database(name)?;
     if database.id == catalog.searched().database {
@@ -145,7 +146,7 @@ fn changed(catalog: &CatalogSnapshot, name: &str) -> SqlResult<Database> {
     Ok(database)
 }
 
-/// All that a database has goes with it. Nobody uses it.
+/// Drops a database with all its contents. The caller has made sure that no session uses it.
 fn drop(pending: &mut Pending, all: &CatalogSnapshot, database: u32) {
     let own = all.of_database(database);
     let changes = &mut pending.changes;

@@ -1,4 +1,4 @@
-//! DEFAULT and GENERATED expressions, which are bound when they are made.
+//! Binds DEFAULT and GENERATED expressions when they are defined.
 
 use catalog::{
     Callable, TableDescriptor,
@@ -27,7 +27,7 @@ pub fn bind(pending: &Pending, table: &mut TableDescriptor, at: usize) -> SqlRes
     let (column, callable) = (&table.columns[at], &table.family.callable);
     match (&column.default, &column.generated) {
         (_, Some(text)) => super::create_table::generation(text, table, column).map(drop),
-        // The end of the statement checks the defaults that only the executor computes.
+        // Defaults that need the executor are checked at the end of the statement.
         (Some(text), _) if !callable.needs_session(text) => Expression::default(text, column, callable).map(drop),
         _ => Ok(()),
     }

@@ -33,7 +33,8 @@ pub struct Definitions {
     pub comments: Vec<String>,
 }
 
-/// What a LIKE clause gives to the table `new`. 42P01, 42501 without SELECT, 42809 for a sequence or an index.
+/// Returns the definitions that a LIKE clause copies to the table `new`. Fails with 42P01, with 42501 without SELECT,
+/// and with 42809 for a sequence or an index.
 pub fn of_like(catalog: &Arc<CatalogSnapshot>, like: &Like, new: &RelationName) -> SqlResult<Definitions> {
     if let Some(columns) = of_composite_type(catalog, &like.table)? {
         return Ok(Definitions { columns, ..Definitions::default() });
@@ -59,7 +60,7 @@ pub fn of_like(catalog: &Arc<CatalogSnapshot>, like: &Like, new: &RelationName) 
     Ok(Definitions { columns: columns.iter().flatten().map(name_and_type).collect(), ..Definitions::default() })
 }
 
-/// The attributes of the composite type that a relation's name means, if it means one. 42501 without USAGE.
+/// Returns the attributes of the composite type that `name` resolves to, if it does. Fails with 42501 without USAGE.
 fn of_composite_type(catalog: &CatalogSnapshot, name: &RelationName) -> SqlResult<Option<Vec<ColumnDefinition>>> {
     let searched = catalog.searched();
     let schemas = name
@@ -82,7 +83,7 @@ fn of_composite_type(catalog: &CatalogSnapshot, name: &RelationName) -> SqlResul
     Ok(None)
 }
 
-/// What `like` includes of a table, for the table `new`.
+/// Returns the parts of a table's definition that `like` includes, for the table `new`.
 pub fn of_table(
     catalog: &Arc<CatalogSnapshot>,
     table: &TableDescriptor,
@@ -112,7 +113,7 @@ pub fn of_table(
     Ok(all)
 }
 
-/// What a partition, or another child, has from its parent. Foreign keys are apart.
+/// Returns the LIKE options that describe what a partition or child inherits. Foreign keys are copied separately.
 pub fn inheritance(is_partition: bool) -> Like {
     Like { defaults: true, generated: true, constraints: true, storage: true, indexes: is_partition, ..Like::default() }
 }
@@ -125,7 +126,7 @@ fn name_and_type(column: &ColumnDescriptor) -> ColumnDefinition {
     }
 }
 
-/// What `like` includes of a column.
+/// Returns the parts of a column's definition that `like` includes.
 pub fn column(
     catalog: &CatalogSnapshot,
     table: &TableDescriptor,
@@ -226,7 +227,7 @@ pub fn indexes(table: &TableDescriptor, new: &RelationName) -> SqlResult<Vec<Cre
     definitions.map(statement).collect()
 }
 
-/// Two statements of [`indexes`] differ at most in the spelling of their expressions.
+/// Returns whether two statements from [`indexes`] differ at most in the spelling of their expressions.
 pub fn same_index(one: &CreateIndex, other: &CreateIndex) -> bool {
     let split = |mut rest: CreateIndex| {
         let keys = rest.keys.iter_mut().filter(|key| key.column().is_none()).map(|key| &mut key.expr.text);

@@ -24,7 +24,7 @@ use super::{
 const FINALIZE_HINT: &str =
     "Use ALTER TABLE ... DETACH PARTITION ... FINALIZE to complete the pending detach operation.";
 
-/// 55000.
+/// Returns error 55000 (`object_not_in_prerequisite_state`).
 fn wrong_state(message: String) -> SqlError {
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }
@@ -81,7 +81,7 @@ fn check_state(catalog: &CatalogSnapshot, table: &Table, partition: &Table, mode
     })
 }
 
-/// 55000 for ALTER TABLE of a partition whose detach is pending. Names may change.
+/// Fails with 55000 for ALTER TABLE of a partition whose detach is pending, except for renames and FINALIZE.
 pub fn check_alterable(catalog: &CatalogSnapshot, table: &Table, action: &AlterAction) -> SqlResult<()> {
     use AlterAction::{Detach, Rename, RenameColumn, RenameConstraint, SetSchema};
     match action {
@@ -132,7 +132,8 @@ async fn keep_bound(place: Place<'_>, pending: &mut Pending, partition: &Table) 
     Ok(())
 }
 
-/// 23503 when a foreign key references a row of the partition, which `pending` no longer counts to `table`.
+/// Fails with 23503 if a foreign key references a row of the partition, which `pending` has already detached from
+/// `table`.
 async fn check_unreferenced(place: Place<'_>, pending: &Pending, table: &Table, partition: &Table) -> SqlResult<()> {
     let catalog = &pending.catalog;
     for (child, key) in catalog.keys_on(table) {

@@ -1,4 +1,4 @@
-//! ALTER DOMAIN. The rows of the tables with a column of the domain must keep a new constraint.
+//! ALTER DOMAIN. A new constraint is validated against all table columns of the domain.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use pg::{
 use super::{Pending, family::Place, object, validate};
 use table::expression::Check;
 
-/// The type that the statement names. 42704.
+/// Returns the type that the statement names, or fails with 42704.
 pub fn find<'a>(catalog: &'a CatalogSnapshot, alter: &AlterDomain) -> SqlResult<&'a Object> {
     let (schema, name) = &alter.name;
     let within = |schema: &str| catalog.named(ObjectKind::Type, schema, name);
@@ -28,7 +28,7 @@ pub fn find<'a>(catalog: &'a CatalogSnapshot, alter: &AlterDomain) -> SqlResult<
     found.ok_or_else(|| SqlError::new(SqlState::UNDEFINED_OBJECT, format!("type \"{name}\" does not exist")))
 }
 
-/// The columns whose type is made of the type with this object id, by table and position.
+/// Returns the table and position of each column whose type is, or is built from, the type with this object id.
 pub fn columns(catalog: &CatalogSnapshot, id: u32) -> impl Iterator<Item = (&Table, usize)> {
     catalog.tables().flat_map(move |table| {
         let own = table
@@ -38,7 +38,7 @@ pub fn columns(catalog: &CatalogSnapshot, id: u32) -> impl Iterator<Item = (&Tab
     })
 }
 
-/// The type of the column at a position is the domain `id`, or a domain over it.
+/// Returns whether the column at position `at` has the domain `id` as its type, or a domain over it.
 fn is_of_domain(table: &Table, at: usize, id: u32) -> bool {
     let own = pg::types::row(table.columns[at].column_type.pg_type.oid());
     let bases = std::iter::successors(own, |row| pg::types::row(row.base));
@@ -56,7 +56,7 @@ pub fn locks(alter: &AlterDomain, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)>
     checked.map(|(table, _)| (table.id, Mode::Share)).collect()
 }
 
-/// The change of domain `id` with its new expression bound.
+/// Returns `change` with its new expression bound for the domain `id`.
 fn bound(catalog: &CatalogSnapshot, id: u32, change: &DomainChange, facts: &pg::Facts) -> SqlResult<DomainChange> {
     let mut change = change.clone();
     let (kind, text) = match (&mut change, names::about(id, catalog)?.domain_base(id)) {
@@ -90,7 +90,7 @@ pub async fn alter(place: Place<'_>, pending: &mut Pending, alter: &AlterDomain)
         clauses => aliases::with_markers_of(clauses?, &old.statements.join("\n")),
     };
     let create = |name: &str| format!("CREATE DOMAIN {}.{} {clauses}", quoted(&old.schema), quoted(name));
-    // A trial under another name finds the errors and the dependencies.
+    // Define the altered domain under a scratch name, to find its errors and dependencies.
     let id = place.gateway.new_ids(1).await?;
     let (name, unmade) = (format!("trial {id}"), || SqlError::internal("a domain was not made"));
     let parsed = pg::parse(&create(&name))?.pop().ok_or_else(unmade)?;

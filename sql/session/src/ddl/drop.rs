@@ -28,7 +28,7 @@ use super::{
 };
 use crate::gateway::Gateway;
 
-/// What a statement wants to drop.
+/// The objects and options of a DROP statement.
 #[derive(Clone, Debug, Default)]
 pub struct Request {
     /// The entities that the statement names.
@@ -67,7 +67,7 @@ impl Request {
         Ok(request)
     }
 
-    /// Adds what a name means. IF EXISTS makes a notice of the error for an unknown name.
+    /// Adds the entities that a name resolved to. With IF EXISTS, an unknown name becomes a notice.
     pub(super) fn add(&mut self, found: SqlResult<Vec<Address>>, if_exists: bool) -> SqlResult<()> {
         match found {
             Ok(found) => self.named.extend(found),
@@ -84,7 +84,8 @@ impl Request {
     }
 }
 
-/// A relation of a class. 3F000, 42P01, 42704 for an index; 42809 for a relation of another class.
+/// Resolves the name of a relation of this class. Fails with 3F000 for an unknown schema, 42P01 or (for an index) 42704
+/// for an unknown name, and 42809 for another class.
 fn relation(catalog: &CatalogSnapshot, class: Class, name: &TableName) -> SqlResult<Vec<Address>> {
     let found = catalog.securable_relation(name).or_else(|error| {
         if error.sqlstate != SqlState::UNDEFINED_TABLE {
@@ -135,10 +136,10 @@ pub async fn run(
     for (place, address) in (0..).zip(closure.addresses()) {
         let Some(entity) = before.entity(address) else { continue };
         let step = match entity {
-            // A partitioned table goes before its partitions, whose bounds then need no update.
+            // A partitioned table is dropped before its partitions, whose bounds then need no update.
             Entity::Table(_) => (Step::Tables, -place),
             part if part.table().is_some_and(|table| closure.has(table.address())) => continue,
-            // One descriptor stands for a trigger, its constraint, and their copies on all partitions.
+            // One descriptor represents a trigger, its constraint, and their copies on all partitions.
             Entity::Object(object)
                 if object.kind == ObjectKind::Trigger && (is_part(address) || closure.is_partition_member(address)) =>
             {
@@ -149,7 +150,7 @@ pub async fn run(
                 narrowed.insert(table.id);
                 (Step::Columns, place)
             }
-            // The other operators are made anew without this one, while their types are still there.
+            // Operators linked to this one are redefined without it, so their types must still exist.
             Entity::Object(object) if object.kind == ObjectKind::Operator && object.extension.is_none() => {
                 (Step::Parts, place)
             }
@@ -178,7 +179,7 @@ fn is_needed_by_tables(object: &Object) -> bool {
     matches!(object.kind, Type | Function | Operator | OperatorClass | Extension)
 }
 
-/// Removes one entity, whose dependents are gone or go later in the same statement.
+/// Removes one entity. Its dependents are already removed, or will be later in the same statement.
 async fn remove(
     gateway: &Arc<Gateway>,
     pending: &mut Pending,
@@ -239,7 +240,7 @@ fn remove_table(pending: &mut Pending, table: &Table) -> SqlResult<()> {
     Ok(())
 }
 
-/// A check or a foreign key. Any other constraint has gone with its index.
+/// Removes a CHECK or foreign key constraint. Other constraints are removed with their index.
 fn remove_constraint(pending: &mut Pending, table: &Table, address: Address) {
     match table.foreign_keys.iter().find(|key| oids::of(key.id) == address.oid) {
         Some(key) => foreign_key::remove(pending, table.id, &[key.id]),
@@ -251,7 +252,8 @@ fn remove_constraint(pending: &mut Pending, table: &Table, address: Address) {
     }
 }
 
-/// An attribute of a composite type, a constraint of a domain, or an operator. Other operators forget their commutator or negator.
+/// Removes an attribute of a composite type, a constraint of a domain, or an operator. Operators that name it as
+/// commutator or negator lose that link.
 fn remove_part(pending: &mut Pending, object: &Object, part: Address) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
     let is_linked = |other: &&Object| {

@@ -1,4 +1,4 @@
-//! Stored definitions follow the new names of what they are [bound](pg::binding) to.
+//! Rewrites stored definitions when an object that they are [bound](pg::binding) to is renamed or retyped.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -14,16 +14,19 @@ use pg::{
 
 use super::Pending;
 
-/// Precedes a text that is bound already. The text of a statement's expression begins with a token, so users cannot write it.
+/// Prefix that marks an expression as already bound. Users cannot forge it, because their expressions start with a
+/// token, not a comment.
 const COPIED: &str = "/*bound*/";
 
-/// A bound text of one table, for the definition of another one. [`Pending::bind`] does not resolve it by the session's search path.
+/// Marks a bound expression that is copied from another table, so that [`Pending::bind`] does not resolve it by the
+/// session's search path.
 pub fn copied(text: &str) -> String {
     format!("{COPIED}{text}")
 }
 
 impl Pending {
-    /// Binds a text that the running statement gives to a table. 42501 for an object in a schema that the user may not use.
+    /// Binds the names in a new expression of a table. Fails with 42501 for an object in a schema that the user may not
+    /// use.
     pub fn bind(&self, table: &TableDescriptor, kind: TextKind, text: &str) -> SqlResult<String> {
         if let Some(text) = text.strip_prefix(COPIED) {
             return self.catalog.bind(table, (kind, text), &Facts::without_path());
@@ -33,17 +36,17 @@ impl Pending {
     }
 }
 
-/// The definitions that may name something which has changed.
+/// The objects and tables whose definitions may refer to a changed entity.
 #[derive(Default)]
 pub struct Dependents {
-    /// Ids of objects.
+    /// Ids of the dependent objects.
     pub objects: BTreeSet<u32>,
-    /// Ids of tables.
+    /// Ids of the dependent tables.
     pub tables: BTreeSet<u32>,
 }
 
 impl Dependents {
-    /// Those that name a table, a sequence or an object themselves.
+    /// Collects the direct dependents of the tables, sequences or objects with these ids.
     pub fn of(catalog: &CatalogSnapshot, ids: impl IntoIterator<Item = u32>) -> Self {
         let mut found = Dependents::default();
         for id in ids {
@@ -53,7 +56,8 @@ impl Dependents {
         found
     }
 
-    /// Rewrites their texts from the first names to the second ones, and puts them into `pending` together with `changed`.
+    /// Rewrites the dependents' definitions from `names[0]` to `names[1]`, and puts them into `pending` together with
+    /// `changed`.
     ///
     /// 0A000 for a definition that no text can express with the new names.
     pub fn follow(&self, pending: &mut Pending, changed: Vec<Object>, names: [&Names; 2]) -> SqlResult<()> {
@@ -71,7 +75,8 @@ impl Dependents {
                 pending.put(Arc::new(TableDescriptor { version: old.version + 1, ..new }));
             }
         }
-        // USING, NATURAL JOIN and names that collide need aliases. The deparser chooses those that PostgreSQL shows, but it reads no write.
+        // USING, NATURAL JOIN and colliding names need aliases. The deparser picks PostgreSQL's, but cannot deparse
+        // DML.
         let mut doubtful = Vec::new();
         for (old, new, bound) in objects {
             if pending.catalog.check_bound(new.id, &bound).is_ok() {
@@ -114,7 +119,8 @@ pub fn follow_sequence(pending: &mut Pending, before: &CatalogSnapshot, old: &Se
     Dependents::of(before, [old.id]).follow(pending, Vec::new(), [&was, &is])
 }
 
-/// Before a column gets the type with oid `to`: the constants of its default, its checks and its indexes keep the types that they have.
+/// Pins the types of the constants in a column's default, checks and indexes, before the column changes to the type
+/// with oid `to`.
 pub fn keep_constants(catalog: &CatalogSnapshot, table: &mut TableDescriptor, at: usize, to: u32) -> SqlResult<()> {
     let (id, column) = (table.id, table.columns[at].clone());
     let keep = |(kind, text): (TextKind, &mut String)| -> SqlResult<()> {

@@ -1,7 +1,7 @@
-//! CREATE, ALTER and COMMENT ON EXTENSION (PostgreSQL 38.17).
+//! CREATE, ALTER and COMMENT ON EXTENSION (PostgreSQL manual, 38.17).
 //!
-//! The objects of an extension are made by its script, as a user would make them, and know the extension that they came with: they go
-//! with it, and not without it.
+//! An extension's script creates its objects like ordinary statements. Each member records its extension, and can only
+//! be dropped together with it.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ use crate::gateway::Gateway;
 /// The extension that every database has.
 const LANGUAGE: &str = "plpgsql";
 
-/// Runs such a statement in `pending`; its notices.
+/// Runs an extension statement in `pending`. Returns its notices.
 pub async fn run(
     gateway: &Gateway,
     pending: &mut Pending,
@@ -41,7 +41,7 @@ pub async fn run(
             let message = format!("version \"{}\" of extension \"{name}\" is already installed", known.version);
             Ok(vec![notice(SqlState::SUCCESS, message)])
         }
-        // Old dumps say it of what every database has.
+        // Old dumps comment on `plpgsql`. Accept and ignore that.
         Statement::Comment { name, .. } if name == LANGUAGE => Ok(Vec::new()),
         Statement::Comment { name, text } => {
             let (object, _) = resolve(&pending.catalog, &name)?;
@@ -81,7 +81,7 @@ fn check_version(extension: &Extension, version: Option<&str>) -> SqlResult<()> 
     }
 }
 
-/// Where a new extension's members go. 3F000 when that schema is missing.
+/// Returns the schema for a new extension's members. Fails with 3F000 if there is none.
 fn schema_for(catalog: &catalog::CatalogSnapshot, create: &Create, facts: &pg::Facts) -> SqlResult<String> {
     let missing = |message: &str| SqlError::new(SqlState::INVALID_SCHEMA_NAME, message);
     match &create.schema {
@@ -113,7 +113,7 @@ async fn create(
             .with_detail(format!("FlareDB has the extensions {LANGUAGE}, {}.", known.join(", "))));
     };
     check_version(extension, create.version.as_deref())?;
-    // The members belong to `postgres`, and no other check sees their schema.
+    // The members belong to `postgres`, so no other check covers the user's CREATE privilege on their schema.
     if schema != PUBLIC_SCHEMA {
         pending.catalog.check(&pending.catalog.securable_schema(&schema)?, acl::CREATE)?;
     }

@@ -1,7 +1,7 @@
 //! Partitions and INHERITS: CREATE TABLE … PARTITION BY, PARTITION OF, INHERITS; ALTER TABLE … ATTACH PARTITION, INHERIT, NO INHERIT.
 //!
-//! A new partition, or table that inherits, is written out as a table with all that it has from its parents; then both sides learn of each
-//! other. The crate `pg` says whether bounds overlap, and which condition the rows of a partition meet.
+//! A new partition or child is created as a full table with everything that it inherits, and is then linked to its
+//! parents in both directions. The crate `pg` checks bounds for overlap and derives each partition's constraint.
 
 use std::sync::Arc;
 
@@ -26,14 +26,14 @@ use super::{
 use crate::gateway::Gateway;
 use table::expression::Check;
 
-/// Where a change of the schema happens.
+/// The context in which a DDL statement runs.
 #[derive(Clone, Copy)]
 pub struct Place<'a> {
     /// The gateway.
     pub gateway: &'a Arc<Gateway>,
-    /// Its transaction.
+    /// The statement's transaction.
     pub transaction: &'a DdlTransaction<'a>,
-    /// What constants of bounds are read with.
+    /// The session settings used to parse the constants of partition bounds.
     pub facts: &'a pg::Facts,
 }
 
@@ -41,12 +41,12 @@ fn notice(message: String) -> SqlError {
     SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)
 }
 
-/// 42P17.
+/// Returns error 42P17: `what` is not partitioned.
 fn not_partitioned(what: String) -> SqlError {
     SqlError::new(SqlState("42P17"), format!("{what} is not partitioned"))
 }
 
-/// Runs a CREATE TABLE without LIKE; its notices.
+/// Runs a CREATE TABLE without LIKE. Returns its notices.
 pub async fn create(place: Place<'_>, pending: &mut Pending, create: &CreateTable) -> SqlResult<Vec<SqlError>> {
     let schema = pending.catalog.creation_schema(&create.name, create.temporary)?;
     let name = RelationName::qualified(&schema, &create.name.name);
@@ -173,7 +173,8 @@ fn check_name(constraint: &Constraint) -> Option<&String> {
     if let Constraint::Check(check) = constraint { check.name.as_ref() } else { None }
 }
 
-/// Adds a column, or what it says more to the one of its name that is there: then the place of that. 42804 for another type; `what` it is.
+/// Adds a column, or merges it into the existing column of the same name and returns that column's position. Fails with
+/// 42804 for a different type. `what` names the kind of column in errors.
 fn merged(
     catalog: &CatalogSnapshot,
     columns: &mut Vec<ColumnDefinition>,
@@ -218,7 +219,8 @@ fn check_attributes(known: &ColumnDefinition, new: &ColumnDefinition, what: &str
     Ok(())
 }
 
-/// An inherited generated column keeps its expression. `is_own`: the table itself says `new`; otherwise another parent does.
+/// Checks that an inherited generated column keeps its expression. `is_own` is true if `new` comes from the table
+/// itself, and false if it comes from another parent.
 fn check_generation(known: &ColumnDefinition, new: &ColumnDefinition, is_own: bool) -> SqlResult<()> {
     let value = |column: &ColumnDefinition| {
         column.value.as_ref().map(|value| match value {
@@ -241,7 +243,7 @@ fn check_generation(known: &ColumnDefinition, new: &ColumnDefinition, is_own: bo
     })
 }
 
-/// A table whose rows will be in partitions. 42P16 and others for a key that it can't have.
+/// Makes a new table partitioned by the key `by`. Fails with 42P16 or similar for an invalid key.
 fn partitioned(pending: &mut Pending, table: &Table, by: &str) -> SqlResult<Table> {
     heirs::check_all_inherited(table)?;
     let mut new = foreign_key::next(table);
@@ -252,7 +254,7 @@ fn partitioned(pending: &mut Pending, table: &Table, by: &str) -> SqlResult<Tabl
     Ok(new)
 }
 
-/// The partition key of a table as it is shown. 0A000 for a unique constraint that does not contain it.
+/// Returns a table's deparsed partition key. Fails with 0A000 for a unique constraint that does not contain the key.
 fn checked_key(pending: &Pending, table: &TableDescriptor) -> SqlResult<String> {
     let mut catalog = (*pending.catalog).clone();
     catalog.put(Arc::new(table.clone()));
@@ -269,12 +271,13 @@ pub fn check_keys(pending: &Pending, table: u32) -> SqlResult<()> {
     }
 }
 
-/// The table and id of an index. 42P01.
+/// Returns the table and the id of the named index, or fails with 42P01.
 fn index_named(pending: &Pending, name: &RelationName) -> SqlResult<(Table, Option<u32>)> {
     index::find(&pending.catalog, name).ok_or_else(|| SqlError::undefined_table(&name.shown()))
 }
 
-/// ALTER INDEX … ATTACH PARTITION: an index of a partition that is like one of its table belongs to that one anyway.
+/// Runs ALTER INDEX … ATTACH PARTITION. It only validates, because a matching index of a partition counts as attached
+/// anyway.
 pub fn attach_index(pending: &Pending, above: &RelationName, own: &RelationName) -> SqlResult<()> {
     let ((parent, above_id), (table, own_id)) = (index_named(pending, above)?, index_named(pending, own)?);
     let cannot = |state, detail: String| {
@@ -299,7 +302,7 @@ pub fn attach_index(pending: &Pending, above: &RelationName, own: &RelationName)
     }
 }
 
-/// CREATE INDEX; of a partitioned table also on its partitions.
+/// Runs CREATE INDEX, on a partitioned table also for its partitions.
 pub async fn create_index(
     (gateway, transaction): (&Arc<Gateway>, &DdlTransaction<'_>),
     pending: &mut Pending,
@@ -332,7 +335,8 @@ pub async fn create_index(
     Ok(None)
 }
 
-/// A table becomes a partition, with a bound, or inherits. `is_new`: it has no rows yet.
+/// Links a table to its parents: as a partition if there is a `bound`, otherwise as a child. `is_new` means that it has
+/// no rows yet.
 async fn enter(
     place: Place<'_>,
     pending: &mut Pending,
@@ -395,12 +399,13 @@ pub(super) fn change_family(pending: &mut Pending, table: u32, change: impl FnOn
     pending.put(Arc::new(new));
 }
 
-/// The table is a default partition.
+/// Returns whether the table is a default partition.
 pub fn is_default(table: &TableDescriptor) -> bool {
     table.family.partition.as_ref().is_some_and(|partition| partition.bound.eq_ignore_ascii_case("default"))
 }
 
-/// Partitions learn which condition their rows meet after the table `moved` has come or gone; ids of those for which it has changed.
+/// Recomputes the partition constraints after the table `moved` was attached or detached. Returns the ids of the
+/// partitions whose constraint changed.
 fn constrain(pending: &mut Pending, names: &pg::Names, moved: u32) -> SqlResult<Vec<u32>> {
     let (mut changed, catalog) = (Vec::new(), &pending.catalog);
     let may_change = |id: u32| {
@@ -419,7 +424,7 @@ fn constrain(pending: &mut Pending, names: &pg::Names, moved: u32) -> SqlResult<
     Ok(changed)
 }
 
-/// 23514 for a row that a partition has and may not have.
+/// Fails with 23514 if a stored row violates the partition's constraint.
 async fn check_rows(place: Place<'_>, pending: &Pending, id: u32, attached: bool) -> SqlResult<()> {
     let Some(table) = pending.catalog.by_id(id) else { return Ok(()) };
     let Some(partition) = &table.family.partition else { return Ok(()) };
@@ -445,7 +450,7 @@ async fn check_rows(place: Place<'_>, pending: &Pending, id: u32, attached: bool
     })
 }
 
-/// A table that goes, or stands alone from now on, leaves its parents; `from`: this one only.
+/// Unlinks a dropped or detached table from the parent `from`, or from all its parents if that is `None`.
 pub fn leave(pending: &mut Pending, table: u32, from: Option<u32>) -> SqlResult<()> {
     let Some(family) = pending.catalog.by_id(table).map(|table| table.family.clone()) else { return Ok(()) };
     let left: Vec<u32> = family.parents.into_iter().filter(|parent| from.is_none_or(|from| from == *parent)).collect();
@@ -466,7 +471,7 @@ pub fn leave(pending: &mut Pending, table: u32, from: Option<u32>) -> SqlResult<
         let names = names::tree(&pending.catalog, table, None)?;
         constrain(pending, &names, table)?;
     }
-    // The default partition may have more rows now.
+    // The default partition now also accepts the rows of the removed bound.
     if let ([parent], Some(_)) = (&left[..], &family.partition)
         && pending.catalog.descendants(*parent).iter().skip(1).any(|member| is_default(member))
     {
@@ -476,7 +481,7 @@ pub fn leave(pending: &mut Pending, table: u32, from: Option<u32>) -> SqlResult<
     Ok(())
 }
 
-/// 42809.
+/// Fails with 42809 (`wrong_object_type`).
 fn wrong_kind(message: impl Into<String>) -> SqlResult<()> {
     Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message.into()))
 }
@@ -522,7 +527,7 @@ pub async fn attach(
     Ok(())
 }
 
-/// INHERIT.
+/// Runs ALTER TABLE … INHERIT.
 pub async fn inherit(place: Place<'_>, pending: &mut Pending, table: &Table, parent: &Table) -> SqlResult<()> {
     match (&table.family, &parent.family) {
         (Family { partition: Some(_), .. }, _) => wrong_kind("cannot change inheritance of a partition"),
@@ -549,7 +554,7 @@ pub async fn inherit(place: Place<'_>, pending: &mut Pending, table: &Table, par
     enter(place, pending, (&table, false), std::slice::from_ref(parent), None).await
 }
 
-/// NO INHERIT.
+/// Runs ALTER TABLE … NO INHERIT.
 pub fn disinherit(pending: &mut Pending, table: &Table, parent: &Table) -> SqlResult<()> {
     if table.family.partition.is_some() {
         return wrong_kind("cannot change inheritance of a partition");
@@ -561,7 +566,7 @@ pub fn disinherit(pending: &mut Pending, table: &Table, parent: &Table) -> SqlRe
     leave(pending, table.id, Some(parent.id))
 }
 
-/// A table has all columns and constraints of its new parent (42804), and is not above that parent (42P07).
+/// Checks that a table has all columns and constraints of its new parent (42804), and is not an ancestor of it (42P07).
 fn check_heir(pending: &Pending, table: &TableDescriptor, parent: &TableDescriptor) -> SqlResult<()> {
     let wrong = |message: String| Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
     if pending.catalog.descendants(table.id).iter().any(|below| below.id == parent.id) {

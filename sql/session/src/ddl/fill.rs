@@ -1,11 +1,11 @@
-//! Filling an index with the entries of the rows that are there.
+//! Backfill of a new index from the table's existing rows.
 //!
 //! ```text
-//!   nobody writes      rows at one timestamp ─► entries ─► sorted and ingested (`table::write::loader`)
-//!                      No transaction: nobody knows the index before its table's new descriptor is committed, and without that
-//!                      the entries are garbage
-//!   others write       batches of rows, each in a transaction of its own: it and who changes one of its rows meanwhile write under the
-//!                      same entry's key. They meet as writers do, and one of the two runs again
+//!   writers blocked    rows at one timestamp ─► entries ─► sorted and ingested (`table::write::loader`)
+//!                      No transaction is needed: the index is invisible until the table's new descriptor commits,
+//!                      and if it never does, the entries are garbage.
+//!   writers running    batches of rows, each in its own transaction. A batch and a concurrent writer of one of its
+//!                      rows write the same entry key, so they conflict and one of them retries.
 //! ```
 
 use std::{sync::Arc, time::Duration};
@@ -31,17 +31,17 @@ use table::{
 use super::{constraint::DdlTransaction, index::not_created, reindex::Rebuild};
 use crate::{gateway::Gateway, thread::yield_now};
 
-/// Bytes of a page of rows: as many as a store gives.
+/// Bytes of a scan page: the most that a store returns.
 const PAGE_BYTES: u64 = 4 << 20;
-/// Rows whose entries are written in one transaction at most: its locks are short. A batch that met a writer is halved.
+/// Maximum number of rows per backfill transaction, which keeps its locks short. A batch is halved after a conflict.
 const BATCH_ROWS: u64 = 500;
-/// How long a batch waits for those who have locked entries of its rows, or write them: as long as writers wait for ADD PRIMARY KEY.
+/// How long a batch is retried against conflicting writers. It equals the time that writers wait for ADD PRIMARY KEY.
 const PATIENCE: Duration = Duration::from_secs(600);
 /// Pause between two attempts of a batch.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// Entries of a table that nobody writes, in an index that nobody else knows: those of the rows that `reader` sees.
-/// `false`: there are none. 23505 when a value is several rows'.
+/// Bulk-loads an unpublished index with the entries of the rows that `reader` sees. Writers of the table must be
+/// blocked. Returns whether there were any entries. Fails with 23505 for a duplicate value.
 pub async fn load(
     (gateway, reader): (&Gateway, &Txn),
     table: &Table,
@@ -71,9 +71,10 @@ pub async fn load(
     loader.finish().await.map(|()| has_entries).map_err(not_created)
 }
 
-/// The same at the `snapshot` of the transaction `older`, which can then use its own index.
+/// Like `load`, but writes at the `snapshot` of the transaction `older`, so that this transaction can use its new
+/// index.
 ///
-/// `false`, and nothing is written, when that snapshot has other entries than `reader`, or the entries do not fit into one chunk.
+/// Writes nothing and returns `false` if that snapshot yields other entries than `reader`, or if they exceed one chunk.
 pub async fn load_at(
     (gateway, reader): (&Gateway, &Txn),
     (older, snapshot): (&Txn, Timestamp),
@@ -90,7 +91,7 @@ pub async fn load_at(
                 return Ok(false);
             }
         }
-        // A duplicate is reported by the other way to load.
+        // A duplicate makes this function return `false`; the fallback to `load` then reports it.
         runs.push(entries.sort().ok());
     }
     let (Some(then), Some(now)) = (runs.pop().flatten(), runs.pop().flatten()) else { return Ok(false) };
@@ -101,11 +102,11 @@ pub async fn load_at(
     Ok(gateway.client().load(snapshot, now, false).await.map(|()| true)?)
 }
 
-/// Rows on their way to be entries.
+/// A table scan that turns rows into index entries.
 struct Reading {
     rows: TableCodec,
     index: IndexCodec,
-    /// The columns of the index.
+    /// For each column of the table, whether the index needs it decoded.
     wanted: Vec<bool>,
     row: Vec<Datum>,
     scan: Scan,
@@ -125,12 +126,12 @@ impl Reading {
     /// The entries of the next page of rows; `None` at the end.
     async fn next(&mut self, transaction: &DdlTransaction<'_>) -> SqlResult<Option<Vec<Entry>>> {
         let Some(page) = self.scan.next_page().await? else { return Ok(None) };
-        // Where nothing is waited for, a cancel would not be seen before the end.
+        // A scan that never has to wait would otherwise not notice a cancel until it ends.
         yield_now().await;
         transaction.backend.progresses(page.rows.len(), 0);
         let mut entries = Vec::with_capacity(page.rows.len());
         for (key, value) in page.rows {
-            // A NULL has no field that would take the place of the row's before.
+            // NULLs are not stored, so decoding would leave the previous row's values in their place.
             self.row.fill(Datum::Null);
             self.rows.decode_into(&key, Stored::Shared(&value), Some(&self.wanted), &mut self.row)?;
             entries.extend(self.index.entries(&self.row, &key, &transaction.evaluator)?);
@@ -139,7 +140,7 @@ impl Reading {
     }
 }
 
-/// The same while others write: the index is not public, and everybody keeps it up.
+/// Backfills an index in batches while others write. The index is not public yet, but all writers maintain it.
 pub async fn beside_writers(
     gateway: &Gateway,
     table: &Table,
@@ -155,14 +156,15 @@ pub async fn beside_writers(
     loop {
         yield_now().await;
         match fill_batch(gateway, rebuild, &rest, rows).await {
-            // A writer that removed one of two duplicates has deleted the entry of the other one.
+            // A writer that removed one of two duplicate rows may have deleted the other row's entry, so repair the
+            // index.
             Ok(None) if codec.descriptor.unique => {
                 return Box::pin(rebuild.beside_writers(gateway)).await;
             }
             Ok(None) => return Ok(()),
             Ok(Some((last, count))) => {
                 transaction.backend.progresses(count, 0);
-                // No key begins with another one.
+                // No row key is a prefix of another, so this skips only `last`.
                 rest = KeyRange::new(prefix_end(&last), rest.end);
                 (rows, since) = ((rows * 2).min(BATCH_ROWS), clock.now());
             }
@@ -175,7 +177,8 @@ pub async fn beside_writers(
     }
 }
 
-/// Writes the entries of the first rows of a range; the key of the last one and their number, `None` when there is none.
+/// Writes the entries for the first `rows` rows of a range. Returns the last row's key and the row count, or `None` if
+/// the range has no rows.
 async fn fill_batch(
     gateway: &Gateway,
     Rebuild { target, index, evaluator }: Rebuild<'_>,
@@ -207,7 +210,7 @@ async fn fill_batch(
     }
     match txn.commit(CommitOptions { floor: Floor::StartTs, max_commit_ts: None }).await {
         Ok(_) => Ok(last),
-        // Written a moment ago or locked, maybe by the row's own writer: the next attempt looks.
+        // The entry was just written or is locked, possibly by the row's own writer. The retry will find out.
         Err(kv::Error::AlreadyExists { .. } | kv::Error::CommitUnknown(_) | kv::Error::RowLocked { .. }) => {
             Err(SqlError::serialization("An index entry was written at the same time."))
         }
@@ -215,8 +218,8 @@ async fn fill_batch(
     }
 }
 
-/// The entries that are still to be written; what the rows' writers have written since the index was published is there. 23505 when a
-/// value is another row's.
+/// Returns the entries that concurrent writers have not already written. Fails with 23505 if a unique entry belongs to
+/// another row.
 async fn missing(
     txn: &Txn,
     target: &Target,

@@ -1,7 +1,7 @@
 //! FOREIGN KEY in CREATE and ALTER TABLE.
 //!
-//! A constraint comes between two tables while both are locked against writers: whoever wrote by the older schema has
-//! committed or failed, whoever writes by the new one keeps the constraint.
+//! A constraint is added while both tables are locked against writers. So every writer that used the old schema has
+//! ended, and every later writer enforces the constraint.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -16,7 +16,8 @@ use pg::ddl::ForeignKeyClause;
 use super::{Pending, constraint::DdlTransaction, index::joined, validate};
 use crate::gateway::Gateway;
 
-/// The table a constraint of `child` references: itself, or one of the catalog. 42P01 when there is none.
+/// Returns the table that a foreign key of `child` references, which may be `child` itself. Fails with 42P01 if there
+/// is none.
 fn parent_of<'a>(
     catalog: &'a CatalogSnapshot,
     child: &'a TableDescriptor,
@@ -29,7 +30,8 @@ fn parent_of<'a>(
     catalog.resolve(schema, &said.parent.name).map(|table| &**table)
 }
 
-/// The constraint of `child`; `taken` are names of others that are about to come.
+/// Builds the descriptor of a new foreign key of `child`. `taken` are the names of other constraints that are being
+/// added.
 pub fn described(
     catalog: &CatalogSnapshot,
     child: &TableDescriptor,
@@ -111,13 +113,15 @@ fn positions(table: &TableDescriptor, names: &[String]) -> SqlResult<Vec<usize>>
     names.iter().map(position).collect()
 }
 
-/// 55000: rows may have a key twice for a while, and which of them would be the parent?
+/// Returns error 55000 for a reference to a deferrable key, whose temporary duplicates would make the parent row
+/// ambiguous.
 fn never_sure(parent: &TableDescriptor, kind: &str) -> SqlError {
     let message = format!("cannot use a deferrable {kind} for referenced table \"{}\"", parent.name);
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }
 
-/// The index that makes these columns unique at any moment; 42830 when there is none, 55000 when it is deferrable.
+/// Returns the non-deferrable unique index on these columns. Fails with 42830 if there is none, or 55000 if it is
+/// deferrable.
 fn unique_index(parent: &TableDescriptor, columns: &[usize]) -> SqlResult<u32> {
     parent.unique_index(columns).ok_or_else(|| {
         match parent.public_indexes().any(|index| index.unique && index.is_over(columns)) {
@@ -149,7 +153,7 @@ fn named(
     }
 }
 
-/// 42804 for columns whose values are never equal.
+/// Fails with 42804 if the referencing and the referenced column have incompatible types.
 fn check_types(name: &str, own: (&TableDescriptor, usize), other: (&TableDescriptor, usize)) -> SqlResult<()> {
     let [own, other] = [own, other].map(|(table, at)| &table.columns[at]);
     let [a, b] = [own, other].map(|column| column.column_type.pg_type);
@@ -168,7 +172,7 @@ fn check_types(name: &str, own: (&TableDescriptor, usize), other: (&TableDescrip
     )))
 }
 
-/// The parents of a table's constraints learn of it.
+/// Registers `child` as a referrer in each table that its foreign keys reference.
 pub fn link(pending: &mut Pending, child: &TableDescriptor) {
     let parents: BTreeSet<u32> = child.foreign_keys.iter().map(|key| key.parent).collect();
     for parent in parents.into_iter().filter(|parent| *parent != child.id) {
@@ -181,12 +185,12 @@ pub fn link(pending: &mut Pending, child: &TableDescriptor) {
     }
 }
 
-/// A table's next descriptor.
+/// Returns a copy of the descriptor with its version incremented.
 pub fn next(table: &TableDescriptor) -> TableDescriptor {
     TableDescriptor { version: table.version + 1, ..table.clone() }
 }
 
-/// ALTER TABLE … ADD FOREIGN KEY. 23503 for a row that is there and has no parent, unless `unchecked`.
+/// Runs ALTER TABLE … ADD FOREIGN KEY. Unless `unchecked`, fails with 23503 if an existing row has no parent.
 pub async fn add(
     gateway: &Arc<Gateway>,
     pending: &mut Pending,
@@ -207,7 +211,8 @@ pub async fn add(
     put(gateway, pending, child, key, transaction).await
 }
 
-/// Gives a partition a foreign key of its table, unless it has one like it. 23503.
+/// Copies a partitioned table's foreign key to a partition that has no equivalent one. Fails with 23503 if a row
+/// violates it.
 pub async fn inherit(
     gateway: &Gateway,
     pending: &mut Pending,
@@ -247,7 +252,8 @@ async fn put(
     Ok(())
 }
 
-/// Takes constraints of a table away; parents that have no other one of it forget the table.
+/// Removes the foreign keys `gone` from a table, and the table from the referrers of the parents that it no longer
+/// references.
 pub fn remove(pending: &mut Pending, child: u32, gone: &[u32]) {
     let Some(table) = pending.catalog.by_id(child) else { return };
     let mut new = TableDescriptor { version: table.version + 1, ..(**table).clone() };
@@ -269,14 +275,16 @@ pub fn remove(pending: &mut Pending, child: u32, gone: &[u32]) {
     }
 }
 
-/// Constraints of other tables on one, with their tables; those that lean on `index` if one is said.
+/// Returns the table, id and name of each foreign key that references `parent`; with `index`, only of those that use
+/// this index.
 pub fn on_table(catalog: &CatalogSnapshot, parent: &TableDescriptor, index: Option<u32>) -> Vec<(Table, u32, String)> {
     let leans = |key| index.is_none_or(|index| catalog.key_within(key, parent).is_ok_and(|key| key.index == index));
     let keys = catalog.keys_on(parent).into_iter().filter(|(_, key)| leans(key));
     keys.map(|(child, key)| (Arc::clone(child), key.id, key.name.clone())).collect()
 }
 
-/// After each statement: a partition lists the referrers of the tables above it, and a detached table no longer does.
+/// Updates the referrers after a statement: a partition lists those of its ancestors, and a detached table no longer
+/// does.
 pub fn settle(before: &CatalogSnapshot, pending: &mut Pending) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
     let changed = pending.tables_since(before).flat_map(|table| catalog.with_partitions(table.id));

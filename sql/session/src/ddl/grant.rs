@@ -21,7 +21,7 @@ fn invalid(message: impl Into<String>) -> SqlError {
     SqlError::new(SqlState::INVALID_GRANT_OPERATION, message)
 }
 
-/// The objects that a statement about `class` means by a name. 42809 for a relation of another class.
+/// Resolves a name in a statement about objects of `class`. Fails with 42809 for a relation of another class.
 pub fn resolve(
     catalog: &CatalogSnapshot,
     class: Class,
@@ -67,9 +67,9 @@ pub fn resolve(
 
 /// The privileges that a statement names.
 struct Wanted {
-    /// On whole objects; `None`: ALL.
+    /// The privileges on whole objects; `None` means ALL.
     whole: Option<Privileges>,
-    /// On columns, by name.
+    /// The privileges on columns, by column name.
     columns: Vec<(String, Privileges)>,
 }
 
@@ -102,7 +102,7 @@ impl Wanted {
     }
 }
 
-/// One GRANT or REVOKE under way.
+/// The state of one GRANT or REVOKE statement.
 struct Granting<'a> {
     catalog: &'a CatalogSnapshot,
     change: &'a AclChange,
@@ -110,7 +110,7 @@ struct Granting<'a> {
     warnings: Vec<SqlError>,
 }
 
-/// Runs GRANT or REVOKE; its warnings.
+/// Runs GRANT or REVOKE. Returns its warnings.
 pub fn run(
     pending: &mut Pending,
     change: &AclChange,
@@ -190,7 +190,8 @@ impl<'a> Granting<'a> {
         Ok(())
     }
 
-    /// The columns whose lists change, by `attnum`. REVOKE on a relation also revokes on its columns. 42703.
+    /// Returns the columns whose ACLs change, by `attnum`. REVOKE on a relation also revokes on its columns. Fails with
+    /// 42703 for an unknown column.
     fn columns(
         &self,
         object: &Securable,
@@ -215,7 +216,8 @@ impl<'a> Granting<'a> {
         Ok(changed)
     }
 
-    /// The role in whose name the user acts, and the wanted privileges that this role may grant. Warns about the others, unless ALL was said.
+    /// Returns the role to record as grantor, and those wanted privileges that it may grant. Warns about the others,
+    /// unless the statement says ALL.
     fn grantor(
         &mut self,
         acl: &Acl,
@@ -300,7 +302,7 @@ pub fn alter_defaults(
     Ok(())
 }
 
-/// The list of a new object of `owner`; `None` where default privileges change nothing.
+/// Returns the initial ACL of a new object of `owner`; `None` if default privileges do not change the built-in one.
 pub fn first_acl(catalog: &CatalogSnapshot, object: &Securable, owner: u32) -> Option<Acl> {
     let of = |place: Securable| {
         let is_it = |known: &&DefaultAcl| known.role == owner && known.objects == default_letter(object.class);
@@ -313,7 +315,7 @@ pub fn first_acl(catalog: &CatalogSnapshot, object: &Securable, owner: u32) -> O
     Some(acl.sorted()).filter(|acl| *acl != initial)
 }
 
-/// Takes a role out of all lists, default privileges and policies of this database, for DROP OWNED.
+/// Removes a role from all ACLs, default privileges and policies of this database, for DROP OWNED.
 pub fn revoke_all(pending: &mut Pending, role: u32) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
     for (object, protection) in catalog.protected() {

@@ -1,4 +1,5 @@
-//! Changes of a table that its partitions, and the tables that inherit from it, follow (PostgreSQL 5.10). PURE.
+//! Propagates a table's changes to its partitions and inheritance children, its *heirs* (PostgreSQL manual, 5.10).
+//! PURE.
 
 use catalog::{
     CatalogSnapshot, Table, TableDescriptor,
@@ -13,7 +14,7 @@ fn refused(message: String) -> SqlError {
     SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message)
 }
 
-/// 42P16 for a change that a table may only follow: of a column or constraint that it has from a parent.
+/// Fails with 42P16 for a change to an inherited column or constraint, or to a column of the partition key.
 pub fn check(catalog: &CatalogSnapshot, table: &Table, operation: &AlterAction) -> SqlResult<()> {
     let parents = || table.family.parents.iter().filter_map(|id| catalog.by_id(*id));
     let inherited = |name: &str| parents().any(|parent| parent.position(name).is_some());
@@ -55,7 +56,7 @@ pub fn check(catalog: &CatalogSnapshot, table: &Table, operation: &AlterAction) 
     }
 }
 
-/// 42P16 for ALTER TABLE ONLY with a change that the table's heirs have to follow.
+/// Fails with 42P16 for ALTER TABLE ONLY with a change that must also apply to the table's children.
 pub fn check_only(table: &TableDescriptor, operation: &AlterAction) -> SqlResult<()> {
     let is_partitioned = table.family.partitioned_by.is_some();
     Err(refused(match operation {
@@ -88,7 +89,8 @@ pub fn check_only(table: &TableDescriptor, operation: &AlterAction) -> SqlResult
     }))
 }
 
-/// What a change of a table is for one that has its columns; `None` when it does not follow. `before` and `now` are the changed table.
+/// Returns the subcommand that propagates a parent's change to `heir`, or `None` if it does not propagate. `before` and
+/// `now` are the parent before and after the change.
 pub fn followed(
     catalog: &CatalogSnapshot,
     operation: &AlterAction,
@@ -130,7 +132,8 @@ pub fn followed(
     })
 }
 
-/// A new constraint as an heir gets it; `None` when the heir does not inherit it, or has it already.
+/// Returns a parent's new constraint in the form to add to `heir`; `None` if it is not inherited or already exists
+/// there.
 fn inherited_constraint(
     mut constraint: Constraint,
     (before, now): (&TableDescriptor, &TableDescriptor),
@@ -165,7 +168,7 @@ fn key_names(table: &TableDescriptor) -> impl Iterator<Item = &String> {
     table.key.iter().map(|at| &table.columns[*at].name)
 }
 
-/// How a table calls the constraint that it has from the one of this name.
+/// Returns the name that `heir` has for the constraint inherited from the parent's constraint `name`.
 fn own_name(parent: &TableDescriptor, name: &str, heir: &TableDescriptor) -> Option<String> {
     if parent.checks.iter().any(|check| check.name == name && !check.no_inherit) {
         return Some(name.to_owned());
@@ -182,7 +185,7 @@ fn own_name(parent: &TableDescriptor, name: &str, heir: &TableDescriptor) -> Opt
     heir.indexes.iter().find(|own| own.constraint && own.is_like((heir, parent), index)).map(|own| own.name.clone())
 }
 
-/// A new column as an heir gets it; `None` when the heir has one of that name.
+/// Returns a parent's new column in the form to add to `heir`; `None` if `heir` already has a column of that name.
 fn inherited_column(
     catalog: &CatalogSnapshot,
     name: &str,
@@ -204,14 +207,14 @@ fn inherited_column(
     definition::column(catalog, now, new, &definition::inheritance(false)).map(Some)
 }
 
-/// A table defines a check itself, or has it from another parent.
+/// Returns whether `heir` defines the check locally or still inherits it from another parent.
 fn keeps_check(catalog: &CatalogSnapshot, heir: &TableDescriptor, name: &str) -> bool {
     let own = heir.checks.iter().find(|check| check.name == name);
     catalog.parents_with_check(heir, name) > 0
         || own.is_some_and(|own| heir.annotation(Topic::LocalCheck, own.id).is_some())
 }
 
-/// Notes that a table defines these columns and checks itself. Returns its new descriptor.
+/// Marks these columns and checks as locally defined by the table. Returns its new descriptor.
 pub fn keep_local(pending: &mut Pending, table: &Table, columns: &[String], checks: &[String]) -> Table {
     let columns =
         table.columns.iter().filter(|own| columns.contains(&own.name)).map(|own| (Topic::LocalColumn, own.id));
@@ -226,7 +229,7 @@ pub fn keep_local(pending: &mut Pending, table: &Table, columns: &[String], chec
     new
 }
 
-/// The children of a table define a column or a check themselves, once ALTER TABLE ONLY drops it.
+/// Marks a column or check that ALTER TABLE ONLY drops as locally defined in the table's children.
 pub fn leave_to_children(pending: &mut Pending, table: &Table, operation: &AlterAction) {
     let (columns, checks) = match operation {
         AlterAction::DropColumn { name, .. } => (vec![name.clone()], Vec::new()),
@@ -239,7 +242,8 @@ pub fn leave_to_children(pending: &mut Pending, table: &Table, operation: &Alter
     }
 }
 
-/// An heir defines a column or a check itself, and now also inherits it. Returns the notice. `before` is the catalog before the change.
+/// Merges a parent's new column or check with the one that `heir` defines locally, and returns the notice. `before` is
+/// the catalog before the change.
 pub fn merge(
     pending: &mut Pending,
     before: &CatalogSnapshot,

@@ -9,7 +9,7 @@ use catalog::{
 };
 use pg::ddl::{CreateIndex, Hint, Parameter};
 
-/// Beside those that begin with `autovacuum_` (manual, CREATE TABLE).
+/// The accepted storage parameters of tables, besides those that start with `autovacuum_` (manual, CREATE TABLE).
 const TABLE_PARAMETERS: [&str; 7] = [
     "fillfactor",
     "toast_tuple_target",
@@ -19,7 +19,7 @@ const TABLE_PARAMETERS: [&str; 7] = [
     "log_autovacuum_min_duration",
     "user_catalog_table",
 ];
-/// Of all index methods (manual, CREATE INDEX).
+/// The accepted storage parameters of all index methods (manual, CREATE INDEX).
 const INDEX_PARAMETERS: [&str; 7] = [
     "fillfactor",
     "deduplicate_items",
@@ -51,7 +51,8 @@ pub fn set_parameters(table: &mut TableDescriptor, part: u32, said: &[Parameter]
     Ok(())
 }
 
-/// The number of hash shards that an index's clause WITH asks for, 0 for none; and its other parameters. 22023 for a bad number.
+/// Splits an index's WITH clause into the number of hash shards (0 for none) and the other parameters. Fails with 22023
+/// for a bad number.
 pub fn hash_shards(said: &[Parameter]) -> SqlResult<(u8, Vec<Parameter>)> {
     let (shards, others): (Vec<_>, Vec<_>) = said.iter().cloned().partition(|(name, _)| name == HASH_SHARDS);
     let value = match &shards[..] {
@@ -72,7 +73,7 @@ pub fn of_constraint(said: &[Parameter]) -> SqlResult<u8> {
     with_parameters(Vec::new(), &hints, false).map(|_| shards)
 }
 
-/// A list of `name=value` after SET and RESET.
+/// Applies SET and RESET of storage parameters to a list of `name=value` strings.
 fn with_parameters(mut all: Vec<String>, said: &[Parameter], of_table: bool) -> SqlResult<Vec<String>> {
     for (name, value) in said {
         all.retain(|known| known.split('=').next() != Some(name));
@@ -101,7 +102,7 @@ fn with_parameters(mut all: Vec<String>, said: &[Parameter], of_table: bool) -> 
     Ok(all)
 }
 
-/// Keeps the operator classes and the clause WITH of CREATE INDEX, for the table's newest plain index.
+/// Records the operator classes and the WITH clause of CREATE INDEX as annotations of the table's newest plain index.
 pub fn of_new_index(table: &mut TableDescriptor, create: &CreateIndex) -> SqlResult<()> {
     let Some(id) = table.indexes.last().map(|index| index.id) else { return Ok(()) };
     let classes = create.keys.iter().map(|key| key.class.as_ref().map(|class| class.name.clone()));
@@ -115,7 +116,7 @@ pub fn of_new_index(table: &mut TableDescriptor, create: &CreateIndex) -> SqlRes
     set_parameters(table, id, &hash_shards(&create.parameters)?.1)
 }
 
-/// Keeps an action of ALTER TABLE or ALTER INDEX. `relation` is the name of the table or of the index.
+/// Records a hint of ALTER TABLE or ALTER INDEX as an annotation. `relation` is the name of the table or of the index.
 pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlResult<()> {
     let column = |name: &str| Ok::<_, SqlError>(table.columns[table.place_of(name)?].id);
     let index = |name: &String| match oids::indexes(table).find(|(_, known)| *known == name) {

@@ -1,18 +1,18 @@
 //! CREATE INDEX and UNIQUE constraints.
 //!
-//! The table is locked: against writers while an index is built, against everybody when one is dropped. Nobody reads the entries before the
-//! descriptor is committed, and without it they are garbage (`fill`). CREATE INDEX CONCURRENTLY lets writers go on, and none of
-//! them fails for it:
+//! Building an index locks out the table's writers; dropping one locks out readers too. The entries are invisible until
+//! the descriptor commits, and garbage if it never does (`fill`). CREATE INDEX CONCURRENTLY neither blocks writers nor
+//! makes them fail:
 //!
 //! ```text
-//!   1. the index is published, to be pruned only: writers who know it take entries of old rows away and add none, since those who do not
-//!      know it would leave these behind. Until all of the latter have ended
-//!   2. it is published to be written: every writer keeps it up. Until all who only prune it have ended
-//!   3. entries of the rows that are there are written in batches
-//!   4. it becomes public: now it is read
+//!   1. Publish the index as delete-only (`only_pruned`): writers delete the entries of old rows but add none,
+//!      because writers unaware of the index would leave those behind. Wait for the unaware writers to end.
+//!   2. Publish it as write-only: every writer maintains it. Wait for the delete-only writers to end.
+//!   3. Backfill the entries of the existing rows in batches.
+//!   4. Make it public, so that queries read it.
 //! ```
 //!
-//! If the gateway dies on the way, an index stays that is not public; DROP INDEX takes it away, and REINDEX completes it.
+//! If the gateway dies in between, a non-public index remains. DROP INDEX removes it, and REINDEX completes it.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -37,22 +37,22 @@ use table::codec::IndexCodec;
 
 /// Pause between two attempts to change the catalog.
 const PAUSE: Duration = Duration::from_millis(10);
-/// How often a change of a table's descriptor is tried against other changes of the schema.
+/// Maximum attempts to change a table's descriptor when it conflicts with other schema changes.
 const CHANGE_ATTEMPTS: u32 = 200;
 
-/// A UNIQUE constraint as it was said.
+/// A UNIQUE constraint with its columns resolved.
 pub struct Unique {
-    /// Its name, if it has one.
+    /// The constraint's name, if one was given.
     pub name: Option<String>,
-    /// Positions of its columns.
+    /// Positions of the key columns.
     pub columns: Vec<usize>,
     /// Positions of the columns of INCLUDE.
     pub included: Vec<usize>,
     /// NULLS DISTINCT.
     pub nulls_distinct: bool,
-    /// When it is checked.
+    /// Whether and how the constraint is deferrable.
     pub deferral: Deferral,
-    /// It is a PRIMARY KEY that may be deferred.
+    /// Whether this is a deferrable PRIMARY KEY, which is implemented as a unique index.
     pub primary: bool,
     /// See [`IndexDescriptor::hash_shards`].
     pub hash_shards: u8,
@@ -77,7 +77,8 @@ pub fn read_unique(key: &KeyClause, columns: &[ColumnDescriptor]) -> SqlResult<U
     })
 }
 
-/// The column of a plain index's key. The operator classes of btree order as the types themselves do.
+/// Returns the column name of a plain index key. Any `_ops` operator class is accepted, and orders like the type
+/// itself.
 fn plain(key: &IndexKey) -> SqlResult<String> {
     match &key.class {
         Some(class) if !class.name.ends_with("_ops") => {
@@ -88,7 +89,7 @@ fn plain(key: &IndexKey) -> SqlResult<String> {
     }
 }
 
-/// Positions of the columns of these names. `why` is the end of what 42703 says.
+/// Returns the positions of the named key columns. `why` is inserted into the message of error 42703.
 fn positions(names: &[String], columns: &[ColumnDescriptor], why: &str) -> SqlResult<Vec<usize>> {
     if names.len() > MAX_KEY_COLUMNS {
         let message = format!("cannot use more than {MAX_KEY_COLUMNS} columns in an index");
@@ -116,7 +117,7 @@ fn included(names: &[String], columns: &[ColumnDescriptor]) -> SqlResult<Vec<usi
     names.iter().map(position).collect()
 }
 
-/// The columns' names in one, for the name of an index.
+/// Joins the columns' names with underscores, for a generated index name.
 pub fn joined(table: &TableDescriptor, columns: &[usize]) -> String {
     let mut parts = Vec::new();
     columns.iter().for_each(|at| push_name_part(&mut parts, &table.columns[*at].name));
@@ -130,7 +131,8 @@ pub(super) fn push_name_part(parts: &mut Vec<String>, column: &str) {
     parts.extend(free);
 }
 
-/// The index of a UNIQUE constraint, public; `taken` are names that are about to be taken.
+/// Builds the descriptor of a UNIQUE constraint's public index. `taken` are names that the statement has already
+/// claimed.
 pub fn unique_index(
     catalog: &CatalogSnapshot,
     table: &TableDescriptor,
@@ -174,7 +176,7 @@ pub fn unique_index(
     })
 }
 
-/// ALTER TABLE … ADD of a constraint that is an index.
+/// Runs ALTER TABLE … ADD of a constraint that is backed by a unique index.
 pub async fn add(
     gateway: &Arc<Gateway>,
     pending: &mut Pending,
@@ -187,7 +189,7 @@ pub async fn add(
     build(gateway, pending, table, index, transaction).await
 }
 
-/// CREATE INDEX; a notice when there is one.
+/// Runs CREATE INDEX. Returns the notice of IF NOT EXISTS.
 pub async fn create(
     gateway: &Arc<Gateway>,
     pending: &mut Pending,
@@ -284,7 +286,7 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
     })
 }
 
-/// Makes the index, complete, in `pending`.
+/// Adds the index to the table in `pending` and backfills it.
 async fn build(
     gateway: &Arc<Gateway>,
     pending: &mut Pending,
@@ -302,7 +304,7 @@ async fn build(
     fill_in(gateway, pending, (table, new), codec, transaction).await
 }
 
-/// Puts a table into `pending` that has one more index than the old one, filled.
+/// Backfills the index that `new` has in addition to `table`, and puts `new` into `pending`.
 pub async fn fill_in(
     gateway: &Arc<Gateway>,
     pending: &mut Pending,
@@ -326,7 +328,7 @@ pub async fn fill_in(
             return validate::unique(gateway, &new, &index).await.map(|()| at);
         }
         let has_entries = fill::load((gateway, &reader), &new, codec, transaction).await?;
-        // The reader of a single statement began after the lock. An empty index is complete since then.
+        // In a single-statement transaction the reader began after the lock, so an empty index is valid from its start.
         let at =
             if has_entries || !transaction.single { gateway.client().timestamp().await? } else { reader.start_ts() };
         validate::unique(gateway, &new, &index).await.map(|()| at)
@@ -347,7 +349,7 @@ pub async fn fill_in(
     Ok(())
 }
 
-/// Says how far the index with this id is, of whichever kind.
+/// Sets the build state of the plain or special index with this id.
 pub fn set_state(table: &mut TableDescriptor, id: u32, public: bool, only_pruned: bool) {
     table
         .indexes
@@ -361,7 +363,7 @@ pub fn set_state(table: &mut TableDescriptor, id: u32, public: bool, only_pruned
         .for_each(|index| (index.public, index.only_pruned) = (public, only_pruned));
 }
 
-/// Makes the index with this id, complete, while others write. `push` adds it to a descriptor.
+/// Builds the index with this id without blocking writers. `push` adds the index to a table's descriptor.
 pub async fn build_concurrently(
     gateway: &Arc<Gateway>,
     table: &Table,
@@ -383,7 +385,7 @@ pub async fn build_concurrently(
         let (written, version) = change(gateway, table.id, None, write).await?;
         gateway.publish(version).await?;
         gateway.writers_ended(table.id, transaction.txn.as_ref(), &ask).await?;
-        // The record's schema has its database in it, and the record lacks the functions that expressions call.
+        // The stored descriptor has a database-qualified schema, and lacks the functions that expressions call.
         let written =
             TableDescriptor { schema: table.schema.clone(), family: table.family.clone(), ..(*written).clone() };
         fill::beside_writers(gateway, &Arc::new(written), index, transaction).await
@@ -401,8 +403,8 @@ pub async fn build_concurrently(
     }
 }
 
-/// Changes a table's descriptor in a transaction of its own; the table, and the catalog version to publish. 40001 when it is not of
-/// version `expected` any more.
+/// Changes a table's descriptor in a separate transaction. Returns the new descriptor and the catalog version to
+/// publish. Fails with 40001 if the table's version is no longer `expected`.
 pub(super) async fn change(
     gateway: &Gateway,
     id: u32,
@@ -440,7 +442,7 @@ pub(super) async fn change(
     Err(SqlError::serialization("The schema is being changed by too many statements at once."))
 }
 
-/// Takes an index back that could not be filled. If that fails, it stays as one that is not public.
+/// Removes an index whose backfill failed. If the removal fails too, the index remains as a non-public one.
 async fn give_up(gateway: &Arc<Gateway>, table: &TableDescriptor, index: u32) {
     let remove = |table: &mut TableDescriptor| {
         table.indexes.retain(|known| known.id != index);
@@ -454,7 +456,7 @@ async fn give_up(gateway: &Arc<Gateway>, table: &TableDescriptor, index: u32) {
         tracing::warn!(table = %table.name, index, %error, "an index that could not be built stays");
         return;
     }
-    // Whoever writes the table now may still write its entries.
+    // Current writers of the table may still add entries, so wait for them before deleting the entries.
     let (gateway_then, id, entries) = (Arc::clone(gateway), table.id, (table.storage_id, index));
     let collect = async move {
         let ask = Ask { wait: true, timeout: None, label: Bytes::new() };
@@ -467,7 +469,7 @@ async fn give_up(gateway: &Arc<Gateway>, table: &TableDescriptor, index: u32) {
     gateway.config().spawn.spawn(collect.boxed());
 }
 
-/// PostgreSQL's words for a duplicate found while an index is built.
+/// Rewords a unique violation as PostgreSQL reports it during an index build.
 pub fn not_created(error: SqlError) -> SqlError {
     if error.sqlstate != SqlState::UNIQUE_VIOLATION {
         return error;
@@ -481,14 +483,14 @@ pub fn not_created(error: SqlError) -> SqlError {
         .with_constraint(&name)
 }
 
-/// The table and place of an index; `None` when there is none of that name.
+/// Returns the table of the named index, and its id if it is a plain secondary index. `None` if there is no such index.
 pub fn find(catalog: &CatalogSnapshot, name: &RelationName) -> Option<(Table, Option<u32>)> {
     let table = catalog.table_of_index(name.schema.as_deref(), &name.name)?;
     let index = table.indexes.iter().find(|index| index.name == name.name);
     Some((Arc::clone(table), index.map(|index| index.id)))
 }
 
-/// Takes an index away.
+/// Removes an index from a table, and marks its entries as garbage.
 pub fn remove(pending: &mut Pending, table: &Table, index: u32) {
     let mut new = (**table).clone();
     new.indexes.retain(|known| known.id != index);

@@ -47,7 +47,7 @@ pub fn check(catalog: &CatalogSnapshot, child: &TableDescriptor, parent: &TableD
     Ok(())
 }
 
-/// The same for a CHECK constraint that `parent` has just got, where `child` has one of that name. 42710 and 42P17.
+/// Like `check`, for a new CHECK constraint of `parent` whose name `child` already uses. Fails with 42710 or 42P17.
 pub fn check_added(
     catalog: &CatalogSnapshot,
     child: &TableDescriptor,
@@ -129,7 +129,7 @@ pub fn check_between_parents(catalog: &CatalogSnapshot, parents: &[Table], own: 
     Ok(())
 }
 
-/// Both columns have a default or a generation expression, and these differ.
+/// Returns whether both columns have a default or a generation expression, and these differ.
 fn values_conflict(
     catalog: &CatalogSnapshot,
     (table, column): (&TableDescriptor, &ColumnDescriptor),
@@ -138,7 +138,7 @@ fn values_conflict(
     match [column, other].map(|column| column.generated.as_deref().or(column.default.as_deref())) {
         [Some(_), Some(_)] if column.sequence.or(other.sequence).is_some() => Ok(column.sequence != other.sequence),
         [Some(text), Some(other_text)] => {
-            // Beside the column an untyped literal gets the column's type. Unrelated types make that an error.
+            // COALESCE with the column gives an untyped literal the column's type. It fails for unrelated types.
             let [typed, other_typed] =
                 [text, other_text].map(|text| format!("COALESCE({text}, {})", quoted(&column.name)));
             Ok(differ(catalog, (table, text), (other_table, other_text))?

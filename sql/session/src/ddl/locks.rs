@@ -1,6 +1,6 @@
-//! Which tables a change of the schema locks, and how: as PostgreSQL does. PURE.
+//! Determines the table locks of a DDL statement, with the same modes as PostgreSQL. PURE.
 //!
-//! Names that mean nothing lock nothing: the statement itself says so, or skips them.
+//! An unknown name locks nothing. The statement itself reports or skips it.
 
 use catalog::{
     CatalogSnapshot, Entity, Sequence, Table, TableDescriptor, access::Securable, acl, dependency::Closure,
@@ -15,7 +15,7 @@ use pg::{
 
 use super::{alter, alter_table, drop::Request, family};
 
-/// Ids of tables and sequences, and how they are locked, in the order of the statement.
+/// Returns the ids of the tables and sequences to lock, with their modes, in statement order.
 pub fn of(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
     let mut locks = Locks { catalog, found: Vec::new() };
     match statement {
@@ -39,9 +39,10 @@ pub fn of(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
     locks.found
 }
 
-/// The table of a statement that may copy rows while others write them: one ALTER COLUMN TYPE of a table without heirs.
+/// Returns the statement's table if it can be rewritten online: a single ALTER COLUMN TYPE on a table without children.
 ///
-/// The copy finds rows again by their keys, so a key column may only be cast. A NOT VALID check would refuse old rows that change.
+/// The rewrite matches rows by key, so a key column may only be cast. A NOT VALID check would reject old rows that
+/// change meanwhile.
 pub fn online(statement: &Ddl, catalog: &CatalogSnapshot) -> Option<u32> {
     let Ddl::AlterTable(alter) = statement else { return None };
     let [AlterAction::AlterColumn(name, ColumnAction::SetType { using, .. })] = &alter.actions[..] else { return None };
@@ -49,20 +50,20 @@ pub fn online(statement: &Ddl, catalog: &CatalogSnapshot) -> Option<u32> {
     let is_cast =
         using.as_ref().is_none_or(|using| matches!(&using.form, ExpressionForm::ColumnCast(cast) if cast == name));
     let keeps_keys = is_cast || !table.key.contains(&table.position(name)?);
-    // A catch-up computes constraints and index keys without the session.
+    // The catch-up phase evaluates constraints and index keys without access to the session.
     let is_checked =
         table.checks.iter().all(|check| !check.not_valid) && !table.family.callable.has_session_expression();
     (keeps_keys && is_checked && table.family.children.is_empty() && !table.is_temporary()).then_some(table.id)
 }
 
-/// The locks of a DROP: on each table that goes or changes.
+/// Returns the locks of a DROP: on each table that is dropped or changed.
 pub fn of_drop(request: &Request, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
     let mut locks = Locks { catalog, found: Vec::new() };
     locks.dropped(request);
     locks.found
 }
 
-/// The same of a statement about other objects. A trigger comes between two writers of its table.
+/// Returns the locks of a statement about a type, a view or a trigger. CREATE TRIGGER blocks the table's writers.
 pub fn of_definition(sql: &str, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
     if let Some(alter) = super::stored_type::AlterStoredType::of(sql) {
         return alter.locks(catalog);
@@ -94,7 +95,7 @@ impl<'a> Locks<'a> {
         }
     }
 
-    /// A table and its partitions.
+    /// Locks a table and its partitions.
     fn whole(&mut self, table: u32, mode: Mode) {
         self.catalog.with_partitions(table).iter().for_each(|member| self.add(member.id, mode));
     }
@@ -105,7 +106,7 @@ impl<'a> Locks<'a> {
         Some(table)
     }
 
-    /// No other session uses a temporary sequence.
+    /// Locks a sequence, unless it is temporary and so private to the session.
     fn sequence(&mut self, sequence: &Sequence, mode: Mode) {
         if !sequence.schema.starts_with(TEMPORARY) {
             self.add(sequence.id, mode);
@@ -118,19 +119,20 @@ impl<'a> Locks<'a> {
         }
     }
 
-    /// A table that gets or loses an heir.
+    /// Locks a table that gains or loses a partition or child.
     fn parent(&mut self, table: &TableDescriptor) {
         self.add(table.id, Mode::AccessExclusive);
         self.around_parent(table);
     }
 
-    /// The default partition changes with a new heir, and the tables that the parent references get a referrer.
+    /// Locks the other tables that a new partition affects: the default partition, and the tables that the parent
+    /// references.
     fn around_parent(&mut self, table: &TableDescriptor) {
         self.defaults(table);
         table.foreign_keys.iter().for_each(|key| self.whole(key.parent, Mode::ShareRowExclusive));
     }
 
-    /// The default partition of a table, with all below it.
+    /// Locks a table's default partition and its descendants.
     fn defaults(&mut self, table: &TableDescriptor) {
         let children = table.family.children.iter().filter_map(|id| self.catalog.by_id(*id));
         children
@@ -138,7 +140,7 @@ impl<'a> Locks<'a> {
             .for_each(|default| self.below(default.id, Mode::AccessExclusive));
     }
 
-    /// A table, its partitions, and those that inherit from it.
+    /// Locks a table and all its descendants.
     fn below(&mut self, table: u32, mode: Mode) {
         self.catalog.descendants(table).iter().for_each(|member| self.add(member.id, mode));
     }
@@ -154,14 +156,14 @@ impl<'a> Locks<'a> {
         self.referenced(&create.constraints);
     }
 
-    /// The tables that new foreign keys reference.
+    /// Locks the tables that new foreign keys reference.
     fn referenced(&mut self, constraints: &[Constraint]) {
         for key in constraints.iter().filter_map(Constraint::foreign_key) {
             self.named(&key.parent, Mode::ShareRowExclusive);
         }
     }
 
-    /// The named tables come first, so that two statements lock them in the order of their texts.
+    /// Locks the tables that a DROP affects. The named ones come first, so that they are locked in statement order.
     fn dropped(&mut self, request: &Request) {
         let catalog = self.catalog;
         let Ok(closure) = Closure::of(catalog, &request.named) else { return };

@@ -1,11 +1,12 @@
-//! Materialized views (PostgreSQL 41.3): tables that rows of a query are kept in.
+//! Materialized views (PostgreSQL manual, 41.3), stored as a table and a hidden view.
 //!
 //! ```text
 //!   table m   family.materialized     rows, indexes, locks: those of any table
-//!   object    Query, rule_of m        the query, as a view that no statement can name: what it reads, how it follows renames
+//!   object    Query, rule_of m        the query, as a hidden view: tracks dependencies and follows renames
 //! ```
 //!
-//! While m is made or refreshed it is an ordinary table of its transaction, which is filled by INSERT; then it is marked.
+//! During CREATE or REFRESH, m is an ordinary table to its transaction and is filled by INSERT. Then it is marked as
+//! materialized.
 
 use std::sync::Arc;
 
@@ -21,25 +22,25 @@ use pg::ObjectKind;
 use super::{Pending, foreign_key, object};
 use crate::gateway::Gateway;
 
-/// How the names of their queries begin, which no statement says. They stand in `information_schema`, which is never dropped.
+/// Name prefix of the hidden views that hold the queries. They are in `information_schema`, which is never dropped.
 const QUERY: &str = "flaredb_query_";
 
-/// A step on the way to a new or refreshed materialized view, or its end.
+/// A catalog step of creating or refreshing a materialized view.
 pub enum Change<'a> {
-    /// It can be filled.
+    /// Turns the materialized view into an ordinary table, so that it can be filled.
     Open {
-        /// Which one.
+        /// The materialized view's name.
         name: &'a RelationName,
-        /// Without the rows that it has.
+        /// Whether to discard the existing rows.
         anew: bool,
     },
-    /// It is one from now on.
+    /// Marks the filled table as a materialized view.
     Close {
-        /// The table that it was until then.
+        /// The table's name.
         name: &'a RelationName,
-        /// Its query, if that is new, and the names that were said of its columns.
+        /// For a new materialized view: its query and its explicit column names.
         query: Option<(&'a str, &'a [String])>,
-        /// It has rows.
+        /// Whether the view is populated; false for WITH NO DATA.
         populated: bool,
     },
 }
@@ -88,7 +89,7 @@ pub async fn run(
     }
 }
 
-/// Keeps the query of a materialized view, with what stands before it, as an object.
+/// Stores a materialized view's query as a hidden view. `query` is the text after the name: `(columns) AS …`.
 async fn keep(
     gateway: &Gateway,
     pending: &mut Pending,
@@ -109,7 +110,7 @@ async fn keep(
     Ok(notices)
 }
 
-/// The query of a materialized view follows RENAME COLUMN.
+/// Renames a column in the stored query of a materialized view. Does nothing for other tables.
 pub fn rename_column(pending: &mut Pending, table: &Table, [old, new]: [&str; 2]) {
     let Some(query) = pending.catalog.query_of(table.id) else { return };
     let [schema, name, old, new] = [&query.schema, &query.name, old, new].map(quoted);
@@ -118,7 +119,7 @@ pub fn rename_column(pending: &mut Pending, table: &Table, [old, new]: [&str; 2]
     pending.put_object(Arc::new(renamed));
 }
 
-/// 42P01, and 42809 for a table.
+/// Returns the named materialized view. Fails with 42P01 if it is unknown, and 42809 for an ordinary table.
 pub fn resolve(catalog: &CatalogSnapshot, name: &RelationName) -> SqlResult<Table> {
     let table = catalog.relation(name)?;
     match table.family.materialized {

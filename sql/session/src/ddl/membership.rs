@@ -8,7 +8,8 @@ use catalog::{
 };
 use pg::MembershipChange;
 
-/// Changes memberships in `roles` as the user of `catalog`; the notices. 42501, and 0LP01 for a cycle.
+/// Changes memberships in `roles` as the user of `catalog`, and returns the notices. Fails with 42501, or with 0LP01
+/// for a cycle.
 pub fn change(catalog: &CatalogSnapshot, roles: &mut Roles, change: &MembershipChange) -> SqlResult<Vec<SqlError>> {
     let (actor, mut notices) = (catalog.searched().actor, Vec::new());
     let grantor = change.grantor.as_ref().map_or(Ok(actor.user), |name| roles::oid_of(roles, actor, name))?;
@@ -60,7 +61,7 @@ fn add(roles: &mut Roles, new: Membership) -> SqlResult<Option<SqlError>> {
     Ok(None)
 }
 
-/// With `gone.admin` only the admin option goes.
+/// Revokes a membership, or only its admin option if `gone.admin` is set.
 fn remove(roles: &mut Roles, gone: Membership) -> Option<SqlError> {
     let Some(at) = place(roles, gone) else {
         let message =

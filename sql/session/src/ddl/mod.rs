@@ -7,13 +7,13 @@
 //!             ──▶ storage ids nobody reads any more are deleted
 //! ```
 //!
-//! What a statement changes it locks first, as PostgreSQL does (`locks`, [`crate::table_locks`]): transactions that use the table have ended,
-//! and those to come wait until the change is published, or is not made.
+//! As in PostgreSQL, a statement first locks the tables that it changes (`locks`, [`crate::table_locks`]). It waits for
+//! the transactions that use them, and later ones wait until the change is published or rolled back.
 //!
 //! A table that is filled in bulk (TRUNCATE, COPY into a new table, ADD PRIMARY KEY) gets a storage id that no published
 //! descriptor names yet: its rows are committed in batches, and become visible when the descriptor is.
 //!
-//! ROLLBACK TO takes up what had been changed at the savepoint, and gives up the table locks since (`restore`).
+//! ROLLBACK TO restores the pending changes as of the savepoint, and releases the table locks taken since (`restore`).
 
 pub mod action;
 pub mod alter;
@@ -74,31 +74,31 @@ use catalog::{
 };
 use proto::Timestamp;
 
-/// What a transaction has changed of the schema.
+/// The uncommitted schema changes of a transaction.
 #[derive(Clone, Debug)]
 pub struct Pending {
-    /// The version of the catalog it started from.
+    /// The catalog version that the changes are based on.
     pub base_version: u64,
     /// The catalog as the transaction sees it.
     pub catalog: Arc<CatalogSnapshot>,
     /// The search path and the settings of the running statement, by which its expressions are bound.
     pub facts: Arc<pg::Facts>,
-    /// What the commit writes.
+    /// The catalog changes that the commit writes.
     pub changes: Changes,
     /// Storage ids that only this transaction knows.
     pub unpublished: Vec<u32>,
-    /// Storage ids that only this transaction knew and has done with. They are no change of the catalog: nobody else reads
-    /// them, and a note that they are garbage was written when they were filled.
+    /// Unpublished storage ids that this transaction no longer needs. They are no catalog change: no other session saw
+    /// them, and their garbage note was written when they were filled.
     pub discarded: Vec<u32>,
     /// Storage ids whose rows were copied, and stay visible to older snapshots.
     pub copied: Vec<u32>,
-    /// Indexes, by storage and index id, that only this transaction knows, of tables that others know: their entries are there.
+    /// The filled but unpublished indexes of published tables, as (storage id, index id).
     pub unpublished_indexes: Vec<(u32, u32)>,
-    /// Those of them that it has done with. A note that they are garbage was written when they were filled.
+    /// Unpublished indexes that this transaction no longer needs. Their garbage note was written when they were filled.
     pub discarded_indexes: Vec<(u32, u32)>,
-    /// By table and index id: from when on the new indexes of tables that others know are complete.
+    /// For each new index of a published table, by (table id, index id): the timestamp from which it is complete.
     indexed: BTreeMap<(u32, u32), Timestamp>,
-    /// How often each of the storage ids that only this transaction knows has been written to.
+    /// The number of bulk writes to each unpublished storage id.
     fills: BTreeMap<u32, u64>,
     created: Vec<u32>,
     created_sequences: Vec<u32>,
@@ -106,7 +106,7 @@ pub struct Pending {
 }
 
 impl Pending {
-    /// Nothing changed yet.
+    /// Creates an empty set of changes on top of `base`.
     pub fn new(base: &CatalogSnapshot) -> Self {
         let mut catalog = base.clone();
         catalog.private = true;
@@ -127,7 +127,8 @@ impl Pending {
             created_objects: Vec::new(),
         }
     }
-    /// Others have changed tables that this transaction has not locked.
+    /// Reapplies the changes to a newer catalog, in which others have changed tables that this transaction has not
+    /// locked.
     pub fn rebase(&mut self, base: &CatalogSnapshot) {
         if base.version == self.base_version {
             return;
@@ -138,7 +139,7 @@ impl Pending {
         self.indexed.iter().for_each(|(index, at)| catalog.index_from(*index, *at));
         (self.base_version, self.catalog) = (base.version, Arc::new(catalog));
     }
-    /// Takes over the writes that a statement's functions have recorded in the transaction's own copy.
+    /// Merges the fill counts from `other`, where a statement's functions have recorded their writes.
     pub fn keep_fills_of(&mut self, other: &Pending) {
         for (storage_id, count) in &other.fills {
             let own = self.fills.entry(*storage_id).or_default();
@@ -146,13 +147,13 @@ impl Pending {
         }
     }
 
-    /// A new table.
+    /// Adds a new table.
     pub fn create(&mut self, table: Table) {
         self.created.push(table.id);
         self.unpublished.push(table.storage_id);
         self.put(table);
     }
-    /// A table's new descriptor.
+    /// Sets a table's new descriptor.
     pub fn put(&mut self, table: Table) {
         self.expect(table.id);
         Arc::make_mut(&mut self.catalog).put(Arc::clone(&table));
@@ -165,27 +166,27 @@ impl Pending {
         now.filter(|table| before.by_id(table.id).is_none_or(|old| !Arc::ptr_eq(old, table)))
     }
 
-    /// A table's rows are elsewhere from now on: the old ones are garbage.
+    /// Sets a descriptor that has a new storage id, and marks the `old` storage as garbage.
     pub fn replace_storage(&mut self, old: u32, table: Table) {
         self.discard(old);
         self.unpublished.push(table.storage_id);
         self.put(table);
     }
-    /// A table that others know has a new index, whose entries are there at `at` and later.
+    /// Sets the descriptor of a published table with a new index, which is complete for snapshots from `at` on.
     pub fn put_indexed(&mut self, table: Table, index: u32, at: Timestamp) {
         let id = (table.id, index);
         self.put(table);
         self.indexed.insert(id, at);
         Arc::make_mut(&mut self.catalog).index_from(id, at);
     }
-    /// An index is gone, by storage and index id: its entries are garbage.
+    /// Marks the entries of a dropped index as garbage. `index` is (storage id, index id).
     pub fn discard_index(&mut self, index: (u32, u32)) {
         match self.unpublished_indexes.iter().position(|known| *known == index) {
             Some(at) => self.discarded_indexes.push(self.unpublished_indexes.remove(at)),
             None => self.changes.dropped_indexes.push(index),
         }
     }
-    /// A table is gone.
+    /// Drops a table with its owned sequences, triggers, rules and comments.
     pub fn drop(&mut self, table: &Table) {
         self.expect(table.id);
         Arc::make_mut(&mut self.catalog).remove(table.id);
@@ -206,13 +207,13 @@ impl Pending {
         Vec::from_iter(parts.map(|object| object.id)).into_iter().for_each(|object| self.drop_object(object));
     }
 
-    /// A new sequence.
+    /// Adds a new sequence.
     pub fn create_sequence(&mut self, sequence: Sequence) {
         self.created_sequences.push(sequence.id);
         Arc::make_mut(&mut self.catalog).put_sequence(Arc::clone(&sequence));
         self.changes.put_sequences.push(sequence);
     }
-    /// A sequence's new descriptor.
+    /// Replaces a sequence's descriptor.
     pub fn put_sequence(&mut self, old: &Sequence, new: Sequence) {
         if old.value_id != new.value_id {
             self.changes.ended_values.push(old.value_id);
@@ -221,7 +222,7 @@ impl Pending {
         self.changes.put_sequences.retain(|known| known.id != new.id);
         self.changes.put_sequences.push(new);
     }
-    /// A sequence is gone.
+    /// Drops a sequence.
     pub fn drop_sequence(&mut self, sequence: &Sequence) {
         Arc::make_mut(&mut self.catalog).remove_sequence(sequence.id);
         self.changes.put_sequences.retain(|known| known.id != sequence.id);
@@ -231,11 +232,11 @@ impl Pending {
             self.changes.dropped_sequences.push(sequence.id);
         }
     }
-    /// A new object, or one with a new descriptor.
+    /// Adds an object, or replaces its descriptor.
     pub fn put_object(&mut self, object: Object) {
         self.put_objects([object]);
     }
-    /// The same of objects that name each other.
+    /// Adds or replaces several objects at once, so that they may refer to each other.
     pub fn put_objects(&mut self, objects: impl IntoIterator<Item = Object>) {
         for object in objects {
             match self.catalog.object(object.id) {
@@ -250,7 +251,7 @@ impl Pending {
         }
         learned::learn(&self.catalog);
     }
-    /// An object is gone.
+    /// Drops an object.
     pub fn drop_object(&mut self, id: u32) {
         if Arc::make_mut(&mut self.catalog).remove_object(id).is_none() {
             return;
@@ -260,7 +261,7 @@ impl Pending {
             self.changes.dropped_objects.push(id);
         }
     }
-    /// Roles have changed.
+    /// Replaces the record of all roles.
     pub fn put_roles(&mut self, mut roles: Roles) {
         if self.changes.roles.is_none() {
             self.changes.base_roles = Some(Arc::clone(self.catalog.roles()));
@@ -270,7 +271,7 @@ impl Pending {
         Arc::make_mut(&mut self.catalog).set_roles(Arc::clone(&roles));
         self.changes.roles = Some(roles);
     }
-    /// An object's new protection. The initial protection needs no record.
+    /// Sets an object's owner, ACLs and policies. No record is stored if they equal the initial ones.
     pub fn protect(&mut self, object: &Securable, mut protection: Protection) {
         protection.columns.retain(|_, acl| !acl.items.is_empty());
         let record = (protection != object.initial_protection()).then(|| Arc::new(protection));
@@ -288,7 +289,7 @@ impl Pending {
         let owned = |sequence: &&Sequence| sequence.owner.is_some_and(|owner| owner.table == table);
         self.catalog.sequences().filter(owned).cloned().collect()
     }
-    /// A table is changed for the first time.
+    /// Records a table's version at its first change, so that the commit can detect a concurrent change.
     fn expect(&mut self, table: u32) {
         if let (Some(known), false) = (self.catalog.by_id(table), self.created.contains(&table)) {
             self.changes.expected.entry(table).or_insert(known.version);

@@ -1,5 +1,5 @@
-//! Statements about views, types, functions, triggers, schemas and comments: the crate `pg` runs them on what is there, and what they have
-//! made and changed is kept as statements. [`super::drop`] has DROP.
+//! DDL for views, types, functions, triggers, schemas and comments. The crate `pg` runs each statement against the
+//! existing objects, and the objects that it creates or changes are stored as SQL statements. [`super::drop`] has DROP.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -15,7 +15,8 @@ use super::{Pending, authorize, comment, expressions::Dependents, extension};
 use crate::gateway::Gateway;
 use table::write::special_indexes;
 
-/// What the names of a statement that makes or changes objects mean; schemas for what is temporary are there.
+/// Returns the name resolution context for a statement that creates or changes objects, including the temporary
+/// schemas.
 pub(super) fn names_for(parsed: &pg::Parsed, facts: &pg::Facts, catalog: &CatalogSnapshot) -> SqlResult<pg::Names> {
     let names = match parsed.stands_alone() {
         true => names::for_definition(parsed.text(), catalog)?,
@@ -32,13 +33,13 @@ fn with_temporary(names: Arc<pg::Names>, facts: &pg::Facts) -> SqlResult<pg::Nam
     Ok(names)
 }
 
-/// The one statement of a text. 42601.
+/// Parses a text with one statement. Fails with 42601 for a syntax error.
 pub(super) fn parsed(sql: &str) -> SqlResult<pg::Parsed> {
     let parsed = pg::parse(sql).map_err(|error| SqlError::located(error, sql))?.pop();
     parsed.ok_or_else(|| SqlError::syntax("syntax error at end of input"))
 }
 
-/// Runs one in `pending`; its notices. Errors are PostgreSQL's.
+/// Runs such a DDL statement in `pending`, and returns its notices. Errors match PostgreSQL's.
 pub async fn define(
     gateway: &Gateway,
     pending: &mut Pending,
@@ -64,7 +65,7 @@ pub async fn define(
     if !defined.dropped.is_empty() {
         return Err(SqlError::unsupported("CASCADE in ALTER"));
     }
-    // The text does not say the name of a range's multirange. Another type may have that name.
+    // A range type implies a multirange whose name is not in the text, so check that name for collisions too.
     for other in defined.made.iter().filter(|made| made.kind == ObjectKind::Type).flat_map(|made| &made.others) {
         let said = format!("{} {}", parsed.text(), pg::quoted(other));
         with_temporary(names::for_definition(&said, &pending.catalog)?, facts)?.define(&parsed, id, facts)?;
@@ -75,7 +76,8 @@ pub async fn define(
     }
     match defined.made.clone() {
         Some(made) if made.kind == ObjectKind::Schema && made.name == PUBLIC_SCHEMA => restore_public(pending),
-        // What a new object changes of others comes again with it: a rule's view, a type whose array gives its name away.
+        // Side effects on other objects (a rule's view, a renamed array type) recur whenever the new object is
+        // replayed.
         Some(made) => {
             let empty = ObjectDescriptor::new(id, made, Vec::new(), facts.schemas.clone());
             let (new, bound) = with_statement(empty, (parsed.text(), facts), [&before, &names])?;
@@ -88,18 +90,18 @@ pub async fn define(
     Ok(defined.notices.into_iter().map(notice).filter(|notice| !notice.message.is_empty()).collect())
 }
 
-/// Fails for an object that can't be made again. It would be in the way of every statement that names it.
+/// Fails if an object's stored statements cannot be replayed, which would break every statement that names it.
 fn check_remade(catalog: &CatalogSnapshot, ids: impl Iterator<Item = u32>) -> SqlResult<()> {
     ids.filter_map(|id| catalog.object(id)).try_for_each(|known| names::about(known.id, catalog).map(drop))
 }
 
-/// `public` is a schema that every database has, once more.
+/// Recreates the built-in schema `public` by removing the marker that it was dropped.
 fn restore_public(pending: &mut Pending) {
     let gone: Vec<u32> = pending.catalog.objects().filter(|object| object.is_gone()).map(|gone| gone.id).collect();
     gone.into_iter().for_each(|gone| pending.drop_object(gone));
 }
 
-/// An object with one more statement, which has led from the first names to the second ones.
+/// Appends a statement to an object's definition. `names` are the name contexts before and after the statement.
 fn with_statement(
     object: ObjectDescriptor,
     (text, facts): (&str, &pg::Facts),
@@ -118,7 +120,7 @@ fn with_statement(
     Ok((Arc::new(ObjectDescriptor { version: object.version, ..remade }), None))
 }
 
-/// Keeps what a statement has changed of objects. What names them follows.
+/// Stores the objects that a statement has changed, and rewrites the definitions that refer to them.
 fn change_objects(
     pending: &mut Pending,
     changed: &[u32],
@@ -157,7 +159,7 @@ fn renamed_schema(catalog: &CatalogSnapshot, defined: &Defined, names: &pg::Name
     schemas.filter_map(|old| Some((Arc::clone(old), names.object(old.id)?.name))).find(|(old, now)| old.name != *now)
 }
 
-/// What is made of itself could not be made again. 42P16 for a type, 0A000 for anything else.
+/// Fails if an object depends on itself, which could not be replayed: 42P16 for a type, 0A000 otherwise.
 pub fn check_apart(catalog: &CatalogSnapshot, changed: &[u32]) -> SqlResult<()> {
     for object in changed.iter().filter_map(|id| catalog.object(*id)) {
         let (mut next, mut seen) = (object.objects.clone(), BTreeSet::new());
@@ -194,7 +196,8 @@ pub(super) fn notice(error: pg::Error) -> SqlError {
     }
 }
 
-/// Fails if a table or an object cannot be made again after a statement. Later statements would all fail on it.
+/// Fails if a statement leaves a table or an object whose definition cannot be replayed, which would break later
+/// statements.
 pub fn check_changed(before: &CatalogSnapshot, pending: &Pending) -> SqlResult<()> {
     let (catalog, changes) = (&pending.catalog, &pending.changes);
     let renamed = changes
@@ -247,8 +250,8 @@ pub fn check_changed(before: &CatalogSnapshot, pending: &Pending) -> SqlResult<(
     })
 }
 
-/// A table's expressions, and the objects that are made of it, follow it after a change of its names or columns. What was written as `*` means the columns that there
-/// were.
+/// Rewrites a table's expressions and its dependent objects after its names or columns have changed. A `*` keeps
+/// meaning the columns that existed before.
 pub fn follow(pending: &mut Pending, before: &Table) -> SqlResult<()> {
     let Some(now) = pending.catalog.by_id(before.id).cloned() else { return Ok(()) };
     let columns = |table: &Table| table.visible().map(|(_, column)| column.name.clone()).collect::<Vec<_>>();
@@ -311,7 +314,8 @@ pub fn follow_dropped_columns(before: &CatalogSnapshot, pending: &mut Pending, t
     check_same_columns(before, &pending.catalog, tables)
 }
 
-/// 0A000 when a view reads other columns since its tables have lost some. A list of aliases names columns by their places.
+/// Fails with 0A000 if dropping columns has changed which columns a view reads. That can happen because alias lists are
+/// positional.
 fn check_same_columns(before: &CatalogSnapshot, now: &CatalogSnapshot, tables: BTreeSet<u32>) -> SqlResult<()> {
     let views = tables.iter().flat_map(|id| now.users_of(*id));
     let views = views.filter(|user| matches!(user.kind, ObjectKind::View | ObjectKind::Query));

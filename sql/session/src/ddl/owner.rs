@@ -1,6 +1,7 @@
-//! Owners: of new objects, after OWNER TO and after REASSIGN OWNED. PURE.
+//! Ownership: of new objects, OWNER TO, and REASSIGN OWNED. PURE.
 //!
-//! [`settle`] follows every change of the schema and compares the catalogs. So no statement has to remember owners or the privilege CREATE.
+//! [`settle`] runs after every schema change and compares the old and new catalog. So individual statements need not
+//! assign owners or check the CREATE privilege.
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ use pg::oids::{id_of, object_of};
 use super::{Pending, grant};
 
 /// Gives the new objects of a statement their owner and default privileges, and removes the records of dropped objects.
-/// 42501 when the user may not put an object where it is now.
+/// Fails with 42501 if the user may not create an object in the schema where it ends up.
 pub fn settle(before: &CatalogSnapshot, pending: &mut Pending) -> SqlResult<()> {
     let (now, changes) = (Arc::clone(&pending.catalog), &pending.changes);
     let tables = pending.tables_since(before).map(|table| Securable::table(table));
@@ -66,7 +67,7 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut Pending) -> SqlResult<()> 
     Ok(())
 }
 
-/// Removes what protected dropped objects, dropped columns and the objects of dropped databases.
+/// Removes the owner and ACL records of dropped objects, dropped columns and the objects of dropped databases.
 fn forget_dropped(pending: &mut Pending) {
     let now = Arc::clone(&pending.catalog);
     let databases: Vec<_> = now.databases().collect();
@@ -91,14 +92,14 @@ fn forget_dropped(pending: &mut Pending) {
     }
 }
 
-/// `role` must be allowed to create the object where the object is.
+/// Checks that `role` may create the object in its schema or database.
 fn check_create(catalog: &CatalogSnapshot, object: &Securable, role: u32) -> SqlResult<()> {
     let database = catalog.own_database();
     let place = match &object.schema {
         _ if catalog.is_superuser() || object.class == Class::Database => return Ok(()),
         None => database,
         Some(schema) if schema.starts_with(TEMPORARY) => {
-            // A temporary function or type could take the place of another in a function of a privileged role.
+            // A temporary function or type could shadow another one inside a privileged role's function.
             if !matches!(object.class, Class::Table | Class::View | Class::Sequence) {
                 return Err(SqlError::unsupported(format!("a temporary {}", object.class.noun())));
             }
@@ -126,7 +127,7 @@ pub fn table_of_sequence(catalog: &CatalogSnapshot, object: &Securable) -> Optio
     catalog.by_id(linked.table).map(|table| Securable::table(table))
 }
 
-/// ALTER … OWNER TO; a warning for an index.
+/// Runs ALTER … OWNER TO. For an index it only returns a warning.
 pub fn alter(pending: &mut Pending, object: &Securable, to: u32) -> SqlResult<Option<SqlError>> {
     let (catalog, name) = (Arc::clone(&pending.catalog), &object.name);
     if catalog.protection(object).owner == to && object.class == Class::Schema {
@@ -175,8 +176,8 @@ fn transfer(pending: &mut Pending, object: &Securable, to: u32) -> SqlResult<()>
     Ok(())
 }
 
-/// The objects of this database, and the databases, that a role owns. Linked sequences go with their tables.
-/// `verb` is for the refusal of a role that the user cannot act as, or that the system needs.
+/// Returns the databases, and the objects of this database, that a role owns, except sequences linked to a table. Fails
+/// for a system role, or one that the user cannot act as; `verb` goes into that message.
 pub fn owned_by(catalog: &CatalogSnapshot, role: u32, verb: &str) -> SqlResult<Vec<Securable>> {
     if !catalog.acts_as(catalog.user(), role) {
         return Err(denied(format!("permission denied to {verb} objects")));
@@ -205,7 +206,7 @@ pub fn reassign(pending: &mut Pending, role: u32, to: u32) -> SqlResult<()> {
     owned.iter().try_for_each(|object| transfer(pending, object, to))
 }
 
-/// An object as messages about dependencies name it.
+/// Describes an object as dependency messages do.
 fn described(catalog: &CatalogSnapshot, object: &Securable) -> String {
     let is_plain = object.is_builtin() || object.class == Class::Database;
     match catalog.addresses_of(object).ok().filter(|_| !is_plain).and_then(|all| all.first().copied()) {
@@ -214,7 +215,7 @@ fn described(catalog: &CatalogSnapshot, object: &Securable) -> String {
     }
 }
 
-/// The lines of DROP ROLE's error: what still depends on a role.
+/// Returns the detail lines of DROP ROLE's error: everything that still depends on the role.
 pub fn dependents(catalog: &CatalogSnapshot, role: u32) -> Vec<String> {
     debug_assert_ne!(role, POSTGRES_OID, "objects of postgres have no records");
     let mut protected = catalog.protected();

@@ -1,4 +1,4 @@
-//! Whether the stores can satisfy the placement policies that a statement has changed.
+//! Checks that the stores can satisfy the placement policies that a statement has changed.
 
 use catalog::{
     CatalogSnapshot, Table,
@@ -16,8 +16,8 @@ use crate::gateway::Gateway;
 
 /// Checks what a statement has changed since `before`. 22023 for a policy that the stores cannot satisfy, 54000 for too many rules.
 ///
-/// A table that only inherits its policy is not checked: CREATE TABLE works while stores are missing. Of a policy that could not be
-/// satisfied before, only the changed parameters are checked, so it can be mended one parameter at a time.
+/// A table that only inherits its policy is not checked, so CREATE TABLE works while stores are missing. If a policy
+/// was already unsatisfiable, only the changed parameters are checked, so that it can be fixed one parameter at a time.
 pub async fn check(gateway: &Gateway, before: &CatalogSnapshot, pending: &Pending, database: u32) -> SqlResult<()> {
     let is_new_default = before.roles().placement != pending.catalog.roles().placement;
     let changed = pending.tables_since(before).filter(|table| is_placed_anew(before, table));
@@ -33,7 +33,7 @@ pub async fn check(gateway: &Gateway, before: &CatalogSnapshot, pending: &Pendin
         return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
     }
     let (old_default, default) = (before.default_policy()?, all.default_policy()?);
-    // Whose policy, what it was, and what it becomes.
+    // Each entry has the subject's name, its old policy and its new policy.
     let mut policies =
         Vec::from_iter(is_new_default.then(|| ("the cluster".to_owned(), old_default.clone(), default.clone())));
     let tables = if is_new_default { all.tables().filter(|table| table.has_placement()).collect() } else { changed };
@@ -59,14 +59,14 @@ pub async fn check(gateway: &Gateway, before: &CatalogSnapshot, pending: &Pendin
         .with_hint("flaredb.stores shows the stores with their labels, flaredb.placement the policies in force."))
 }
 
-/// The table has other parameters or other parents than before.
+/// Returns whether the table is new, or its placement parameters or parents have changed.
 fn is_placed_anew(before: &CatalogSnapshot, table: &Table) -> bool {
     before.by_id(table.id).is_none_or(|old| {
         old.family.parents != table.family.parents || !old.placement_parameters().eq(table.placement_parameters())
     })
 }
 
-/// Why the stores cannot satisfy the change of a policy.
+/// Returns why the stores cannot satisfy the changed policy, or `None` if they can.
 fn new_obstacle(old: &PlacementPolicy, new: &PlacementPolicy, stores: &[Store]) -> Option<String> {
     fn if_changed<T: PartialEq + Clone + Default>(old: &T, new: &T) -> T {
         if old == new { T::default() } else { new.clone() }
@@ -82,7 +82,7 @@ fn new_obstacle(old: &PlacementPolicy, new: &PlacementPolicy, stores: &[Store]) 
     obstacle(&changed, stores)
 }
 
-/// Why the stores cannot satisfy a policy.
+/// Returns why the stores cannot satisfy a policy, or `None` if they can.
 fn obstacle(policy: &PlacementPolicy, stores: &[Store]) -> Option<String> {
     let PlacementPolicy { replicas, constraints, leader_preference } = policy;
     let has = |store: &Store, (key, value): (&str, &str)| store.labels.get(key).is_some_and(|own| own == value);
@@ -91,7 +91,7 @@ fn obstacle(policy: &PlacementPolicy, stores: &[Store]) -> Option<String> {
         return Some(format!("no store has the label {key}={value}"));
     }
     let allowed = Vec::from_iter(stores.iter().filter(|store| constraints.matches(&store.labels)));
-    // Without a number, a cluster with fewer stores than the default keeps one replica.
+    // Without an explicit replica count, a cluster with fewer stores than the default needs only one.
     let needed = replicas.unwrap_or(if stores.len() < DEFAULT_REPLICAS as usize { 1 } else { DEFAULT_REPLICAS });
     if allowed.len() < needed as usize {
         let which = if constraints.is_empty() { String::new() } else { format!(" matching {constraints}") };

@@ -21,10 +21,10 @@ use pg::{
 use super::{Pending, object};
 use crate::gateway::Gateway;
 
-/// The names of the hidden views begin so. They stand in `information_schema`, which is never dropped.
+/// Name prefix of the hidden views. They are in `information_schema`, which is never dropped.
 const CONDITION: &str = "flaredb_condition_";
 
-/// The table of a statement. 42P01, 42809; 42501 unless the user owns the table.
+/// Returns the table of a policy statement. Fails with 42P01 or 42809, or with 42501 unless the user owns it.
 pub fn table(catalog: &CatalogSnapshot, statement: &PolicyStatement) -> SqlResult<Table> {
     let found = catalog.securable_relation(&statement.table)?;
     catalog.check_owner(&found).map_err(|error| match statement.action {
@@ -39,7 +39,7 @@ pub fn table(catalog: &CatalogSnapshot, statement: &PolicyStatement) -> SqlResul
         .ok_or_else(|| SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", found.name)))
 }
 
-/// Runs a statement; its notices.
+/// Runs a policy statement in `pending`. Returns its notices.
 pub async fn run(
     gateway: &Gateway,
     pending: &mut Pending,
@@ -128,7 +128,7 @@ fn set_roles(catalog: &CatalogSnapshot, policy: &mut Policy, clauses: &PolicyCla
     Ok(Some(warning.with_hint("All roles are members of the PUBLIC role.")))
 }
 
-/// Makes the hidden view of a condition; its object id.
+/// Creates the hidden view of a condition. Returns its object id.
 async fn keep_condition(
     gateway: &Gateway,
     pending: &mut Pending,

@@ -1,4 +1,4 @@
-//! ALTER TABLE … ADD PRIMARY KEY on a filled table, and DROP CONSTRAINT of one: its rows get other keys ([`super::rewrite`]).
+//! Adding and dropping the primary key of an existing table. Both give its rows new keys ([`super::rewrite`]).
 
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ pub async fn add_key(
     };
     let constraint =
         key.name.unwrap_or_else(|| pending.catalog.free_name(&table.schema, [&table.name, ""], "pkey", &[]));
-    // Without the hidden row id, which stands wherever it was when the table was made.
+    // Keep all columns except the hidden row id, which is not necessarily the last one.
     let kept: Vec<usize> = table.visible().map(|(at, _)| at).collect();
     let place = |at: usize| kept.iter().position(|known| *known == at).unwrap_or_default();
     let mut new = foreign_key::next(table).with_columns(&kept);
@@ -47,7 +47,7 @@ pub async fn add_key(
     rewrite(gateway, pending, table, Rewrite { new, sources, checks: Vec::new() }, transaction).await
 }
 
-/// Keeps the rows by a hidden row id from now on.
+/// Drops the primary key, and rewrites the table with a hidden row id as its key.
 pub async fn drop(
     gateway: &Arc<Gateway>,
     pending: &mut Pending,
@@ -59,7 +59,7 @@ pub async fn drop(
     new.columns.push(create_table::row_id());
     (new.key, new.primary_key, new.hash_shards) = (vec![new.columns.len() - 1], None, 0);
     sources.push(Source::RowId);
-    // A later primary key gets the same oid.
+    // Clear CLUSTER ON, or it would apply to a later primary key, which gets the same oid.
     if table.annotation(Topic::Cluster, WHOLE) == Some(oids::primary_index(table).to_string().as_str()) {
         new.annotate(Topic::Cluster, WHOLE, None);
     }

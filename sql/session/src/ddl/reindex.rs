@@ -30,7 +30,8 @@ use table::{
     write::{RowLocking, Target},
 };
 
-/// The most passes beside writers. A pass finds new differences only where a writer has removed one of two duplicates.
+/// Maximum number of passes of a concurrent rebuild. A pass finds new differences only where a writer has removed one
+/// of two duplicates.
 const MAX_PASSES: usize = 10;
 /// How long a batch is repeated while writers hold its entries.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(600);
@@ -40,7 +41,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(10);
 /// Where the writes of a rebuild go.
 #[derive(Clone, Copy)]
 enum Destination<'a> {
-    /// Into the session's transaction, which locks the keys if others know the table.
+    /// Into the session's transaction, with row locks on the keys if the table is visible to others.
     Transaction(&'a Txn, Option<&'a RowLocking>),
     /// Into a transaction of its own for each batch.
     Batches(&'a Gateway),
@@ -151,7 +152,7 @@ impl Rebuild<'_> {
         Ok((count, writes))
     }
 
-    /// Commits what the rows or entries under `keys` need now. A batch that meets a writer is halved.
+    /// Repairs and commits the entries for the rows or entries under `keys`. A batch is halved after a write conflict.
     async fn commit_batches(self, gateway: &Gateway, mut keys: &[Bytes]) -> SqlResult<()> {
         let clock = &gateway.config().clock;
         let (mut size, mut since) = (keys.len(), clock.now());

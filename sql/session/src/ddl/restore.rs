@@ -1,17 +1,18 @@
-//! ROLLBACK TO for the schema, and for tables that only their transaction knows.
+//! ROLLBACK TO for schema changes, and for the rows of unpublished tables.
 //!
-//! A savepoint keeps what the transaction had changed of the schema until then, and ROLLBACK TO takes that up again. Rows of tables that others
-//! know are in the transaction's buffer, which goes back by itself. Rows of a table that the transaction has created, truncated or rebuilt are
-//! committed as they come, under a storage id that nobody else knows; so a savepoint keeps a snapshot, too:
+//! A savepoint keeps the transaction's pending schema changes, and ROLLBACK TO restores them. Writes to published
+//! tables are in the transaction's buffer, which has its own savepoints. But rows of a table that the transaction has
+//! created, truncated or rewritten are committed immediately, under an unpublished storage id. So a savepoint also
+//! keeps a snapshot:
 //!
 //! ```text
 //!   SAVEPOINT    snapshot S of storage 7       ROLLBACK TO    not written since: the table stays at 7
 //!                                                             otherwise: what S sees of 7 is copied to 8, the table moves to 8
 //! ```
 //!
-//! Nothing is taken back in place: a write that was on its way when its statement failed may come late, and comes to 7, of which the table knows
-//! nothing any more. What was made since the savepoint is garbage, and deleted as such (`crate::garbage`); what a savepoint may
-//! still need stays until the transaction ends.
+//! Nothing is undone in place, because an in-flight write of a failed statement may arrive late. It then lands in 7,
+//! which the table no longer uses. Storage created since the savepoint is deleted as garbage (`gateway::garbage`).
+//! Storage that a savepoint may still need is kept until the transaction ends.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -26,20 +27,20 @@ use proto::keyspace::{SQL_KEYSPACE, index_prefix, split_prefix};
 use super::Pending;
 use crate::gateway::Gateway;
 
-/// A storage id whose table has moved, and where it is now.
+/// A table's old and new storage id.
 pub type Move = (u32, u32);
 
-/// What changes of the schema were at a savepoint.
+/// The state of a transaction's schema changes at a savepoint.
 #[derive(Clone, Default)]
 pub struct Kept {
-    /// What the transaction had changed.
+    /// The pending changes at the savepoint.
     pub pending: Option<Arc<Pending>>,
-    /// Sees what had been written to tables that only the transaction knows, if there were some.
+    /// A snapshot of the unpublished tables' rows, if there were such tables.
     pub snapshot: Option<Txn>,
 }
 
 impl Kept {
-    /// As it is now. `last` is the savepoint before, if there is one.
+    /// Captures the current state. `last` is the previous savepoint, which is reused if nothing has changed.
     pub async fn now(gateway: &Gateway, pending: Option<&Arc<Pending>>, last: Option<&Kept>) -> SqlResult<Self> {
         let Some(pending) = pending else { return Ok(Kept::default()) };
         if let Some(last) = last.filter(|last| last.pending.as_ref().is_some_and(|known| Arc::ptr_eq(known, pending))) {
@@ -52,7 +53,8 @@ impl Kept {
         Ok(Kept { pending: Some(Arc::clone(pending)), snapshot })
     }
 
-    /// What the transaction, which has come to `now`, goes back to, and the tables it moves for that. Nothing else has changed yet.
+    /// Returns the pending changes that replace `now` at ROLLBACK TO, and the storage moves made for them. The caller
+    /// applies both.
     pub async fn restore(
         &self,
         gateway: &Arc<Gateway>,
@@ -78,7 +80,7 @@ impl Kept {
     }
 }
 
-/// The key under another storage id.
+/// Returns `key` under the new storage id; `None` if it is not under the old one.
 fn moved(key: &[u8], (from, to): Move) -> Option<Bytes> {
     let (keyspace, storage_id, index, rest) = split_prefix(key)?;
     if (keyspace, storage_id) != (SQL_KEYSPACE, from) {
@@ -107,12 +109,12 @@ async fn copy(gateway: &Gateway, snapshot: &Txn, way: Move) -> SqlResult<()> {
 }
 
 impl Pending {
-    /// Something is about to be written to a storage id that only this transaction knows.
+    /// Records that an unpublished storage id is about to be written.
     pub fn fill(&mut self, storage_id: u32) {
         *self.fills.entry(storage_id).or_default() += 1;
     }
 
-    /// Storage ids known only to this transaction that were written to until `later`.
+    /// Returns the unpublished storage ids that were written between this state and `later`.
     fn filled_since(&self, later: &Pending) -> Vec<u32> {
         let filled = |id: &u32| self.fills.get(id) != later.fills.get(id);
         self.unpublished.iter().copied().filter(filled).collect()
@@ -126,7 +128,7 @@ impl Pending {
         }
     }
 
-    /// Storage ids, and indexes of storage ids that others know, of which nobody knows when the transaction goes back to `kept`.
+    /// Returns the storage ids, and the indexes of published storage ids, that become garbage on a rollback to `kept`.
     pub fn made_since(&self, kept: Option<&Pending>) -> (Vec<u32>, Vec<(u32, u32)>) {
         let all = |pending: &Pending| -> BTreeSet<u32> {
             pending.unpublished.iter().chain(&pending.discarded).copied().collect()

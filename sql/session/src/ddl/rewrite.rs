@@ -1,7 +1,7 @@
-//! A table's rows in another form: they are copied, changed one by one, to where a new descriptor keeps them.
+//! Table rewrites: each row is converted and copied to the storage id of a new descriptor.
 //!
-//! The copy is committed in batches under a storage id that nobody knows; the commit of the schema change swaps the
-//! descriptor, and without one the new storage id is garbage. Indexes are filled with their rows.
+//! The copy, with its index entries, is committed in batches under an unpublished storage id. The schema change's
+//! commit swaps the descriptor. Without that commit the new storage id is garbage.
 //!
 //! Usually the table is locked first. A single ALTER COLUMN TYPE has a [`LateLock`] instead, and others go on reading and writing:
 //!
@@ -36,13 +36,13 @@ use crate::{
     table_locks::{Ask, TableLocks},
 };
 
-/// Changed keys of one catch-up, which are held in memory.
+/// Maximum number of changed keys in one catch-up. They are held in memory.
 const MAX_CHANGED: usize = 2_000_000;
-/// Rows of one transaction of a catch-up.
+/// Rows per transaction of a catch-up.
 const CATCH_UP_ROWS: usize = 1000;
-/// Catch-ups before the lock at most. Writers may be as fast as the catch-up.
+/// Maximum number of catch-ups before taking the lock. Bounded because writers may be as fast as the catch-up.
 const MAX_ROUNDS: usize = 4;
-/// Values of a sequence that are drawn at a time.
+/// Number of sequence values reserved at a time.
 const DRAWN: u64 = 1000;
 
 /// Where a column of the new row comes from.
@@ -59,21 +59,22 @@ pub enum Source {
     RowId,
 }
 
-/// Makes a new value of an old value.
+/// Converts an old value into the new one.
 pub type Mapping = Arc<dyn Fn(&Datum) -> SqlResult<Datum> + Send + Sync>;
 
-/// What becomes of the rows of a table.
+/// A description of how to rewrite a table's rows.
 pub struct Rewrite {
-    /// The table as it will be; its storage id is given to it here.
+    /// The table's new descriptor. The rewrite assigns its storage id.
     pub new: TableDescriptor,
-    /// Of its columns.
+    /// The source of each new column.
     pub sources: Vec<Source>,
-    /// Constraints that the new rows have to keep, which the old ones may not have kept.
+    /// The CHECK constraints to validate on the new rows.
     pub checks: Vec<Check>,
 }
 
 impl Rewrite {
-    /// PostgreSQL rewrites a table only to compute new values. After any other change older snapshots still see their rows.
+    /// Returns whether older snapshots must still see their rows. In PostgreSQL only a rewrite that computes new values
+    /// hides them.
     fn keeps_visibility(&self) -> bool {
         !self.sources.iter().any(|source| matches!(source, Source::Computed(_) | Source::Drawn(_)))
     }
@@ -96,7 +97,8 @@ impl LateLock {
     }
 }
 
-/// Copies the rows of `old` and puts the new table into `pending`. 23502, 23505 and 23514 for rows that don't fit.
+/// Copies the rows of `old` and puts the new table into `pending`. Fails with 23502, 23505 or 23514 if a row violates a
+/// constraint.
 pub async fn rewrite(
     gateway: &Arc<Gateway>,
     pending: &mut Pending,
@@ -151,7 +153,7 @@ pub(super) struct Copier<'a> {
     sources: Vec<Source>,
     settings: FormatSettings,
     evaluator: SharedEvaluator<'a>,
-    /// For each source, the values of its sequence that are not used yet, the next one last.
+    /// For each source, the reserved but unused values of its sequence, in reverse order.
     drawn: Vec<Vec<i64>>,
 }
 
@@ -165,7 +167,8 @@ impl<'a> Copier<'a> {
     ) -> Self {
         let keeps_visibility = rewrite.keeps_visibility();
         let Rewrite { mut new, sources, checks } = rewrite;
-        // Every row has all of its columns now, but those that older snapshots see may not.
+        // Rewritten rows store every column. A `missing` value is kept only for the old rows that older snapshots still
+        // read.
         for (column, source) in new.columns.iter_mut().zip(&sources) {
             column.missing.take_if(|_| !keeps_visibility || !matches!(source, Source::Column(_)));
         }
@@ -190,7 +193,7 @@ impl<'a> Copier<'a> {
             self.backend.progresses(page.rows.len(), 0);
         }
         for (source, left) in self.sources.iter().zip(&self.drawn) {
-            // Nobody else knows a sequence that comes with its column: what was drawn and not used is not lost.
+            // A sequence created with its column is still private, so its unused reserved values can be given back.
             if let (Source::Drawn(sequence), Some(next)) = (source, left.last())
                 && !sequence.published
             {
@@ -200,13 +203,13 @@ impl<'a> Copier<'a> {
         writer.finish().await.map_err(not_created)
     }
 
-    /// Has the new storage id deleted if this gateway dies. Must precede the first write.
+    /// Notes the new storage id as garbage, so that it is deleted if this gateway dies. Must precede the first write.
     async fn note(&self) -> SqlResult<()> {
         let filled = garbage::Garbage::Storage(self.target.table.storage_id);
         self.gateway.note_garbage(filled).await
     }
 
-    /// Brings the copy of the snapshot `copied` up to date, and locks the table on the way.
+    /// Catches up from the snapshot `copied`, locks the table, and catches up once more.
     async fn follow(&mut self, mut copied: Txn, lock: &LateLock) -> SqlResult<()> {
         self.note().await?;
         for _ in 0..MAX_ROUNDS {
@@ -221,7 +224,8 @@ impl<'a> Copier<'a> {
         Ok(())
     }
 
-    /// Moves the copy from the snapshot `copied` to a new one. Returns how many keys have changed.
+    /// Applies the changes since the snapshot `copied` to the copy, and advances `copied`. Returns the number of
+    /// changed keys.
     async fn catch_up(&mut self, copied: &mut Txn) -> SqlResult<usize> {
         let client = self.gateway.client();
         let (now, mut keys) = (client.begin().await?, Vec::new());
@@ -234,7 +238,7 @@ impl<'a> Copier<'a> {
                     .with_hint("In a transaction block the statement locks the table first."));
             }
         }
-        // All old rows go before any new row comes, because rows may have traded unique values.
+        // Delete all old versions before inserting any new one, because rows may have swapped unique values.
         for keys in keys.chunks(CATCH_UP_ROWS) {
             let before = keys.iter().zip(copied.get_many(keys).await?).filter_map(|(key, value)| value.map(|_| key));
             let copies = before.map(|key| self.new_key(key)).collect::<SqlResult<Vec<Bytes>>>()?;
@@ -285,7 +289,7 @@ impl<'a> Copier<'a> {
         }
     }
 
-    /// The new form of a stored row.
+    /// Decodes a stored row and converts it to the new form.
     async fn converted(&mut self, key: &[u8], value: &Bytes) -> SqlResult<Vec<Datum>> {
         let (row, mut made) = (self.from.decode(key, value)?, Vec::with_capacity(self.sources.len()));
         for (at, source) in self.sources.iter().enumerate() {
@@ -299,7 +303,8 @@ impl<'a> Copier<'a> {
     }
 }
 
-/// A lost answer leaves the copy in doubt, and not the statement: that is 40001.
+/// Commits a catch-up batch. An unknown outcome becomes 40001: the statement has certainly failed, and the copy is
+/// discarded.
 async fn commit(txn: &Txn) -> SqlResult<()> {
     store::commit(txn).await.map(drop).map_err(|error| match SqlError::from(error) {
         error if error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN => {

@@ -21,10 +21,10 @@ use uuid::Uuid;
 use super::{Pending, membership, owner};
 use crate::login::{Verifier, parse_rules};
 
-/// Names that begin so are PostgreSQL's own.
+/// The prefix of role names that PostgreSQL reserves.
 const RESERVED: &str = "pg_";
 
-/// Runs a statement; its tag and notices. Errors are PostgreSQL's.
+/// Runs a role statement, and returns its command tag and notices. Errors match PostgreSQL's.
 pub async fn run(
     client: &kv::Client,
     pending: &mut Pending,
@@ -111,14 +111,15 @@ fn set_placement(pending: &mut Pending, name: &str, value: Option<&str>) -> SqlR
         Some(value) => roles.placement.insert(name.to_owned(), placement::canonical(name, value)?),
         None => roles.placement.remove(name),
     };
-    // No role changes, so no random secret is drawn: runs of the simulator repeat.
+    // Unlike `put`, this draws no random secret, so simulator runs stay deterministic.
     if roles.placement != pending.catalog.roles().placement {
         pending.put_roles(roles);
     }
     Ok(())
 }
 
-/// Under the default login rules: 55000 for a change that locks all superusers out, and a notice for the first and the last password.
+/// Under the default login rules, fails with 55000 if a change locks out all superusers. Returns a notice when the
+/// first password is set or the last one is removed.
 fn check_logins(before: &Roles, now: &Roles) -> SqlResult<Option<SqlError>> {
     if before.login_rules.is_some() || now.login_rules.is_some() {
         return Ok(None);
@@ -185,7 +186,7 @@ fn check_alter(catalog: &CatalogSnapshot, role: &Role, options: &RoleOptions) ->
     )
 }
 
-/// The role of ALTER ROLE. 42939 for a predefined role, 42704.
+/// Returns the role that ALTER ROLE names. Fails with 42939 for a predefined role, and 42704 for an unknown one.
 fn altered<'a>(catalog: &CatalogSnapshot, roles: &'a mut Roles, name: &RoleName) -> SqlResult<&'a mut Role> {
     let name = if let RoleName::Named(name) = name { name.clone() } else { roles.name_of(resolve(catalog, name)?) };
     check_reserved(&name, "Cannot alter reserved roles.")?;
@@ -224,7 +225,7 @@ fn set_default(
     Ok(())
 }
 
-/// Whether clients are asked for passwords has changed.
+/// Returns a notice if the change turns password authentication on or off.
 fn turned(before: &Roles, now: &Roles) -> Option<SqlError> {
     match (before.has_passwords(), now.has_passwords()) {
         (false, true) => {
@@ -259,7 +260,7 @@ async fn create(
     Ok(())
 }
 
-/// Does what the options say.
+/// Applies the options of CREATE or ALTER ROLE to a role.
 fn set(
     role: &mut Role,
     (options, format): (&RoleOptions, &FormatSettings),
@@ -306,7 +307,7 @@ fn set(
     Ok(())
 }
 
-/// What is kept of a password: the text of its verifier, which the client may have made.
+/// Returns the SCRAM verifier to store for a password. A password that already is a verifier is stored unchanged.
 fn verifier(password: &str) -> SqlResult<String> {
     let is_hash = |hash: &str| hash.len() == 32 && hash.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
     if password.strip_prefix("md5").is_some_and(is_hash) {
@@ -319,7 +320,7 @@ fn verifier(password: &str) -> SqlResult<String> {
     }
 }
 
-/// The session acts as the role: the word for that in messages.
+/// Returns "current user" or "session user" if the session uses the role in that way.
 fn in_use(catalog: &CatalogSnapshot, role: u32) -> Option<&'static str> {
     let actor = catalog.searched().actor;
     [(actor.user, "current user"), (actor.session_user, "session user")]
@@ -387,7 +388,7 @@ fn existing<'a>(roles: &'a mut Roles, name: &str) -> SqlResult<&'a mut Role> {
     roles.all.iter_mut().find(|role| role.name == name).ok_or_else(|| missing(name))
 }
 
-/// A new role may have the name. 42939, 42710.
+/// Fails with 42939 if the name of a new role is reserved, or with 42710 if it is taken.
 fn check_new(roles: &Roles, name: &str) -> SqlResult<()> {
     check_reserved(name, "Role names starting with \"pg_\" are reserved.")?;
     match roles.named(name) {

@@ -1,4 +1,5 @@
-//! ALTER SCHEMA … RENAME TO. Descriptors have the name of their schema, and stored statements say it, so all of these get a new version.
+//! ALTER SCHEMA … RENAME TO. Descriptors and stored statements contain schema names, so all affected ones get a new
+//! version.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -13,7 +14,7 @@ use pg::qualifiers;
 
 use super::Pending;
 
-/// Gives a schema a name that is free. 0A000 when something that names the schema can't be made with the new name.
+/// Renames a schema to an unused name. Fails with 0A000 if a definition that names the schema would become invalid.
 pub fn rename(pending: &mut Pending, schema: &Object, new: &str) -> SqlResult<()> {
     let (before, old) = (Arc::clone(&pending.catalog), schema.name.as_str());
     let named = (before.tables().map(|table| (&table.schema, &table.name)))

@@ -42,7 +42,8 @@ pub async fn create(
     Ok(None)
 }
 
-/// A sequence as options describe it, without ids and names. `pg_type` is what it has values of when they do not say.
+/// Builds a sequence's descriptor from its options, without ids and names. `pg_type` is its type if the options have no
+/// AS clause.
 pub fn described(
     options: &SequenceOptions,
     pg_type: PgType,
@@ -98,7 +99,7 @@ fn limits(pg_type: PgType) -> (i64, i64) {
     }
 }
 
-/// 22023 for options that do not go together. `last` is where the sequence is to stand.
+/// Fails with 22023 for inconsistent options. `last` is the sequence's current or restart value.
 fn check(options: Options, last: i64, pg_type: PgType) -> SqlResult<()> {
     let Options { start, increment, min, max, cache, .. } = options;
     if increment == 0 {
@@ -128,7 +129,7 @@ fn check(options: Options, last: i64, pg_type: PgType) -> SqlResult<()> {
     Ok(())
 }
 
-/// The column OWNED BY names. It must be in the sequence's schema, which 55000 says.
+/// Returns the column that OWNED BY names. Fails with 55000 unless it is in the sequence's schema.
 fn owner(catalog: &CatalogSnapshot, (table, column): &(RelationName, String), schema: &str) -> SqlResult<Owner> {
     let table = catalog.relation(table)?;
     let at = table.position(column).filter(|at| !table.columns[*at].hidden);
@@ -157,7 +158,7 @@ pub async fn alter(gateway: &Gateway, pending: &mut Pending, statement: &AlterSe
     set_options(gateway, pending, &old, &statement.options).await.map(|()| None)
 }
 
-/// Changes the options of a sequence. 22023 for options that do not go together.
+/// Changes the options of a sequence. Fails with 22023 for inconsistent options.
 pub async fn set_options(
     gateway: &Gateway,
     pending: &mut Pending,
@@ -207,14 +208,14 @@ pub fn move_to(pending: &mut Pending, old: &Sequence, schema: &str) -> SqlResult
     put(pending, old, SequenceDescriptor { schema, version: old.version + 1, ..(**old).clone() })
 }
 
-/// A sequence's new descriptor. What draws from the sequence follows a new schema or name.
+/// Sets a sequence's new descriptor. After a rename or move, rewrites the definitions that refer to it.
 pub(super) fn put(pending: &mut Pending, old: &Sequence, new: SequenceDescriptor) -> SqlResult<()> {
     let (before, is_moved) = (Arc::clone(&pending.catalog), (&old.schema, &old.name) != (&new.schema, &new.name));
     pending.put_sequence(old, Arc::new(new));
     if is_moved { super::expressions::follow_sequence(pending, &before, old) } else { Ok(()) }
 }
 
-/// The sequence with what ALTER says; what it does not say stays.
+/// Returns the sequence with the options of ALTER SEQUENCE applied. Omitted options keep their values.
 fn altered(
     old: &SequenceDescriptor,
     said: &SequenceOptions,
@@ -226,7 +227,7 @@ fn altered(
     let options = &mut new.options;
     options.increment = said.increment.unwrap_or(options.increment);
     let ((old_low, old_high), (low, high)) = (limits(old.pg_type), limits(new.pg_type));
-    // A limit that was the type's goes with the type.
+    // A limit that equalled the old type's limit becomes the new type's limit.
     let (min, max) = if options.increment < 0 { (low, -1) } else { (1, high) };
     let follows = new.pg_type != old.pg_type;
     options.min = match said.min {
@@ -245,14 +246,14 @@ fn altered(
     Ok(new)
 }
 
-/// Makes it begin anew, at `to` or its START.
+/// Restarts a sequence at `to`, or else at its START value.
 async fn restart(gateway: &Gateway, sequence: &mut SequenceDescriptor, to: Option<i64>) -> SqlResult<()> {
     sequence.first = to.unwrap_or(sequence.options.start);
     sequence.value_id = gateway.new_ids(1).await?;
     Ok(())
 }
 
-/// TRUNCATE … RESTART IDENTITY: the sequences that columns of the table own.
+/// Restarts the sequences that the table's columns own, for TRUNCATE … RESTART IDENTITY.
 pub async fn restart_owned(gateway: &Gateway, pending: &mut Pending, table: u32) -> SqlResult<()> {
     for old in pending.owned_sequences(table) {
         let mut new = (*old).clone();

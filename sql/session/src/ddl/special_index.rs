@@ -1,11 +1,11 @@
-//! Indexes over expressions, over some of a table's rows, and of other kinds than btree.
+//! Special indexes: expression indexes, partial indexes, and access methods other than btree.
 //!
 //! | index | entries |
 //! | --- | --- |
 //! | btree, hash, brin | the values of the keys |
 //! | gin, gist over a type that has terms | the terms ([`pg::terms`]) |
 //! | gist, spgist over a point or a network address | the terms, also of these ([`pg::spatial_terms`]) |
-//! | any other | none: it stands in the catalog, and a notice says so |
+//! | any other | none: the index exists only in the catalog, and a notice says so |
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ use crate::gateway::Gateway;
 use table::codec::IndexCodec;
 use table::expression::Expression;
 
-/// The statement makes such an index.
+/// Returns whether the statement creates a special index.
 pub fn is_special(create: &CreateIndex, table: &TableDescriptor) -> bool {
     let is_plain = |name: &str| {
         let of = table.position(name).map(|at| table.columns[at].column_type);
@@ -37,7 +37,7 @@ pub fn is_special(create: &CreateIndex, table: &TableDescriptor) -> bool {
         || !create.keys.iter().all(|key| key.column().is_some_and(is_plain))
 }
 
-/// 42704 for one that neither PostgreSQL nor an installed extension has.
+/// Returns the index's access method. Fails with 42704 if neither PostgreSQL nor an installed extension has it.
 fn access_method(catalog: &CatalogSnapshot, create: &CreateIndex) -> SqlResult<String> {
     let method = create.method.clone();
     let installed = catalog.of_kind(pg::ObjectKind::Extension).filter_map(|known| pg::extensions::named(&known.name));
@@ -70,7 +70,7 @@ fn check_classes(method: &IndexMethod, create: &CreateIndex) -> SqlResult<()> {
     Ok(())
 }
 
-/// A list of parameters behind `prefix`, as PostgreSQL shows it. An empty list has no text.
+/// Formats a parameter list after `prefix`, as PostgreSQL shows it. An empty list gives an empty string.
 fn parameters(prefix: &str, list: &[Parameter]) -> String {
     let shown = |(name, value): &Parameter| match value.as_deref().unwrap_or_default() {
         word if quoted(word) == word => format!("{}={word}", quoted(name)),
@@ -98,7 +98,7 @@ fn immutable_type(
     }
 }
 
-/// Checks the indexes of a table after a column has got another type, and gives their keys the types that they have now.
+/// Rechecks a table's special indexes after a column's type has changed, and updates the types of their keys.
 pub(super) fn retype(catalog: &CatalogSnapshot, table: &mut TableDescriptor) -> SqlResult<()> {
     let (mut catalog, bare) = (catalog.clone(), table.without_expressions());
     catalog.put(bare.clone().into());
@@ -139,7 +139,7 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
         }
         let (class, order) = (operator_class(catalog, key, &method), order_words(key.descending, key.nulls_first));
         shown.push(format!("{label}{class}{order}"));
-        // A sort key does not give its value back, which the message about a duplicate and an index-only scan need.
+        // A sort key cannot be decoded to its value, which duplicate-key messages and index-only scans need.
         let of = column_type.pg_type;
         let by_sort_key = !create.unique && (of.is_array() || !pg::keys::is_bytewise(of.oid()));
         let order =
@@ -195,14 +195,14 @@ fn definition(table: &TableDescriptor, create: &CreateIndex, [name, method, keys
     format!("CREATE {unique}INDEX {} ON {schema}.{relation} USING {method} ({keys}){options}{condition}", quoted(name))
 }
 
-/// The name of an operator class behind a space: one that an extension has made with its schema.
+/// Returns the key's operator class with a leading space. An extension's class is qualified with its schema.
 fn operator_class(catalog: &CatalogSnapshot, key: &IndexKey, method: &str) -> String {
     let Some(name) = &key.class else { return String::new() };
     let known = catalog.operator_class(method, name).map(|class| RelationName::qualified(&class.schema, &class.name));
     format!(" {}{}", known.as_ref().unwrap_or(name), parameters("", &key.class_parameters))
 }
 
-/// Makes the index in `pending`; a notice for one that nothing reads.
+/// Creates the index in `pending`. Returns a notice if it has no entries, so that no query can use it.
 pub async fn create(
     gateway: &Arc<Gateway>,
     pending: &mut Pending,
@@ -245,7 +245,7 @@ pub async fn create(
     Ok(Some(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)))
 }
 
-/// Takes a special index away. Its entries are garbage.
+/// Removes a special index, and marks its entries as garbage.
 pub fn remove(pending: &mut Pending, table: &Table, name: &str) {
     let mut new = super::foreign_key::next(table);
     for index in

@@ -22,7 +22,7 @@ use super::{
     rewrite::{Rewrite, Source, rewrite},
 };
 
-/// Such a statement.
+/// An ALTER TYPE statement that changes the stored form of the type's values.
 #[derive(Clone, Debug)]
 pub struct AlterStoredType {
     type_name: String,
@@ -30,7 +30,7 @@ pub struct AlterStoredType {
     label: Option<[String; 2]>,
 }
 
-/// What happens to each value of the type.
+/// The conversion to apply to each stored value of the type.
 #[derive(Clone)]
 enum Change {
     Label([String; 2]),
@@ -39,7 +39,7 @@ enum Change {
 }
 
 impl AlterStoredType {
-    /// `None` for another statement.
+    /// Parses `sql`; `None` if it is another kind of statement.
     pub fn of(sql: &str) -> Option<Self> {
         let (type_name, label) = pg::parse(sql).ok()?.pop()?.altered_type()?;
         Some(AlterStoredType { type_name, label })
@@ -73,7 +73,7 @@ impl AlterStoredType {
                 Change::Attributes(new.iter().map(|own| (own.1, old.iter().position(|known| known == own))).collect())
             }
         };
-        // A constant of the type may have lost its meaning.
+        // Bind the tables' expressions again, because a constant of the type may have become invalid.
         for table in catalog::dependency::tables_using(&pending.catalog, changed.id) {
             for (kind, text) in foreign_key::next(table).texts_mut() {
                 pending.catalog.bind(table, (kind, text), &pg::Facts::without_path())?;
@@ -130,7 +130,7 @@ impl Values {
         let (oid, mut rest, mut out) = (pg::types::below_domains(oid, -1).0, bytes, Vec::new());
         let is_changed = object_of(oid) == Some(self.type_id);
         match (pg::types::row(oid).map(|row| row.kind), &self.change) {
-            // Dimensions, a flag and the type of the elements; two numbers for each dimension; the elements.
+            // An array: dimension count, flags, element type, two numbers per dimension, then the elements.
             _ if pg::types::is_array(oid) => {
                 let (dimensions, _, element) = (number(&mut rest)?, number(&mut rest)?, number(&mut rest)?);
                 (0..2 * dimensions).try_for_each(|_| number(&mut rest).map(drop))?;
@@ -139,7 +139,7 @@ impl Values {
                     out.extend(self.field(element, &mut rest)?);
                 }
             }
-            // The number of fields; each field behind its type.
+            // A composite: the field count, then each field preceded by its type oid.
             (Some(b'c'), change) => {
                 let field = |rest: &mut &[u8]| number(rest).and_then(|oid| Ok((oid, self.field(oid, rest)?)));
                 let mut fields = (0..number(&mut rest)?).map(|_| field(&mut rest)).collect::<SqlResult<Vec<_>>>()?;
@@ -161,7 +161,7 @@ impl Values {
         Ok(out)
     }
 
-    /// Takes a value that stands behind its length, and gives the new one in the same form.
+    /// Reads a length-prefixed value from `rest`, and returns the converted value with its length prefix.
     fn field(&self, oid: u32, rest: &mut &[u8]) -> SqlResult<Vec<u8>> {
         Ok(match number(rest)? {
             NULL => NULL.to_be_bytes().into(),
@@ -173,7 +173,7 @@ impl Values {
     }
 }
 
-/// The length of NULL.
+/// The length prefix that denotes NULL.
 const NULL: u32 = u32::MAX;
 
 fn number(rest: &mut &[u8]) -> SqlResult<u32> {

@@ -58,7 +58,7 @@ impl Renumbering {
         }
     }
 
-    /// The same for an oid in decimal. Any other text stays.
+    /// Like `oid`, for an oid in decimal text. Any other text is returned unchanged.
     fn oid_in(&self, text: &str) -> String {
         text.parse().map_or_else(|_| text.to_owned(), |oid| self.oid(oid).to_string())
     }
@@ -143,7 +143,8 @@ impl Renumbering {
     }
 }
 
-/// Fills the new database `new`, which `pending` has made. `all` is the catalog of all databases. Nobody uses the template.
+/// Copies the template into the database `new`, which `pending` has created. `all` is the catalog of all databases. No
+/// session may use the template.
 pub async fn copy(
     (gateway, backend): (&Gateway, &Backend),
     pending: &mut Pending,
@@ -172,7 +173,7 @@ pub async fn copy(
         pending.changes.put_sequences.push(sequence);
     }
     for table in Vec::from_iter(old.tables().filter(|table| is_kept(&table.schema))) {
-        // The snapshot tells the table what its expressions may call.
+        // Putting the table into the snapshot resolves the functions that its expressions call.
         copy.put(Arc::new(ids.table(table)));
         let made = copy.by_id(ids.id(table.id)).ok_or_else(|| SqlError::internal("a copied table is missing"))?;
         let source = |at: usize| ids.source(at, table.columns[at].column_type, made.columns[at].column_type);
@@ -188,7 +189,7 @@ pub async fn copy(
         let after = Some(Arc::new(ids.protection(Protection::clone(protection))));
         pending.changes.protections.insert((new.id, ids.oid(*oid)), ProtectionChange { before: None, after });
     }
-    // Default privileges belong to the database's content, though its record has them.
+    // Default privileges are stored in the database's own record, but are copied like its contents.
     let (defaults, own) = (all.protection(&Securable::database(template)).defaults.clone(), Securable::database(new));
     pending.protect(&own, Protection { defaults, ..Protection::clone(&pending.catalog.protection(&own)) });
     Ok(())

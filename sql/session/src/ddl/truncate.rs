@@ -1,4 +1,4 @@
-//! TRUNCATE: the table goes on under a new, empty storage id.
+//! TRUNCATE: switches the table to a new, empty storage id.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -50,7 +50,7 @@ pub async fn truncate(gateway: &Arc<Gateway>, pending: &mut Pending, truncate: &
     Ok(notices)
 }
 
-/// Adds the tables that reference those that are truncated. 0A000 when they may not follow.
+/// Adds the tables that reference the truncated ones, and returns a notice for each. Fails with 0A000 without CASCADE.
 fn followers(catalog: &CatalogSnapshot, tables: &mut Vec<Table>, cascade: bool) -> SqlResult<Vec<SqlError>> {
     let mut notices = Vec::new();
     let mut known: BTreeSet<u32> = tables.iter().map(|table| table.id).collect();

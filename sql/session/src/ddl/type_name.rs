@@ -1,4 +1,4 @@
-//! The type that a name in DDL means, by the session's search path. PURE.
+//! Resolves type names in DDL by the session's search path. PURE.
 
 use catalog::{
     CatalogSnapshot,
@@ -23,7 +23,7 @@ pub fn resolve(type_name: &TypeName, catalog: &CatalogSnapshot) -> SqlResult<Col
             }
             let modifiers = if modifiers.is_empty() { String::new() } else { format!("({})", modifiers.join(", ")) };
             let text = format!("{name}{modifiers}{}", if *is_array { "[]" } else { "" });
-            // The name of an array type is that of its element behind an underscore.
+            // An array type's name is its element's name with a leading underscore, so load that name too.
             let element = pg::quoted(name.name.trim_start_matches('_'));
             let names = names::for_definition(&format!("{text} {element}"), catalog)?;
             pg::io::named_among(&text, &names, &pg::Facts { schemas: catalog.schemas(), ..pg::Facts::default() })?
@@ -48,7 +48,7 @@ pub fn of(column_type: ColumnType) -> TypeName {
     TypeName::Resolved(column_type.pg_type.oid(), column_type.type_mod)
 }
 
-/// One of the frequent types, where no type of a user can hide it.
+/// Fast path: resolves a common built-in type, if no user type can shadow it.
 fn built_in(name: &RelationName, catalog: &CatalogSnapshot) -> Option<PgType> {
     let comes_first = name.schema.as_ref().map_or(catalog.searched().builtins_at == 0, |schema| schema == PG_CATALOG);
     TYPES.iter().find(|row| comes_first && row.name == name.name).map(|row| row.pg_type)

@@ -1,4 +1,4 @@
-//! Whether the rows that are there keep a constraint that comes. `txn` sees them ([`super::constraint::DdlTransaction::reader`]).
+//! Validates existing rows against a new constraint. `txn` comes from [`super::constraint::DdlTransaction::reader`].
 
 use catalog::{
     CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor, descriptor::IndexDescriptor, error::SqlResult,
@@ -31,7 +31,7 @@ pub async fn foreign_key(
         .map_or(Ok(()), |values| Err(orphan(child, parent, key, &values)))
 }
 
-/// The key's values in a row without its parent. All tables are read at one snapshot.
+/// Returns the foreign key values of the first row that has no parent. All tables are read at one snapshot.
 pub async fn first_orphan(
     (gateway, transaction): (&Gateway, &DdlTransaction<'_>),
     catalog: &CatalogSnapshot,
@@ -51,8 +51,8 @@ pub async fn first_orphan(
     Ok(None)
 }
 
-/// 23505 for a value that several rows have, when entries do not say so by themselves; 23502 for a NULL in a primary key. The index is
-/// complete, and nobody writes.
+/// Validates a deferrable unique index, whose entries allow duplicates. Fails with 23505 for a duplicate, and 23502 for
+/// a NULL in a primary key. The index must be complete, and writers blocked.
 pub async fn unique(gateway: &Gateway, table: &Table, index: &IndexDescriptor) -> SqlResult<()> {
     if !index.is_deferrable() {
         return Ok(());
@@ -89,7 +89,7 @@ pub async fn not_null(txn: &Txn, table: &Table, at: usize) -> SqlResult<()> {
     Ok(())
 }
 
-/// 23502 when there is a row: it would have a NULL in the column that comes.
+/// Fails with 23502 if the table has any row, because that row would have NULL in the new column `at`.
 pub async fn no_rows(txn: &Txn, table: &TableDescriptor, at: usize) -> SqlResult<()> {
     let mut scan = txn.scan(ScanOptions { range: table.rows(), limit: 1, ..Default::default() });
     while let Some(page) = scan.next_page().await? {

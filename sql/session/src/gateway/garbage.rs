@@ -1,13 +1,13 @@
-//! Deletes rows and index entries that nobody reads any more: dropped tables and indexes, what TRUNCATE left, what was filled
-//! and not published.
+//! Deletes unreachable rows and index entries: of dropped tables and indexes, truncated tables, and storage that was
+//! filled but never published. A durable *note* records each piece of garbage.
 //!
 //! ```text
-//!   the gateway that made the note    published everywhere ─► wait ─► keys deleted, note deleted; again until it succeeds
-//!   any other, now and then           its gateway is gone ─► the catalog is published everywhere ─► wait ─► the same
+//!   the note's own gateway       the change is published ─► wait ─► delete keys and note, retrying until it succeeds
+//!   any other, periodically      the note's gateway is dead ─► publish the catalog ─► wait ─► delete likewise
 //! ```
 //!
-//! The wait: nobody looks any more for the outcome of a commit among those keys. A gateway is gone when PD says so; what it
-//! commits after that is refused, so the catalog that is loaded then has all that it has changed.
+//! The wait ensures that no client still looks for a commit's outcome among those keys. PD decides when a gateway is
+//! dead. Its later commits are refused, so a catalog loaded after that contains all its changes.
 //!
 //! A gateway deletes its garbage with one task, in batches: each batch is a background job, and scans the locks of the whole SQL keyspace.
 
@@ -27,22 +27,21 @@ use table::write::Isolation;
 
 use crate::{backup_hold as hold, config::GatewayConfig, gateway::Gateway};
 
-/// How old garbage is when it is deleted: [`kv::COMMIT_MEMORY`], and time for clocks that run at different speeds and for
-/// requests on their way.
+/// The delay before garbage is deleted: [`kv::COMMIT_MEMORY`], plus a margin for clock drift and in-flight requests.
 const AGE: Duration = kv::COMMIT_MEMORY.saturating_add(Duration::from_secs(3));
-/// Between two looks for backups and snapshots that still need garbage.
+/// Pause between checks for backups and snapshots that still need garbage.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
-/// Between two looks for garbage of others.
+/// Pause between sweeps for the garbage of dead gateways.
 const SWEEP_PAUSE: Duration = Duration::from_secs(60);
-/// Key ranges that one scan of the locks serves.
+/// Maximum number of key ranges in a batch, which share one scan of the locks.
 const BATCH_MAX: usize = 256;
-/// Garbage that comes within this time after the first of a batch joins that batch.
+/// Garbage that becomes due within this time after a batch's first item joins that batch.
 const BATCH_WINDOW: Duration = Duration::from_secs(1);
 
-/// The garbage that a gateway answers for. PURE.
+/// The garbage that a gateway is responsible for. PURE.
 #[derive(Default)]
 pub(crate) struct GarbageQueue {
-    /// Noted as possible garbage, and neither published nor given up.
+    /// Filled storage and indexes that have a garbage note, and are neither published nor abandoned yet.
     pub unpublished: BTreeSet<Garbage>,
     /// To be deleted, each with the time from which that is safe; oldest first. One entry for each durable note.
     waiting: VecDeque<(kv::Instant, Garbage)>,
@@ -59,7 +58,7 @@ impl GarbageQueue {
         !self.waiting.is_empty() && !std::mem::replace(&mut self.has_worker, true)
     }
 
-    /// When the oldest garbage is due. `None` ends the worker.
+    /// Returns when the oldest garbage is due. `None` means that the queue is empty and the worker must exit.
     fn next_due(&mut self) -> Option<kv::Instant> {
         self.has_worker = !self.waiting.is_empty();
         self.waiting.front().map(|(due, _)| *due)
@@ -79,7 +78,8 @@ async fn wait_for_backups(client: &kv::Client, clock: &dyn kv::Clock) {
     }
 }
 
-/// Whether a session of a node that answers keeps a snapshot from before `horizon`, which the first call sets to now.
+/// Returns whether a session on any reachable node has a snapshot older than `horizon`. The first call sets `horizon`
+/// to now.
 async fn has_older_snapshot(client: &kv::Client, horizon: &mut Option<u64>) -> SqlResult<bool> {
     let horizon = *horizon.get_or_insert(client.timestamp().await?.0);
     let mut sessions = client.gateways().await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
@@ -110,7 +110,7 @@ impl Gateway {
         Ok(())
     }
 
-    /// Takes back, in the background, the notes that published storage ids, and indexes of storage ids, might be garbage.
+    /// Deletes, in the background, the garbage notes of storage ids and indexes that have been published.
     pub(crate) fn forget_garbage(self: &Arc<Self>, storage_ids: Vec<u32>, indexes: Vec<(u32, u32)>) {
         let storage = storage_ids.into_iter().map(Garbage::Storage);
         let indexes = indexes.into_iter().map(|(storage_id, index)| Garbage::Index(storage_id, index));
@@ -122,19 +122,19 @@ impl Gateway {
         let client = self.client().clone();
         let forget = async move {
             if let Err(error) = garbage::forget(&client, &published).await {
-                // The note stays; it is checked against the catalog before anything is deleted.
+                // A leftover note is harmless: it is checked against the catalog before anything is deleted.
                 tracing::warn!(?published, %error, "a note about published rows was not taken back");
             }
         };
         self.config().spawn.spawn(forget.boxed());
     }
 
-    /// Deletes, in the background, all under storage ids that nobody reads or writes any more.
+    /// Deletes, in the background, all keys under storage ids that are no longer in use.
     pub(crate) fn collect(self: &Arc<Self>, storage_ids: Vec<u32>) {
         self.collect_all(storage_ids.into_iter().map(Garbage::Storage).collect());
     }
 
-    /// The same, once the snapshots have ended that may still read them.
+    /// Like `collect`, but first waits for the snapshots that may still read these storage ids.
     pub(crate) fn collect_after_snapshots(self: &Arc<Self>, storage_ids: Vec<u32>) {
         if storage_ids.is_empty() {
             return;
@@ -152,7 +152,7 @@ impl Gateway {
         self.config().spawn.spawn(collect.boxed());
     }
 
-    /// The same for entries of dropped indexes, by storage and index id.
+    /// Like `collect`, for the entries of dropped indexes, given as (storage id, index id).
     pub(crate) fn collect_indexes(self: &Arc<Self>, indexes: Vec<(u32, u32)>) {
         self.collect_all(indexes.into_iter().map(|(storage_id, index)| Garbage::Index(storage_id, index)).collect());
     }
@@ -165,7 +165,7 @@ impl Gateway {
         }
     }
 
-    /// Deletes what gateways that are gone have left.
+    /// Deletes the garbage that dead gateways have left.
     async fn sweep_garbage(&self) -> SqlResult<()> {
         let GatewayConfig { client, pd, clock, .. } = self.config();
         let owners: BTreeSet<u64> =
@@ -179,7 +179,7 @@ impl Gateway {
         if gone.is_empty() {
             return Ok(());
         }
-        // What one of them has changed last it may not have published.
+        // A dead gateway may have committed a last catalog version without publishing it.
         self.publish(store::version(&client.begin().await?).await?.into()).await?;
         clock.sleep(AGE).await;
         wait_for_backups(client, &**clock).await;
@@ -187,7 +187,7 @@ impl Gateway {
     }
 }
 
-/// Looks for garbage of gateways that are gone, as long as this one is there.
+/// Periodically cleans up after dead gateways and resends the placement rules, until this gateway is dropped.
 pub(crate) async fn sweep(gateway: Weak<Gateway>) {
     while let Some(this) = gateway.upgrade() {
         if let Err(error) = this.drop_orphans().await {

@@ -54,7 +54,8 @@ use crate::{
 const PUBLISH_PATIENCE: Duration = Duration::from_secs(60);
 /// Pause between attempts to publish.
 const PUBLISH_PAUSE: Duration = Duration::from_millis(100);
-/// How long a call back of a table waits at most for the end of uses: the caller has to hear of it before it takes this node for dead.
+/// The longest that a table lock's callback waits for local users of the table. It must answer before the caller takes
+/// this node for dead.
 const CALL_BACK_WAIT: Duration = Duration::from_millis(500);
 
 /// The SQL side of a node.
@@ -63,7 +64,7 @@ pub struct Gateway {
     catalog: OnceLock<Arc<LeasedCatalog>>,
     planner: StatementPlanner,
     seen_catalogs: SeenCatalogs,
-    /// Reserves of ids: for objects, and for rows without a key.
+    /// Preallocated ids for catalog objects, and for the hidden row ids of tables without a primary key.
     ids: (Ids, RowIds),
     garbage: parking_lot::Mutex<GarbageQueue>,
     pools: Arc<Pools>,
@@ -83,7 +84,7 @@ impl Gateway {
         Self::with_plant(config, Plant::default())
     }
 
-    /// A gateway with a bug, for tests of the tests.
+    /// Creates a gateway with a planted bug, to test that the simulator finds it.
     pub fn with_plant(config: GatewayConfig, plant: Plant) -> Arc<Self> {
         let row_ids = RowIds::new(Arc::clone(&config.pd));
         let pools = Arc::new(Pools::new(config.client.clone()));
@@ -135,7 +136,7 @@ impl Gateway {
         })
     }
 
-    /// When it was made, in microseconds since 1970 by its own clock.
+    /// Returns when the gateway was created, in microseconds since 1970 by its own clock.
     pub fn started_us(&self) -> u64 {
         self.started_us
     }
@@ -154,7 +155,7 @@ impl Gateway {
         self.trusting.load(Ordering::Relaxed)
     }
 
-    /// No role has a password, and the login rules are the default ones.
+    /// Returns whether no role has a password yet and the login rules are the default ones.
     pub fn awaits_first_password(&self) -> bool {
         let current = self.catalog.get().map(|catalog| catalog.current());
         current.is_some_and(|catalog| !catalog.roles().has_passwords() && catalog.roles().login_rules.is_none())
@@ -176,7 +177,8 @@ impl Gateway {
         self.catalog.get().filter(|catalog| catalog.holds()).map(|catalog| catalog.age())
     }
 
-    /// What a client has to show. 28000 when the login rules refuse the client, 57P03 when this node does not know the current roles.
+    /// Returns how a client must authenticate. Fails with 28000 if the login rules reject it, and with 57P03 if this
+    /// node does not know the current roles.
     pub async fn proof(&self, applicant: &Applicant<'_>) -> SqlResult<Proof> {
         let catalog = self.catalog.get().ok_or_else(starting_up)?;
         let refused = |error: SqlError| {
@@ -189,7 +191,7 @@ impl Gateway {
         proof
     }
 
-    /// 57P03 before the start.
+    /// Returns the leased catalog, or 57P03 if the gateway has not started.
     pub(crate) fn leased_catalog(&self) -> SqlResult<&Arc<LeasedCatalog>> {
         self.catalog.get().ok_or_else(starting_up)
     }
@@ -198,7 +200,7 @@ impl Gateway {
         &self.backends
     }
 
-    /// How many sessions there are.
+    /// Returns the number of sessions.
     pub fn sessions(&self) -> usize {
         self.backends.len()
     }
@@ -214,10 +216,10 @@ impl Gateway {
         self.backends.terminate_all();
     }
 
-    /// A CancelRequest, for a session of this node or of another one. A wrong secret is not told apart from a wrong process id.
+    /// Handles a CancelRequest for a session on any node. A wrong secret or process id is silently ignored.
     pub async fn cancel(&self, pid: u32, secret: Bytes) {
         let signal = SignalRequest { pid, terminate: false, secret };
-        // Without a secret it would be taken for a session's.
+        // An empty secret would pass as a trusted signal from `pg_cancel_backend`.
         if signal.secret.is_empty() || self.backends.signal(&signal) {
             return;
         }
@@ -242,12 +244,12 @@ impl Gateway {
         &self.seen_catalogs
     }
 
-    /// The sessions that listen.
+    /// Returns the registry of LISTEN channels and their sessions.
     pub(crate) fn channels(&self) -> &Arc<Channels> {
         &self.channels
     }
 
-    /// Microseconds since 1970 UTC, for people.
+    /// Returns the wall-clock time in microseconds since 1970 UTC. Not for ordering transactions.
     pub(crate) fn now_us(&self) -> u64 {
         self.config.clock.wall_us()
     }
@@ -257,7 +259,8 @@ impl Gateway {
         self.planner.runs()
     }
 
-    /// All keys of a table, `name` or `schema.name`; 42P01 when there is none, 57P03 before the start.
+    /// Returns the key range of the table `name` or `schema.name`. Fails with 42P01 if it is unknown, and 57P03 before
+    /// the start.
     pub fn table_range(&self, name: &str) -> SqlResult<KeyRange> {
         let catalog = self.catalog.get().ok_or_else(|| SqlError::unavailable("the catalog is not loaded yet"))?;
         let (schema, table) = name.split_once('.').map_or((None, name), |(schema, table)| (Some(schema), table));
@@ -266,14 +269,14 @@ impl Gateway {
         Ok(keyspace::table_range(keyspace::SQL_KEYSPACE, table.storage_id))
     }
 
-    /// What the transactions of this gateway's sessions use of tables.
+    /// Returns the table locks that this gateway's sessions hold or wait for.
     pub(crate) fn uses(&self) -> Vec<TableUse> {
         self.catalog.get().map(|catalog| catalog.uses()).unwrap_or_default()
     }
     pub(crate) fn plant(&self) -> Plant {
         self.plant
     }
-    /// What it was made with.
+    /// Returns the gateway's configuration.
     pub fn config(&self) -> &GatewayConfig {
         &self.config
     }
@@ -292,7 +295,7 @@ impl Gateway {
     pub(crate) fn statements(&self) -> &Statements {
         &self.counters.1
     }
-    /// The garbage that this gateway answers for.
+    /// Returns the gateway's garbage queue, locked.
     pub(crate) fn garbage(&self) -> parking_lot::MutexGuard<'_, GarbageQueue> {
         self.garbage.lock()
     }
@@ -305,7 +308,7 @@ impl Gateway {
         self.catalog.get().map(|catalog| catalog.current()).unwrap_or_default()
     }
 
-    /// The same of one database.
+    /// Returns the newest known catalog of one database.
     pub(crate) fn known_database(&self, database: u32) -> Arc<CatalogSnapshot> {
         self.catalog.get().map(|catalog| catalog.of(database)).unwrap_or_default()
     }
@@ -315,7 +318,8 @@ impl Gateway {
         self.ids.0.take(self.client(), count, self.known_catalog().highest_id()).await
     }
 
-    /// Writes changes of the catalog in `txn`. Returns the version to publish after the commit, which ends a session's `locks` of tables.
+    /// Writes catalog changes in `txn`, and returns the version to publish after the commit. The session's table
+    /// `locks` end with that version.
     pub(crate) async fn write_catalog(
         &self,
         txn: &kv::Txn,
@@ -325,8 +329,8 @@ impl Gateway {
         store::write((self.client(), txn), self.id(), &self.known_catalog(), changes, locks).await
     }
 
-    /// Has PD publish a committed catalog version and waits until every live gateway works with it, this one included. An error
-    /// says that it was not confirmed in time.
+    /// Has PD publish a committed catalog version, and waits until every live gateway uses it, including this one. An
+    /// error means that the publication was not confirmed in time.
     pub(crate) async fn publish(&self, Version { number: version, entry }: Version) -> SqlResult<()> {
         let clock = &self.config.clock;
         let (deadline, before) = (clock.now() + PUBLISH_PATIENCE, self.known_catalog());
@@ -347,13 +351,14 @@ impl Gateway {
         Ok(())
     }
 
-    /// Another gateway's session locks a table. One that does not serve yet has not heard of it: it reads all locks before it does.
+    /// Handles the callback for a session's strong table lock, and returns the conflicting local uses. A gateway that
+    /// has not started can ignore it, because it reads all locks when it starts.
     async fn call_back(&self, call: CallBackRequest) -> GatewayResponse {
         let Some(catalog) = self.catalog.get() else { return GatewayResponse::default() };
         let session = SessionId { gateway: call.gateway_id, pid: call.pid };
         let holder = Holder { session, turn: call.turn, modes: Modes::from_bits(call.modes as u8) };
         let gateway_id = self.id();
-        // A session of this gateway asks it without a message.
+        // A local session checks this gateway directly, so its callback needs no answer.
         let uses = match session.gateway == gateway_id {
             true => Vec::new(),
             false => {

@@ -1,4 +1,4 @@
-//! Brings the placement rules of the catalog to PD.
+//! Sends the catalog's placement rules to PD.
 //!
 //! The gateway that publishes a catalog version sends its rules before its client hears of the commit. It may die in between,
 //! so every gateway also sends the newest rules now and then. PD keeps those of the highest version.
@@ -8,7 +8,7 @@ use catalog::{CatalogSnapshot, error::SqlResult, store};
 use super::Gateway;
 
 impl Gateway {
-    /// Sends the rules after a change of the catalog, if that or the one `before` has any.
+    /// Sends the rules after a catalog change, if the new catalog or the one `before` has any.
     pub(super) async fn announce_placement(&self, before: &CatalogSnapshot) {
         if (self.known_catalog().has_placement() || before.has_placement())
             && let Err(error) = self.send_placement().await

@@ -6,10 +6,11 @@ use catalog::{CatalogSnapshot, snapshot::Searched};
 use lru::LruCache;
 use parking_lot::Mutex;
 
-/// Combinations of user and search path whose catalogs a gateway keeps. Each catalog holds a pointer for each object.
+/// Maximum number of cached combinations of user and search path. Each cached catalog holds a pointer per object.
 const MAX_SHARED: NonZeroUsize = NonZeroUsize::new(64).expect("not zero");
 
-/// The catalogs that a gateway's sessions see. Sessions with one catalog also share its names and its system tables.
+/// An LRU cache of catalogs by user and search path. Sessions that share a catalog also share its name tables and
+/// system tables.
 pub(crate) struct SeenCatalogs(Mutex<LruCache<Searched, Arc<CatalogSnapshot>>>);
 
 impl Default for SeenCatalogs {

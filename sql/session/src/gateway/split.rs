@@ -8,14 +8,14 @@ use proto::wire::OperatorState;
 
 use crate::config::GatewayConfig;
 
-/// Before the first look at what PD does: about what a split takes. Then twice as long each time.
+/// The first pause before polling PD or retrying, about the duration of a split. It doubles each time.
 const LOOK_AFTER: Duration = Duration::from_millis(5);
-/// Between later looks.
+/// The longest pause between polls of a running operator.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
-/// PD refuses what it can't do this moment (a region without leader, another change under way): it is asked again so often,
-/// for five seconds in all.
+/// Attempts of a split, about five seconds in all. PD temporarily refuses a region that has no leader or is being
+/// changed.
 const ATTEMPTS: u32 = 25;
-/// Between later ones; after a split it has not heard of what was split off for a moment.
+/// The longest pause between attempts. PD learns of a new region only shortly after the split.
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(250);
 
 /// Has PD split regions at `keys`, and waits for that. 55000 when PD keeps refusing.
@@ -43,7 +43,7 @@ pub(crate) async fn split_at(config: GatewayConfig, keys: Vec<Bytes>) -> SqlResu
         .with_detail("Some of the borders may be there; the statement can be repeated."))
 }
 
-/// Waits for the end of an operator; why it did not succeed, if it did not.
+/// Waits for an operator to end. Returns the reason if it failed.
 async fn ended(config: &GatewayConfig, id: u64) -> SqlResult<Option<String>> {
     let mut pause = LOOK_AFTER;
     loop {

@@ -1,5 +1,5 @@
-//! Waiting for the end of the transactions that write a table now, while others go on to write it (as PostgreSQL's CREATE INDEX
-//! CONCURRENTLY does). Nobody is held up.
+//! Waits for a table's current writers to end without blocking new ones, as PostgreSQL's CREATE INDEX CONCURRENTLY
+//! does.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,39 +18,40 @@ use proto::{Timestamp, wire::TableUse};
 use crate::gateway::Gateway;
 use crate::table_locks::{Ask, FIRST_PAUSE, MAX_PAUSE};
 
-/// The id of no table. A wait is recorded at a row that the waiter has locked, and a shared lock in this queue stops nobody.
+/// A dummy table id. Deadlock detection records a wait at a row that the waiter has locked, and a shared lock on this
+/// id's queue row blocks no one.
 const NO_TABLE: u32 = 0;
 
-/// A session's process id and its transaction; 0: it has no timestamp yet.
+/// A session's process id and its transaction's start timestamp, which is 0 if it has none yet.
 type Writer = (u32, u64);
 
-/// The writers of one table that are waited for, by gateway.
+/// The writers of one table that are still awaited.
 #[derive(Debug, Default)]
 struct Writers {
-    /// Of gateways that have answered.
+    /// The remaining writers, by the id of each gateway that has answered.
     there: BTreeMap<u64, BTreeSet<Writer>>,
 }
 
 impl Writers {
-    /// A gateway says who writes the table. Those who come after its first answer are not waited for.
+    /// Records a gateway's current writers. Those that started after its first answer are ignored.
     fn answered(&mut self, gateway: u64, now: BTreeSet<Writer>) {
         let Some(there) = self.there.get_mut(&gateway) else {
             self.there.insert(gateway, now);
             return;
         };
-        // One that had no timestamp may have one by now.
+        // A writer first seen without a timestamp may have one by now.
         let known = |(pid, _): &Writer| there.contains(&(*pid, 0));
         let still: BTreeSet<Writer> =
             now.iter().filter(|writer| there.contains(writer) || known(writer)).copied().collect();
         *there = still;
     }
 
-    /// Whether all have ended, when only these gateways may live.
+    /// Returns whether every gateway in `live` has answered and has no awaited writer left.
     fn ended(&self, live: &[u64]) -> bool {
         live.iter().all(|gateway| self.there.get(gateway).is_some_and(BTreeSet::is_empty))
     }
 
-    /// Their transactions, as far as those have a name.
+    /// Returns the start timestamps of the awaited writers that have one.
     fn transactions(&self) -> Vec<Timestamp> {
         let all = self.there.values().flatten();
         all.filter(|(_, transaction)| *transaction != 0).map(|(_, transaction)| Timestamp(*transaction)).collect()
@@ -58,8 +59,8 @@ impl Writers {
 }
 
 impl Gateway {
-    /// Until every transaction has ended that writes `table` now, on whichever node. `waiter` is the transaction that waits and has
-    /// locked the table: 40P01 when one of them waits for it. 55P03 after the lock timeout.
+    /// Waits for all transactions on any node that currently write `table`. `waiter` is the waiting transaction, which
+    /// has locked the table. Fails with 40P01 on a deadlock, and 55P03 at the lock timeout.
     pub(crate) async fn writers_ended(&self, table: u32, waiter: Option<&Txn>, ask: &Ask) -> SqlResult<()> {
         if self.plant().has(Planted::IgnoreWriters) {
             return Ok(());
@@ -68,13 +69,14 @@ impl Gateway {
         self.holders_ended((table, writes), (waiter, table), ask).await
     }
 
-    /// The same for every transaction that locks `table` in any mode. `waiter` has not locked the table.
+    /// Like `writers_ended`, for the transactions that lock `table` in any mode. `waiter` has not locked the table.
     pub(crate) async fn users_ended(&self, table: u32, waiter: &Txn, ask: &Ask) -> SqlResult<()> {
         waiter.lock_rows(&[record::queue_key(NO_TABLE)], &ask.row_lock(kv::RowLockMode::KeyShare)).await?;
         self.holders_ended((table, |modes: Modes| !modes.is_empty()), (Some(waiter), NO_TABLE), ask).await
     }
 
-    /// Waits for the transactions whose modes `count`. `waiter` has a place in the queue of the table `queue`.
+    /// Waits for the transactions whose lock modes satisfy `count`. `waiter` holds a row lock on the queue key of the
+    /// table `queue`.
     async fn holders_ended(
         &self,
         (table, count): (u32, impl Fn(Modes) -> bool),
@@ -85,7 +87,7 @@ impl Gateway {
         let until = ask.until(&**clock);
         let (mut writers, mut pause) = (Writers::default(), FIRST_PAUSE);
         loop {
-            // Asked first: one that starts later knows the newest catalog.
+            // List the live gateways first: one that starts later already knows the newest catalog.
             let live = self.config().pd.live_gateways().await?;
             let own = (self.id(), self.uses());
             let others =
@@ -125,11 +127,11 @@ mod tests {
         let mut writers = Writers::default();
         writers.answered(1, BTreeSet::from([(7, 100), (8, 0)]));
         assert!(!writers.ended(&[1, 2]));
-        // Session 8 has begun its transaction, 9 is new.
+        // Session 8 now has a timestamp, and session 9 is a new writer.
         writers.answered(1, BTreeSet::from([(7, 100), (8, 200), (9, 300)]));
         writers.answered(2, BTreeSet::new());
         assert_eq!(writers.transactions(), [Timestamp(100), Timestamp(200)]);
-        // 7 and 8 have ended theirs; 7 writes again.
+        // Sessions 7 and 8 have ended their transactions, and session 7 has begun another.
         writers.answered(1, BTreeSet::from([(7, 400), (9, 300)]));
         assert!(writers.ended(&[1, 2]) && writers.ended(&[1]) && !writers.ended(&[1, 3]));
     }

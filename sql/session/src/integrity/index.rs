@@ -11,9 +11,9 @@ use table::expression::SharedEvaluator;
 
 use crate::thread::yield_now;
 
-/// The most rows or entries of a batch. A batch is also no larger than a page of its scan.
+/// Maximum number of rows or entries in a batch. A batch is also no larger than a page of its scan.
 const BATCH_KEYS: usize = 1024;
-/// The most rows that are fetched by their keys at a time. Their size is not known before.
+/// Maximum number of rows fetched by key at a time. Small because their size is unknown in advance.
 const FETCHED_ROWS: usize = 64;
 
 /// The keys and values of a range, in batches of bounded size.
@@ -42,16 +42,16 @@ impl Batches {
 
 /// An entry that an index must have.
 pub struct ExpectedEntry<'r> {
-    /// The entry.
+    /// The entry's key and value.
     pub entry: Entry,
-    /// The row that it belongs to.
+    /// The row that the entry belongs to.
     pub row: &'r [Datum],
 }
 
 /// An index and the rows of its table, as one transaction sees them.
 #[derive(Clone, Copy)]
 pub struct IndexComparison<'a> {
-    /// Reads both.
+    /// Reads the rows and the entries.
     pub txn: &'a Txn,
     /// Decodes the rows.
     pub rows: &'a TableCodec,
@@ -70,7 +70,8 @@ impl IndexComparison<'_> {
         Ok(entries.into_iter().map(|entry| ExpectedEntry { entry, row }).collect())
     }
 
-    /// The entries that the index lacks. The flag is set where another row rightly has the entry's key, which violates a unique index.
+    /// Returns the entries that the index lacks. The flag marks a unique violation: another row legitimately has the
+    /// entry's key.
     pub async fn missing<'r>(&self, expected: Vec<ExpectedEntry<'r>>) -> SqlResult<Vec<(ExpectedEntry<'r>, bool)>> {
         let keys = Vec::from_iter(expected.iter().map(|expected| expected.entry.key.clone()));
         let (mut stored, mut missing) = (Vec::with_capacity(keys.len()), Vec::new());
@@ -106,7 +107,7 @@ impl IndexComparison<'_> {
                 let own =
                     row.map(|row| self.index.entries(&self.rows.decode(row_key, &row)?, row_key, &self.evaluator));
                 let is_own = |entry: &Entry| (&entry.key, &entry.value) == (key, value);
-                // Where the row's entries cannot be computed, the fault is the row's.
+                // If the row's entries cannot be computed, that is reported for the row, not for this entry.
                 if own.is_none_or(|own| own.is_ok_and(|own| !own.iter().any(is_own))) {
                     dangling.push(key.clone());
                 }
@@ -115,7 +116,7 @@ impl IndexComparison<'_> {
         Ok(dangling)
     }
 
-    /// How many entries the index has. If the rows account for as many, none is dangling.
+    /// Counts the index's entries. If the rows account for all of them, none is dangling.
     pub async fn entry_count(&self) -> SqlResult<usize> {
         let (mut batches, mut count) = (Batches::new(self.txn, self.index.form().range()), 0);
         while let Some(batch) = batches.next().await? {

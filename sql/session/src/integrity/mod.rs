@@ -36,13 +36,13 @@ use table::{
     },
 };
 
-/// The most faults that one check reports. They are held in memory.
+/// Maximum number of faults that one check reports. They are held in memory.
 pub const MAX_FAULTS: usize = 1000;
 
-/// What is wrong.
+/// The kind of inconsistency that the check has found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FaultKind {
-    /// A stored row does not decode, or is not under its own key.
+    /// A stored row does not decode, or its key does not match its values.
     CorruptRow,
     /// An index lacks an entry of a row.
     MissingEntry,
@@ -82,11 +82,11 @@ impl FaultKind {
 /// A row of `flaredb.check_table`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
-    /// What is wrong.
+    /// The kind of the fault.
     pub kind: FaultKind,
     /// The table or partition, then a dot and the index, constraint or column if the fault concerns one.
     pub object: String,
-    /// The row or the entry, in a sentence.
+    /// A sentence that describes the faulty row or entry.
     pub detail: String,
 }
 
@@ -161,7 +161,7 @@ impl TableCheck<'_> {
         Ok(())
     }
 
-    /// The keys and the rows of a batch, without the corrupt rows.
+    /// Decodes a batch into keys and rows. Corrupt rows are reported and left out.
     fn decode(&mut self, batch: Vec<(Bytes, Bytes)>) -> (Vec<Bytes>, Vec<Vec<Datum>>) {
         let (codec, mut keys, mut rows) = (&self.target.codec, Vec::new(), Vec::new());
         for (key, value) in batch {
@@ -230,7 +230,8 @@ impl TableCheck<'_> {
         Ok(count - missing.len())
     }
 
-    /// Checks the entries of an index, of which the rows account for `present`.
+    /// Checks an index for dangling and duplicate entries. `present` is the number of its entries that rows account
+    /// for.
     async fn check_index(&mut self, index: &IndexCodec, present: usize) -> SqlResult<()> {
         let (txn, target, name) = (self.txn, self.target, Some(index.descriptor.name.as_str()));
         let comparison = IndexComparison { txn, rows: &target.codec, index, evaluator: self.evaluator };

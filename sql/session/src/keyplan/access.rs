@@ -1,4 +1,4 @@
-//! Which keys a WHERE clause asks for. PURE.
+//! Derives the keys to read from a WHERE clause. PURE.
 //!
 //! ```text
 //!   k = 5                        one point
@@ -6,7 +6,8 @@
 //!   a = 1 AND b >= 5 AND v > 0   a range of the key (a, b), and a filter
 //! ```
 //!
-//! Where the primary key has no points a secondary index may: every column of a unique one fixed, or the first ones of any.
+//! If the primary key does not narrow the read, a secondary index may: by all columns of a unique index, or by the
+//! leading columns of any index.
 
 use std::sync::Arc;
 
@@ -21,7 +22,7 @@ use sqlparser::ast::{BinaryOperator, Expr};
 use crate::scalar::{Compiler, Env, Function, Refusal, Scalar, Typed};
 use table::read::bounds::Fitted;
 
-/// Most points one statement asks for; more are read as a table.
+/// Maximum number of point lookups in a key plan. A statement with more goes to the executor.
 const MAX_POINTS: usize = 1000;
 
 /// A value that a key column is compared with, cast to the column's type when it runs.
@@ -31,12 +32,13 @@ pub struct KeyValue {
     /// The column's type.
     to: PgType,
     comparison: Comparison,
-    /// For an integer of another width.
+    /// The cast to the column's type, if the value is an integer of another width.
     cast: Option<Box<Function>>,
 }
 
 impl KeyValue {
-    /// Its value. 0A000 for a bound that is a numeric with more digits than a key holds.
+    /// Evaluates the value and fits it to the column's type. Fails with 0A000 for a numeric bound with more digits than
+    /// a key holds.
     pub fn eval(&self, env: &Env<'_>) -> SqlResult<Fitted> {
         Ok(match (self.scalar.eval(env)?, &self.cast) {
             (Datum::Null, _) => Fitted::Nothing,
@@ -60,7 +62,7 @@ impl KeyValue {
     }
 }
 
-/// What a condition says of a key column.
+/// How a condition compares a key column with a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Comparison {
     Equal,
@@ -68,43 +70,43 @@ enum Comparison {
     Below { inclusive: bool },
 }
 
-/// One side of a range over the key column behind the equal ones.
+/// One bound of a range on the first key column that has no equality condition.
 #[derive(Clone, Debug)]
 pub struct Bound {
-    /// The border.
+    /// The bounding value.
     pub value: KeyValue,
-    /// Belongs to the range.
+    /// Whether the range includes the value.
     pub inclusive: bool,
 }
 
-/// The rows a statement asks for.
+/// The keys that a statement reads.
 #[derive(Clone, Debug)]
 pub enum Access {
-    /// These keys: a value for each key column.
+    /// Point lookups, each with a value for every key column.
     Points(Arc<[Vec<KeyValue>]>),
     /// All keys that begin with `prefix`, the next column between the bounds.
     Range {
         /// Values of the first key columns.
         prefix: Vec<KeyValue>,
-        /// From.
+        /// The lower bound.
         low: Option<Bound>,
-        /// To.
+        /// The upper bound.
         high: Option<Bound>,
     },
 }
 
-/// An access and what is checked of each row besides.
+/// A compiled WHERE clause: a key access and a residual filter.
 #[derive(Clone, Debug)]
 pub struct Selection {
-    /// The secondary index whose keys these are, by its place in the table's; `None` for the table's own.
+    /// The position of the secondary index that `access` refers to; `None` for the primary key.
     pub index: Option<usize>,
-    /// Which keys.
+    /// The keys to read.
     pub access: Access,
     /// The rest of the WHERE clause.
     pub filter: Option<Scalar>,
 }
 
-/// What the conjuncts say about one key column.
+/// The conditions on one key column.
 #[derive(Default)]
 struct ColumnBounds {
     equal: Option<Vec<KeyValue>>,
@@ -112,7 +114,7 @@ struct ColumnBounds {
     high: Option<Bound>,
 }
 
-/// Takes a WHERE clause apart; refuses when it holds something that does not compile.
+/// Splits a WHERE clause into a key access and a filter. Returns a `Refusal` if a part of it does not compile.
 pub fn select(
     compiler: &mut Compiler<'_>,
     table: &TableDescriptor,
@@ -169,7 +171,7 @@ fn condition(compiler: &mut Compiler<'_>, conjunct: &Expr) -> Result<Scalar, Ref
     Ok(filter.scalar)
 }
 
-/// The index that narrows most. All conditions are checked of the rows again.
+/// Chooses the secondary index that narrows the read most. All conditions are rechecked on the rows.
 fn by_index(
     compiler: &mut Compiler<'_>,
     table: &TableDescriptor,
@@ -193,7 +195,8 @@ fn by_index(
     Ok(best.map(|(_, selection)| selection))
 }
 
-/// What bounds of an index's columns say, and how well they narrow: a point, columns fixed, sides of a range. `None` when not well enough.
+/// Returns the access for an index's column bounds with its rank (is a point, fixed columns, range bounds). `None` if
+/// it is too wide.
 fn index_access(bounds: Vec<ColumnBounds>, unique: bool) -> Option<((bool, usize, usize), Access)> {
     let single = |column: &ColumnBounds| column.equal.as_ref().is_some_and(|values| values.len() == 1);
     let width = bounds.len();
@@ -223,7 +226,7 @@ fn split<'a>(expr: &'a Expr, out: &mut Vec<&'a Expr>) {
     }
 }
 
-/// A conjunct that bounds a key column; `false` when it has to be a filter.
+/// Records a conjunct in `bounds` if it bounds a key column. Returns `false` if it has to be a filter instead.
 fn bind(
     compiler: &mut Compiler<'_>,
     table: &TableDescriptor,
@@ -258,7 +261,7 @@ fn bind(
             };
             let found: Option<Vec<_>> = parts.iter().map(|part| bound(table, key, part)).collect::<Result<_, _>>()?;
             let Some(found) = found else { return Ok(false) };
-            // Two bounds on one side: the second is a filter (and for BETWEEN both are).
+            // If that side already has a bound, the conjunct becomes a filter (both halves, for BETWEEN).
             let taken = |(at, value): &(usize, KeyValue)| {
                 let known = &bounds[*at];
                 match value.comparison {
@@ -288,8 +291,8 @@ fn key_column(key: &[usize], expr: &Typed) -> Option<usize> {
     key.iter().position(|at| *at == column)
 }
 
-/// `key column comparison constant`, either way round; `None` for another condition.
-/// Refused for an opaque column: only the executor makes its keys.
+/// Matches a comparison of a key column with a constant, in either order; `None` for any other condition. Refuses a
+/// column of an opaque type, whose keys only the executor can encode.
 fn bound(table: &TableDescriptor, key: &[usize], scalar: &Scalar) -> Result<Option<(usize, KeyValue)>, Refusal> {
     let Scalar::Call(operator, operands) = scalar else { return Ok(None) };
     let (column, constant) = match operands[..] {
@@ -359,7 +362,7 @@ fn access(bounds: Vec<ColumnBounds>) -> Result<Access, Refusal> {
         prefix.append(&mut values);
     }
     let next = bounds.next().unwrap_or_default();
-    // What is said about later columns would have to be a filter.
+    // Conditions on later key columns were not kept as filters, so give up.
     if bounds.any(|column| column.equal.is_some() || column.low.is_some() || column.high.is_some()) {
         return Err(Refusal::Unknown);
     }

@@ -1,4 +1,4 @@
-//! Key plans that go by a secondary index: entries first, then the rows they lead to, some at a time.
+//! Key plans that use a secondary index: they read its entries, then fetch the rows in batches.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -23,7 +23,7 @@ use crate::{scalar::Env, work::Work};
 
 /// Rows fetched at a time.
 pub(super) const ROWS_AT_ONCE: usize = 256;
-/// The same for a read with a LIMIT: a few more than it asks for, since some may not pass.
+/// Extra rows fetched beyond a LIMIT, since the filter may reject some.
 const SPARE_ROWS: usize = 8;
 
 /// The values of key columns; `None` when no row can have them.
@@ -46,7 +46,7 @@ fn points(points: &[Vec<KeyValue>], form: &KeyForm, env: &Env<'_>) -> SqlResult<
     Ok(keys)
 }
 
-/// The keys between the bounds; `None` for no keys at all.
+/// Returns the key range for a prefix and its bounds; `None` if it is empty.
 pub(super) fn key_range(
     prefix: &[KeyValue],
     (low, high): (Option<&Bound>, Option<&Bound>),
@@ -64,7 +64,7 @@ pub(super) fn key_range(
     Ok(range(&start, &side(low)?, &side(high)?, *column))
 }
 
-/// The keys of the index that a run reads.
+/// Returns the index keys that an access reads with the given parameters.
 pub fn spans(access: &Access, form: &KeyForm, env: &Env<'_>) -> SqlResult<Spans> {
     Ok(match access {
         Access::Points(of) => Spans::Points(points(of, form, env)?),
@@ -86,7 +86,7 @@ pub async fn rows_at(of: &[Vec<KeyValue>], index: &IndexCodec, txn: &Txn, env: &
     there.map(|(key, value)| index.row_key(key, &value)).collect()
 }
 
-/// A read under way.
+/// A read through a secondary index, in progress.
 pub struct IndexRead {
     plan: Arc<KeyPlan>,
     txn: Txn,
@@ -94,7 +94,7 @@ pub struct IndexRead {
     entries: Entries,
     /// Keys of rows that have not been fetched.
     keys: VecDeque<Bytes>,
-    /// Rows that may still be given; `None` for all.
+    /// The remaining LIMIT; `None` if there is none.
     left: Option<usize>,
     params: Vec<Datum>,
     now_us: i64,
@@ -108,7 +108,7 @@ enum Entries {
 }
 
 impl IndexRead {
-    /// Starts one.
+    /// Starts the read of `plan`, which returns at most `limit` rows.
     pub fn new(plan: &Arc<KeyPlan>, work: &Work<'_>, limit: Option<u64>) -> SqlResult<Self> {
         let (read, index) = parts(plan)?;
         // The transaction may write between two pages of a portal.
@@ -165,7 +165,7 @@ impl IndexRead {
         Ok(Some(rows))
     }
 
-    /// Gets keys of rows; `false` when there are no more.
+    /// Reads more index entries into `keys`. Returns `false` if there are no more.
     async fn more_keys(&mut self) -> SqlResult<bool> {
         let plan = Arc::clone(&self.plan);
         let (_, index) = parts(&plan)?;

@@ -1,4 +1,4 @@
-//! Statements to key plans. PURE.
+//! Compiles statements to key plans. PURE.
 
 use catalog::{
     CatalogSnapshot, Table,
@@ -25,9 +25,9 @@ use crate::{
 
 /// A plan and its parameters' types.
 pub struct Compiled {
-    /// The plan.
+    /// The compiled plan.
     pub plan: KeyPlan,
-    /// All parameters up to the highest that is named.
+    /// The types of all parameters, up to the highest one that the statement uses.
     pub params: Vec<PgType>,
 }
 
@@ -45,7 +45,7 @@ pub fn compile(statement: &Statement, catalog: &CatalogSnapshot, params: Stateme
     }
 }
 
-/// A plain table of ours in FROM, with its alias.
+/// Resolves a FROM item that is a plain user table, and returns it with its alias.
 fn plain_table(from: &TableWithJoins, catalog: &CatalogSnapshot) -> Result<(Table, Option<String>)> {
     if !from.joins.is_empty() {
         return Err(Refusal::Unknown);
@@ -60,7 +60,7 @@ fn plain_table(from: &TableWithJoins, catalog: &CatalogSnapshot) -> Result<(Tabl
         return Err(Refusal::Unknown);
     }
     let table = known_table(name, catalog)?;
-    // Its rows are in others, too.
+    // A table with partitions or children needs the executor.
     if table.family.has_others_rows() {
         return Err(Refusal::Unknown);
     }
@@ -69,7 +69,7 @@ fn plain_table(from: &TableWithJoins, catalog: &CatalogSnapshot) -> Result<(Tabl
 
 fn known_table(name: &ObjectName, catalog: &CatalogSnapshot) -> Result<Table> {
     let name = relation_name(name)?;
-    // A name that is not ours may be a system view: the general way says what is wrong with it.
+    // An unknown name may be a view or a system table, so leave it, and any error, to the analyser.
     catalog.resolve(name.schema.as_deref(), &name.name).cloned().map_err(|_| Refusal::Unknown)
 }
 
@@ -106,7 +106,7 @@ fn read(query: &Query, catalog: &CatalogSnapshot, params: StatementInputs) -> Re
             limit.is_some() || !prefix.is_empty() || (low.is_some() && high.is_some())
         }
     };
-    // Wide ranges are the business of scans that run in parallel and filter at the store.
+    // Leave wide ranges to the executor, whose scans run in parallel and filter at the store.
     if !short || (limit.is_some() && selection.filter.is_some() && selection.index.is_none()) {
         return Err(Refusal::Unknown);
     }
@@ -122,7 +122,8 @@ fn read(query: &Query, catalog: &CatalogSnapshot, params: StatementInputs) -> Re
     Ok(Compiled { plan: KeyPlan::Read(plan), params })
 }
 
-/// A range leaves a condition to its filter that an index may serve. Only the planner can tell which way reads less.
+/// Returns whether a range's filter tests a column that another index could serve. Only the planner can tell which
+/// reads less.
 fn has_rival_index(table: &Table, selection: &Selection) -> bool {
     let (Access::Range { prefix, low, high }, Some(filter)) = (&selection.access, &selection.filter) else {
         return false;
@@ -135,7 +136,7 @@ fn has_rival_index(table: &Table, selection: &Selection) -> bool {
     indexed.any(|at| is_tested[at]) || (!table.special_indexes.is_empty() && is_tested.contains(&true))
 }
 
-/// The locking clause over the one table there is.
+/// Returns the query's locking clause, which must apply to its only table `name`.
 fn lock(query: &Query, name: &str) -> Result<Option<RowLockClause>> {
     let [clause] = query.locks.as_slice() else {
         return if query.locks.is_empty() { Ok(None) } else { Err(Refusal::Unknown) };
@@ -184,7 +185,7 @@ enum Order {
     Descending,
 }
 
-/// ORDER BY, as far as the key gives it for nothing.
+/// Returns the scan direction that satisfies ORDER BY. Refuses an order that the key does not provide.
 fn order(
     compiler: &mut Compiler<'_>,
     (query, select): (&Query, &Select),
@@ -236,7 +237,7 @@ pub(super) fn sorted_column(compiler: &mut Compiler<'_>, select: &Select, expr: 
     }
 }
 
-/// In what order the keys of a selection come.
+/// Returns the columns by which a selection's keys are ordered.
 fn ordered_by(table: &Table, selection: &Selection) -> Vec<IndexColumn> {
     match selection.index {
         Some(place) => table.indexes[place].columns.clone(),
@@ -244,7 +245,7 @@ fn ordered_by(table: &Table, selection: &Selection) -> Vec<IndexColumn> {
     }
 }
 
-/// Which way a key's column is read so that it comes as wanted; `None` for neither.
+/// Returns the scan direction that gives a key column the wanted order; `None` if neither does.
 fn direction(wanted: &OrderByOptions, column: &IndexColumn, table: &Table) -> Option<Order> {
     // The keys of opaque values have another order than the values.
     if table.columns[column.at].column_type.is_opaque() {
@@ -293,7 +294,7 @@ pub fn insert_table(insert: &Insert, catalog: &CatalogSnapshot) -> SqlResult<Tab
     Ok(catalog.resolve(name.schema.as_deref(), &name.name)?.clone())
 }
 
-/// 0A000 for what an INSERT may say beside columns, source and RETURNING.
+/// Fails with 42601 for INSERT clauses of other SQL dialects, which the parser accepts.
 pub fn check_insert(insert: &Insert) -> SqlResult<()> {
     let foreign = insert.or.is_some()
         || insert.ignore
@@ -341,7 +342,8 @@ fn insert_values(insert: &Insert, catalog: &CatalogSnapshot, params: StatementIn
             if values.rows.windows(2).any(|pair| pair[0].len() != pair[1].len()) {
                 return Err(Refusal::Error(SqlError::syntax("VALUES lists must all be the same length")));
             }
-            // "INSERT has more target columns than expressions": the general way says where.
+            // Leave the error "INSERT has more target columns than expressions" to the analyser, which knows its
+            // position.
             if !insert.columns.is_empty() && values.rows.iter().any(|row| row.len() < columns.len()) {
                 return Err(Refusal::Unknown);
             }
@@ -383,7 +385,7 @@ fn insert_row(compiler: &mut Compiler<'_>, table: &Table, columns: &[usize], row
     if row.len() > columns.len() {
         return Err(SqlError::syntax("INSERT has more expressions than target columns").into());
     }
-    // PostgreSQL takes the rest from defaults only when no columns are named, but it is an error to name more than given.
+    // Columns without a value get their defaults. The caller has already refused a column list longer than the row.
     let mut values: Vec<Option<Scalar>> = vec![None; table.columns.len()];
     for (at, expr) in columns.iter().zip(row) {
         let column = &table.columns[*at];
@@ -407,7 +409,7 @@ fn drawn_or_default(compiler: &mut Compiler<'_>, table: &Table, at: usize) -> Re
     }
 }
 
-/// The keyword DEFAULT, which the parser takes for a column.
+/// Returns whether `expr` is the keyword DEFAULT, which the parser reads as a column name.
 pub fn is_default(expr: &Expr) -> bool {
     matches!(expr, Expr::Identifier(name) if name.quote_style.is_none() && name.value.eq_ignore_ascii_case("default"))
 }

@@ -20,10 +20,10 @@ use table::{
 use super::{KeyPlan, run};
 use crate::scalar::Env;
 
-/// So many points, ranges or regions are written out for one scan. Of more only the number is shown.
+/// Maximum number of points, ranges or regions listed for one scan. The rest are only counted.
 const SHOWN_LINES: usize = 8;
 
-/// The one node of a key plan.
+/// Returns the single EXPLAIN node of a key plan.
 pub async fn node(plan: &KeyPlan, client: &kv::Client, env: &Env<'_>) -> SqlResult<ExplainNode> {
     let table = &plan.target().table;
     let (operation, preposition) = match plan {

@@ -1,4 +1,4 @@
-//! Who may say what is in an identity column. PURE.
+//! Rejects explicit values for GENERATED ALWAYS identity columns. PURE.
 
 use catalog::{
     Identity, TableDescriptor,
@@ -6,7 +6,7 @@ use catalog::{
 };
 use sqlparser::ast::{Expr, Query, SetExpr};
 
-/// The keyword DEFAULT, which the parser takes for a column.
+/// Returns whether `expr` is the keyword DEFAULT, which the parser reads as a column name.
 fn is_default(expr: &Expr) -> bool {
     matches!(expr, Expr::Identifier(name) if name.quote_style.is_none() && name.value.eq_ignore_ascii_case("default"))
 }
@@ -17,7 +17,7 @@ pub fn check_source(query: &Query, table: &TableDescriptor, targets: &[usize]) -
     if !targets.iter().any(always) {
         return Ok(());
     }
-    // A row may say less than it could: what it does not say is the default.
+    // A row may have fewer values than there are target columns. The rest get their defaults.
     let says = |place: usize| match &*query.body {
         SetExpr::Values(values) => values.rows.iter().any(|row| row.get(place).is_some_and(|value| !is_default(value))),
         SetExpr::Select(select) => place < select.projection.len(),

@@ -7,9 +7,9 @@
 //!   INSERT INTO t VALUES ($1, now())         row ← values, defaults; insert
 //! ```
 //!
-//! `compile` makes a plan from the statement, or refuses it: then the statement goes the general way. Running is in `run`. A
-//! plan holds no values: literals of the simple protocol have become parameters before, so one plan serves every
-//! statement that looks the same. Not here: joins, groups, subqueries.
+//! `compile` builds a plan from a statement, or refuses it, in which case the executor runs it. `run` executes plans.
+//! The literals of the simple protocol are turned into parameters first, so one plan serves all statements of the same
+//! shape. Key plans have no joins, grouping or subqueries.
 
 pub mod access;
 pub mod by_index;
@@ -40,7 +40,7 @@ pub enum KeyPlan {
 }
 
 impl KeyPlan {
-    /// The table.
+    /// Returns the plan's table.
     pub fn target(&self) -> &Target {
         match self {
             KeyPlan::Read(plan) => &plan.target,
@@ -48,7 +48,7 @@ impl KeyPlan {
             KeyPlan::Modify(plan) => &plan.target,
         }
     }
-    /// The secondary index it goes by.
+    /// Returns the secondary index that the plan uses, if any.
     pub fn index(&self) -> Option<&IndexCodec> {
         let selection = match self {
             KeyPlan::Read(plan) => &plan.selection,
@@ -61,7 +61,7 @@ impl KeyPlan {
     pub fn scanned(&self) -> u32 {
         self.index().map_or_else(|| oids::primary_index(&self.target().table), |index| oids::of(index.descriptor.id))
     }
-    /// The result's columns.
+    /// Returns the select list or the RETURNING list, if there is one.
     pub fn projection(&self) -> Option<&Projection> {
         match self {
             KeyPlan::Read(plan) => Some(&plan.projection),
@@ -69,15 +69,15 @@ impl KeyPlan {
             KeyPlan::Modify(plan) => plan.returning.as_ref(),
         }
     }
-    /// It changes or locks rows that it has to find first.
+    /// Returns whether the plan reads rows in order to change or lock them.
     pub fn reads_for_write(&self) -> bool {
         matches!(self, KeyPlan::Modify(_)) || self.locks()
     }
-    /// SELECT … FOR UPDATE and its kin.
+    /// Returns whether the plan is a SELECT with a locking clause such as FOR UPDATE.
     pub fn locks(&self) -> bool {
         matches!(self, KeyPlan::Read(ReadPlan { lock: Some(_), .. }))
     }
-    /// It writes, and finds its rows by their primary keys alone.
+    /// Returns whether the plan is an INSERT, or a write that finds its rows by primary key alone.
     pub fn writes_without_snapshot(&self) -> bool {
         match self {
             KeyPlan::Read(_) => false,
@@ -85,7 +85,7 @@ impl KeyPlan {
             KeyPlan::Modify(plan) => plan.selection.index.is_none() && plan.selection.filter.is_none(),
         }
     }
-    /// It writes.
+    /// Returns whether the plan is an INSERT, UPDATE or DELETE.
     pub fn writes(&self) -> bool {
         !matches!(self, KeyPlan::Read(_))
     }
@@ -96,17 +96,17 @@ impl KeyPlan {
 pub struct ReadPlan {
     /// The table.
     pub target: Target,
-    /// Which rows.
+    /// The compiled WHERE clause.
     pub selection: Selection,
     /// The select list.
     pub projection: Projection,
-    /// Which columns are decoded.
+    /// For each column of the table, whether it has to be decoded.
     pub wanted: Vec<bool>,
-    /// A range is read from its end.
+    /// Whether a range is scanned backwards.
     pub reverse: bool,
     /// LIMIT
     pub limit: Option<Scalar>,
-    /// FOR UPDATE and its kin; then the rows are points.
+    /// The locking clause, such as FOR UPDATE. With one, the access is always by points.
     pub lock: Option<RowLockClause>,
 }
 
@@ -115,9 +115,10 @@ pub struct ReadPlan {
 pub struct InsertPlan {
     /// The table.
     pub target: Target,
-    /// For each row a value for each column; the hidden row id's is a NULL that is replaced.
+    /// For each row, an expression per column. The hidden row id has a NULL placeholder.
     pub rows: Vec<Vec<Scalar>>,
-    /// For each row the sequences its values are drawn from, which its scalars read as columns; empty when no row draws.
+    /// For each row, the sequences to take a value from; the row's expressions read these values as columns. Empty if
+    /// no row uses a sequence.
     pub draws: Vec<Vec<Sequence>>,
     /// RETURNING
     pub returning: Option<Projection>,
@@ -128,9 +129,9 @@ pub struct InsertPlan {
 pub struct ModifyPlan {
     /// The table.
     pub target: Target,
-    /// Which rows; always points.
+    /// The compiled WHERE clause; always an access by points.
     pub selection: Selection,
-    /// SET; `None` deletes.
+    /// The SET list as (column position, expression); `None` for DELETE.
     pub assignments: Option<Vec<(usize, Scalar)>>,
     /// RETURNING
     pub returning: Option<Projection>,

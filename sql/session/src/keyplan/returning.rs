@@ -1,4 +1,4 @@
-//! Select lists over one table's rows: RETURNING, and what key plans give back. PURE.
+//! Compiles select lists and RETURNING lists over the rows of one table. PURE.
 
 use catalog::{
     TableDescriptor,
@@ -19,7 +19,7 @@ const ANONYMOUS: &str = "?column?";
 /// A compiled select list.
 #[derive(Clone, Debug)]
 pub struct Projection {
-    /// The columns it makes.
+    /// The result columns.
     pub fields: Vec<Field>,
     scalars: Vec<Scalar>,
 }
@@ -42,7 +42,7 @@ impl Projection {
                 SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(name), _)
                     if name.0.len() == 1 =>
                 {
-                    // Whether the name is the table's alias is what compiling its first column tells.
+                    // Compile `name.first_column` to check that `name` is the table's alias.
                     let qualifier = name.0[0].as_ident().ok_or(Refusal::Unknown)?.clone();
                     let first = table.columns.iter().find(|column| !column.hidden).ok_or(Refusal::Unknown)?;
                     let column = sqlparser::ast::Ident::with_quote('"', first.name.clone());

@@ -34,26 +34,26 @@ use crate::{
     work::Work,
 };
 
-/// Rows of a result, flat.
+/// The rows of a result, stored in one flat vector.
 #[derive(Debug, Default)]
 pub struct Rows {
     /// How many rows were read or written.
     pub count: usize,
-    /// The values given back, row after row.
+    /// The result values, row after row.
     pub datums: Vec<Datum>,
 }
 
-/// What a read gives: a few rows, or a scan that streams.
+/// The result of a read: a few rows, or a streaming scan.
 pub enum Read {
-    /// Points.
+    /// The complete rows of point lookups.
     Rows(Rows),
-    /// A range.
+    /// A scan of a primary key range.
     Range(Box<RangeScan>),
-    /// Rows by a secondary index.
+    /// A read through a secondary index.
     Index(Box<IndexRead>),
 }
 
-/// The keys of a statement's points, without those no row can have.
+/// Returns the distinct keys of a statement's points, omitting those that no row can have.
 fn point_keys(points: &[Vec<KeyValue>], codec: &TableCodec, env: &Env<'_>) -> SqlResult<Vec<Bytes>> {
     let mut keys = Vec::with_capacity(points.len());
     'points: for point in points {
@@ -70,8 +70,8 @@ fn point_keys(points: &[Vec<KeyValue>], codec: &TableCodec, env: &Env<'_>) -> Sq
     Ok(keys)
 }
 
-/// The keys of the rows at a statement's points, which may be those of a unique index. The row that has a value now is meant, and
-/// looked at again when it is locked; another row that gets the value meanwhile is not, as in PostgreSQL.
+/// Returns the row keys for a statement's points, which may refer to a unique index. As in PostgreSQL, the row that has
+/// the value now is rechecked once it is locked, and another row that gets the value meanwhile is not seen.
 async fn row_keys(
     points: &[Vec<KeyValue>],
     selection: &Selection,
@@ -85,7 +85,7 @@ async fn row_keys(
     }
 }
 
-/// The one key of a read that asks for one point: such a read needs no snapshot.
+/// Returns the key of a read of a single primary key, which needs no snapshot. `None` for any other read.
 pub fn single_key(plan: &ReadPlan, env: &Env<'_>) -> SqlResult<Option<Vec<Bytes>>> {
     match &plan.selection.access {
         Access::Points(points) if points.len() == 1 && plan.limit.is_none() && plan.selection.index.is_none() => {
@@ -95,7 +95,7 @@ pub fn single_key(plan: &ReadPlan, env: &Env<'_>) -> SqlResult<Option<Vec<Bytes>
     }
 }
 
-/// The keys that a run touches, for EXPLAIN; `None` when they are row ids that are not dealt out yet.
+/// Returns the keys that a plan would touch, for EXPLAIN. `None` for an INSERT whose keys are not known yet.
 pub fn spans(plan: &KeyPlan, env: &Env<'_>) -> SqlResult<Option<Spans>> {
     let codec = &plan.target().codec;
     let selection = match plan {
@@ -103,7 +103,7 @@ pub fn spans(plan: &KeyPlan, env: &Env<'_>) -> SqlResult<Option<Spans>> {
         KeyPlan::Modify(plan) => &plan.selection,
         KeyPlan::Insert(insert) => {
             let key = &insert.target.table.key;
-            // Row ids and values of sequences are not dealt out yet.
+            // Row ids and sequence values are only assigned when the INSERT runs.
             if insert.target.table.row_id().is_some() || !insert.draws.is_empty() {
                 return Ok(None);
             }
@@ -209,7 +209,7 @@ pub async fn read(plan: &Arc<KeyPlan>, work: &Work<'_>) -> SqlResult<Read> {
     }
 }
 
-/// Points that are locked before they are read.
+/// Locks the rows under `keys` and returns their projections, for SELECT … FOR UPDATE and the like.
 async fn lock_points(
     plan: &ReadPlan,
     clause: &RowLockClause,
@@ -232,7 +232,7 @@ async fn lock_points(
     Ok(rows)
 }
 
-/// Some rows of a range.
+/// One page of a range scan.
 pub enum RangePage {
     /// Plain columns, not decoded yet.
     Stored(StoredRows),
@@ -240,7 +240,7 @@ pub enum RangePage {
     Computed(Rows),
 }
 
-/// A range under way.
+/// A range scan in progress.
 pub struct RangeScan {
     plan: Arc<KeyPlan>,
     scan: Scan,
@@ -265,7 +265,7 @@ impl RangeScan {
     }
 }
 
-/// Runs a write: rows go into the transaction's buffer; RETURNING's values come back.
+/// Runs a write into the transaction's buffer. Returns the row count and the values of RETURNING.
 pub async fn write(plan: &KeyPlan, work: &Work<'_>) -> SqlResult<Rows> {
     tracing::trace!(write_path = "key plan");
     match plan {
@@ -297,7 +297,7 @@ async fn insert(plan: &InsertPlan, work: &Work<'_>) -> SqlResult<Rows> {
     give_back(plan.returning.as_ref(), &rows, work)
 }
 
-/// What the rows draw from sequences: of each sequence all values at once.
+/// Takes the sequence values for all rows of an INSERT, with one call per sequence.
 async fn draw(plan: &InsertPlan, work: &Work<'_>) -> SqlResult<Vec<Vec<Datum>>> {
     let mut drawn: Vec<Vec<Datum>> = plan.draws.iter().map(|row| vec![Datum::Null; row.len()]).collect();
     let mut sequences: Vec<&Sequence> = Vec::new();
@@ -352,7 +352,7 @@ async fn modify(plan: &ModifyPlan, work: &Work<'_>) -> SqlResult<Rows> {
     give_back(plan.returning.as_ref(), &rows, work)
 }
 
-/// What the statement makes of these rows.
+/// Computes the change that the UPDATE or DELETE makes to each row.
 fn changes_of(plan: &ModifyPlan, work: &Work<'_>, rows: Vec<(Bytes, Vec<Datum>)>) -> SqlResult<Vec<Change>> {
     let change = |(old_key, mut row): (Bytes, Vec<Datum>)| {
         let Some(assignments) = &plan.assignments else { return Ok(Change { old_key, old: Vec::new(), row }) };
@@ -383,7 +383,7 @@ async fn lock_mode(plan: &ModifyPlan, work: &Work<'_>, txn: &Txn, keys: &[Bytes]
     Ok(plan.target.update_lock(&changes_of(plan, work, seen)?))
 }
 
-/// The rows that are to be changed, locked where that is wanted.
+/// Returns the rows to change, locked if the table needs row locks.
 async fn chosen(plan: &ModifyPlan, work: &Work<'_>, txn: &Txn) -> SqlResult<Vec<(Bytes, Vec<Datum>)>> {
     let Access::Points(points) = &plan.selection.access else {
         return Err(SqlError::internal("a range was compiled into a write"));
@@ -392,7 +392,8 @@ async fn chosen(plan: &ModifyPlan, work: &Work<'_>, txn: &Txn) -> SqlResult<Vec<
     let Some(locking) = work.locking(plan.target.table.storage_id) else {
         return seen_rows(&plan.target, &plan.selection, work, txn, keys).await;
     };
-    // The commit looks for the row locks that a plain update or a deletion would wait for, not for those of a change of a key.
+    // Speculate without a lock only if no key changes: the commit checks just for the row locks that a plain UPDATE or
+    // a DELETE waits for.
     if let [key] = &keys[..]
         && work.may_speculate
         && !assigns_key(plan)
@@ -474,8 +475,8 @@ async fn seen_rows(
     Ok(rows)
 }
 
-/// The rows under `keys` that the filter lets through, locked by `lock`, as they are now. In a transaction with one snapshot, and
-/// where a filter says more than the keys, only rows of the snapshot are locked: others are not waited for.
+/// Locks the rows under `keys` with `lock`, and returns the newest versions that pass the filter. With a
+/// transaction-wide snapshot or a filter, only matching rows of the snapshot are locked, so other rows cause no wait.
 async fn locked_rows<L>(
     target: &Target,
     selection: &Selection,
@@ -501,7 +502,7 @@ where
     for (asked, mut locked) in lock(keys).await? {
         let mut key = asked.clone();
         if let Some(locking) = work.locking.as_ref().filter(|_| locked.fate != RowFate::Same) {
-            // The key may have another row by now than the one that the statement has waited for.
+            // The awaited row has moved or is deleted, so another row may be under its key by now.
             unwanted.extend(locked.value.is_some().then(|| asked.clone()));
             let request = locking.request(mode, on_locked);
             let followed = Box::pin(txn.follow_row(key, locked, &request)).await;

@@ -1,4 +1,4 @@
-//! Rows of a range that stay in their stored form until they go to the wire. No datum is made of a text.
+//! Rows of a range scan that stay in their stored form until they are sent. Text values are not copied into datums.
 
 use std::{ops::Range, sync::Arc};
 
@@ -19,11 +19,11 @@ pub enum Value<'a> {
     Datum(Datum),
 }
 
-/// Keys and values of one table, and the columns of the result.
+/// Undecoded rows of one table, with the columns to return.
 #[derive(Clone, Debug)]
 pub struct StoredRows {
     plan: Arc<KeyPlan>,
-    /// Positions in the table, ascending.
+    /// The table positions of the result columns, ascending.
     columns: Arc<[usize]>,
     rows: Vec<(Bytes, Bytes)>,
 }
@@ -33,22 +33,22 @@ impl StoredRows {
         StoredRows { plan, columns, rows }
     }
 
-    /// How many rows.
+    /// Returns the number of rows.
     pub fn count(&self) -> usize {
         self.rows.len()
     }
 
-    /// Some of the rows.
+    /// Returns a copy of the rows in this range.
     pub fn slice(&self, rows: Range<usize>) -> Self {
         StoredRows::new(Arc::clone(&self.plan), Arc::clone(&self.columns), self.rows[rows].to_vec())
     }
 
-    /// The rows from `at` on, taken off.
+    /// Removes and returns the rows from `at` on.
     pub fn split_off(&mut self, at: usize) -> Self {
         StoredRows::new(Arc::clone(&self.plan), Arc::clone(&self.columns), self.rows.split_off(at))
     }
 
-    /// Memory, in bytes.
+    /// Returns the memory used, in bytes.
     pub fn bytes(&self) -> usize {
         size_of_val(&*self.rows) + self.rows.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>()
     }

@@ -1,4 +1,4 @@
-//! Which client gets a session, and what the client has to show. The exchange itself is `server::pgwire::login`'s. PURE.
+//! Decides whether and how a client must authenticate. The exchange itself is in `server::pgwire::login`. PURE.
 //!
 //! The first of the [`rules`] that matches the client names the method. `ALTER SYSTEM SET hba` replaces the default rule:
 //!
@@ -7,8 +7,9 @@
 //!   host all all all trust             only on a trusting node (demo, --insecure), and only until a role has a password
 //! ```
 //!
-//! An unknown role, an expired password and a role without a password all get the exchange for a password that no client has.
-//! So the exchange does not tell which roles exist. Roles and rules are part of the catalog, and a gateway without a catalog lease admits no client.
+//! An unknown role, an expired password and a role without a password all get a mock SCRAM exchange that cannot
+//! succeed, so the exchange does not reveal which roles exist. Roles and rules are part of the catalog, and a gateway
+//! without a catalog lease admits no client.
 
 pub mod rules;
 pub mod throttle;
@@ -21,16 +22,16 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
 };
 
-/// What a client has to show.
+/// The authentication that is required of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Proof {
-    /// Nothing: it is who it says.
+    /// None: the client is trusted, or identified by its certificate.
     None,
-    /// That it knows the password.
+    /// A SCRAM exchange against this verifier.
     Password(Verifier),
 }
 
-/// 22023 for a wrong line, 0A000 for what only PostgreSQL has.
+/// Parses login rules. Fails with 22023 for an invalid line, and 0A000 for a PostgreSQL feature that is not supported.
 pub(crate) fn parse_rules(text: &str) -> SqlResult<Vec<Rule>> {
     rules::parse(text).map_err(|(line, bad)| {
         let error = match bad {
@@ -41,20 +42,21 @@ pub(crate) fn parse_rules(text: &str) -> SqlResult<Vec<Rule>> {
     })
 }
 
-/// The rules that hold on a node.
+/// Returns the login rules in force on a node: the configured ones, or else the default.
 pub(crate) fn rules_in_force(roles: &Roles, trusting: bool) -> SqlResult<Vec<Rule>> {
     let default =
         if trusting && !roles.has_passwords() { "host all all all trust" } else { "host all all all scram-sha-256" };
     parse_rules(roles.login_rules.as_deref().unwrap_or(default))
 }
 
-/// What the applicant has to show, by the clock in microseconds since 1970 UTC. 28000 when the rules refuse the applicant.
+/// Returns how the client must authenticate, or 28000 if the rules reject it. `now_us` (microseconds since 1970 UTC)
+/// decides password expiry.
 pub(crate) fn proof(roles: &Roles, trusting: bool, applicant: &Applicant<'_>, now_us: i64) -> SqlResult<Proof> {
     let Applicant { user, database, address, tls, certificate } = *applicant;
     let refused = |message: &str| SqlError::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, message).fatal();
     let encryption = if tls { "SSL encryption" } else { "no encryption" };
     let client = format!("host \"{address}\", user \"{user}\", database \"{database}\", {encryption}");
-    // A superuser is no member by being a superuser.
+    // Being a superuser does not count as membership here.
     let is_member = |of: &str| {
         roles
             .named(user)
@@ -82,7 +84,8 @@ fn password_of(roles: &Roles, user: &str, now_us: i64) -> Proof {
     Proof::Password(known.unwrap_or_else(|| Verifier::of_nobody(user, &roles.secret)))
 }
 
-/// The role of a client that has shown to be `user`. 28000 for a role that does not exist or may not log in.
+/// Returns the role of a client that has authenticated as `user`. Fails with 28000 if the role does not exist or may
+/// not log in.
 pub(crate) fn admit<'a>(roles: &'a Roles, user: &str) -> SqlResult<&'a Role> {
     let message = match roles.named(user) {
         Some(role) if role.can_login => return Ok(role),
@@ -96,7 +99,7 @@ pub(crate) fn admit<'a>(roles: &'a Roles, user: &str) -> SqlResult<&'a Role> {
 mod tests {
     use super::*;
 
-    /// As PostgreSQL 15 keeps `pencil`.
+    /// The verifier that PostgreSQL 15 stores for the password `pencil`.
     const PENCIL: &str = "SCRAM-SHA-256$4096:j1uwClq3o7JskftfXS0AzQ==$wDceMF7ZhrRHVpQ8j6tes4Ev56tSrCdx8RmAxseFWmU=:\
                           v+bZGalKcASN9X/wU6D6XqenxD3hwQVt5efgQJkqtVI=";
 

@@ -7,16 +7,16 @@ use ipnet::IpNet;
 /// PostgreSQL's methods that FlareDB does not have.
 const OTHER_METHODS: [&str; 9] = ["password", "gss", "sspi", "ident", "peer", "ldap", "radius", "pam", "bsd"];
 
-/// How a client shows who it is.
+/// An authentication method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Method {
-    /// Not at all.
+    /// The client is accepted without authentication.
     Trust,
     /// The client is refused.
     Reject,
-    /// By its password. The word `md5` means the same, as it does in PostgreSQL for a SCRAM verifier.
+    /// Password authentication by SCRAM. `md5` means the same, as it does in PostgreSQL for a SCRAM verifier.
     Scram,
-    /// By a certificate whose common name is the user's name.
+    /// Authentication by a certificate whose common name is the user's name.
     Cert,
 }
 
@@ -25,43 +25,43 @@ pub enum Method {
 pub enum ClientCert {
     /// Any certificate of the cluster's CA.
     VerifyCa,
-    /// Such a certificate with the user's name.
+    /// A certificate of the cluster's CA whose common name is the user's name.
     VerifyFull,
 }
 
 /// An item of a list. A quoted word is a name, never a keyword.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Word {
-    /// Without the quotes.
+    /// The word without its quotes.
     pub text: String,
     quoted: bool,
 }
 
-/// One line.
+/// One line of the login rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rule {
-    /// From 1.
+    /// The line number, from 1.
     pub line: usize,
     /// `hostssl`: true. `hostnossl`: false. `host`: either.
     pub tls: Option<bool>,
-    /// Names, `all`, `sameuser`, `samerole`.
+    /// The matching databases: names, `all`, `sameuser` or `samerole`.
     pub databases: Vec<Word>,
-    /// Names, `all`, `+role` for a role's members.
+    /// The matching users: names, `all`, or `+role` for a role's members.
     pub users: Vec<Word>,
-    /// `None`: all addresses.
+    /// The matching client addresses; `None` means all.
     pub network: Option<IpNet>,
-    /// The method.
+    /// The authentication method.
     pub method: Method,
-    /// What is demanded besides the method.
+    /// The client certificate that is required in addition to the method.
     pub client_cert: Option<ClientCert>,
 }
 
-/// What is wrong with a line.
+/// The reason why a line of the rules is rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BadRule {
     /// PostgreSQL refuses the line too.
     Invalid(String),
-    /// Only PostgreSQL has what is named here.
+    /// The line uses this PostgreSQL feature, which is not supported.
     Unsupported(String),
 }
 
@@ -72,7 +72,7 @@ pub struct Applicant<'a> {
     pub user: &'a str,
     /// The database that the client names.
     pub database: &'a str,
-    /// Where the client comes from.
+    /// The client's IP address.
     pub address: IpAddr,
     /// The connection is encrypted.
     pub tls: bool,

@@ -1,7 +1,8 @@
-//! The pause after failed logins. PURE.
+//! Delays logins after failed attempts. PURE.
 //!
-//! The verdicts for one user and one address leave one after the other, each a pause after the last failure.
-//! A success waits as well, so neither parallel connections nor an early hang-up make guessing faster. Other addresses are not slowed.
+//! The results of attempts for one user and address are sent one at a time, each a pause after the previous failure. A
+//! success waits too, so neither parallel connections nor hanging up early speed up guessing. Other addresses are not
+//! slowed.
 
 use core::net::IpAddr;
 use std::{num::NonZeroUsize, time::Duration};
@@ -12,16 +13,16 @@ use sha2::{Digest, Sha256};
 
 /// The pause after the first failure. It doubles with each further failure.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
-/// Doublings at most: the longest pause is 3.2 s.
+/// Maximum number of doublings: the longest pause is 3.2 s.
 const DOUBLINGS: u32 = 6;
-/// A client that would wait longer gets no verdict. Less than the time that a login may take.
+/// A client that would wait longer is refused regardless of its password. Shorter than the login timeout.
 const LONGEST_WAIT: Duration = Duration::from_secs(8);
 /// Failures are forgotten after this time without another one.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
-/// Pairs of user and address that are remembered: some megabytes.
+/// Maximum number of (user, address) pairs remembered, a few megabytes in all.
 const REMEMBERED: NonZeroUsize = NonZeroUsize::new(50_000).expect("not zero");
 
-/// The failures that one node has seen: their count, and the earliest time of the next verdict.
+/// A node's failed logins by address and user: their count, and the earliest time of the next result.
 pub struct Throttle(LruCache<(IpAddr, [u8; 32]), (u32, Instant)>);
 
 impl Default for Throttle {
@@ -31,7 +32,8 @@ impl Default for Throttle {
 }
 
 impl Throttle {
-    /// Counts an attempt, and returns how long its verdict has to wait. `None`: the client is refused, whatever its password was.
+    /// Counts an attempt, and returns how long to delay its result. `None` means that the client is refused regardless
+    /// of its password.
     pub fn attempt(&mut self, now: Instant, address: IpAddr, user: &str, succeeded: bool) -> Option<Duration> {
         // The hash bounds the memory of a long name.
         let key = (address, Sha256::digest(user).into());

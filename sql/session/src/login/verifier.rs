@@ -17,13 +17,13 @@ const SALT_BYTES: usize = 16;
 /// PostgreSQL's number of rounds for a new password.
 const ITERATIONS: usize = 4096;
 
-/// What is kept of a password. As text it is PostgreSQL's, which `pg_authid.rolpassword` holds:
+/// The stored form of a password. Its text is that of PostgreSQL's `pg_authid.rolpassword`:
 /// `SCRAM-SHA-256$iterations:salt$stored key:server key`, the last three in base64.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Verifier {
     /// Rounds of hashing.
     pub iterations: usize,
-    /// Hashed with the password.
+    /// The salt that is hashed with the password.
     pub salt: Vec<u8>,
     /// Tells whether a client knows the password.
     pub stored_key: Vec<u8>,
@@ -32,8 +32,8 @@ pub struct Verifier {
 }
 
 impl Verifier {
-    /// Of no password at all. The same `user` and `secret` give the same salt each time, as a real one has. `secret` must be the
-    /// same on all nodes and known to nobody else.
+    /// Returns a mock verifier that no password matches. Like a real one, its salt is stable for a given `user` and
+    /// `secret`. `secret` must be the same on all nodes and unknown outside the cluster.
     pub(super) fn of_nobody(user: &str, secret: &[u8]) -> Verifier {
         let hash =
             |what: &str| Sha256::new().chain_update(secret).chain_update(what).chain_update(user).finalize().to_vec();
@@ -60,7 +60,7 @@ impl FromStr for Verifier {
     }
 }
 
-/// Whoever has the keys can pose as the server, and try passwords.
+/// Omits the keys, which would allow impersonating the server and guessing passwords offline.
 impl fmt::Debug for Verifier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Verifier").field("iterations", &self.iterations).finish_non_exhaustive()

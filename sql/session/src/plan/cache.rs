@@ -1,8 +1,9 @@
-//! The statements that a gateway's sessions share, so that a known text is neither parsed nor analysed nor planned.
+//! The statement cache that a gateway's sessions share, so that a known text is not parsed, analysed or planned again.
 //!
-//! A statement is found by its text, or in the simple protocol by its shape, which is its text without the literals. In a key plan
-//! all literals are parameters. For the executor only those are that were seen to vary, so `LIMIT 10` and the constant of a partial
-//! index stay known to the planner. An analysed statement is admitted when it comes again, so that one-off statements displace little.
+//! A statement is found by its text, or in the simple protocol by its *shape*: the text without its literals. In a key
+//! plan all literals become parameters. For the executor only those that were seen to vary do, so the planner still
+//! sees `LIMIT 10` and the constant of a partial index. An analysed statement is cached on its second use, so that
+//! one-off statements evict little.
 
 use std::sync::Arc;
 
@@ -20,16 +21,16 @@ use crate::statement::{
     normalise::{self, Literal},
 };
 
-/// Estimated bytes of all entries at most: some thousand statements of an application.
+/// Limit for the estimated size of all entries. Enough for a few thousand statements.
 const MAX_BYTES: usize = 64 << 20;
-/// The trees and the plan of a statement take about so many times the bytes of its entry without them.
+/// Estimated factor by which a statement's trees and plan multiply the size of its entry.
 const PLAN_FACTOR: usize = 32;
-/// Bytes of an entry beside its texts.
+/// Estimated bytes of an entry, excluding its texts.
 const ENTRY_BYTES: usize = 512;
-/// Failed attempts to make parameters of a shape's literals, after which the shape is left alone. Each costs two analyses.
+/// Maximum failed attempts to turn a shape's literals into parameters. Each attempt costs two analyses.
 const MAX_ATTEMPTS: u8 = 3;
 
-/// What a session contributes to the meaning of a statement.
+/// The session state that a statement's meaning depends on, and that is therefore part of the cache key.
 #[derive(Clone, Copy)]
 pub struct CacheScope<'a> {
     /// The catalog, with the database, the search path and the user.
@@ -44,14 +45,14 @@ pub struct CacheScope<'a> {
 struct Key {
     text: String,
     is_shape: bool,
-    /// Of the declared parameters, or of a shape's literals.
+    /// The types of the declared parameters, or of a shape's literals.
     types: Vec<PgType>,
     searched: Searched,
     settings: Arc<str>,
 }
 
 impl CacheScope<'_> {
-    /// `None` for a statement that is not shared.
+    /// Returns the cache key; `None` if the text is too long or the catalog is private to the session.
     fn key(&self, text: impl Into<String> + AsRef<str>, is_shape: bool, types: Vec<PgType>) -> Option<Key> {
         (!self.catalog.private && text.as_ref().len() <= normalise::MAX_SHAPE_BYTES).then(|| {
             let (searched, settings) = (self.catalog.searched().clone(), Arc::clone(self.settings_key));
@@ -65,14 +66,15 @@ impl CacheScope<'_> {
         Some((self.key(shape.text, true, types)?, shape.literals))
     }
 
-    /// The values of literals. `None` if one is wrong: the error is reported for the statement as it was written.
+    /// Parses the values of literals. Returns `None` if one is invalid, so that the uncached path reports the error for
+    /// the original text.
     fn values<'a>(
         &self,
         sql: &str,
         literals: impl Iterator<Item = &'a Literal>,
         types: &[PgType],
     ) -> Option<Vec<Datum>> {
-        // Without a time, 'now' and 'today' are errors: the transaction may not have begun yet.
+        // Clear the time, so that 'now' and 'today' fail here: the transaction may not have begun yet.
         let timeless = (self.format.now_us != 0).then(|| FormatSettings { now_us: 0, ..self.format.clone() });
         let format = timeless.as_ref().unwrap_or(self.format);
         literals
@@ -85,11 +87,11 @@ impl CacheScope<'_> {
 #[derive(Default)]
 struct Entry {
     plan: Option<Arc<StatementPlan>>,
-    /// Of a text: what a prepared statement needs to be analysed again.
+    /// For a text entry: the inputs needed to analyse a prepared statement again.
     source: Option<(Command, Arc<Analysis>)>,
-    /// Of a shape: the text of each literal that has always been the same, and `None` for a parameter.
+    /// For a shape entry: the text of each literal that has never varied, and `None` for each parameter.
     constants: Vec<Option<String>>,
-    /// Of a shape: the catalog version for which it was found to have no key plan.
+    /// For a shape entry: the catalog version at which a key plan was last tried, so that a failure is not repeated.
     no_key_plan_at: Option<u64>,
     failures: u8,
 }
@@ -136,7 +138,7 @@ impl StatementCache {
 }
 
 impl StatementPlanner {
-    /// A known statement with this very text.
+    /// Looks up a cached statement by its exact text.
     pub fn find_text(
         &self,
         sql: &str,
@@ -172,7 +174,8 @@ impl StatementPlanner {
         self.cache.put(key, entry);
     }
 
-    /// A known statement of the simple protocol, with the values of the literals that have become its parameters.
+    /// Looks up a simple-protocol statement by its shape. Returns the plan, and the values of the literals that are its
+    /// parameters.
     pub fn find_shape(&self, sql: &str, scope: CacheScope<'_>) -> Option<(Arc<StatementPlan>, Vec<Datum>)> {
         let (key, literals) = scope.shape_key(sql)?;
         let entry = self.cache.get(&key)?;
@@ -231,7 +234,8 @@ impl StatementPlanner {
         self.cache.put(key, entry);
     }
 
-    /// The statement with parameters for some literals, if its analysis differs in nothing else. That excludes `ORDER BY 1`.
+    /// Plans the statement with parameters for the `varying` literals, if that changes nothing else in its analysis (as
+    /// it would for `ORDER BY 1`).
     fn parameterize(
         sql: &str,
         varying: &[Literal],
@@ -250,7 +254,7 @@ impl StatementPlanner {
     }
 }
 
-/// The body of DO is compiled for each run, as in PostgreSQL.
+/// Returns whether a plan may be cached. DO may not: its body is compiled for each run, as in PostgreSQL.
 fn is_shareable(plan: &StatementPlan) -> bool {
     plan.as_of.is_none()
         && match &plan.kind {
@@ -259,7 +263,8 @@ fn is_shareable(plan: &StatementPlan) -> bool {
         }
 }
 
-/// Analyses two texts, the first as of another day and time. Their trees then differ where they have a literal such as `'today'`.
+/// Analyses two texts, the first at a shifted date and time, so that the trees differ if there is a literal such as
+/// `'today'`.
 fn analyze_twice(
     texts: [&str; 2],
     declared: [&[PgType]; 2],
@@ -270,7 +275,8 @@ fn analyze_twice(
     Some([first, QueryStatement::analyze(texts[1], catalog, declared[1], facts).ok()?])
 }
 
-/// A literal of the type is read as a parameter is. It names no object, and can have no `'now'` inside.
+/// Returns whether a literal of this type can be parsed like a parameter: it names no object and cannot have a nested
+/// `'now'`.
 fn has_plain_input(pg_type: PgType) -> bool {
     use pg::oid::{INT4_ARRAY, INT8_ARRAY, TEXT_ARRAY};
     match pg_type.row().category {
@@ -279,7 +285,8 @@ fn has_plain_input(pg_type: PgType) -> bool {
     }
 }
 
-/// The text with parameters for these literals, and the text itself. Blanks make all tokens of both start at the same bytes.
+/// Returns the text with parameters for these literals, and the original text. Both are padded so that their tokens
+/// have the same offsets.
 fn aligned_texts(sql: &str, literals: &[Literal]) -> [String; 2] {
     let (mut texts, mut copied) = ([String::new(), String::new()], 0);
     for (number, literal) in (1..).zip(literals) {

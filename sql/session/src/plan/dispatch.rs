@@ -48,7 +48,7 @@ impl StatementPlanner {
         types: &[PgType],
         catalog: &CatalogSnapshot,
     ) -> Option<StatementPlan> {
-        // With parameters in places that want literals it may not even parse.
+        // The text may not even parse if a parameter stands where the grammar requires a literal.
         let Ok(Command::Sql(statement)) = parse_one(text) else { return None };
         self.count_run();
         let compiled = compile::compile(&statement, catalog, StatementInputs::new(types, None)).ok()?;
@@ -85,7 +85,7 @@ impl StatementPlanner {
                 let query = self.plan(&cursor.query, &declare.query, catalog, options);
                 let query = query.map_err(|error| error.shifted(cursor.query_at as u32))?;
                 check_cursor(cursor, &query)?;
-                // Its parameters are the query's.
+                // DECLARE has the parameters of its query.
                 let plan = StatementPlan::plain(PlanKind::Declare(Arc::clone(declare)));
                 return Ok(StatementPlan { param_types: query.param_types, ..plan });
             }
@@ -153,7 +153,7 @@ impl StatementPlanner {
         }
         let plan =
             QueryStatement::analyze(sql, catalog, options.declared, options.facts).map_err(|error| match refused {
-                // Key plans know no system tables.
+                // Prefer the key plan's error, except for an unknown table, which may be a system table.
                 Some(refused)
                     if error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED
                         && refused.sqlstate != SqlState::UNDEFINED_TABLE =>
@@ -167,7 +167,8 @@ impl StatementPlanner {
     }
 }
 
-/// The user's privileges on the whole table cover a key plan. Columns, policies and refusals are left to the executor.
+/// Returns whether the user's table-level privileges cover a key plan. Column privileges, policies and denials are left
+/// to the executor.
 fn is_permitted(plan: &KeyPlan, catalog: &CatalogSnapshot) -> bool {
     if catalog.is_superuser() {
         return true;
@@ -204,7 +205,8 @@ fn check_materialized(plan: &StatementPlan, catalog: &CatalogSnapshot) -> SqlRes
     Ok(())
 }
 
-/// It changes rows of a table that has triggers or rules, or one that foreign keys lead to has some: those are the executor's.
+/// Returns whether the plan writes a table with triggers or rules, directly or through foreign keys. That needs the
+/// executor.
 fn fires(plan: &StatementPlan, catalog: &CatalogSnapshot) -> bool {
     let inserts = match &plan.kind {
         PlanKind::Key(plan) => matches!(**plan, KeyPlan::Insert(_)),
@@ -216,7 +218,7 @@ fn fires(plan: &StatementPlan, catalog: &CatalogSnapshot) -> bool {
     plan.writes && plan.tables.iter().any(|(id, mode)| *mode >= Mode::RowExclusive && computes(*id))
 }
 
-/// Checks the query of a cursor. 0A000 for one that changes rows, and for rows that are locked and kept.
+/// Checks the query of a cursor. Fails with 0A000 if it changes rows, or locks rows in a WITH HOLD or SCROLL cursor.
 fn check_cursor(cursor: &pg::Declare, query: &StatementPlan) -> SqlResult<()> {
     let refused = |message: &str| SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message);
     if query.changes_rows() {
@@ -233,10 +235,10 @@ fn check_cursor(cursor: &pg::Declare, query: &StatementPlan) -> SqlResult<()> {
     Ok(())
 }
 
-/// The error of a key plan may come from a limit of key plans, and not from the statement.
+/// Returns whether a compile error may be due to a limit of key plans rather than to the statement.
 fn may_be_unknown(error: &SqlError) -> bool {
     let state = error.sqlstate.0;
-    // Of a value that does not fit only the executor says where it stands.
+    // Class 22 is included because only the analyser reports the position of an invalid value.
     ["0A", "22", "42", "XX"].iter().any(|class| state.starts_with(class))
 }
 

@@ -29,16 +29,16 @@ pub use query_statement::QueryStatement;
 /// How a statement is run.
 #[derive(Clone, Debug)]
 pub enum PlanKind {
-    /// Nothing.
+    /// The empty statement.
     Empty,
-    /// By key.
+    /// By a key plan.
     Key(Arc<KeyPlan>),
     /// By the executor.
     Query(Arc<QueryStatement>),
     /// By the session itself: transactions, settings, DDL.
     Command(Arc<Statement>),
 
-    /// A statement about views, types, functions …; its tag.
+    /// DDL for views, types, functions and the like, with its command tag.
     Define(&'static str),
     /// CREATE TABLE AS.
     CreateAs(Arc<pg::ddl::CreateTableAs>),
@@ -52,36 +52,36 @@ pub enum PlanKind {
     Prepare(Arc<PrepareStatement>),
     /// FETCH and MOVE.
     Fetch(Arc<pg::Fetch>),
-    /// DDL and other statements that run themselves.
+    /// Table DDL and other utility statements, which the session runs directly.
     Utility,
 }
 
 /// A statement and how it is run against one version of the catalog.
 #[derive(Clone, Debug)]
 pub struct StatementPlan {
-    /// How.
+    /// How the statement is run.
     pub kind: PlanKind,
-    /// [`CatalogSnapshot::plan_version`] of what it was planned for; 0 when it does not depend on it.
+    /// The [`CatalogSnapshot::plan_version`] that the plan was made for; 0 if it does not depend on the catalog.
     pub version: u64,
-    /// The user that it was planned for.
+    /// The user that the plan was made for.
     pub actor: Actor,
     /// Types of the client's parameters.
     pub param_types: Vec<PgType>,
     /// The result's columns; `None` when it has none.
     pub fields: Option<Arc<[Field]>>,
-    /// Ids of the tables it reads or writes, and how they are locked.
+    /// The ids of the tables that the statement reads or writes, with their lock modes.
     pub tables: Vec<(u32, Mode)>,
-    /// It changes rows.
+    /// Whether the statement changes or locks rows.
     pub writes: bool,
-    /// Some of its functions do more than compute, or give another value each time.
+    /// Whether the statement calls functions that are volatile or have side effects.
     pub volatile: bool,
-    /// It reads what was so then.
+    /// The time of AS OF SYSTEM TIME, if the statement reads the past.
     pub as_of: Option<Arc<Moment>>,
-    /// What foreign keys and deferrable constraints want of a key plan.
+    /// The work that foreign keys and deferrable constraints require of a key plan.
     pub linked: Linked,
 }
 
-/// What a session gives to the analysis of a statement.
+/// The session's inputs to the analysis of a statement.
 #[derive(Clone, Copy, Debug)]
 pub struct PlanOptions<'a> {
     /// The types that the client has given to the first parameters.
@@ -90,7 +90,7 @@ pub struct PlanOptions<'a> {
     pub facts: &'a pg::Facts,
 }
 
-/// What a statement's names and literals were resolved with.
+/// The context in which a statement's names and literals were resolved.
 #[derive(Debug)]
 pub struct Analysis {
     /// The catalog, with the search path and the user.
@@ -99,19 +99,19 @@ pub struct Analysis {
     pub facts: pg::Facts,
 }
 
-/// What foreign keys and deferrable constraints want of a statement.
+/// The work that foreign keys and deferrable constraints require of a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Linked {
-    /// Nothing.
+    /// No such constraint is affected.
     No,
-    /// Its new rows are looked at in the end: for their parents, for values that they must not share.
+    /// New rows are checked at the end of the statement, for their parent rows and for deferrable uniqueness.
     NewRows,
-    /// It may change or remove keys: its rows are locked before it changes them, and looked at in the end.
+    /// Keys may change or disappear, so rows are locked before the change and checked at the end of the statement.
     Keys,
 }
 
 impl Linked {
-    /// Of an UPDATE of these columns.
+    /// Returns the work for an UPDATE of these columns.
     fn updating(table: &TableDescriptor, assigned: &[usize]) -> Self {
         // Generated columns change with the columns that they are computed from.
         let generated = table.visible().filter(|(_, column)| column.generated.is_some() && !assigned.is_empty());
@@ -120,7 +120,7 @@ impl Linked {
         let unique = table.indexes.iter().filter(|index| index.unique);
         let keys =
             table.key.iter().copied().chain(unique.flat_map(|index| index.columns.iter().map(|column| column.at)));
-        // The key of a row is what a check that waits for COMMIT finds it by.
+        // Key changes count too, because a deferred check finds its row by the key.
         let shared = table.indexes.iter().filter(|index| index.is_deferrable());
         let shared = shared.flat_map(|index| &index.columns).any(|column| assigned.contains(&column.at));
         let linked = own || shared || (table.is_linked() && keys.into_iter().any(|at| assigned.contains(&at)));
@@ -144,7 +144,7 @@ impl Linked {
         }
     }
 
-    /// The tables that a statement on `table` uses beside those it reads.
+    /// Returns the table locks of a statement on `table`, including those that its foreign keys need.
     fn reached(self, table: u32, mode: Mode, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
         match self {
             Linked::No => vec![(table, mode)],
@@ -182,7 +182,7 @@ impl StatementPlan {
             fields: plan.projection().map(|projection| projection.fields.clone().into()),
             tables: linked.reached(table, mode, catalog),
             writes: plan.writes() || plan.locks(),
-            // Those it has are stable: it meets no others.
+            // Key plans support only stable and immutable functions.
             volatile: false,
             kind: PlanKind::Key(Arc::new(plan)),
             version: catalog.plan_version(),
@@ -193,7 +193,7 @@ impl StatementPlan {
         }
     }
 
-    /// Of a statement for the executor.
+    /// Creates the plan of a statement that the executor runs.
     pub fn query(statement: QueryStatement, catalog: &CatalogSnapshot) -> SqlResult<Self> {
         let has_effects =
             |query: &Arc<CachedQuery>| query.may_wait || query.statement().functions().any(pg::own::is_sessions);
@@ -209,17 +209,17 @@ impl StatementPlan {
         })
     }
 
-    /// What the executor runs for it.
+    /// Returns the queries that the executor runs for the statement.
     pub fn queries(&self) -> &[Arc<CachedQuery>] {
         if let PlanKind::Query(statement) = &self.kind { &statement.queries } else { &[] }
     }
 
-    /// The table locks that it takes before it is planned.
+    /// Returns the table locks to take before the statement is planned.
     pub fn locks(&self) -> &[(u32, Mode)] {
         if let PlanKind::Query(statement) = &self.kind { &statement.locks } else { &self.tables }
     }
 
-    /// Whether it may run against `catalog`, for that catalog's user.
+    /// Returns whether the plan is still valid for `catalog` and its user.
     pub fn is_valid(&self, catalog: &Arc<CatalogSnapshot>) -> bool {
         (self.version == catalog.version && !catalog.private && self.actor == catalog.searched().actor)
             || matches!(&self.kind, PlanKind::Query(statement) if statement.is_valid(catalog))
@@ -238,7 +238,7 @@ impl StatementPlan {
         Ok(self.queries().iter().try_for_each(|query| query.statement().check_privileges())?)
     }
 
-    /// The result looks the same: as many columns, of the same names and types.
+    /// Returns whether both plans have result columns of the same names and types.
     pub fn same_result(&self, other: &StatementPlan) -> bool {
         fn columns(plan: &StatementPlan) -> Option<Vec<(&str, ColumnType)>> {
             plan.fields.as_ref().map(|fields| fields.iter().map(|field| (&*field.name, field.column_type)).collect())
@@ -246,7 +246,7 @@ impl StatementPlan {
         columns(self) == columns(other)
     }
 
-    /// It changes rows, by itself or in WITH.
+    /// Returns whether the statement changes rows, directly or in a WITH clause.
     pub fn changes_rows(&self) -> bool {
         match &self.kind {
             PlanKind::Key(plan) => plan.writes(),
@@ -254,7 +254,7 @@ impl StatementPlan {
         }
     }
 
-    /// It locks the rows that it gives.
+    /// Returns whether the statement locks the rows that it returns.
     pub fn locks_rows(&self) -> bool {
         match &self.kind {
             PlanKind::Key(plan) => plan.locks(),
@@ -262,12 +262,13 @@ impl StatementPlan {
         }
     }
 
-    /// A key plan has met a value that it has no form for: a numeric of more than 38 digits.
+    /// Returns whether `error` may mean that a reading key plan met a value it cannot represent: a numeric of more than
+    /// 38 digits.
     pub fn may_be_wider(&self, error: &SqlError) -> bool {
         matches!(self.kind, PlanKind::Key(_)) && !self.writes && error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED
     }
 
-    /// COMMIT and ROLLBACK, also to a savepoint: allowed in a failed transaction.
+    /// Returns whether this is COMMIT, ROLLBACK or ROLLBACK TO, which are allowed in a failed transaction.
     pub fn ends_transaction(&self) -> bool {
         matches!(&self.kind, PlanKind::Command(statement)
             if matches!(**statement, Statement::Commit { .. } | Statement::Rollback { .. }))

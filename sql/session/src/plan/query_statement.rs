@@ -20,21 +20,21 @@ use crate::field::Field;
 /// An analysed statement of a client.
 #[derive(Debug, Default)]
 pub struct QueryStatement {
-    /// What runs, in order: the statement itself, or what rules have made of it (manual, 41.4).
+    /// The queries to run, in order: the statement itself, or its rewriting by rules (manual, 41.4).
     pub queries: Vec<Arc<CachedQuery>>,
     /// The position of the query whose rows and count the client gets. `None`: rules have left nothing of the statement.
     pub main: Option<usize>,
     /// The command tag of CALL and DO.
     pub tag: Option<&'static str>,
-    /// What the client has asked to write.
+    /// The kind of write in the client's statement, before rules are applied.
     pub write_kind: Option<WriteKind>,
-    /// Why rules keep COPY from running it.
+    /// The error for COPY of this statement, if rules make it unsuitable.
     pub no_copy: Option<SqlError>,
     /// The types of the parameters.
     pub parameter_types: Vec<PgType>,
-    /// The constraints of a domain apply to some parameter.
+    /// Whether some parameter's type involves a domain, whose constraints must be checked.
     pub has_domain_parameters: bool,
-    /// The table locks of all queries, without those that only their plans know.
+    /// The table locks of all queries, except those that are only known after planning.
     pub locks: Vec<(u32, Mode)>,
     /// The text from which the analyser's catalog was chosen, and that catalog.
     pub(super) names: (String, Arc<Names>),
@@ -102,7 +102,7 @@ impl QueryStatement {
         Ok(this)
     }
 
-    /// The query of a cursor that a function has opened.
+    /// Wraps the query of a cursor that a function has opened.
     pub fn of_cursor(query: Arc<CachedQuery>) -> Self {
         QueryStatement { queries: vec![query], main: Some(0), ..Self::default() }
     }
@@ -112,12 +112,12 @@ impl QueryStatement {
         self.queries.get(self.main?)
     }
 
-    /// Its rows can be computed as the client asks for them. Any other statement runs to its end first.
+    /// Returns whether rows can be computed as the client fetches them. Any other statement runs to completion first.
     pub fn is_streamed(&self) -> bool {
         self.tag.is_none() && self.write_kind.is_none() && matches!(&self.queries[..], [query] if !query.writes)
     }
 
-    /// The values of its parameters.
+    /// Converts parameter datums to the executor's values.
     pub fn parameters(&self, params: &[Datum]) -> SqlResult<Vec<Value>> {
         params.iter().zip(&self.parameter_types).map(|(datum, to)| values::value(datum, to.plain())).collect()
     }

@@ -1,4 +1,5 @@
-//! sqlparser's expressions to [`Scalar`]s. The compiler decides which expressions are admitted, and `pg` what their types are. PURE.
+//! Compiles sqlparser's expressions to [`Scalar`]s. This module decides which expressions are supported, and `pg`
+//! decides their types. PURE.
 
 use std::fmt::Display;
 
@@ -17,7 +18,7 @@ use sqlparser::ast::{
 use super::{Env, Function, Scalar};
 use crate::statement::{identifier::folded, type_names};
 
-/// Deepest nesting of an expression that is compiled here; deeper ones go the general way.
+/// Maximum nesting depth of an expression compiled here. Deeper ones are left to the executor.
 const MAX_DEPTH: usize = 64;
 /// Highest number of a parameter, as the protocol counts them in 16 bits.
 const MAX_PARAMS: usize = u16::MAX as usize;
@@ -25,14 +26,14 @@ const MAX_PARAMS: usize = u16::MAX as usize;
 /// Why an expression was not compiled.
 #[derive(Debug)]
 pub enum Refusal {
-    /// It is none of those known here: the general way may know it.
+    /// This compiler does not support the expression, but the executor may.
     Unknown,
-    /// It is wrong on every way.
+    /// The expression is invalid, with this error.
     Error(SqlError),
 }
 
 impl Refusal {
-    /// The error where no other way takes the expression: 0A000 names `what`.
+    /// Converts to an error, for callers that have no fallback. `Unknown` becomes 0A000 and names `what`.
     pub fn into_error(self, what: impl Display) -> SqlError {
         match self {
             Refusal::Error(error) => error,
@@ -52,31 +53,31 @@ impl From<SqlError> for Refusal {
 pub struct Typed {
     /// The expression.
     pub scalar: Scalar,
-    /// Its type; `Unknown` for a string literal or NULL that nothing has given a type.
+    /// The expression's type; `Unknown` for a string literal or NULL that has no type yet.
     pub column_type: ColumnType,
 }
 
-/// How a statement takes values in: the types of its parameters, declared or inferred, and the settings for its literals.
+/// A statement's parameter types, declared or inferred, and the settings for parsing its literals.
 #[derive(Clone, Debug, Default)]
 pub struct StatementInputs {
     types: Vec<PgType>,
-    /// What literals are read with. `None`: those that depend on a session are read at each run.
+    /// The settings for parsing literals. If `None`, session-dependent literals are parsed at each run.
     settings: Option<FormatSettings>,
 }
 
 impl StatementInputs {
-    /// From what the client said; `Unknown` is "find out".
+    /// Starts from the types that the client declared. An `Unknown` type is inferred.
     pub fn new(declared: &[PgType], settings: Option<FormatSettings>) -> Self {
         StatementInputs { types: declared.to_vec(), settings }
     }
-    /// The type of a parameter so far.
+    /// Returns a parameter's type as inferred so far.
     fn get(&mut self, at: usize) -> PgType {
         if self.types.len() <= at {
             self.types.resize(at + 1, PgType::Unknown);
         }
         self.types[at]
     }
-    /// The types found. Refused when no place has given a parameter its type: the executor reports that.
+    /// Returns the final parameter types. Refuses if one is still unknown, so that the executor reports it.
     pub fn finish(self) -> Result<Vec<PgType>, Refusal> {
         if self.types.contains(&PgType::Unknown) { Err(Refusal::Unknown) } else { Ok(self.types) }
     }
@@ -86,9 +87,10 @@ impl StatementInputs {
 pub struct Compiler<'a> {
     /// The table whose columns may be named, and its alias.
     table: Option<(&'a TableDescriptor, String)>,
-    /// Parameters.
+    /// The parameter types so far, and the settings for literals.
     pub params: StatementInputs,
-    /// Where nextval may be called: what is drawn for a row, in this order, stands in the place of the row.
+    /// Set where `nextval` is allowed. It lists the sequences that the current row uses; their values are read as
+    /// columns, in this order.
     draws: Option<(&'a CatalogSnapshot, Vec<Sequence>)>,
     depth: usize,
 }
@@ -108,19 +110,19 @@ fn depends_on_session(literal: &str, pg_type: PgType) -> bool {
 }
 
 impl<'a> Compiler<'a> {
-    /// For expressions without columns.
+    /// Creates a compiler for expressions without columns.
     pub fn new(params: StatementInputs) -> Self {
         Compiler { table: None, params, draws: None, depth: 0 }
     }
-    /// For expressions without columns that may draw from sequences.
+    /// Creates a compiler for expressions without columns that may call `nextval`.
     pub fn drawing(catalog: &'a CatalogSnapshot, params: StatementInputs) -> Self {
         Compiler { table: None, params, draws: Some((catalog, Vec::new())), depth: 0 }
     }
-    /// What has been drawn since the last call.
+    /// Takes the sequences that the expressions compiled since the last call use.
     pub fn take_draws(&mut self) -> Vec<Sequence> {
         self.draws.as_mut().map(|(_, draws)| std::mem::take(draws)).unwrap_or_default()
     }
-    /// The next value of a sequence, which belongs to the row.
+    /// Compiles a reference to a sequence's next value for the current row.
     pub fn draw(&mut self, sequence: u32) -> Compiled {
         let Some((catalog, draws)) = &mut self.draws else { return Err(Refusal::Unknown) };
         let Some(sequence) = catalog.sequence(sequence) else {
@@ -129,20 +131,20 @@ impl<'a> Compiler<'a> {
         draws.push(Sequence::clone(sequence));
         Ok(typed(Scalar::Column(draws.len() - 1), PgType::Int8))
     }
-    /// For expressions over rows of `table`, which the statement calls `alias`.
+    /// Creates a compiler for expressions over rows of `table`, which the statement calls `alias`.
     pub fn over(table: &'a TableDescriptor, alias: Option<String>, params: StatementInputs) -> Self {
         let alias = alias.unwrap_or_else(|| table.name.clone());
         Compiler { table: Some((table, alias)), params, draws: None, depth: 0 }
     }
 
-    /// An expression that something is computed of. The types without a datum of their own are the executor's.
+    /// Compiles an operand. Refuses opaque types and OID alias types, which only the executor computes with.
     fn operand(&mut self, expr: &Expr) -> Compiled {
         let typed = self.expr(expr)?;
         let pg_type = typed.column_type.pg_type;
         if pg_type.is_known() && !pg_type.is_named() { Ok(typed) } else { Err(Refusal::Unknown) }
     }
 
-    /// An expression whose type is whatever it is.
+    /// Compiles an expression of any type.
     pub fn expr(&mut self, expr: &Expr) -> Compiled {
         if self.depth == MAX_DEPTH {
             return Err(Refusal::Unknown);
@@ -176,7 +178,7 @@ impl<'a> Compiler<'a> {
                 self.cast(expr, to)
             }
             Expr::Function(function) => self.function(function),
-            // Constant folding leaves out the errors of branches that are never taken: the executor knows which.
+            // On any error, leave CASE to the executor, which knows which branches constant folding removes.
             Expr::Case { operand: None, conditions, else_result: Some(otherwise), .. } => {
                 self.case(conditions, otherwise).map_err(|_| Refusal::Unknown)
             }
@@ -204,19 +206,19 @@ impl<'a> Compiler<'a> {
         if has_constant_call || self.draws.is_some() { Err(Refusal::Unknown) } else { Ok(typed(scalar, column_type)) }
     }
 
-    /// IS NULL gives a parameter no type.
+    /// Compiles IS NULL. Refuses an untyped parameter, because IS NULL does not determine its type.
     fn is_null(&mut self, input: &Expr) -> Result<Scalar, Refusal> {
         let Typed { scalar, column_type } = self.expr(input)?;
         let is_untyped = matches!(scalar, Scalar::Param(_)) && column_type.pg_type == PgType::Unknown;
         if is_untyped { Err(Refusal::Unknown) } else { Ok(Scalar::IsNull(Box::new(scalar))) }
     }
 
-    /// An item of a select list: text, if it has no type of its own.
+    /// Compiles an item of a select list. An untyped one becomes text.
     pub fn result(&mut self, expr: &Expr) -> Compiled {
         self.expected(expr, PgType::Text)
     }
 
-    /// An expression as it is stored into a column of type `to`. 42804 when that needs a written cast.
+    /// Compiles an expression for assignment to a column of type `to`. Fails with 42804 if that needs an explicit cast.
     pub fn assigned(&mut self, expr: &Expr, to: ColumnType, column: &str) -> Result<Scalar, Refusal> {
         let input = self.expected(expr, to.pg_type)?;
         assignment(input, to, column)
@@ -232,7 +234,7 @@ impl<'a> Compiler<'a> {
         self.adopt(input, to)
     }
 
-    /// Gives `to` to what has no type yet.
+    /// Gives the type `to` to an untyped parameter or literal.
     fn adopt(&mut self, input: Typed, to: PgType) -> Compiled {
         if input.column_type.pg_type != PgType::Unknown || to == PgType::Unknown {
             return Ok(input);
@@ -252,7 +254,7 @@ impl<'a> Compiler<'a> {
             }
             Scalar::Literal(Datum::Null) => typed(Scalar::Literal(Datum::Null), to),
             Scalar::Literal(Datum::Text(text)) => {
-                // What no setting makes a value is an error now, while its place is known.
+                // Report a literal that is invalid under any settings now, while its position is known.
                 if let Err(error) = catalog::types::text::parse_plain(&text, to, &FormatSettings::default())
                     && ![SqlState::FEATURE_NOT_SUPPORTED, SqlState("22008")].contains(&error.sqlstate)
                 {
@@ -374,7 +376,7 @@ impl<'a> Compiler<'a> {
         let name = part.as_ident().map(folded).ok_or(Refusal::Unknown)?;
         if let (Some((catalog, _)), Some(sequence)) = (&self.draws, next_value_of(function)) {
             let id = oids::relation(catalog, &sequence)?;
-            // What is no sequence is the general way's to say.
+            // If the relation is not a sequence, leave the error to the executor.
             let id = catalog.sequence(id).ok_or(Refusal::Unknown)?.id;
             return self.draw(id);
         }
@@ -396,7 +398,7 @@ impl<'a> Compiler<'a> {
     }
 }
 
-/// An expression as it is stored into `column`, of type `to`. 42804 when that needs a written cast.
+/// Converts an expression for assignment to `column`, of type `to`. Fails with 42804 if that needs an explicit cast.
 pub fn assignment(input: Typed, to: ColumnType, column: &str) -> Result<Scalar, Refusal> {
     let from = input.column_type.pg_type;
     if from != to.pg_type && (from.is_named() || !from.is_known() || !to.pg_type.is_known()) {
@@ -421,11 +423,11 @@ pub fn assignment(input: Typed, to: ColumnType, column: &str) -> Result<Scalar, 
     })
 }
 
-/// Refused when the context allows no cast.
+/// Casts an expression to `to`. Refuses if the context allows no such cast.
 fn cast(input: Typed, to: ColumnType, context: CastContext) -> Compiled {
     let from = input.column_type;
     let is_varying = |own: ColumnType| matches!(own.pg_type, PgType::Text | PgType::Varchar);
-    // A datum of `character(n)` lacks its trailing blanks. No operator minds that.
+    // A datum of `character(n)` is stored without its trailing blanks, which operators ignore anyway.
     let gets_blanks = from.pg_type == PgType::Bpchar && context != CastContext::Implicit;
     let is_alike = (from.pg_type == to.pg_type && !gets_blanks) || (is_varying(from) && is_varying(to));
     if from == to || (is_alike && to.type_mod == NO_TYPE_MOD) {
@@ -434,14 +436,16 @@ fn cast(input: Typed, to: ColumnType, context: CastContext) -> Compiled {
     call(Function::cast(from, to, context).ok_or(Refusal::Unknown)?, vec![input.scalar])
 }
 
-/// Constant folding: the error of a call with constant arguments is raised, whether a row needs the value or not.
+/// Builds a call, and folds it if it is constant. As in PostgreSQL, its error is then raised even if no row needs the
+/// value.
 fn call(function: Function, arguments: Vec<Scalar>) -> Compiled {
     let is_constant = function.is_immutable() && arguments.iter().all(|own| matches!(own, Scalar::Literal(_)));
     let (gives, scalar) = (function.gives, Scalar::Call(Box::new(function), arguments));
     Ok(typed(if is_constant { Scalar::Literal(scalar.eval(&Env::of_row(&[]))?) } else { scalar }, gives))
 }
 
-/// Index of `$1`, …; 42P02 for a number out of range, refused when it is no number.
+/// Returns the zero-based index of `$n`. Fails with 42P02 for a number out of range, and refuses a placeholder that is
+/// no number.
 fn param_index(name: &str) -> Result<usize, Refusal> {
     let number = name.strip_prefix('$').ok_or(Refusal::Unknown)?;
     match number.parse::<usize>() {
@@ -461,7 +465,7 @@ fn number(digits: &str) -> Compiled {
     }
     match Decimal::parse(digits) {
         Ok(value) => Ok(typed(Scalar::Literal(Datum::Numeric(value)), PgType::Numeric)),
-        // More digits than our numeric holds: opaque.
+        // Too many digits for `Decimal`, so keep the number as an opaque value.
         Err(_) => {
             let digits = Text::from(digits);
             let value = opaque::parse(&digits, PgType::Numeric.plain(), &FormatSettings::default())?;

@@ -7,7 +7,7 @@ use table::{descriptor_cache::DescriptorCache, expression::Expression};
 
 use super::{Compiler, Scalar, StatementInputs, stored};
 
-/// Compiles a column's bound DEFAULT; `callable` is its table's.
+/// Compiles a column's bound DEFAULT expression. `callable` belongs to the column's table.
 pub fn compile(text: &str, column: &ColumnDescriptor, callable: &Callable) -> SqlResult<Scalar> {
     let simple =
         |expr| Compiler::new(StatementInputs::default()).assigned(&expr, column.column_type, &column.name).ok();

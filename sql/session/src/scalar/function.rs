@@ -29,7 +29,8 @@ impl Function {
         Some(Function { takes, gives: known(&builtin.gives)?, builtin })
     }
 
-    /// `None` when the context allows no cast, and for a type that is not [known](PgType::is_known).
+    /// Returns the cast between two types. `None` if the context allows none, or if a type is not
+    /// [known](PgType::is_known).
     pub fn cast(from: ColumnType, to: ColumnType, context: CastContext) -> Option<Function> {
         let are_known = from.pg_type.is_known() && to.pg_type.is_known();
         let builtin = are_known.then(|| Builtin::cast(from.pg_type.oid(), (to.pg_type.oid(), to.type_mod), context))?;
@@ -41,12 +42,13 @@ impl Function {
         self.builtin.name
     }
 
-    /// The result depends on no setting, and not on the time.
+    /// Returns whether the result is independent of settings and time.
     pub fn is_immutable(&self) -> bool {
         self.builtin.is_immutable
     }
 
-    /// The result; NULL when an argument is. The errors are PostgreSQL's: 22003, 22012, 22P02 and the like.
+    /// Calls the function; the result is NULL if an argument is. Errors match PostgreSQL's: 22003, 22012, 22P02 and the
+    /// like.
     pub fn call(&self, arguments: &[Datum], env: &Env<'_>) -> SqlResult<Datum> {
         if arguments.iter().any(Datum::is_null) {
             return Ok(Datum::Null);

@@ -28,19 +28,19 @@ use table::expression::Expression;
 /// A compiled expression. Every operand has been cast to what its operator takes.
 #[derive(Clone, Debug)]
 pub enum Scalar {
-    /// A value.
+    /// A constant.
     Literal(Datum),
-    /// A literal that is read when the statement runs, because its value may depend on the session.
+    /// A literal that is parsed when the statement runs, because its value may depend on the session.
     Input(Text, PgType),
     /// A parameter, counted from 0.
     Param(usize),
     /// A column of the row, by position.
     Column(usize),
-    /// When the transaction began, as timestamptz.
+    /// The transaction's start time, as timestamptz.
     Now,
     /// An operator or a cast, and its arguments.
     Call(Box<Function>, Vec<Scalar>),
-    /// A value as a column with this modifier stores it. 22001 and 22003 for a value that does not fit.
+    /// Applies a column's type modifier to a value. Fails with 22001 or 22003 if the value does not fit.
     Fit(Box<Scalar>, ColumnType),
     /// AND
     And(Box<Scalar>, Box<Scalar>),
@@ -52,25 +52,25 @@ pub enum Scalar {
     IsNull(Box<Scalar>),
     /// CASE WHEN: a condition, the value where it is true, and the value elsewhere.
     Case(Box<[Scalar; 3]>),
-    /// What else PostgreSQL has.
+    /// Any other expression, evaluated by the crate `pg`.
     General(Arc<Expression>),
 }
 
-/// What an expression reads.
+/// The inputs of an expression's evaluation.
 #[derive(Clone, Copy)]
 pub struct Env<'a> {
     /// The row; empty where there is none.
     pub row: &'a [Datum],
-    /// The parameters, each of its type.
+    /// The parameter values, already converted to their types.
     pub params: &'a [Datum],
     /// When the transaction began, in microseconds since 1970 UTC.
     pub now_us: i64,
-    /// Of the session.
+    /// The session's format settings.
     pub settings: &'a FormatSettings,
 }
 
 impl<'a> Env<'a> {
-    /// For an expression that depends on no session.
+    /// Returns an environment with only a row, for an expression that does not depend on a session.
     pub fn of_row(row: &'a [Datum]) -> Self {
         static SETTINGS: LazyLock<FormatSettings> = LazyLock::new(FormatSettings::default);
         Env { row, params: &[], now_us: 0, settings: &SETTINGS }
@@ -78,7 +78,7 @@ impl<'a> Env<'a> {
 }
 
 impl Scalar {
-    /// Its value; 22003, 22012 and the errors of casts.
+    /// Evaluates the expression. Fails with 22003, 22012 or the error of a cast.
     pub fn eval(&self, env: &Env<'_>) -> SqlResult<Datum> {
         Ok(match self {
             Scalar::Literal(datum) => datum.clone(),
@@ -108,7 +108,7 @@ impl Scalar {
             }
         })
     }
-    /// Its value as SQL's three-valued truth.
+    /// Evaluates a condition in SQL's three-valued logic; `None` is NULL.
     pub fn truth(&self, env: &Env<'_>) -> SqlResult<Option<bool>> {
         match self.eval(env)? {
             Datum::Bool(truth) => Ok(Some(truth)),
@@ -116,7 +116,7 @@ impl Scalar {
             other => Err(SqlError::internal(format!("a condition gave a {}", other.pg_type().sql_name()))),
         }
     }
-    /// Whether `test` holds for the expression or for a part of it. The parts behind the first such part are not tested.
+    /// Returns whether `test` holds for the expression or any subexpression. Stops at the first match.
     pub fn any(&self, test: &mut impl FnMut(&Scalar) -> bool) -> bool {
         test(self)
             || match self {
@@ -132,11 +132,11 @@ impl Scalar {
                 | Scalar::General(_) => false,
             }
     }
-    /// It gives another value each time.
+    /// Returns whether the expression calls a volatile function.
     pub fn is_volatile(&self) -> bool {
         self.any(&mut |part| matches!(part, Scalar::General(expression) if expression.is_volatile()))
     }
-    /// Reads no column.
+    /// Returns whether the expression reads no column.
     pub fn is_constant(&self) -> bool {
         !self.any(&mut |part| match part {
             Scalar::General(expression) => expression.columns().next().is_some(),
@@ -145,7 +145,7 @@ impl Scalar {
     }
 }
 
-/// AND and OR. An operand with the value `decisive` decides alone.
+/// Evaluates AND (`decisive` is false) or OR (`decisive` is true), with short-circuiting.
 fn connect(left: &Scalar, right: &Scalar, decisive: bool, env: &Env<'_>) -> SqlResult<Datum> {
     let left = left.truth(env)?;
     if left == Some(decisive) {

@@ -1,4 +1,4 @@
-//! Stored expressions for the [`Compiler`](super::Compiler). PURE.
+//! Parses stored expressions for the [`Compiler`](super::Compiler). PURE.
 
 use sqlparser::{
     ast::{BinaryOperator, Expr, UnaryOperator},
@@ -14,7 +14,7 @@ pub fn stored(text: &str) -> Option<Expr> {
     (parser.peek_token().token == Token::EOF && pg::aliases::ids(text).is_empty()).then(|| plain(&expr))
 }
 
-/// The same with IN and NOT BETWEEN in words that the compiler knows.
+/// Rewrites IN lists and NOT BETWEEN into operators that the compiler supports.
 fn plain(expr: &Expr) -> Expr {
     let boxed = |expr: &Expr| Box::new(plain(expr));
     let not = |expr: Expr| Expr::UnaryOp { op: UnaryOperator::Not, expr: Box::new(expr) };

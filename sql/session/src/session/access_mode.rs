@@ -11,9 +11,9 @@ use crate::{
 };
 
 impl Session {
-    /// Admits a statement in the open transaction. `forbidden` is asked only in a read-only transaction, and names the command that
-    /// writes what is not temporary (25006), or that writes anything if its argument is false: the transaction reads the past.
-    /// Sequences learn the mode here, because any expression may change one.
+    /// Checks a statement against the transaction's access mode, and passes the mode to the sequences, which any
+    /// expression may change. In a read-only transaction, fails with 25006 if `forbidden` returns a command name. Its
+    /// argument is false in a transaction that reads the past, where even temporary tables must not be written.
     fn admit(&mut self, forbidden: impl FnOnce(bool) -> Option<&'static str>) -> SqlResult<()> {
         let open = self.open(false)?;
         let (read_only, is_current) = (open.read_only, open.past.is_none() && !open.near);
@@ -48,7 +48,7 @@ impl Session {
         }
     }
 
-    /// The same for an analysed statement, of the client or of a function.
+    /// Like `admit_plan`, for an analysed statement of the client or of a function.
     pub(super) fn admit_query(&mut self, query: &CachedQuery) -> SqlResult<()> {
         let is_temporary = |oid: u32| {
             let schema = query.catalog().securable(oid).and_then(|relation| relation.schema);
@@ -61,7 +61,7 @@ impl Session {
         })
     }
 
-    /// Admits expressions outside of a query.
+    /// Passes the access mode to the sequences, before expressions are evaluated outside of a query.
     pub(super) fn admit_read(&mut self) -> SqlResult<()> {
         self.admit(|_| None)
     }

@@ -1,9 +1,9 @@
-//! Several statements of one Query message outside of a block: they are one transaction, which is run again when it fails with 40001 and
-//! the client has not seen anything of it yet.
+//! Retries of a multi-statement Query message outside of a block. Its statements form one transaction, which is run
+//! again after 40001 as long as no result has been sent to the client.
 //!
 //! ```text
-//!   statements ─► steps, held back ─► commit ─► the client has them
-//!        ▲            │ too many of them: they leave, and from there on nothing is repeated
+//!   statements ─► steps, buffered ──► commit ─► sent to the client
+//!        ▲            │ buffer full: the steps are sent, and no retry is possible after that
 //!        └── 40001 ───┘
 //! ```
 
@@ -20,12 +20,12 @@ use super::{
 };
 use crate::statement::Command;
 
-/// Steps held back at most: what is beyond is not worth the client's waiting.
+/// Maximum number of buffered steps. Buffering more would delay the client too much.
 const MAX_STEPS: usize = 1000;
-/// And rows among them.
+/// Maximum number of rows in the buffered steps.
 const MAX_ROWS: usize = 10_000;
 
-/// A message's statements, and what has come of them so far.
+/// The statements of a message, and their buffered results.
 pub(super) struct Batch {
     statements: Vec<Parsed>,
     queue: Option<Box<Queue>>,
@@ -37,16 +37,17 @@ pub(super) struct Batch {
 }
 
 enum Stage {
-    /// Nothing has left.
+    /// Results are buffered, and nothing has been sent.
     Holding,
-    /// What is held leaves, and the rest as it comes.
+    /// The buffer was full: its steps are sent, and later ones as they are produced.
     Leaving,
-    /// What is held leaves, and this is the end.
+    /// The statements have ended: the buffered steps are sent, followed by this result.
     Over(SqlResult<()>),
 }
 
 impl Batch {
-    /// `None` for statements that can't be repeated, or need not: transactions of their own, schema changes, settings, COPY.
+    /// Creates a batch for two or more queries or DML statements. Otherwise returns `queue`: other statements cannot be
+    /// retried here, and a single one retries by itself.
     pub(super) fn new(queue: Box<Queue>, statements: Vec<Parsed>) -> Result<Box<Self>, Box<Queue>> {
         let rows = |parsed: &Parsed| match &parsed.read {
             Read::Command(Command::Sql(statement)) => matches!(
@@ -73,7 +74,7 @@ impl Batch {
         }
     }
 
-    /// From the beginning.
+    /// Discards the buffered results and restarts from the first statement.
     fn again(&mut self) {
         self.held.clear();
         self.rows = 0;

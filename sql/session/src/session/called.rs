@@ -1,6 +1,7 @@
-//! PostgreSQL's functions that read or change the session, or wait for something: the session answers them while a statement runs.
+//! The built-in functions that read or change the session, or that wait. The session evaluates them for the running
+//! statement.
 //!
-//! Those that only read the catalog are answered where they are called (`catalog::system::functions`).
+//! Functions that only read the catalog are in `catalog::system::functions`.
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,18 +18,18 @@ use crate::{
     backend::Backend,
 };
 
-/// Longest wait: what does not fit is cut to it, as nobody waits so long.
+/// The longest sleep or wait. Longer ones are clamped to it, to avoid overflow.
 const MAX_WAIT: Duration = Duration::from_secs(365 * 24 * 3600);
-/// How often `pg_terminate_backend` looks whether the session has ended.
+/// How often `pg_terminate_backend` checks whether the session has ended.
 const TERMINATION_POLL: Duration = Duration::from_millis(20);
-/// `pg_type.oid`
+/// The `pg_type.oid` of `pg_snapshot` and `txid_snapshot`.
 const PG_SNAPSHOT: u32 = 5038;
 const TXID_SNAPSHOT: u32 = 2970;
 const MICROS_A_DAY: i64 = 24 * 3600 * 1_000_000;
-/// Settings that are the transaction's, and change by SET TRANSACTION alone.
+/// The settings that belong to the transaction, and that `set_config` cannot change.
 const OF_TRANSACTION: [&str; 3] = ["transaction_isolation", "transaction_read_only", "transaction_deferrable"];
 
-/// The value of functions that have none.
+/// The result of a function that returns `void`.
 fn void() -> Datum {
     Datum::text("")
 }
@@ -45,7 +46,7 @@ fn is_true(arguments: &[Datum], at: usize) -> bool {
 }
 
 impl Session {
-    /// What a function gives. 0A000 for one that nobody answers.
+    /// Evaluates the built-in function `name`. Fails with 0A000 if it is not implemented.
     pub(super) async fn call(&mut self, name: &str, arguments: &[Datum]) -> SqlResult<Datum> {
         match name {
             "pg_notify" => {
@@ -103,7 +104,7 @@ impl Session {
         let timeout_ms = u64::try_from(arguments.get(1).and_then(|timeout| timeout.as_i64()).unwrap_or(0))
             .map_err(|_| SqlError::new(SqlState("22003"), "\"timeout\" must not be negative"))?;
         let pid = arguments[0].as_i64().and_then(|pid| u32::try_from(pid).ok()).filter(|pid| *pid > 0);
-        // A process id that nobody has.
+        // No session has a process id that is zero or negative.
         let Some(pid) = pid else { return Ok(Datum::Bool(false)) };
         let client = self.gateway.client().clone();
         if !self.snapshot().is_superuser() {
@@ -133,7 +134,8 @@ impl Session {
         Ok(Datum::Bool(false))
     }
 
-    /// The transaction's id is its start timestamp: who has begun before it is not in its snapshot.
+    /// Returns the transaction's id or snapshot. The id is the start timestamp, and the snapshot lists no running
+    /// transactions.
     async fn transaction_id(&mut self, name: &str) -> SqlResult<Datum> {
         let (reader, _) = self.reader().await?;
         let id = reader.main().start_ts().0;
@@ -149,12 +151,12 @@ impl Session {
         }
     }
 
-    /// The last value that a sequence has given; NULL before the first one.
+    /// Returns the last value that a sequence has issued; NULL before the first one.
     async fn last_value(&mut self, oid: &Datum) -> SqlResult<Datum> {
         let id = oid.as_i64().and_then(|oid| pg::oids::id_of(oid as u32));
         let snapshot = self.snapshot();
         let Some(sequence) = id.and_then(|id| snapshot.sequence(id)) else { return Ok(Datum::Null) };
-        // `pg_sequences` asks about every sequence.
+        // Return NULL instead of an error, because `pg_sequences` calls this for every sequence.
         if snapshot.check_sequence(sequence, SequenceUse::Current).is_err() {
             return Ok(Datum::Null);
         }
@@ -191,7 +193,7 @@ impl Session {
         }
     }
 
-    /// Changes a setting; NULL is its first value. What it is then. 42704, 22023, 55P02.
+    /// Implements `set_config`, where NULL resets the setting. Returns the new value. Fails with 42704, 22023 or 55P02.
     fn set_config(&mut self, arguments: &[Datum]) -> SqlResult<Datum> {
         let name = text(arguments, 0)
             .ok_or_else(|| SqlError::new(SqlState::NULL_VALUE_NOT_ALLOWED, "SET requires parameter name"))?;
@@ -202,7 +204,7 @@ impl Session {
         self.settings.show(name).map(Datum::text)
     }
 
-    /// How long the functions that sleep do: so many seconds, an interval, or until a time.
+    /// Returns the duration of a `pg_sleep` function, whose argument is seconds, an interval, or an end time.
     fn wait_of(&self, arguments: &[Datum]) -> Duration {
         let micros = match &arguments[0] {
             Datum::Float8(seconds) => {
@@ -224,7 +226,7 @@ impl Session {
     }
 }
 
-/// What a function does with an advisory lock.
+/// The operation and mode of an advisory lock function.
 #[derive(Clone, Copy)]
 struct Locking {
     kind: Kind,
@@ -233,13 +235,13 @@ struct Locking {
 
 #[derive(Clone, Copy)]
 enum Kind {
-    /// Waits; void.
+    /// Waits for the lock, and returns void.
     Lock(Scope),
-    /// Whether it got it.
+    /// Does not wait, and returns whether the lock was taken.
     Try(Scope),
-    /// Whether it was held.
+    /// Releases the lock, and returns whether it was held.
     Unlock,
-    /// void
+    /// Releases all session-level locks, and returns void.
     UnlockAll,
 }
 

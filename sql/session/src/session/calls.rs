@@ -1,4 +1,5 @@
-//! What functions ask of the session that runs them: its user and settings, sequences, notices, and built-in functions that need it.
+//! The services that a session provides to running functions: user and settings, sequences, notices, and
+//! session-dependent built-ins.
 
 use std::{
     cell::{Cell, RefCell},
@@ -17,12 +18,12 @@ use pg::{CallScope, Value, authority::Authority, facts::ValueSettings, host::Sta
 
 use super::{Session, host::SessionHost};
 
-/// What a host remembers for the functions of its statement.
+/// The state that a `SessionHost` keeps across the function calls of a statement.
 #[derive(Default)]
 pub(super) struct HostState {
     /// The catalog that functions see. It stays the same between two requests, whatever other sessions change.
     catalog: RefCell<Option<Arc<CatalogSnapshot>>>,
-    /// A request has run, so the statement's facts may be out of date.
+    /// Whether a request has run, so that the settings captured at the statement's start may be out of date.
     has_requested: Cell<bool>,
 }
 
@@ -32,7 +33,8 @@ impl SessionHost<'_> {
         Arc::clone(self.calls.catalog.borrow_mut().get_or_insert_with(|| self.session.borrow().snapshot()))
     }
 
-    /// Runs a request that may change the session. A function can read the error, so that loses what the user must not see.
+    /// Runs a function's request that may change the session. The error is redacted, because the function can catch and
+    /// read it.
     pub(super) fn request<T>(&self, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
         let result = work(&mut self.session.borrow_mut());
         self.calls.catalog.take();
@@ -100,7 +102,7 @@ impl pg::Host for SessionHost<'_> {
         let sequence =
             self.usable_sequence(schema, sequence, SequenceUse::Next(&Vec::from_iter(written.map(|(id, _)| *id))))?;
         let mut session = self.session.borrow_mut();
-        // Only a query gives back what was reserved ahead.
+        // Reserve ahead only within a query, because nothing else returns the unused values.
         let draws = if self.scope.query.is_some() { session.transaction.nextval_calls } else { 0 };
         session.transaction.nextval_calls += 1;
         self.guard.block_on(session.backend.sequences.next_of_many(&sequence, draws)).flatten().map_err(outside)

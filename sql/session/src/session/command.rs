@@ -46,16 +46,16 @@ use crate::{
 /// A statement that changes the schema.
 #[derive(Clone, Copy)]
 pub(super) enum SchemaStatement<'a> {
-    /// The statement, and the text that its table locks show.
+    /// DDL for tables, indexes or sequences, and the text that labels its table locks.
     Ddl(&'a Ddl, &'a str),
-    /// Its text and its tag.
+    /// DDL for other objects: the statement's text and its command tag.
     Define(&'a str, &'static str),
     Domain(&'a pg::domains::AlterDomain),
     Role(&'a pg::RoleStatement),
     Materialized(&'a materialized::Change<'a>),
     Database(&'a pg::DatabaseStatement),
     Access(&'a AccessChange),
-    /// Entities that were found and authorized before.
+    /// A DROP of entities that are already resolved and authorized.
     Drop(&'a Request),
 }
 
@@ -73,21 +73,21 @@ impl SchemaStatement<'_> {
                 authorize::owner(catalog, Class::Table, name)
             }
             Self::Database(statement) => authorize::database(catalog, statement),
-            // These check each object when they have found it.
+            // These statements check privileges themselves, as they resolve each object.
             Self::Define(..) | Self::Role(_) | Self::Access(_) | Self::Drop(_) => Ok(()),
         }
     }
 }
 
-/// How often a schema change on its own is run again after a conflict with another one.
+/// Maximum retries of a schema change after a conflict with another one.
 const MAX_DDL_RETRIES: u32 = 50;
 
 impl Session {
-    /// Runs a command. `single`: outside of a transaction and alone in its message. What is rare or long has a box of its own, so that BEGIN and
-    /// COMMIT need not make room for it.
+    /// Runs a command. `single` means that it is alone in its message and outside of a transaction. The futures of rare
+    /// or large commands are boxed, to keep this future small for BEGIN and COMMIT.
     pub(super) async fn command(&mut self, statement: &Arc<Statement>, single: bool) -> SqlResult<Running> {
         if !single && matches!(**statement, Statement::Set(_) | Statement::Reset(_)) {
-            // An error later in the implicit transaction undoes the setting.
+            // Open the implicit transaction, so that a later error in it undoes the setting.
             self.open(false)?;
         }
         match &**statement {
@@ -137,7 +137,8 @@ impl Session {
         Ok(Running::done("BEGIN"))
     }
 
-    /// BEGIN's and SET TRANSACTION's modes. A transaction that has seen something keeps its level: 25001.
+    /// Applies the modes of BEGIN or SET TRANSACTION. Fails with 25001 for a change of the isolation level after the
+    /// first query.
     fn set_modes(&mut self, modes: &[TransactionMode]) -> SqlResult<()> {
         for mode in modes {
             match mode {
@@ -186,7 +187,7 @@ impl Session {
         Ok(Running::done(if commit { "COMMIT" } else { "ROLLBACK" }))
     }
 
-    /// Commits or rolls back. `chain`: a transaction with the same modes begins.
+    /// Commits or rolls back. With `chain`, starts a new transaction with the same modes.
     pub(super) async fn end_transaction(&mut self, commit: bool, chain: bool) -> SqlResult<()> {
         let modes = self
             .transaction
@@ -269,7 +270,7 @@ impl Session {
             && (word.value.eq_ignore_ascii_case("default")
                 || (name.eq_ignore_ascii_case("timezone") && word.value.eq_ignore_ascii_case("local"))));
         if name.eq_ignore_ascii_case("transaction_isolation") && !is_default {
-            // It is the transaction's, not the session's; the settings know which levels there are.
+            // This setting belongs to the transaction, so the session's settings only validate the value.
             let level = self.settings.checked_level(&words.join(" "))?;
             return if self.in_block() { self.set_isolation(Isolation::named(&level)?) } else { Ok(()) };
         }
@@ -294,7 +295,7 @@ impl Session {
         Ok(self.text_rows("SHOW", rows))
     }
 
-    /// Of the open transaction, or of the next one.
+    /// Returns the isolation level of the open transaction, or else of the next one.
     pub(super) fn isolation(&self) -> SqlResult<Isolation> {
         match &self.transaction.state {
             State::Open(open) => Ok(open.isolation),
@@ -315,7 +316,7 @@ impl Session {
         running
     }
 
-    /// LISTEN, UNLISTEN: carried out at COMMIT.
+    /// Queues a LISTEN or UNLISTEN, which takes effect at COMMIT.
     fn listening(&mut self, tag: &str, change: Change) -> SqlResult<Running> {
         self.open(false)?;
         self.backend.pending.lock().change(change);
@@ -368,7 +369,7 @@ impl Session {
         }
     }
 
-    /// What EXECUTE means: the prepared statement, and values for its parameters.
+    /// Resolves an EXECUTE to its prepared statement and parameter values.
     pub(super) fn executed(&mut self, statement: &Statement) -> SqlResult<(Arc<Prepared>, Vec<Datum>)> {
         let Statement::Execute { name: Some(name), parameters, .. } = statement else {
             return Err(unsupported(statement));
@@ -393,7 +394,7 @@ impl Session {
         Ok((prepared, params))
     }
 
-    /// EXECUTE, for a portal with these result formats.
+    /// Runs an SQL EXECUTE statement, for a portal with these result formats.
     pub(super) async fn execute_prepared(
         &mut self,
         statement: &Statement,
@@ -419,7 +420,7 @@ impl Session {
         Ok(Running::done("PREPARE"))
     }
 
-    /// CREATE, DROP, TRUNCATE, ALTER. One on its own is committed here, and run again after a conflict.
+    /// Runs a schema change. If it is `single`, it is committed here, and retried after a conflict.
     pub(super) async fn schema_change(&mut self, statement: SchemaStatement<'_>, single: bool) -> SqlResult<Running> {
         let mut retries = 0;
         loop {
@@ -432,7 +433,7 @@ impl Session {
                 Err(error) if single && error.is_retryable() && retries < MAX_DDL_RETRIES => {
                     retries += 1;
                     self.rollback();
-                    // The other change is published soon; until then this one would meet it again.
+                    // Pause until the other change is published; an immediate retry would conflict again.
                     let clock = Arc::clone(&self.gateway.config().clock);
                     let pause = std::time::Duration::from_millis(10);
                     super::run::guarded(self, async {
@@ -446,7 +447,7 @@ impl Session {
         }
     }
 
-    /// Takes the locks of what a statement changes.
+    /// Takes the table locks that a schema change needs.
     async fn lock_changed(&mut self, statement: &SchemaStatement<'_>) -> SqlResult<()> {
         match statement {
             SchemaStatement::Ddl(statement, sql) => self.lock_for(sql, |catalog| locks::of(statement, catalog)).await?,
@@ -486,7 +487,8 @@ impl Session {
         self.lock_changed(&statement).await
     }
 
-    /// The same for a single statement, which may leave its strongest lock for later.
+    /// Like `begin_change`, for a single statement. An online rewrite defers its ACCESS EXCLUSIVE lock, which is
+    /// returned.
     async fn begin_online(&mut self, statement: SchemaStatement<'_>) -> SqlResult<Option<LateLock>> {
         self.admit_change(statement).await?;
         if let SchemaStatement::Ddl(ddl, sql) = statement {
@@ -501,7 +503,7 @@ impl Session {
         self.lock_changed(&statement).await.map(|()| None)
     }
 
-    /// 25006 and 42501.
+    /// Fails with 25006 in a read-only transaction, and with 42501 if the user lacks the privileges.
     async fn admit_change(&mut self, statement: SchemaStatement<'_>) -> SqlResult<()> {
         self.catalog.held().await?;
         self.admit_write("a schema change", false)?;
@@ -523,7 +525,8 @@ impl Session {
         Err(SqlError::serialization("Other sessions went on changing the privileges of the objects."))
     }
 
-    /// `None`: the statement has waited for another change of the same privileges, and has to run again.
+    /// Runs a schema change once. Returns `None` if it waited for a concurrent change of the same privileges, and must
+    /// run again.
     async fn try_change_schema(
         &mut self,
         statement: SchemaStatement<'_>,
@@ -563,7 +566,7 @@ impl Session {
             self.check_tables_not_in_use(Some(ddl), (&*before, &pending), "ALTER TABLE").boxed().await?;
         }
         let applied = self.apply(&mut pending, statement, transaction).boxed().await;
-        // A statement that fails may have changed a type already.
+        // A failed statement may already have registered a changed type, so restore the old ones.
         let tag = applied.and_then(|tag| object::check_changed(&before, &pending).map(|()| tag)).inspect_err(|_| {
             if !pending.changes.put_objects.is_empty() {
                 catalog::learned::learn(&before);
@@ -605,13 +608,13 @@ impl Session {
         self.settings_at(self.now_us())
     }
 
-    /// Makes a statement's changes those of the transaction.
+    /// Makes a statement's schema changes the transaction's pending changes.
     fn keep_changes(&mut self, mut pending: Pending) -> SqlResult<()> {
         self.schema_changes += 1;
         catalog::learned::learn(&pending.catalog);
         let open = self.open(false)?;
         open.pending.iter().for_each(|meanwhile| pending.keep_fills_of(meanwhile));
-        // Also when nothing is left of what the transaction had changed.
+        // Replace existing pending changes even with empty ones: the statement may have undone them all.
         if open.pending.is_some() || !pending.changes.is_empty() {
             open.pending = Some(Arc::new(pending));
         }
@@ -666,12 +669,12 @@ impl Session {
         Ok(tag)
     }
 
-    /// A statement about objects that the crate `pg` runs.
+    /// Runs DDL for the objects that the crate `pg` implements: views, types, functions and the like.
     async fn define(&mut self, pending: &mut Pending, sql: &str, tag: &str) -> SqlResult<()> {
         let schema = self.temporary_schema();
         let temporary = pg::objects::temporary_relation(sql, &schema).map_err(|error| SqlError::located(error, sql))?;
         let all: Vec<String> = pending.catalog.searched().schemas().map(str::to_owned).collect();
-        // What belongs to a table is made where that is.
+        // Triggers and rules are created in the schema of their table.
         let makes = tag.starts_with("CREATE") && !matches!(tag, "CREATE TRIGGER" | "CREATE RULE");
         let mut schemas = match temporary.is_some() || !makes {
             true => all.clone(),
@@ -691,7 +694,7 @@ impl Session {
         let sql = temporary.as_deref().unwrap_or(sql);
         let mut defined = object::define(&self.gateway, pending, sql, &facts).await;
         let unknown = matches!(&defined, Err(error) if error.sqlstate == SqlState::UNDEFINED_TABLE);
-        // A view of temporary tables is one, too.
+        // A view over temporary tables becomes temporary too.
         if unknown
             && self.has_temporary
             && temporary.is_none()
@@ -707,7 +710,7 @@ impl Session {
         Ok(())
     }
 
-    /// A statement about tables, indexes or sequences. Returns the notices.
+    /// Runs DDL for tables, indexes or sequences. Returns the notices.
     async fn apply_ddl(
         &mut self,
         transaction: DdlTransaction<'_>,
@@ -739,7 +742,7 @@ impl Session {
     }
 }
 
-/// As settings say it.
+/// Returns an isolation level's name as the settings spell it.
 fn level_name(level: &TransactionIsolationLevel) -> &'static str {
     match level {
         TransactionIsolationLevel::ReadUncommitted => "read uncommitted",
@@ -760,7 +763,7 @@ fn setting_text(expr: &Expr) -> SqlResult<String> {
             other => return Err(SqlError::syntax(format!("syntax error at or near \"{other}\""))),
         },
         Expr::UnaryOp { op: UnaryOperator::Minus, expr } => format!("-{}", setting_text(expr)?),
-        // Of a time zone. A number alone is one of hours.
+        // An interval, as in SET TIME ZONE INTERVAL '2' HOUR. Add the minutes if there are only hours.
         Expr::Interval(interval) => {
             let text = setting_text(&interval.value)?;
             let is_hours = interval.leading_field == Some(DateTimeField::Hour) && !text.contains(':');
@@ -794,7 +797,7 @@ fn show_name(variable: &[Ident]) -> String {
     }
 }
 
-/// 0A000 for a statement nobody runs.
+/// Returns error 0A000 for a statement that is not implemented.
 fn unsupported(statement: &Statement) -> SqlError {
     SqlError::unsupported(crate::statement::parse::shown(statement))
 }

@@ -1,4 +1,4 @@
-//! How a gateway makes sessions.
+//! Creation of sessions by a gateway.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use super::{LocalSession, Session};
 use crate::{config::Startup, gateway::Gateway, login};
 
 impl Gateway {
-    /// Runs a statement for an administrator, as `postgres`. Neither login rules nor the role's options stand in the way.
+    /// Runs a statement for an administrator, as `postgres`, bypassing the login rules and the role's options.
     pub fn administer<'a>(self: &'a Arc<Self>, statement: &'a str) -> BoxFuture<'a, SqlResult<()>> {
         Box::pin(async move {
             let mut session = LocalSession::new(self.administrator(POSTGRES)?);
@@ -40,8 +40,9 @@ impl Gateway {
         Session::new(Arc::clone(self), Arc::clone(catalog), (&startup, catalog::role::POSTGRES_OID, database))
     }
 
-    /// A session for a client that has shown its [`Gateway::proof`]. 28000 for a role that may not log in, 3D000 for a database that does not
-    /// exist, 42501 without CONNECT, 53300 past the role's or the database's limit on this node, 57P03 before the start.
+    /// Creates a session for a client that has authenticated as [`Gateway::proof`] requires. Fails with 28000 if the
+    /// role may not log in, 3D000 for an unknown database, 42501 without CONNECT, 53300 over the role's or database's
+    /// connection limit on this node, and 57P03 before the start.
     pub fn connect(self: &Arc<Self>, startup: Startup) -> SqlResult<Session> {
         let catalog = self.leased_catalog()?;
         let current = catalog.current();

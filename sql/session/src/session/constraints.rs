@@ -1,4 +1,4 @@
-//! Constraints that are checked later: SET CONSTRAINTS, and the checks at COMMIT.
+//! Deferred constraints: SET CONSTRAINTS, and the checks at COMMIT.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use table::constraint::{ConstraintState, EventQueue, Integrity, Step};
 use super::{Session, portal::Running, run::guarded};
 
 impl Session {
-    /// What a statement needs to keep foreign keys and deferrable constraints.
+    /// Returns the state that a statement needs to enforce foreign keys and deferrable constraints.
     pub(super) fn links(&mut self, sql: &str) -> SqlResult<ConstraintState> {
         let locking = self.locking(sql)?;
         let catalog = self.snapshot();
@@ -32,7 +32,8 @@ impl Session {
         })
     }
 
-    /// SET CONSTRAINTS. What becomes immediate is checked now. `single`: it is all of its transaction.
+    /// Runs SET CONSTRAINTS. Constraints that become immediate are checked now. `single` means outside of a transaction
+    /// block.
     pub(super) async fn set_constraints(&mut self, statement: &SetConstraints, single: bool) -> SqlResult<Running> {
         let ids = match &statement.names {
             None => None,
@@ -63,7 +64,7 @@ impl Session {
         Ok(Running::done("SET CONSTRAINTS"))
     }
 
-    /// Runs checks that were put off: those that are due, or all at COMMIT.
+    /// Runs the deferred checks that have become immediate, or all of them at COMMIT.
     pub(super) async fn check_deferred(&mut self, sql: &str, all: bool) -> SqlResult<()> {
         if self.transaction.open().is_none_or(|open| open.deferred.lock().is_empty()) {
             return Ok(());
@@ -91,14 +92,15 @@ impl Session {
         Ok(())
     }
 
-    /// Locks tables that a running statement has come to, whatever has changed in the catalog meanwhile.
+    /// Locks tables that a running statement turns out to need, even if the catalog has changed meanwhile.
     pub(super) async fn lock_reached(&mut self, tables: &[(u32, Mode)], sql: &str) -> SqlResult<()> {
         while !self.try_enter(tables, &self.snapshot(), sql).await? {}
         Ok(())
     }
 }
 
-/// The constraints of a name: in the first schema that has one. 42704 when there is none, 42809 when it cannot be deferred.
+/// Returns the ids of the deferrable constraints with this name, in any schema if the name is unqualified. Fails with
+/// 42704 if there is none, and 42809 if none is deferrable.
 fn deferrable(catalog: &CatalogSnapshot, name: &RelationName) -> SqlResult<Vec<u32>> {
     let inside = |schema: &str| name.schema.as_deref().is_none_or(|said| said == schema);
     let tables = catalog.tables().filter(|table| inside(&table.schema) && table.has_constraint(&name.name));

@@ -2,11 +2,11 @@
 //!
 //! COPY TO runs its query in a portal of its own and writes the rows. COPY FROM has four ways to store rows:
 //!
-//! | table | |
+//! | table | how rows are stored |
 //! | --- | --- |
-//! | made in this transaction | written at once, in batches |
+//! | created in this transaction | committed immediately, in batches |
 //! | partitioned, or with triggers or generated columns, or the statement has WHERE | by the executor, see [`CopyInsert`] |
-//! | blank, with many rows to come | in bulk, see [`staging`] |
+//! | empty, and many rows arrive | by a bulk load, see [`staging`] |
 //! | any other | through the transaction's buffer |
 
 use std::sync::Arc;
@@ -45,10 +45,10 @@ use crate::{
 
 /// Rows that are written or put into the transaction's buffer at a time.
 const ROWS_AT_ONCE: usize = 1000;
-/// Bytes of data after which the rows read are stored, however few they are.
+/// Input bytes after which the parsed rows are stored, however few they are.
 const BYTES_AT_ONCE: usize = 16 << 20;
 
-/// COPY … TO STDOUT under way.
+/// The state of a running COPY … TO STDOUT.
 pub(super) struct CopyOut {
     query: Portal,
     writer: RowWriter,
@@ -56,7 +56,7 @@ pub(super) struct CopyOut {
     count: u64,
 }
 
-/// What comes next.
+/// The next step that a COPY TO sends.
 enum Stage {
     Response,
     Rows,
@@ -64,32 +64,32 @@ enum Stage {
     Tag,
 }
 
-/// COPY … FROM STDIN under way.
+/// The state of a running COPY … FROM STDIN.
 pub(super) struct CopyIn {
     target: Target,
     input: Input,
     sink: Sink,
     /// Columns that sequences fill.
     drawn: Vec<(usize, Sequence, Scalar)>,
-    /// Rows that were read and not given to the sink.
+    /// Parsed rows that have not been passed to the sink yet.
     rows: Vec<Vec<Datum>>,
-    /// Bytes of data since rows were given to it.
+    /// Input bytes received since rows were last passed to the sink.
     unstored: usize,
     announced: bool,
     count: u64,
     single: bool,
     /// The checks of foreign keys and deferrable constraints, which run when all rows have come.
     checks: EventQueue,
-    /// With the time of the transaction.
+    /// The session's format settings, with the transaction's start time.
     settings: FormatSettings,
 }
 
 enum Sink {
-    /// Into a storage id nobody else knows: committed in batches.
+    /// Into an unpublished storage id, committed in batches.
     Bulk(Box<BulkWriter>),
-    /// Rows are gathered until they are enough for staging.
+    /// Not chosen yet: rows are collected until there are enough for a bulk load.
     Undecided,
-    /// Into the transaction's buffer, which makes room when it is full.
+    /// Into the transaction's buffer, which spills when it is full.
     Buffer,
     /// Through the executor.
     Insert(Box<CopyInsert>),
@@ -112,7 +112,7 @@ impl CopyOut {
 }
 
 impl CopyIn {
-    /// CopyInResponse, once.
+    /// Returns the step for CopyInResponse on the first call, and `None` afterwards.
     pub(super) fn announce(&mut self) -> Option<Step> {
         if std::mem::replace(&mut self.announced, true) {
             return None;
@@ -120,7 +120,8 @@ impl CopyIn {
         Some(Step::CopyIn(CopyFormat { columns: self.input.width() as i16, binary: self.input.is_binary() }))
     }
 
-    /// What goes wrong with a row in bulk is said with its line, if it need not wait for others.
+    /// Returns how many rows to collect before storing them. Where possible, a bulk load takes single rows, so that an
+    /// error names its line.
     fn rows_at_once(&self) -> usize {
         match &self.sink {
             Sink::Bulk(_) if self.drawn.is_empty() && !self.target.table.checks_new_rows() => 1,
@@ -153,7 +154,7 @@ impl Session {
         };
         let placed = |error: SqlError| match &copy.what.table {
             None => error.shifted(copy.what.query_at as u32),
-            // The client does not know the text.
+            // The query was generated, so a position in it would mean nothing to the client.
             Some(_) => error.without_position(),
         };
         check_no_parameters(&text).map_err(placed)?;
@@ -162,7 +163,7 @@ impl Session {
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "COPY (SELECT INTO) is not supported"));
         }
         let prepared = self.prepare_command(text, command, Vec::new()).map_err(placed)?;
-        // Types of a table's columns may have changed since.
+        // `simple` lets the query be replanned even if its column types have changed by then.
         let mut query = Portal::new(Arc::new(Prepared { simple: true, ..prepared }), Vec::new());
         if let PlanKind::Query(plan) = &query.plan.kind
             && let Some(error) = &plan.no_copy
@@ -221,8 +222,8 @@ impl Session {
         })
     }
 
-    /// Enters the fence of tables that a statement without a plan of its own uses; `false`: after a wait, or because the
-    /// catalog has changed, they have to be looked up again.
+    /// Tries to take the weak table locks of a COPY. Returns `false` after a wait or a catalog change; the caller must
+    /// then resolve the tables again.
     async fn enter_tables(&mut self, tables: &[(u32, Mode)]) -> SqlResult<bool> {
         let snapshot = self.snapshot();
         let planned = match &self.transaction.state {
@@ -246,7 +247,7 @@ impl Session {
         }
     }
 
-    /// The table that COPY FROM fills, with the catalog that knows it.
+    /// Resolves and locks the table of COPY FROM. Returns it with the catalog that it was resolved in.
     async fn entered(
         &mut self,
         named: &(Option<String>, String),
@@ -316,7 +317,7 @@ impl Session {
         Ok(Source::CopyIn)
     }
 
-    /// Where whole rows of a table go.
+    /// Chooses the initial sink for rows that bypass the executor.
     async fn sink(&mut self, target: &Target, single: bool) -> SqlResult<Sink> {
         Ok(match self.begin_load(&target.table, false).await? {
             Some(writer) => Sink::Bulk(Box::new(writer)),
@@ -337,7 +338,7 @@ impl Session {
         })
     }
 
-    /// Keeps the COPY after success; after an error the transaction has failed.
+    /// Handles the result of a COPY step: keeps the COPY running on success, and fails the transaction on an error.
     fn copied(&mut self, copy: Box<CopyIn>, result: SqlResult<()>) -> SqlResult<()> {
         match result {
             Ok(()) => {
@@ -346,13 +347,13 @@ impl Session {
             }
             Err(error) => {
                 let error = self.snapshot().redacted(error);
-                // What is left of a Query message is dropped, with its implicit transaction.
+                // Discard the remaining statements of a Query message, and end its implicit transaction.
                 let simple = matches!(std::mem::replace(&mut self.active, Active::Nothing), Active::Simple(_));
                 self.fail(copy.single);
                 if simple {
                     self.end_implicit();
                 }
-                // Rows are written some lines after they were read, so only what is wrong with a line names one.
+                // Rows are written some lines after they were read, so only errors within a line have a line number.
                 Err(error.with_place(format!("COPY {}", copy.target.table.name)))
             }
         }
@@ -444,13 +445,13 @@ impl Session {
         tracing::trace!(write_path = "copy");
         let txn = self.txn().await?;
         let locking = self.locking("COPY FROM STDIN")?;
-        // On its own its commit follows at once.
+        // A single COPY commits right away, so it needs no row locks for its keys.
         let certainty = if single { Certainty::Read } else { Certainty::Locked(&locking) };
         let options = WriteOptions { certainty, settings: &self.timed_settings(), plant: self.gateway.plant() };
         self.guard().run(target.insert(&txn, rows, options)).await
     }
 
-    /// CopyDone from the client: then ask for the next step.
+    /// Handles CopyDone from the client. The caller then asks for the next step.
     pub fn copy_done(&mut self) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
             let Some(mut copy) = self.copy_in.take() else { return Err(no_copy()) };
@@ -486,7 +487,7 @@ impl Session {
         self.guard().run(Integrity { reader: &reader, state: &state }.enforce(&mut copy.checks, &copy.settings)).await
     }
 
-    /// CopyFail from the client: 57014, and the COPY is over.
+    /// Handles CopyFail from the client: ends the COPY with 57014.
     pub async fn copy_fail(&mut self, message: &str) -> SqlResult<()> {
         let Some(copy) = self.copy_in.take() else { return Err(no_copy()) };
         let error = SqlError::new(SqlState::QUERY_CANCELED, format!("COPY from stdin failed: {message}"));
@@ -498,7 +499,7 @@ fn no_copy() -> SqlError {
     SqlError::new(SqlState::PROTOCOL_VIOLATION, "no COPY FROM STDIN is under way")
 }
 
-/// The table that COPY names. 42P01, and 42809 for what is none.
+/// Returns the table that COPY names. Fails with 42P01 if it is unknown, and 42809 for an unsuitable kind of relation.
 fn copied_table<'a>(
     snapshot: &'a CatalogSnapshot,
     (schema, name): &(Option<String>, String),
@@ -534,7 +535,7 @@ fn copied_table<'a>(
     }
 }
 
-/// The query that reads what COPY TO copies of a table; the table, if it is none of the system's.
+/// Returns the query for COPY TO of a table, and the table unless it is a system table.
 fn table_query(
     snapshot: &Arc<CatalogSnapshot>,
     named: &(Option<String>, String),
@@ -545,7 +546,7 @@ fn table_query(
         Ok(table) => {
             let names = columns_of(table, columns)?.into_iter().map(|at| &table.columns[at].name).collect();
             let (schema, name) = (quoted(&table.schema), quoted(&table.name));
-            // Rows of tables that inherit from it are theirs.
+            // COPY TO does not include the rows of child tables.
             let only = if table.family.has_others_rows() { "ONLY " } else { "" };
             Ok((format!("SELECT {} FROM {only}{schema}.{name}", list(names)), Some(Arc::clone(table))))
         }

@@ -1,5 +1,5 @@
-//! COPY FROM through the executor. The rows are stored as they arrive, and one INSERT reads them when the last has come.
-//! So statement triggers fire once, AFTER triggers see all rows, and rules stay aside, as in PostgreSQL.
+//! COPY FROM through the executor. The rows are spooled as they arrive, and one INSERT reads them all at the end. So,
+//! as in PostgreSQL, statement triggers fire once, AFTER triggers see all rows, and rules do not apply.
 
 use std::{borrow::Cow, sync::Arc};
 
@@ -26,13 +26,13 @@ pub(super) struct CopyInsert {
     table: Table,
     /// The positions of the copied columns.
     columns: Vec<usize>,
-    /// WHERE.
+    /// The condition of COPY's WHERE clause.
     condition: Option<String>,
     rows: RowStore,
 }
 
 impl CopyInsert {
-    /// Reports the mistakes of WHERE before any row is read.
+    /// Prepares the INSERT, so that errors in the WHERE clause are reported before any row is read.
     pub fn new(session: &Session, table: &Table, copy: &CopyStatement) -> SqlResult<Self> {
         let (columns, rows) = (columns_of(table, &copy.what.columns)?, RowStore::new(&session.gateway.config().spill));
         let insert = CopyInsert { table: Arc::clone(table), columns, condition: copy.what.condition.clone(), rows };
@@ -84,7 +84,7 @@ impl CopyInsert {
             &without_rules(&catalog, table),
         )?;
         let analyze = |sql: &str, columns: &[usize]| {
-            // The assignment to a domain then checks NULL too.
+            // Declare the base type, so that the assignment to a domain checks its constraints, also for NULL.
             let base_type = |at: &usize| pg::types::below_domains(table.columns[*at].column_type.pg_type.oid(), -1).0;
             let parsed = pg::parse(sql)?.pop().ok_or_else(|| SqlError::internal("COPY has made no statement"))?;
             let statement = Statement::new(
@@ -102,7 +102,7 @@ impl CopyInsert {
     }
 }
 
-/// The catalog without the rules of a table, which the analyser would want to apply.
+/// Returns the catalog without a table's rules, which the analyser would otherwise apply.
 fn without_rules<'a>(catalog: &'a CatalogSnapshot, table: &Table) -> Cow<'a, CatalogSnapshot> {
     let mut rest = Cow::Borrowed(catalog);
     for rule in catalog.users_of(table.id).filter(|user| user.kind == pg::ObjectKind::Rule && user.goes_with(table.id))

@@ -21,19 +21,19 @@ use crate::{
     statement::{Command, parse_one},
 };
 
-/// What has become of the table.
+/// The outcome of CREATE TABLE AS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Made {
-    /// There was one, and IF NOT EXISTS.
+    /// The table already existed, and IF NOT EXISTS skipped the statement.
     Nothing,
-    /// It has no rows.
+    /// The table was created WITH NO DATA.
     Empty,
-    /// It has so many.
+    /// The table was created with this many rows.
     Filled(u64),
 }
 
 impl Session {
-    /// Runs one. `single`: outside of a transaction and alone in its message.
+    /// Runs CREATE TABLE AS. `single` means that it is alone in its message and outside of a transaction.
     pub(super) fn create_as<'a>(
         &'a mut self,
         create: &'a CreateTableAs,
@@ -71,7 +71,8 @@ impl Session {
         self.finish_result_table(create, name, is_view).await.map(|()| made)
     }
 
-    /// The statement with the prepared query in the place of an EXECUTE, and the types and values of its parameters.
+    /// Replaces an EXECUTE in the statement with the prepared query. Also returns the types and values of the
+    /// parameters.
     pub(super) fn resolve_execute(
         &mut self,
         create: &CreateTableAs,
@@ -95,7 +96,7 @@ impl Session {
     ) -> SqlResult<Option<RelationName>> {
         let mut table = CreateTable { columns: self.result_columns(create, types)?, ..create.table.clone() };
         let ((mut name, exists), wanted) = (self.new_relation(&table)?, &create.table.name.name);
-        // The new table must not hide a relation from its own query, so it may get its name last.
+        // The new table must not shadow a relation that its query reads, so it gets a scratch name until it is filled.
         let may_hide = !exists && self.snapshot().securable_relation(&(None, wanted.clone())).is_ok();
         if may_hide {
             name.name = format!("flaredb_new_{}", self.gateway.new_ids(1).await?);

@@ -14,7 +14,7 @@ use super::Session;
 /// The statistics as one statement sees them.
 pub(super) struct Cumulative {
     totals: Totals,
-    /// By storage id.
+    /// The summaries of ANALYZE, by storage id.
     summaries: BTreeMap<u32, Summary>,
     sessions: BTreeMap<u32, i32>,
 }
@@ -42,7 +42,8 @@ impl Session {
         Ok(Arc::clone(self.transaction.cumulative.insert(Arc::new(Cumulative { totals, summaries, sessions }))))
     }
 
-    /// The function `pg_stat_get_` + `what`, for the object with this oid. NULL for what nobody counts.
+    /// Evaluates the function `pg_stat_get_<what>` for the object with this oid. Returns NULL for a statistic that is
+    /// not tracked.
     pub(super) async fn statistic(&mut self, what: &str, oid: u32) -> SqlResult<Datum> {
         let (known, catalog) = (self.cumulative().await?, self.snapshot());
         let number = |count: u64| Datum::Int8(count.try_into().unwrap_or(i64::MAX));

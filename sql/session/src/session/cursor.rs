@@ -44,7 +44,7 @@ impl Session {
         check_count(self.portals.len(), "portals")
     }
 
-    /// DECLARE. `single`: it is all of its transaction.
+    /// Runs DECLARE. `single` means outside of a transaction block.
     pub(super) fn declare(
         &mut self,
         (declare, text): (&DeclareStatement, &str),
@@ -77,7 +77,8 @@ impl Session {
         Ok(Running { single, ..Running::done("DECLARE CURSOR") })
     }
 
-    /// OPEN of PL/pgSQL. `scroll`: SCROLL or NO SCROLL. 42P03.
+    /// Opens a cursor for PL/pgSQL's OPEN. `scroll` is an explicit SCROLL or NO SCROLL. Fails with 42P03 if the name is
+    /// taken.
     pub(super) fn open_cursor(&mut self, name: String, running: RunningQuery, scroll: Option<bool>) -> SqlResult<()> {
         self.check_new_cursor(&name)?;
         running.fix_snapshot(self)?;
@@ -104,7 +105,7 @@ impl Session {
         Ok(())
     }
 
-    /// A name that no portal has.
+    /// Generates an unused name for an unnamed cursor.
     pub(super) fn new_cursor_name(&mut self) -> String {
         loop {
             self.transaction.unnamed_cursors += 1;
@@ -122,7 +123,7 @@ impl Session {
         }
     }
 
-    /// The query of a cursor. 34000.
+    /// Returns a cursor's query, or 34000 if there is no such cursor.
     pub(super) fn cursor_query(&self, name: &str) -> SqlResult<Arc<CachedQuery>> {
         self.portals.get(name).and_then(|portal| portal.plan.queries().last().cloned()).ok_or_else(|| no_cursor(name))
     }
@@ -240,7 +241,7 @@ impl Session {
         }
     }
 
-    /// 34000; 24000 for a pinned cursor.
+    /// Closes a cursor. Fails with 34000 if it does not exist, and 24000 if it is pinned.
     pub(super) fn drop_cursor(&mut self, name: &str) -> SqlResult<()> {
         if self.portals.get(name).and_then(|portal| portal.cursor).is_some_and(|cursor| cursor.is_pinned) {
             return Err(SqlError::new(SqlState("24000"), format!("cannot drop pinned portal \"{name}\"")));
@@ -248,12 +249,13 @@ impl Session {
         self.portals.remove(name).map(drop).ok_or_else(|| no_cursor(name))
     }
 
-    /// Portals and cursors end with the transaction that they were made in; those that were held at the end of another one stay.
+    /// Closes all portals and cursors, except the WITH HOLD cursors of earlier transactions.
     pub(super) fn end_portals(&mut self) {
         self.portals.retain(|_, portal| portal.hold == Hold::Done);
     }
 
-    /// The transaction has ended. Its held cursors stay if it has committed, and the cursor of a procedure's loop stays in any case.
+    /// Closes the cursors at the end of a transaction. WITH HOLD cursors survive a commit, and the cursor of a
+    /// procedure's loop also a rollback.
     pub(super) fn end_cursors(&mut self, committed: bool) {
         self.portals.retain(|_, portal| {
             let Some(cursor) = portal.cursor else { return true };
@@ -264,8 +266,8 @@ impl Session {
         });
     }
 
-    /// Before a savepoint: reads the cursors to their end that ROLLBACK TO would disturb. It gives up row locks, and moves the
-    /// tables that this transaction has made.
+    /// Before a savepoint, materializes the cursors that ROLLBACK TO would disturb by releasing row locks or by moving
+    /// unpublished tables.
     pub(super) async fn materialize_cursors(&mut self) -> SqlResult<()> {
         let (catalog, pending) = (self.snapshot(), self.open(false)?.pending.clone());
         let unpublished = pending.as_ref().map_or(&[][..], |pending| &pending.unpublished);

@@ -7,11 +7,12 @@ use table::expression::{Evaluator, Expression};
 
 use super::{Session, host::HostScope};
 
-/// Lends a session to ALTER TABLE, an index build or an integrity check. Their functions then read tables, sequences and settings.
+/// Evaluates expressions in a session for ALTER TABLE, index builds and integrity checks, so that their functions can
+/// read tables, sequences and settings.
 pub(super) struct SessionEvaluator<'a>(Mutex<&'a mut Session>);
 
 impl<'a> SessionEvaluator<'a> {
-    /// The session must be on its thread.
+    /// Wraps a session, which must be running on its own thread.
     pub fn new(session: &'a mut Session) -> Self {
         SessionEvaluator(Mutex::new(session))
     }
@@ -24,7 +25,7 @@ impl Evaluator for SessionEvaluator<'_> {
         let value = session.with_runtime(expression.names(), HostScope::default(), |_, runtime| {
             Evaluator::evaluate(runtime, expression, registers)
         })?;
-        // The running statement has its own copy of the catalog, which would replace that change.
+        // The outer statement has its own copy of the catalog, which would overwrite the function's schema change.
         match session.schema_changes == schema_changes {
             true => Ok(value),
             false => Err(SqlError::unsupported("a schema change by a function that another schema change calls")),

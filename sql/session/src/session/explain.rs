@@ -38,7 +38,7 @@ use crate::{
 /// The types and the values of a statement's parameters.
 type Parameters<'a> = (&'a [PgType], &'a [Datum]);
 
-/// The plan of one query, and what its run has taken.
+/// The plan of one query, with the time and the round trips of its run.
 struct QueryReport {
     plan: ExplainNode,
     time: Duration,
@@ -66,7 +66,7 @@ impl Session {
         })
     }
 
-    /// Runs the EXPLAIN of a function. The statements of functions have no key plans.
+    /// Runs an EXPLAIN inside a function. The statements of functions never use key plans.
     pub(super) async fn explain_nested(&mut self, text: &str) -> SqlResult<Vec<String>> {
         check_no_parameters(text)?;
         let Command::Explain(explain) = parse_one(text)? else { return Err(SqlError::internal("no EXPLAIN")) };
@@ -85,7 +85,7 @@ impl Session {
         self.transaction.round_trips = outer_trips;
         let returned = self.return_sequence_values();
         let queries = queries?;
-        // IF NOT EXISTS has found its table.
+        // IF NOT EXISTS found that the table exists.
         let is_skipped = queries.is_empty() && matches!(explain.inner.command, Command::Utility(_));
         let has_rows = !is_skipped || !matches!(explain.options.format, explain::Format::Text);
         returned.map(|()| if has_rows { explain::render(&queries, explain.options) } else { Vec::new() })
@@ -116,7 +116,8 @@ impl Session {
         Box::pin(self.explain_portal(portal, options, began)).await
     }
 
-    /// Explains the query of a new table or materialized view. ANALYZE creates that, and explains the INSERT that fills it.
+    /// Explains the query of a new table or materialized view. With ANALYZE, creates the relation and explains the
+    /// INSERT that fills it.
     async fn explain_create_as(
         &mut self,
         parsed: &pg::Parsed,
@@ -254,7 +255,7 @@ impl Session {
     }
 }
 
-/// The same statement, for which no key plan is tried.
+/// Returns the command in a form that bypasses key plans.
 fn for_executor(command: &Command) -> Command {
     match command {
         Command::Sql(statement) if !matches!(**statement, Statement::Execute { .. }) => Command::Rows,

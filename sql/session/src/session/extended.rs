@@ -22,13 +22,14 @@ use crate::{
 };
 
 impl Session {
-    /// Parse: prepares a statement; `""` is the unnamed one. `param_oids` may be shorter than the parameters; 0 is "find out".
+    /// Handles Parse; `""` is the unnamed statement. `param_oids` may list fewer types than there are parameters, and 0
+    /// means "infer".
     pub async fn parse(&mut self, name: &str, sql: &str, param_oids: &[u32]) -> SqlResult<()> {
         let kept = self.prepare(sql, param_oids).and_then(|prepared| self.keep_statement(name, prepared, None));
         self.noting_failure(kept)
     }
 
-    /// `said`: the PREPARE that names it.
+    /// Stores a prepared statement under its name. `said` is the text of the SQL PREPARE, if it came from one.
     pub(super) fn keep_statement(&mut self, name: &str, prepared: Prepared, said: Option<&str>) -> SqlResult<()> {
         if !name.is_empty() {
             if self.statements.contains_key(name) {
@@ -42,8 +43,8 @@ impl Session {
         Ok(())
     }
 
-    /// Fails the open transaction for an error that the client is told, also one that the protocol itself has found in a message.
-    /// `is_extended`: the messages up to Sync are skipped.
+    /// Fails the open transaction after an error was sent to the client, including a protocol error. With
+    /// `is_extended`, the messages up to Sync are skipped.
     pub fn fail_message(&mut self, is_extended: bool) {
         self.fail(!is_extended);
     }
@@ -82,12 +83,12 @@ impl Session {
         Ok(prepared)
     }
 
-    /// What decides which of the gateway's cached statements this session may use.
+    /// Returns the session state that determines which cached statements this session may use.
     pub(super) fn cache_scope<'a>(&'a self, catalog: &'a Arc<CatalogSnapshot>) -> CacheScope<'a> {
         CacheScope { catalog, settings_key: &self.settings.analysis_key, format: &self.settings.format }
     }
 
-    /// A statement that was read; one of the session's own has no plan.
+    /// Prepares a parsed statement. A utility statement that the session runs directly gets no plan.
     pub(super) fn prepare_read(&mut self, sql: String, read: Read, declared: Vec<PgType>) -> SqlResult<Prepared> {
         self.rebase();
         let own = match read {
@@ -109,7 +110,7 @@ impl Session {
         let facts = self.facts_in(Arc::clone(&catalog));
         let plan =
             self.gateway.planner().plan(&sql, &command, &catalog, PlanOptions { declared: &declared, facts: &facts });
-        // In a failed transaction nobody cares whether the statement could be planned.
+        // In a failed transaction, report that failure rather than a planning error.
         if !plan.as_ref().is_ok_and(StatementPlan::ends_transaction) {
             self.transaction.check()?;
         }
@@ -117,7 +118,7 @@ impl Session {
         if let Some(fields) = self.named_fields(&command) {
             plan.fields = Some(fields);
         }
-        // From now on the types are fixed: planning again must find the same.
+        // Fix the inferred parameter types, so that replanning finds the same ones.
         let declared = if plan.param_types.is_empty() { declared } else { plan.param_types.clone() };
         let (plan, analysis) = (Arc::new(plan), Some(Arc::new(Analysis { catalog, facts })));
         Ok(Prepared { command, declared, analysis, ..Prepared::new(sql, plan) })
@@ -241,7 +242,7 @@ impl Session {
         values::datum(names.input(pg_type.oid(), text, &self.facts())?, pg_type.plain())
     }
 
-    /// Describe of a portal: its columns with their formats; `None` for NoData.
+    /// Handles Describe of a portal: returns its columns with their formats, or `None` for NoData.
     pub async fn describe_portal(&mut self, name: &str) -> SqlResult<Option<Arc<[Field]>>> {
         let described = self.portals.get(name).ok_or_else(|| no_portal(name)).map(Portal::fields);
         self.noting_failure(described)
@@ -252,10 +253,12 @@ impl Session {
         self.portals.get(name).map(|portal| portal.formats.clone()).unwrap_or_default()
     }
 
-    /// Execute: then call [`Session::next`] until `None`. `max_rows` 0 is all. `last` says that Sync is the next message:
-    /// then a statement outside a transaction commits (and is retried) within Execute; otherwise it joins the
-    /// implicit transaction that [`Session::sync`] commits. A protocol that has read Execute and nothing behind it should wait for
-    /// the next message before it calls this.
+    /// Handles Execute. The caller then calls [`Session::next`] until it returns `None`. A `max_rows` of 0 means all
+    /// rows.
+    ///
+    /// `last` says that Sync is the next message. A statement outside of a transaction then commits, and may be
+    /// retried, within Execute. Otherwise it joins the implicit transaction that [`Session::sync`] commits. So the
+    /// caller should wait for the message after Execute before it calls this.
     pub async fn execute(&mut self, portal: &str, max_rows: u32, last: bool) -> SqlResult<()> {
         let taken = self.portals.remove(portal);
         self.begin_statement(taken.as_ref().map_or("", |portal| &portal.prepared.sql))?;
@@ -266,7 +269,7 @@ impl Session {
         if matches!(taken.progress, Progress::New) {
             taken.is_paged = max_rows > 0;
             taken.savepoints = self.transaction.savepoint_count();
-            // A result in parts outlives the message: its transaction ends with Sync.
+            // A paged result outlives this message, so its transaction ends only with Sync.
             match self.start(&mut taken, last && max_rows == 0).await {
                 Ok(running) => taken.progress = Progress::Running(Box::new(running)),
                 Err(error) => return Err(self.fail_portal(portal, taken, error)),
@@ -313,7 +316,7 @@ impl Session {
         error
     }
 
-    /// COPY FROM has taken all its rows: what comes next is its tag.
+    /// Ends a COPY FROM that has stored all its rows, so that the next step is its command tag.
     pub(super) fn end_copy(&mut self, tag: String) {
         let portal = match &mut self.active {
             Active::Portal(name, _) => self.portals.get_mut(name),
@@ -329,11 +332,11 @@ impl Session {
         }
     }
 
-    /// Close of a prepared statement; one that does not exist is no error.
+    /// Handles Close of a prepared statement. An unknown name is not an error.
     pub fn close_statement(&mut self, name: &str) {
         self.statements.remove(name);
     }
-    /// Close of a portal; one that does not exist is no error.
+    /// Handles Close of a portal. An unknown name is not an error.
     pub fn close_portal(&mut self, name: &str) {
         self.portals.remove(name);
     }

@@ -11,7 +11,8 @@ use table::reader::Reader;
 use super::Session;
 use crate::cancel::Guard;
 
-/// Lends the session to a statement. A nested statement borrows it from here, and makes a host of its own.
+/// Gives a running statement access to its session. A nested statement borrows the session from here and creates its
+/// own host.
 pub(super) struct SessionHost<'a> {
     pub session: RefCell<&'a mut Session>,
     pub guard: Guard,
@@ -20,16 +21,16 @@ pub(super) struct SessionHost<'a> {
     pub inserts: super::write_host::NestedInserts,
 }
 
-/// Where expressions are computed. The default is outside of any query.
+/// The context in which expressions are evaluated. The default is outside of any query.
 #[derive(Clone, Copy)]
 pub(super) struct HostScope<'a> {
     /// The running query.
     pub query: Option<&'a CachedQuery>,
     /// That query's view of the tables.
     pub reader: Option<&'a Reader>,
-    /// The functions and triggers around it.
+    /// The enclosing function and trigger calls.
     pub call: &'a CallScope,
-    /// The query is CALL or DO outside of a transaction block.
+    /// Whether COMMIT is allowed: the query is a CALL or DO outside of a transaction block.
     pub may_commit: bool,
 }
 
@@ -57,16 +58,16 @@ impl Session {
         };
         let result = work(&host, &Runtime::new(&facts, names, &host));
         let result = match (result, host.verify_carried_keys()) {
-            // The duplicate has come first.
+            // A unique violation takes precedence, because its INSERT ran before whatever failed later.
             (result, Err(error)) if result.is_ok() || error.sqlstate == catalog::error::SqlState::UNIQUE_VIOLATION => {
                 Err(error)
             }
             (result, _) => result,
         };
         drop(host);
-        // The functions of a cancelled statement never leave their frames.
+        // The functions of a cancelled statement do not leave their settings frames themselves.
         self.leave_frames(depth);
-        // An error that has passed through a function has lost its severity.
+        // An error loses its FATAL severity on its way through a function, so return the original termination error.
         result.map_err(|error| self.backend.cancel.check_terminated().err().unwrap_or(error))
     }
 }

@@ -4,8 +4,8 @@
 //!   login role ── SET SESSION AUTHORIZATION ──► session user ── SET ROLE ──► role ── SECURITY DEFINER ──► current user
 //! ```
 //!
-//! The first two steps are settings, so transactions and savepoints undo them. The last step is a frame, which ends with its function.
-//! Roles are held by oid: a session never passes to a new role with an old name.
+//! The first two steps are settings, so transactions and savepoints undo them. The last step is a settings frame, which
+//! ends with its function. Roles are held by oid, so a session never switches to a new role that reuses a name.
 
 use catalog::{
     access::denied,
@@ -20,7 +20,7 @@ use super::{
 use crate::config::Startup;
 
 impl Session {
-    /// Gives a new session its first settings: the defaults of its database and role, then those of the startup packet.
+    /// Initialises a new session's settings: the defaults of its database and role, then those of the startup packet.
     pub(super) fn begin_settings(&mut self, startup: &Startup) -> SqlResult<()> {
         self.assign(SESSION_AUTHORIZATION, None, false)?;
         let roles = self.snapshot().roles().clone();
@@ -37,7 +37,8 @@ impl Session {
         Ok(())
     }
 
-    /// Changes a setting, for SET, RESET and `set_config`. `value`: `None` is the session's first value. `local`: until the transaction ends.
+    /// Changes a setting, for SET, RESET and `set_config`. A `value` of `None` resets it. With `local`, the change ends
+    /// with the transaction.
     pub(super) fn assign(&mut self, name: &str, value: Option<&str>, local: bool) -> SqlResult<()> {
         let of_identity = [ROLE, SESSION_AUTHORIZATION].into_iter().find(|known| known.eq_ignore_ascii_case(name));
         if value.is_some() {
@@ -101,7 +102,7 @@ impl Session {
         }
     }
 
-    /// SET LOCAL has a transaction to last for. Warns otherwise.
+    /// Returns whether SET LOCAL has an effect. Outside of a transaction block it has none, and raises a warning.
     pub(super) fn admits_local(&mut self, single: bool) -> SqlResult<bool> {
         if single {
             let message = "SET LOCAL can only be used in transaction blocks";
@@ -113,7 +114,7 @@ impl Session {
 
     /// Begins a frame with settings (`name=value`) and maybe another current user. Returns the argument for [`Session::leave_frames`].
     pub(super) fn enter_frame(&mut self, settings: &[String], user: Option<u32>) -> SqlResult<usize> {
-        // The end of the transaction must not bring the frame's settings back.
+        // Save the settings first, so that the end of the transaction does not restore the frame's values.
         self.before_setting();
         let (depth, catalog) = (self.settings.frames(), self.snapshot());
         for (name, _) in settings.iter().filter_map(|setting| setting.split_once('=')) {
@@ -129,7 +130,7 @@ impl Session {
         self.settings.leave_frames(depth);
     }
 
-    /// The session may end or cancel the sessions of the role with this name. 42501.
+    /// Fails with 42501 unless the user may cancel or terminate the sessions of the role `target`.
     pub(super) fn check_signal(&self, target: &str, terminate: bool) -> SqlResult<()> {
         let catalog = self.snapshot();
         let (verb, what, done) =

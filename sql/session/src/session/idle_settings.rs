@@ -1,11 +1,11 @@
-//! PostgreSQL's settings that have nothing to steer here: those of its planner, memory, vacuum and log. PURE.
+//! PostgreSQL settings that have no effect here: those of its planner, memory, vacuum and logging. PURE.
 //!
-//! They are taken, checked and shown, so that programs which set them go on. Names and defaults were read off a PostgreSQL 15 server.
-//! What would change a result is not among them.
+//! They are accepted, validated and shown, so that applications that set them keep working. Names and defaults are from
+//! PostgreSQL 15. No setting that would change a result is among them.
 
 use std::sync::LazyLock;
 
-/// On or off.
+/// Boolean settings, as `name=default`.
 const SWITCHES: &str = "\
     debug_pretty_print=on debug_print_parse=off debug_print_plan=off debug_print_rewritten=off enable_async_append=on \
     enable_bitmapscan=on enable_gathermerge=on enable_hashagg=on enable_hashjoin=on enable_incremental_sort=on \
@@ -17,7 +17,7 @@ const SWITCHES: &str = "\
     trace_sort=off track_activities=on track_counts=on track_io_timing=off track_wal_io_timing=off update_process_title=on \
     wal_init_zero=on wal_recycle=on";
 
-/// Numbers, with a unit or without.
+/// Numeric settings with an optional unit, as `name=default`.
 const AMOUNTS: &str = "\
     backend_flush_after=0 client_connection_check_interval=0 commit_delay=0 commit_siblings=5 cpu_index_tuple_cost=0.005 \
     cpu_operator_cost=0.0025 cpu_tuple_cost=0.01 cursor_tuple_fraction=0.1 deadlock_timeout=1s default_statistics_target=100 \
@@ -34,7 +34,7 @@ const AMOUNTS: &str = "\
     vacuum_multixact_failsafe_age=1600000000 vacuum_multixact_freeze_min_age=5000000 vacuum_multixact_freeze_table_age=150000000 \
     wal_sender_timeout=1min wal_skip_threshold=2MB";
 
-/// One of the words behind the colon.
+/// Enum settings, as `name=default:allowed,values`.
 const WORDS: &str = "\
     compute_query_id=auto:auto,regress,on,off constraint_exclusion=partition:partition,on,off \
     default_toast_compression=pglz:pglz,lz4 force_parallel_mode=off:off,on,regress log_error_verbosity=default:terse,default,verbose \
@@ -44,12 +44,12 @@ const WORDS: &str = "\
     stats_fetch_consistency=cache:none,cache,snapshot \
     track_functions=none:none,pl,all wal_compression=off:pglz,lz4,zstd,on,off";
 
-/// Any text.
+/// String settings, as `name=default`.
 const TEXTS: &str = "\
     backtrace_functions= dynamic_library_path=$libdir local_preload_libraries= session_preload_libraries= temp_tablespaces= \
     wal_consistency_checking=";
 
-/// What a setting's value may be.
+/// The type of a setting's value.
 enum Form {
     Switch,
     Amount,
@@ -59,9 +59,9 @@ enum Form {
 
 /// A setting without effect.
 pub(super) struct Idle {
-    /// Its name.
+    /// The setting's name.
     pub name: &'static str,
-    /// Its value until it is set.
+    /// The setting's default value.
     pub default: &'static str,
     form: Form,
 }
@@ -87,18 +87,18 @@ static ALL: LazyLock<Vec<Idle>> = LazyLock::new(|| {
     all
 });
 
-/// All of them, by name.
+/// Returns all no-effect settings, sorted by name.
 pub(super) fn all() -> &'static [Idle] {
     &ALL
 }
 
-/// The setting of a name, in any case.
+/// Finds a setting by name, ignoring case.
 pub(super) fn find(name: &str) -> Option<&'static Idle> {
     ALL.iter().find(|idle| idle.name.eq_ignore_ascii_case(name))
 }
 
 impl Idle {
-    /// A value as SHOW gives it; `None` for one that the setting cannot have.
+    /// Returns a value as SHOW prints it; `None` if it is invalid for the setting.
     pub(super) fn checked(&self, value: &str) -> Option<String> {
         let value = value.trim();
         match &self.form {
@@ -120,7 +120,7 @@ impl Idle {
     }
 }
 
-/// `parse_bool`: also the beginnings of the words.
+/// Parses a boolean like PostgreSQL's `parse_bool`, which accepts unique prefixes.
 pub(super) fn switch(value: &str) -> Option<bool> {
     let lower = value.to_lowercase();
     let begins = |word: &str, least: usize| lower.len() >= least && word.starts_with(&lower);

@@ -57,7 +57,8 @@ fn authorize(catalog: &CatalogSnapshot, table: &Table) -> SqlResult<()> {
 }
 
 impl Session {
-    /// Answers [`pg::check_table::NAME`]: the faults of the table with this oid, as one `text[]` with three elements for each.
+    /// Implements [`pg::check_table::NAME`]. Returns the faults of the table with this oid as one `text[]`, with three
+    /// elements per fault.
     pub(super) async fn call_check_table(&mut self, oid: &Datum) -> SqlResult<Datum> {
         let oid = oid.as_i64().and_then(|oid| u32::try_from(oid).ok()).unwrap_or_default();
         let faults = self.check_table(oid).await?;
@@ -76,7 +77,7 @@ impl Session {
             let tables = tables_read(&catalog, table.id);
             self.lock_for(FUNCTION, |_| tables.iter().map(|id| (*id, Mode::AccessShare)).collect()).await?;
             let (reader, _) = self.newest_reader(&tables).await?;
-            // The descriptors must be those of the snapshot, and the locks do not keep off every change.
+            // The descriptors must match the snapshot, and ACCESS SHARE does not block every schema change.
             let newest = self.snapshot();
             if tables.iter().all(|id| catalog.by_id(*id) == newest.by_id(*id)) {
                 let settings = FormatSettings { now_us: self.gateway.now_us() as i64, ..self.settings.format.clone() };
@@ -88,7 +89,8 @@ impl Session {
         }
     }
 
-    /// Like [`Session::reader`], at a snapshot that is taken now. 40001 if one of `tables` has got another form meanwhile.
+    /// Like [`Session::reader`], but with a fresh snapshot. Fails with 40001 if that snapshot is too old for one of
+    /// `tables`.
     pub(super) async fn newest_reader(&mut self, tables: &[u32]) -> SqlResult<(Reader, Option<Txn>)> {
         let (reader, filling) = self.reader().await?;
         let (reader, catalog) = (reader.at_fresh_snapshot(), self.snapshot());

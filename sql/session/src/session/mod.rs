@@ -5,21 +5,23 @@
 //!   simple ─▶ each statement of the text the same way, with its own portal
 //! ```
 //!
-//! The session knows PostgreSQL's rules of transactions, statements and portals; it does not know the wire. It is fed one message after
-//! another (`&mut self`), and rows leave it a batch at a time, so that a slow client holds back the scan and not memory.
+//! The session implements PostgreSQL's rules for transactions, statements and portals, but not the wire format. It
+//! handles one message at a time (`&mut self`) and returns rows in batches, so a slow client slows the scan instead of
+//! filling memory.
 //!
-//! A future is copied whenever it is made, so rare steps of the usual statements are boxed. A test holds the sizes.
+//! A future is copied when it is created, so the rare steps of common statements are boxed. A test checks the sizes of
+//! the futures.
 //!
 //! | file | |
 //! | --- | --- |
 //! | `transaction` | BEGIN to COMMIT, schema changes included |
 //! | `query`, `host` | one statement in the executor, at any depth |
-//! | `query_portal`, `output`, `cursor`, `scroll` | its rows on their way to the client |
+//! | `query_portal`, `output`, `cursor`, `scroll` | delivering a query's rows to the client |
 //! | `connect`, `local` | new sessions |
-//! | `run` | statements on rows, with their retries |
+//! | `run` | queries and DML, with their retries |
 //! | `command` | everything else: SET, DDL, PREPARE … |
 //! | `identity` | the roles that the session acts as |
-//! | `own` | statements without a plan, a file each |
+//! | `own` | utility statements that run without a plan, one file each |
 //! | `constraints` | what is checked at COMMIT |
 //! | `access_mode` | READ ONLY |
 //! | `integrity` | `flaredb.check_table` |
@@ -29,10 +31,10 @@
 //! | `table_locks` | LOCK TABLE, and waiting for tables |
 //! | `tables_in_use` | DDL under the transaction's own cursors and deferred checks |
 //! | `extended` | the messages of the extended protocol |
-//! | `called` | functions that ask the session |
-//! | `sizes` | `pg_table_size` and its kin |
+//! | `called` | built-in functions that need the session |
+//! | `sizes` | `pg_table_size` and related functions |
 //! | `tables` | system tables about the session |
-//! | `temporary` | the end of temporary tables |
+//! | `temporary` | dropping temporary tables |
 //! | `triggers` | triggers of TRUNCATE, deferred triggers |
 
 mod access_mode;
@@ -117,18 +119,18 @@ pub use step::{CopyFormat, RowBatch, RowShape, Step};
 /// How long a closing session waits for the locks that it needs to drop its temporary objects.
 const CLEANUP_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(600);
 
-/// For ReadyForQuery.
+/// The transaction status that ReadyForQuery reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransactionStatus {
-    /// `I`
+    /// `I`: not in a transaction block.
     Idle,
-    /// `T`
+    /// `T`: in a transaction block.
     InTransaction,
-    /// `E`: only ROLLBACK gets out.
+    /// `E`: in a failed transaction block, which only a rollback ends.
     Failed,
 }
 
-/// What Describe says about a prepared statement.
+/// The answer to a Describe message for a prepared statement.
 #[derive(Clone, Debug)]
 pub struct StatementDescription {
     /// Types of the parameters.
@@ -137,14 +139,14 @@ pub struct StatementDescription {
     pub fields: Option<Arc<[Field]>>,
 }
 
-/// What [`Session::next`] goes on with.
+/// The work that [`Session::next`] continues.
 enum Active {
     Nothing,
-    /// A portal of the extended protocol, and how many rows it may still give.
+    /// A portal of the extended protocol, and the remaining row limit of its Execute.
     Portal(String, Option<u64>),
     /// The statements of a Query message.
     Simple(Box<Queue>),
-    /// The same, while they are one transaction that may be repeated.
+    /// The statements of a Query message, while they form one transaction that can still be retried.
     Batch(Box<Batch>),
 }
 
@@ -164,9 +166,9 @@ pub struct Session {
     notices: Vec<SqlError>,
     changes: Vec<(String, String)>,
     deadline: Option<Instant>,
-    /// It has made temporary tables.
+    /// Whether the session has created temporary objects.
     has_temporary: bool,
-    /// Counts the changes of what names mean to the session: of the schema, the search path, the user.
+    /// Counts the changes that affect name resolution: of the schema, the search path or the user.
     schema_changes: u64,
     view: search_path::View,
 }
@@ -251,11 +253,12 @@ impl Session {
         SqlError::internal("internal error: the statement was ended, see the server's log")
     }
 
-    /// Whether a transaction is open.
+    /// Returns the transaction status.
     pub fn status(&self) -> TransactionStatus {
         self.transaction.status()
     }
-    /// Completes with a fatal error when the client, from now on, has been silent for too long: 25P03 in a transaction, 57P05 outside.
+    /// Returns a future that yields a fatal error after the idle timeout: 25P03 in a transaction, 57P05 outside. `None`
+    /// if no timeout is set.
     pub fn idle_limit(&self) -> Option<BoxFuture<'static, SqlError>> {
         let (limit, error) = match self.status() {
             TransactionStatus::Idle => (self.settings.typed.idle_session_timeout?, SqlError::idle_session()),
@@ -264,7 +267,7 @@ impl Session {
         Some(self.gateway.config().clock.sleep(limit).map(|()| error).boxed())
     }
 
-    /// For ReadyForQuery: the session waits for the client now.
+    /// Marks the session as waiting for the client, and returns the status for ReadyForQuery.
     pub fn rest(&mut self) -> TransactionStatus {
         let status = self.status();
         let state = match status {
@@ -277,11 +280,11 @@ impl Session {
         self.backend.rests(state, self.gateway.now_us());
         status
     }
-    /// The session as others see it.
+    /// Returns the part of the session's state that other sessions can access.
     pub fn backend(&self) -> &Arc<Backend> {
         &self.backend
     }
-    /// Cancels the running statement from another task, or ends the session.
+    /// Returns a token with which another task can cancel the running statement or terminate the session.
     pub fn cancel_token(&self) -> CancelToken {
         self.backend.cancel.clone()
     }

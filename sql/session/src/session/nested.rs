@@ -22,13 +22,13 @@ use super::{
 };
 use crate::thread;
 
-/// The name of the savepoint at this position that a block with EXCEPTION has set. No statement can say it.
+/// Returns the savepoint name for a PL/pgSQL block with EXCEPTION. It contains a NUL, so no SQL statement can name it.
 fn block_name(position: usize) -> String {
     format!("\0{position}")
 }
 
 impl SessionHost<'_> {
-    /// The text that other sessions see while they wait for this one.
+    /// Returns the statement text that lock views show for this session.
     fn shown_text(&self) -> Arc<str> {
         self.scope
             .query
@@ -48,7 +48,7 @@ impl SessionHost<'_> {
             .ok_or_else(|| pg::Error::internal("a statement has foreign plans"))
     }
 
-    /// How a statement of a function with this scope runs.
+    /// Returns the options, including the snapshot, for a statement of a function with this scope.
     fn nested_options(&self, session: &mut Session, scope: &CallScope) -> SqlResult<QueryOptions> {
         let reader = match scope.snapshot() {
             SnapshotChoice::Fresh => None,
@@ -225,7 +225,8 @@ impl StatementHost for SessionHost<'_> {
 }
 
 impl Session {
-    /// Sets a savepoint, also in the tables that running statements fill. Returns its position.
+    /// Sets a savepoint, also in the transactions that running statements use to fill unpublished tables. Returns its
+    /// position.
     async fn begin_subtransaction(&mut self) -> SqlResult<usize> {
         let position = self.open(false)?.savepoints.len();
         self.place_savepoint(block_name(position)).await?;
@@ -244,7 +245,8 @@ impl Session {
         self.return_to_savepoint(&block_name(position)).await
     }
 
-    /// 0A000 for a new index or storage of a table that a running statement fills: it would lack the rows of that statement.
+    /// Runs a function's utility statement. Fails with 0A000 if it gives a table that an outer statement is filling a
+    /// new index or storage, which would lack that statement's rows.
     async fn run_nested_utility(&mut self, text: &str) -> SqlResult<u64> {
         let before = self.snapshot();
         let count = self.run_utility(text).await?;

@@ -1,4 +1,5 @@
-//! Tables whose storage is newer than the transaction's snapshot. [`table::old_snapshot`] says what it sees of them.
+//! Reads of tables whose storage is newer than the transaction's snapshot. [`table::old_snapshot`] defines what the
+//! snapshot sees.
 
 use std::sync::Arc;
 
@@ -22,7 +23,7 @@ impl Session {
         if self.is_past() {
             return self.unchanged_since(tables, &catalog);
         }
-        // A snapshot that is still to be taken is later than everything that is known here.
+        // A snapshot that is not taken yet will be newer than every table's storage.
         let Some(read_ts) = reader.main().read_ts_taken() else { return Ok(()) };
         let is_fixed = self.open(false)?.fixed_snapshot() == Some(read_ts);
         for &(id, _) in tables {
@@ -49,7 +50,7 @@ impl Session {
         tables.iter().any(|table| txn.has_reinserted() || catalog.is_replaced_since(table.id, read_ts))
     }
 
-    /// Tells `reader` how the transaction has read such tables so far.
+    /// Adds to `reader` the `OldSnapshot`s that the transaction has resolved so far.
     pub(super) fn add_old_snapshots(&self, reader: &mut Reader) {
         for (storage_id, snapshot) in &self.transaction.old_snapshots {
             snapshot.iter().for_each(|snapshot| reader.add_old_snapshot(*storage_id, snapshot));

@@ -1,4 +1,4 @@
-//! From the executor's values to the rows that a client gets.
+//! Converts the executor's values to rows for the client.
 
 use std::sync::Arc;
 
@@ -11,7 +11,8 @@ use pg::{Value, eval::value_bytes};
 
 use super::{RowBatch, RowShape, Session, host::HostScope};
 
-/// Bytes of values in a batch for the client, about. A statement whose result fits into one batch can still be retried.
+/// Approximate bytes of values in a batch for the client. A statement whose result fits into one batch can still be
+/// retried.
 const BATCH_BYTES: usize = 512 << 10;
 /// `pg_type.oid` of aclitem and of its array, which have no binary form.
 const ACLITEM_TYPES: [u32; 2] = [1033, 1034];
@@ -19,7 +20,7 @@ const ACLITEM_TYPES: [u32; 2] = [1033, 1034];
 /// Collects the rows of one batch.
 #[derive(Default)]
 pub(super) struct RowBuffer {
-    /// Row after row.
+    /// The values, row after row.
     pub values: Vec<Value>,
     pub count: usize,
     bytes: usize,
@@ -27,12 +28,12 @@ pub(super) struct RowBuffer {
 }
 
 impl RowBuffer {
-    /// One that only counts, for MOVE.
+    /// Creates a buffer that only counts rows, for MOVE.
     pub fn discarding() -> Self {
         RowBuffer { discards: true, ..RowBuffer::default() }
     }
 
-    /// Returns whether there is room for another row.
+    /// Adds a row. Returns whether the buffer can take another one.
     pub fn push(&mut self, row: impl Iterator<Item = Value>) -> bool {
         self.count += 1;
         if !self.discards {

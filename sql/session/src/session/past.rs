@@ -1,12 +1,13 @@
 //! Reading the past: AS OF SYSTEM TIME, and reads from the nearest replica.
 //!
-//! Such a transaction is read-only, has one snapshot, and holds back the collection of what it may still read. It reads rows as their
-//! tables are made now; so the catalog is read at that time, too, unless this gateway knows that nothing of it has changed, and
-//! a table that has changed since is refused: its rows may have been elsewhere, and entries of an index not yet there.
+//! Such a transaction is read-only, has one snapshot, and holds back garbage collection. Rows are decoded with the
+//! current descriptors, so a table that has changed since the snapshot is refused: its rows may have moved, and its
+//! indexes may be incomplete. To detect that, the catalog is read at the snapshot too, unless this gateway knows that
+//! it is unchanged.
 //!
-//! With `flaredb.read_from = 'nearest'` a statement or transaction that only reads has a snapshot some seconds old, which other
-//! replicas than the leaders have, too. It needs no catalog of then: if this gateway knows of a change of one of its tables since,
-//! or has not been there for so long, the statement reads from the leaders as it is now.
+//! With `flaredb.read_from = 'nearest'`, a read-only statement or transaction uses a snapshot a few seconds old, which
+//! followers can serve. It needs no past catalog: if one of its tables has changed since, or this gateway started too
+//! recently to know, it reads current data from the leaders.
 
 use std::{sync::Arc, time::Duration};
 
@@ -26,13 +27,13 @@ use crate::{
     statement::{Moment, NEARBY},
 };
 
-/// How old a timestamp of PD's may be behind which the nearest replicas are read. Together with [`NEARBY`] what the documentation
-/// promises.
+/// Maximum age of the PD timestamp from which a nearest-replica snapshot is derived. Together with [`NEARBY`] it gives
+/// the documented staleness bound.
 const RECENT: Duration = Duration::from_secs(1);
 
 impl Session {
-    /// Has a statement of a session that reads from the nearest replicas begin its transaction so, if it can. `single`: it is alone
-    /// in it.
+    /// Begins the transaction at a stale snapshot that the nearest replicas can serve, if the statement allows that.
+    /// `single` means that the statement is the whole transaction.
     pub(super) async fn look_nearby(&mut self, plan: &StatementPlan, single: bool) -> SqlResult<()> {
         if plan.writes || plan.volatile || plan.tables.is_empty() || plan.as_of.is_some() {
             return Ok(());
@@ -74,7 +75,8 @@ impl Session {
         Ok(running)
     }
 
-    /// A statement that says AS OF SYSTEM TIME is about to run: its transaction, which is no other's, reads the past.
+    /// Begins the past transaction of a statement with its own AS OF SYSTEM TIME. Fails with 0A000 in a transaction
+    /// block.
     pub(super) async fn look_back(&mut self, moment: &Moment, plan: &StatementPlan) -> SqlResult<()> {
         if self.in_block() {
             let message = "AS OF SYSTEM TIME of a statement in a transaction block";
@@ -83,7 +85,8 @@ impl Session {
         self.enter_past(moment, Some(&plan.tables)).await
     }
 
-    /// `tables`: all that will be read, if they are known. The catalog of then is not needed if they are known to be as they were.
+    /// Begins a read-only transaction at `moment`. `tables` are all tables that it will read, if known; if they are
+    /// unchanged, the past catalog is not loaded.
     async fn enter_past(&mut self, moment: &Moment, tables: Option<&[(u32, Mode)]>) -> SqlResult<()> {
         let settings = self.settings.format.clone();
         let client = self.gateway.client().clone();
@@ -99,7 +102,7 @@ impl Session {
             let is_known = tables.is_some_and(|tables| catalog.same_since(tables, at));
             let past = if is_known { None } else { Some(store::load_past(&txn).await?.of_database(database)) };
             let past = past.map(|past| Arc::new(past.upgrade(&pg::Facts::default()).applied_to(&past)));
-            // Types that are dropped by now become known. The others keep their present form.
+            // Register the types that have been dropped since. The others keep their current definition.
             if let Some(past) = &past {
                 [past, &catalog].into_iter().for_each(|catalog| catalog::learned::learn(catalog));
             }
@@ -119,12 +122,12 @@ impl Session {
         }
     }
 
-    /// The open transaction reads AS OF SYSTEM TIME.
+    /// Returns whether the open transaction reads AS OF SYSTEM TIME.
     pub(super) fn is_past(&self) -> bool {
         self.past().is_some()
     }
 
-    /// 55000 for a table that is not as it was then.
+    /// Fails with 55000 if one of the tables was created or changed after the time of AS OF SYSTEM TIME.
     pub(super) fn unchanged_since(&self, tables: &[(u32, Mode)], now: &CatalogSnapshot) -> SqlResult<()> {
         let Some(past) = self.past() else { return Ok(()) };
         for table in tables.iter().filter_map(|(id, _)| now.by_id(*id)) {

@@ -25,7 +25,7 @@ use crate::{
     statement::Command,
 };
 
-/// Most prepared statements and most portals of a session.
+/// Maximum number of prepared statements of a session, and also of its portals.
 pub(super) const MAX_NAMED: usize = 10_000;
 
 /// A prepared statement.
@@ -33,23 +33,24 @@ pub(super) const MAX_NAMED: usize = 10_000;
 pub(super) struct Prepared {
     pub sql: String,
     pub command: Command,
-    /// As the client declared them.
+    /// The parameter types, as declared by the client or inferred at the first planning.
     pub declared: Vec<PgType>,
     pub plan: Arc<StatementPlan>,
     /// `None` for a statement that was not analysed, and after DISCARD PLANS.
     pub analysis: Option<Arc<Analysis>>,
-    /// Found by its shape in the simple protocol: `command` says nothing.
+    /// Whether the plan was found in the cache by its shape, without parsing. `command` is then a placeholder.
     pub unparsed: bool,
-    /// Of the simple protocol: the client is told of its columns when it runs, and they may be others by then.
+    /// Whether it comes from the simple protocol, which describes the result at run time. Replanning may then change
+    /// its columns.
     pub simple: bool,
-    /// How it got its name, if it has one.
+    /// The data for `pg_prepared_statements` or `pg_cursors`, if it has a name.
     pub named: Option<Named>,
-    /// What runs for [`crate::plan::PlanKind::Utility`].
+    /// The statement to run for [`crate::plan::PlanKind::Utility`].
     pub utility: Option<Arc<dyn OwnStatement>>,
 }
 
 impl Prepared {
-    /// One without a name and without a parse tree.
+    /// Creates an unnamed prepared statement without a parse tree.
     pub(super) fn new(sql: String, plan: Arc<StatementPlan>) -> Self {
         let (command, declared) = (Command::Empty, Vec::new());
         Prepared {
@@ -72,7 +73,7 @@ pub(super) struct CursorOptions {
     /// SCROLL or NO SCROLL.
     pub scroll: Option<bool>,
     pub is_binary: bool,
-    /// A FOR loop of PL/pgSQL reads it.
+    /// Whether a FOR loop of PL/pgSQL is reading the cursor.
     pub is_pinned: bool,
 }
 
@@ -82,17 +83,19 @@ pub(super) struct Portal {
     pub plan: Arc<StatementPlan>,
     pub params: Vec<Datum>,
     pub formats: Vec<Format>,
-    /// `None` for a portal of the protocol.
+    /// The cursor's options; `None` for a portal of the protocol.
     pub cursor: Option<CursorOptions>,
     pub progress: Progress,
     pub hold: Hold,
-    /// Its rows are asked for in parts, so none is computed ahead.
+    /// Whether the rows are fetched in parts, so that none may be computed ahead.
     pub is_paged: bool,
-    /// It starts before its first Execute. A key plan would read, lock and fail at that start, so the executor runs it.
+    /// Whether the portal starts at Bind, before its first Execute. A key plan would already read, lock and fail then,
+    /// so the executor runs it.
     pub starts_at_bind: bool,
-    /// Its query has begun to compute rows. From then on, the simple protocol describes the result even before an error.
+    /// Whether the query has begun to compute rows. From then on, the simple protocol describes the result even before
+    /// an error.
     pub is_streaming: bool,
-    /// From its second Execute on: the rows that the current one has sent.
+    /// The number of rows that the current Execute has sent; `None` during the first Execute.
     pub resumed_rows: Option<u64>,
     /// When the statement started, if statements are counted.
     pub started: Option<kv::Instant>,
@@ -100,30 +103,30 @@ pub(super) struct Portal {
     pub savepoints: usize,
 }
 
-/// WITH HOLD.
+/// The WITH HOLD state of a cursor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Hold {
-    /// It ends with its transaction.
+    /// Not held: the cursor ends with its transaction.
     No,
-    /// It stays when its transaction commits.
+    /// Declared WITH HOLD, in a transaction that is still open.
     Wanted,
-    /// All its rows are kept, and its transaction is about to commit.
+    /// All rows are stored, and the transaction is about to commit.
     Stored,
-    /// Its transaction has ended, and all its rows are kept.
+    /// All rows are stored, and the transaction has ended.
     Done,
 }
 
 pub(super) enum Progress {
     New,
     Running(Box<Running>),
-    /// It has given all it had; the tag is given again.
+    /// The statement has completed. Another Execute repeats this command tag.
     Done(String),
-    /// An error has ended its query.
+    /// The statement has failed.
     Failed,
 }
 
 impl Portal {
-    /// One that has not started, with its result in text.
+    /// Creates a portal that has not started, with results in text format.
     pub(super) fn new(prepared: Arc<Prepared>, params: Vec<Datum>) -> Self {
         Portal {
             plan: Arc::clone(&prepared.plan),
@@ -142,13 +145,13 @@ impl Portal {
             savepoints: 0,
         }
     }
-    /// Whether it has yet to read rows of a table with one of these storage ids.
+    /// Returns whether the portal still has to read rows of a table with one of these storage ids.
     pub(super) fn still_reads(&self, storage_ids: &[u32], catalog: &CatalogSnapshot) -> bool {
         let is_reading = matches!(&self.progress, Progress::Running(running) if running.is_reading());
         let mut tables = self.plan.tables.iter().filter_map(|(id, _)| catalog.by_id(*id));
         is_reading && tables.any(|table| storage_ids.contains(&table.storage_id))
     }
-    /// Its rows, if it has started in the executor.
+    /// Returns the portal's row source, if it has started in the executor.
     pub(super) fn query_rows(&mut self) -> Option<&mut QueryRows> {
         let Progress::Running(running) = &mut self.progress else { return None };
         if let Source::Query(rows) = &mut running.source { Some(rows) } else { None }
@@ -211,11 +214,11 @@ pub(super) enum Source {
     },
 }
 
-/// What CommandComplete will say.
+/// The command tag for CommandComplete.
 pub(super) enum Tag {
-    /// SELECT and the rows that were sent.
+    /// `SELECT` and the number of rows sent.
     Select,
-    /// The same for FETCH.
+    /// `FETCH` and the number of rows sent.
     Fetch,
     Fixed(String),
     /// EmptyQueryResponse.
@@ -236,7 +239,7 @@ pub struct Running {
 }
 
 impl Running {
-    /// One that gives no rows.
+    /// Creates a completed statement without rows, with this command tag.
     pub(super) fn done(tag: impl Into<String>) -> Self {
         Self::with_tag(Tag::Fixed(tag.into()))
     }
@@ -257,7 +260,7 @@ impl Running {
             single: false,
         }
     }
-    /// It has yet to read from its tables.
+    /// Returns whether the statement still has rows to read from its tables.
     pub(super) fn is_reading(&self) -> bool {
         match &self.source {
             Source::Query(rows) => rows.running.is_some(),
@@ -273,7 +276,7 @@ impl Running {
         };
         count.ok_or_else(|| SqlError::internal("an INSERT without a count"))
     }
-    /// What CommandComplete says.
+    /// Returns the text of CommandComplete; `None` for an empty query.
     pub(super) fn tag(&self) -> Option<String> {
         match &self.tag {
             Tag::Select => Some(["SELECT ", itoa::Buffer::new().format(self.sent)].concat()),
@@ -284,7 +287,7 @@ impl Running {
     }
 }
 
-/// 26000.
+/// Returns error 26000 for an unknown prepared statement.
 pub(super) fn no_statement(name: &str) -> SqlError {
     let message = if name.is_empty() {
         "unnamed prepared statement does not exist".to_owned()
@@ -294,12 +297,12 @@ pub(super) fn no_statement(name: &str) -> SqlError {
     SqlError::new(SqlState::INVALID_SQL_STATEMENT_NAME, message)
 }
 
-/// 34000.
+/// Returns error 34000 for an unknown portal.
 pub(super) fn no_portal(name: &str) -> SqlError {
     SqlError::new(SqlState::INVALID_CURSOR_NAME, format!("portal \"{name}\" does not exist"))
 }
 
-/// 53400 when a session has too many of something.
+/// Fails with 53400 if the session already has `MAX_NAMED` statements or portals. `what` names which.
 pub(super) fn check_count(count: usize, what: &str) -> SqlResult<()> {
     if count < MAX_NAMED {
         return Ok(());

@@ -35,15 +35,15 @@ use crate::thread;
 /// How a query runs. The default is that of a statement that takes its own snapshot and is read to its end.
 #[derive(Default)]
 pub(super) struct QueryOptions {
-    /// The view of the calling statement, for a query of a function that is not VOLATILE.
+    /// The calling statement's snapshot, for a query of a function that is not VOLATILE.
     pub reader: Option<Reader>,
-    /// The functions and triggers around it.
+    /// The enclosing function and trigger calls.
     pub scope: CallScope,
     /// How many rows the caller will ask for.
     pub demand: Demand,
     /// The plan for these parameters, if the caller has made it and taken its locks.
     pub plan: Option<Arc<CachedPlan>>,
-    /// The nodes are measured, for EXPLAIN ANALYZE.
+    /// Whether to measure the plan's nodes, for EXPLAIN ANALYZE.
     pub instruments: bool,
     /// See [`HostScope::may_commit`].
     pub may_commit: bool,
@@ -54,13 +54,13 @@ pub(super) struct RunningQuery {
     pub query: Arc<CachedQuery>,
     pub executor: Executor,
     reader: Reader,
-    /// Holds its writes to tables that only this transaction knows, and commits when the query ends.
+    /// A separate transaction for the query's writes to unpublished tables. It commits when the query ends.
     filling: Option<Txn>,
-    /// The unpublished tables that it and the statements around it write. `None`: it adds none.
+    /// The unpublished tables that this query and the enclosing statements write; `None` if this query adds none.
     fills: Option<OpenFills>,
     scope: CallScope,
     may_commit: bool,
-    /// The rows that it has given.
+    /// The number of rows returned so far.
     row_count: u64,
     is_exhausted: bool,
 }
@@ -70,7 +70,7 @@ struct SessionPlanMaker<'a> {
     session: &'a mut Session,
     query: &'a CachedQuery,
     settings: PlanSettings,
-    /// Those of the execution that needs a plan.
+    /// The parameter values of the execution that needs a plan.
     parameters: &'a [Value],
     /// Indexes that are newer than this snapshot are left out.
     read_ts: Option<Timestamp>,
@@ -163,7 +163,7 @@ impl Session {
         self.choose_plan(query, parameters, &QueryOptions::default()).map(|chosen| Arc::clone(&chosen.plan))
     }
 
-    /// The cached plan or a new one. Its locks are not taken.
+    /// Returns the cached plan or a new one, without taking the plan's locks.
     pub(super) fn choose_plan(
         &mut self,
         query: &CachedQuery,
@@ -208,7 +208,8 @@ impl Session {
         }
     }
 
-    /// Plans a locked query and takes its view of the tables. Reads no row yet. 25006 for a write in a read-only transaction.
+    /// Plans a locked query and takes its snapshot, but reads no row yet. Fails with 25006 for a write in a read-only
+    /// transaction.
     pub(super) fn start_query(
         &mut self,
         query: &Arc<CachedQuery>,
@@ -227,7 +228,7 @@ impl Session {
                     (reader.within(&self.transaction.fills).as_statement(), filling)
                 }
             };
-            // A snapshot is taken at its first use. That must not come after a function's wait.
+            // Snapshots are taken lazily. Take this one now, before a function can wait.
             if query.may_wait && (!plan.scanned.is_empty() || query.statement().calls_users()) {
                 reader.main().read_ts().await?;
             }
@@ -257,7 +258,7 @@ impl Session {
         })
     }
 
-    /// The open fills, with the unpublished tables that a query writes or that its foreign keys reach.
+    /// Returns the unpublished tables being filled, plus those that a query writes directly or through foreign keys.
     fn fills_with(&self, query: &CachedQuery, reader: &Reader) -> OpenFills {
         let (mut fills, catalog, newest) = (self.transaction.fills.clone(), query.catalog(), reader.reading_newest());
         let written = query.tables.iter().filter(|(_, mode)| *mode == Mode::RowExclusive);
@@ -267,7 +268,7 @@ impl Session {
         fills
     }
 
-    /// Calls the executor of a query, which counts as active meanwhile.
+    /// Runs `work` with a query's executor. The query is listed in `active_queries` meanwhile.
     pub(super) fn with_executor<T>(
         &mut self,
         running: &mut RunningQuery,
@@ -306,7 +307,8 @@ impl Session {
         Ok(running.is_exhausted)
     }
 
-    /// Ends a query. A write runs to its end, with its AFTER triggers. Returns the number of rows that were written or given.
+    /// Ends a query. A write first runs to completion, including its AFTER triggers. Returns the number of rows written
+    /// or returned.
     pub(super) fn finish_query(&mut self, running: &mut RunningQuery) -> SqlResult<u64> {
         if running.query.write_kind.is_some() {
             self.fetch_rows(running, |_, _| Ok(true))?;

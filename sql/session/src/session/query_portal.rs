@@ -1,7 +1,7 @@
 //! The portal of a statement in the executor. All of this runs on the session's thread.
 //!
-//! A query computes its rows as they are fetched. A write, CALL and a statement under rules run to their end first, and their rows
-//! wait in a store that spills, as those of a held cursor do.
+//! A query computes its rows as they are fetched. A write, a CALL and a statement rewritten by rules run to completion
+//! first. Their rows are kept in a store that spills to disk, like those of a held cursor.
 
 use std::sync::Arc;
 
@@ -22,34 +22,35 @@ use super::{
 };
 use crate::plan::QueryStatement;
 
-/// The rows that the planner expects a client to fetch from a cursor before it may lose interest.
+/// The number of rows that the planner assumes a client will fetch from a cursor.
 const CURSOR_ROWS: u64 = 1000;
 
 /// The result of a query.
 pub(super) struct QueryRows {
     pub query: Arc<CachedQuery>,
-    /// `None` once the query has given all its rows.
+    /// The running query; `None` once it has returned all its rows.
     pub running: Option<RunningQuery>,
     pub rows: CursorRows,
 }
 
-/// What is known of a portal's statement when its tables are locked.
+/// A portal's parameter values and chosen plan, once its tables are locked.
 #[derive(Default)]
 pub(super) struct BoundPlan {
     parameters: Vec<Value>,
-    /// Of the first query.
+    /// The plan of the statement's first query.
     pub plan: Option<Arc<CachedPlan>>,
 }
 
 impl QueryRows {
-    /// No row is left to fetch.
+    /// Returns whether no row is left to fetch.
     fn is_at_end(&self) -> bool {
         self.running.is_none() && self.rows.position() >= self.rows.count()
     }
 }
 
 impl Portal {
-    /// What the planner is told. The row limit of an Execute message is left out, so that it does not displace a shared plan.
+    /// Returns the row demand to plan for. The row limit of an Execute message is ignored, so that it does not displace
+    /// a shared plan.
     fn planned_demand(&self) -> Demand {
         if self.cursor.is_some() { Demand::About(CURSOR_ROWS) } else { Demand::All }
     }
@@ -72,7 +73,8 @@ impl Session {
         Ok(BoundPlan { plan: Some(self.choose_plan(query, &parameters, &options)?), parameters })
     }
 
-    /// Starts a portal's statement. `single`: it is all of its transaction. `again`: it has met a conflict before.
+    /// Starts a portal's statement. `single` means that it is the whole transaction, and `again` that this is a retry
+    /// after a conflict.
     pub(super) fn start_portal(
         &mut self,
         statement: &QueryStatement,
@@ -126,7 +128,7 @@ impl Session {
         Ok(result)
     }
 
-    /// Adds the next rows of a query, `most` at most, to those that are ready for the client.
+    /// Adds up to `most` rows of a query to the batches that are ready for the client.
     pub(super) fn fetch_batch(
         &mut self,
         running: &mut Running,
@@ -146,7 +148,7 @@ impl Session {
         Ok(())
     }
 
-    /// The shape for the later rows of a result, which are shown by the session's present settings.
+    /// Returns `shape` with the session's current format settings, for the remaining rows of a result.
     pub(super) fn with_present_formats(&self, shape: &RowShape) -> Arc<RowShape> {
         Arc::new(RowShape { types: shape.types.clone(), settings: self.settings.format.clone() })
     }
@@ -187,7 +189,7 @@ impl Session {
         if std::mem::take(left) > 0 { rows.move_to(rows.count() + 1) } else { Ok(()) }
     }
 
-    /// Moves over rows without giving them. Returns their number.
+    /// Skips rows without returning them. Returns how many were skipped.
     pub(super) fn skip_rows(&mut self, source: &mut QueryRows, mut left: i64) -> SqlResult<u64> {
         let mut count = 0;
         while left != 0 {
@@ -199,7 +201,8 @@ impl Session {
         Ok(count)
     }
 
-    /// Moves next to the first row that FETCH gives, and returns the signed number of rows to read from there (manual, FETCH).
+    /// Positions the cursor next to the first row that FETCH returns. Returns the signed number of rows to read from
+    /// there (manual, FETCH).
     pub(super) fn seek(&mut self, source: &mut QueryRows, motion: Motion) -> SqlResult<i64> {
         let position = source.rows.position();
         let offset = match motion {
@@ -217,7 +220,7 @@ impl Session {
         self.skip_rows(source, offset - offset.signum()).map(|_| offset.signum())
     }
 
-    /// MOVE. Returns the number of rows that FETCH would have given.
+    /// Runs MOVE. Returns the number of rows that FETCH would have returned.
     pub(super) fn move_over(&mut self, source: &mut QueryRows, motion: Motion) -> SqlResult<u64> {
         if matches!(motion, Motion::By(0) | Motion::ToRelative(0)) {
             return Ok((1..=source.rows.count()).contains(&source.rows.position()).into());
@@ -235,7 +238,7 @@ impl Session {
         self.checked()
     }
 
-    /// Returns the values that a statement has drawn ahead from sequences and not used.
+    /// Gives the sequence values that a statement has reserved but not used back to their sequences.
     pub(super) fn return_sequence_values(&self) -> SqlResult<()> {
         self.guard().block_on(self.backend.sequences.give_back())
     }

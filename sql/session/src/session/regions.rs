@@ -1,4 +1,4 @@
-//! Statements that cut regions. PD does it; nothing of it is transactional.
+//! Statements that split regions. PD performs the splits, which are not transactional.
 
 use std::sync::Arc;
 
@@ -47,9 +47,9 @@ impl Session {
         Ok(Running::done(tag))
     }
 
-    /// The table is there for good when its regions are cut: what goes wrong with them is a warning.
+    /// Runs CREATE TABLE … SPLIT. The table is committed before the split, so a failed split is only a warning.
     async fn create_split(&mut self, create: &CreateTable, split: &SplitStatement) -> SqlResult<Running> {
-        // What is wrong with the clause is said before anything is made.
+        // Validate the SPLIT clause before creating anything.
         let described = create_table::described(create, &self.snapshot())?;
         self.env_and(|env| borders::keys(&described, None, &split.borders, env))?;
         let is_there = |session: &Session| {
@@ -68,7 +68,7 @@ impl Session {
                     self.notices.push(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
                 }
             }
-            // IF NOT EXISTS, and a notice has said so.
+            // The table already existed, and IF NOT EXISTS has raised its notice.
             _ => {}
         }
         Ok(created)
@@ -120,7 +120,7 @@ impl Session {
         Ok(found.keys)
     }
 
-    /// Waits until PD says that all keys are borders.
+    /// Has PD split at `keys`, and waits until all of them are region boundaries.
     async fn cut(&mut self, keys: Vec<Bytes>) -> SqlResult<()> {
         guarded(self, split_at(self.gateway.config().clone(), keys)).await
     }

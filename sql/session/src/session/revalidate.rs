@@ -1,7 +1,8 @@
 //! Keeps the plans of prepared statements and portals in step with the catalog, the search path and the user.
 //!
-//! A plan is made again after a change of the catalog that may concern it. The statement's meaning changes less often, as in PostgreSQL: while its
-//! [`Analysis`] is valid, names mean the same objects and literals the same values. A portal keeps the search path of its Bind or DECLARE.
+//! A statement is replanned after any catalog change that may affect it. As in PostgreSQL, it is reanalysed less often:
+//! while its [`Analysis`] is valid, names refer to the same objects and literals have the same values. A portal keeps
+//! the search path of its Bind or DECLARE.
 
 use std::sync::Arc;
 
@@ -31,7 +32,8 @@ fn portal_catalog(portal: &Portal, catalog: &Arc<CatalogSnapshot>) -> Arc<Catalo
     }
 }
 
-/// A statement's text with the present names of its enum labels. `None` if none was renamed, or if the statement is to be read anew.
+/// Returns a statement's text with the current names of its enum labels. `None` if none was renamed, or if the
+/// statement must be reanalysed anyway.
 fn with_renamed_labels(prepared: &Prepared, now: &CatalogSnapshot) -> Option<String> {
     let Analysis { catalog: before, facts } = &**prepared.analysis.as_ref()?;
     if before.of_kind(pg::ObjectKind::Type).all(|known| now.object(known.id) == Some(known))
@@ -64,7 +66,7 @@ impl Session {
         self.statements.values_mut().for_each(|prepared| Arc::make_mut(prepared).analysis = None);
     }
 
-    /// Makes the portal's plan one for `snapshot` and its user.
+    /// Replans the portal's statement if its plan is not valid for `snapshot` and its user.
     pub(super) fn revalidate(&mut self, portal: &mut Portal, snapshot: &Arc<CatalogSnapshot>) -> SqlResult<()> {
         if portal.plan.is_valid(snapshot) {
             return Ok(());
@@ -77,8 +79,8 @@ impl Session {
         Ok(())
     }
 
-    /// Replaces a key plan that reads an index or a storage that is newer than the statement's snapshot, or may meet dead rows.
-    /// Also that of a portal which [`Portal::starts_at_bind`].
+    /// Switches from a key plan to the executor if the plan's index or storage is newer than the snapshot, if dead rows
+    /// may be visible, or if the portal [`Portal::starts_at_bind`].
     pub(super) fn fit_key_plan_to_snapshot(
         &mut self,
         portal: &mut Portal,
@@ -114,13 +116,13 @@ impl Session {
         let plan = self.gateway.planner().analyze(sql, &catalog, options, refusal)?;
         portal.plan = Arc::new(StatementPlan { as_of: portal.plan.as_of.clone(), ..plan });
         if prepared.unparsed {
-            // The literals stand in the text.
+            // The new plan has the literals in its text, not as parameters.
             portal.params.clear();
         }
         Ok(())
     }
 
-    /// Plans a statement of the simple protocol again that was found in the cache.
+    /// Replans a simple-protocol statement that was found in the cache by its shape.
     fn replan_by_shape(&self, portal: &mut Portal, snapshot: &Arc<CatalogSnapshot>) -> SqlResult<()> {
         let (sql, options) = (&portal.prepared.sql, PlanOptions { declared: &[], facts: &self.facts() });
         portal.plan = Arc::new(self.gateway.planner().plan(sql, &parse_one(sql)?, snapshot, options)?);

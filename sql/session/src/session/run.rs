@@ -1,4 +1,4 @@
-//! Running statements that read and write rows: retries, transactions around them, steps to the client.
+//! Runs queries and DML: table locks, the surrounding transaction, retries, and the steps sent to the client.
 
 use std::{
     collections::VecDeque,
@@ -36,20 +36,20 @@ use crate::{
     work::Work,
 };
 
-/// How often a single statement that met a conflict is run again before the client hears of it.
+/// Maximum retries of a single statement after conflicts, before the error goes to the client.
 pub(super) const MAX_RETRIES: u32 = 100;
 /// First pause before a retry; it doubles up to [`MAX_PAUSE`].
 pub(super) const FIRST_PAUSE: Duration = Duration::from_micros(500);
-/// Repetitions of a single schema change of several steps after a conflict.
+/// Maximum retries of a single multi-step schema change after conflicts.
 const STEP_RETRIES: u32 = 3;
 /// Longest pause before a retry.
 pub(super) const MAX_PAUSE: Duration = Duration::from_millis(50);
 
-/// A key plan that has sent so many rows goes on under admission control, on the session's thread.
+/// A key plan that has sent this many rows continues on the session's thread, under admission control.
 const LONG_SCAN_ROWS: u64 = 2048;
 
-/// Runs `work` until it ends, is cancelled, or the statement's time is up. The future does not hold the session: parts of it
-/// (streams under way) can't be shared between threads.
+/// Runs `work` until it ends, is cancelled, or times out. The future does not borrow the session, because parts of it
+/// (running streams) are not `Sync`.
 pub(super) fn guarded<T, F>(session: &Session, work: F) -> impl Future<Output = SqlResult<T>> + use<T, F>
 where
     F: Future<Output = SqlResult<T>>,
@@ -58,20 +58,20 @@ where
 }
 
 impl Session {
-    /// What ends the statement that runs now.
+    /// Returns the guard that interrupts the running statement.
     pub(super) fn guard(&self) -> Guard {
         let (cancel, clock) = (self.backend.cancel.clone(), Arc::clone(&self.gateway.config().clock));
         Guard { cancel, clock, deadline: self.deadline }
     }
 
-    /// How the statement that runs now locks rows.
+    /// Returns the row locking options of the running statement.
     pub(super) fn locking(&mut self, sql: &str) -> SqlResult<RowLocking> {
         let timeout = self.lock_timeout();
         let isolation = self.open(false)?.isolation;
         Ok(RowLocking { isolation, timeout, label: locking::label(sql) })
     }
 
-    /// When the transaction began, or would.
+    /// Returns the transaction's start time, or the time at which one would start now, in microseconds since 1970.
     pub(super) fn now_us(&self) -> i64 {
         match &self.transaction.state {
             State::Open(open) => open.now_us,
@@ -79,12 +79,12 @@ impl Session {
         }
     }
 
-    /// `None`: whoever waits for a lock waits as long as it takes.
+    /// Returns `lock_timeout`; `None` means no limit.
     pub(super) fn lock_timeout(&self) -> Option<Duration> {
         self.settings.typed.lock_timeout
     }
 
-    /// A new statement starts: earlier cancels do not concern it, its time runs.
+    /// Starts a new statement: clears earlier cancel requests and per-statement state, and starts `statement_timeout`.
     pub(super) fn begin_statement(&mut self, sql: &str) -> SqlResult<()> {
         if let Some(clock) = &self.settings.format.clock {
             clock.start_statement();
@@ -100,7 +100,7 @@ impl Session {
         self.backend.advisory.check()
     }
 
-    /// Starts a portal's statement. `last`: outside of a transaction it is one of its own.
+    /// Starts a portal's statement. With `last`, a statement outside of a transaction is a transaction of its own.
     pub(super) async fn start(&mut self, portal: &mut Portal, last: bool) -> SqlResult<Running> {
         if !portal.plan.ends_transaction() {
             self.transaction.check()?;
@@ -123,7 +123,7 @@ impl Session {
         }
     }
 
-    /// Runs a statement that neither reads nor writes rows by itself.
+    /// Runs a statement that is neither a query nor DML.
     pub(super) fn start_command<'a>(
         &'a mut self,
         portal: &'a mut Portal,
@@ -173,7 +173,7 @@ impl Session {
         })
     }
 
-    /// Runs a function's statement that is no query. Returns the number of rows that it has written.
+    /// Runs a utility statement of a function. Returns the row count of its command tag.
     pub(super) async fn run_utility(&mut self, text: &str) -> SqlResult<u64> {
         let prepared =
             self.prepare_read(text.to_owned(), super::own::read(text, &self.backend.database.name)?, Vec::new())?;
@@ -189,7 +189,7 @@ impl Session {
         Ok(running.tag().and_then(|tag| tag.rsplit(' ').next()?.parse().ok()).unwrap_or(0))
     }
 
-    /// Runs a statement on rows; a single one is repeated after a conflict.
+    /// Runs a query or DML statement. If it is a transaction of its own, it is retried after a conflict.
     async fn rows(&mut self, portal: &mut Portal, last: bool) -> SqlResult<Running> {
         let single = last && matches!(self.transaction.state, State::Idle);
         let (mut retries, mut pause) = (0, FIRST_PAUSE);
@@ -219,7 +219,8 @@ impl Session {
         }
     }
 
-    /// `again`: it has met a conflict before, and locks what it changes.
+    /// Runs a query or DML statement once. `again` marks a retry after a conflict, which locks the rows that it
+    /// changes.
     async fn attempt(&mut self, portal: &mut Portal, single: bool, again: bool) -> SqlResult<Running> {
         self.transaction.is_speculative = false;
         self.open(false)?;
@@ -286,7 +287,7 @@ impl Session {
             self.begin_without_snapshot()?;
         }
         let locking = match &plan.kind {
-            // The row is read under its lock: that costs no more than to read it.
+            // Lock and read the row in one request, which costs no more than the read alone.
             PlanKind::Key(key_plan) if key_plan.reads_for_write() => Some(self.locking(&portal.prepared.sql)?),
             _ if !single || again || plan.linked == Linked::Keys => Some(self.locking(&portal.prepared.sql)?),
             _ => None,
@@ -301,8 +302,8 @@ impl Session {
         Ok(is_by_key && plan.linked == Linked::No && !self.open(false)?.isolation.keeps_snapshot())
     }
 
-    /// A blind write, and a block whose statements each take their own snapshot, need a first timestamp only as their name.
-    /// A spare one saves a round trip.
+    /// Begins the transaction with a spare timestamp, which saves a round trip. A blind write and a READ COMMITTED
+    /// block never read at their start timestamp, and need it only as an identifier.
     fn begin_without_snapshot(&mut self) -> SqlResult<()> {
         let open = self.open(false)?;
         if open.txn.is_none()
@@ -314,9 +315,10 @@ impl Session {
         Ok(())
     }
 
-    /// Locks the statement's tables, and waits where another session's lock is in the way. Which partitions it locks depends on its plan.
+    /// Locks the statement's tables, waiting for conflicting locks, and chooses its plan. The plan determines which
+    /// partitions are locked.
     pub(super) async fn come_in(&mut self, portal: &mut Portal, single: bool) -> SqlResult<BoundPlan> {
-        // The writers that a safe snapshot waits for must not wait for this statement's tables.
+        // Take the safe snapshot first: the writers that it waits for must not wait for this statement's table locks.
         if !portal.plan.tables.is_empty() && self.transaction.open().is_some_and(|open| open.needs_safe_snapshot()) {
             self.take_safe_snapshot().boxed().await?;
         }
@@ -351,7 +353,7 @@ impl Session {
             let ask = self.ask(&portal.prepared.sql);
             Box::pin(self.wait_for_table(wanted, &ask)).await?;
             if single {
-                // It begins now.
+                // Restart the transaction, so that it begins after the wait.
                 self.rollback();
                 self.open(false)?;
             }
@@ -369,7 +371,7 @@ impl Session {
         self.lock_named_tables(&prepared).await.inspect_err(|_| _ = self.statements.remove(name))
     }
 
-    /// Takes the transaction's one snapshot, if it keeps one, and locks the tables that a statement names.
+    /// Takes the transaction's snapshot, if its isolation level keeps one, and locks the tables that a statement names.
     pub(super) async fn lock_named_tables(&mut self, prepared: &Prepared) -> SqlResult<()> {
         let (named, mut tables) = (prepared.plan.dependencies(), prepared.plan.tables.to_vec());
         tables.retain(|(id, _)| named.contains(&pg::oids::oid_of(*id)));
@@ -383,7 +385,8 @@ impl Session {
         Ok(())
     }
 
-    /// Makes the portal's statement one for the present catalog, which is returned, and tries to lock the tables that it names.
+    /// Revalidates the portal's plan against the current catalog, and tries to lock its tables. Returns that catalog
+    /// and the outcome.
     fn enter(&mut self, portal: &mut Portal) -> SqlResult<(Arc<CatalogSnapshot>, Entered)> {
         let catalog = self.snapshot();
         self.revalidate(portal, &catalog)?;
@@ -396,7 +399,8 @@ impl Session {
         self.enter_fence(portal.plan.locks(), &catalog, past).map(|entered| (catalog, entered))
     }
 
-    /// Takes weak table locks. `false` after a wait, or when `catalog` is out of date: the caller looks its tables up again.
+    /// Takes weak table locks. Returns `false` after a wait or if `catalog` is out of date; the caller must then
+    /// resolve its tables again.
     pub(super) async fn try_enter(
         &mut self,
         tables: &[(u32, Mode)],
@@ -415,7 +419,7 @@ impl Session {
         Ok(false)
     }
 
-    /// Enters the fence of tables as `snapshot` describes them.
+    /// Tries to take weak table locks without waiting, for a statement that was planned against `snapshot`.
     pub(super) fn enter_fence(
         &self,
         tables: &[(u32, Mode)],
@@ -430,13 +434,15 @@ impl Session {
         self.transaction.fence.check().map(|()| entered)
     }
 
-    /// What was read may be shown: no table has changed under it, and the catalog lease still holds.
+    /// Checks that the rows read so far may be sent: no table has changed under them, and the catalog lease is still
+    /// valid.
     pub(super) fn checked(&self) -> SqlResult<()> {
         self.transaction.fence.check()?;
         self.catalog.check()
     }
 
-    /// A single read of one key needs no snapshot: the newest version it is.
+    /// Fast path for a single statement that reads one key: reads the newest version without a snapshot. `None` if the
+    /// plan does not qualify.
     async fn read_latest(&mut self, plan: &StatementPlan, params: &[Datum]) -> SqlResult<Option<Running>> {
         let PlanKind::Key(key_plan) = &plan.kind else { return Ok(None) };
         let KeyPlan::Read(read) = &**key_plan else { return Ok(None) };
@@ -518,7 +524,7 @@ impl Session {
         })
     }
 
-    /// The next step of a portal; `None` when it has nothing more in this Execute. `left` is how many rows it may still give.
+    /// Returns a portal's next step; `None` if this Execute has no more. `left` is the remaining row limit.
     pub(super) async fn advance(&mut self, portal: &mut Portal, left: &mut Option<u64>) -> SqlResult<Option<Step>> {
         loop {
             let running = match &mut portal.progress {
@@ -566,7 +572,7 @@ impl Session {
         }
     }
 
-    /// Gets more rows of a running portal's source into `ready`. A query computes `most` rows at most.
+    /// Fetches more rows from a running portal's source into `ready`. A query computes at most `most` rows.
     fn fetch<'a>(&'a mut self, portal: &'a mut Portal, most: Option<u64>) -> BoxFuture<'a, SqlResult<Option<Step>>> {
         Box::pin(async move {
             let Progress::Running(running) = &mut portal.progress else { return Ok(None) };
@@ -613,18 +619,18 @@ impl Session {
         })
     }
 
-    /// The statement has given everything.
+    /// Completes a statement that has returned all its rows, and returns its final step.
     async fn finish(&mut self, portal: &mut Portal) -> SqlResult<Step> {
         let Progress::Running(running) = &mut portal.progress else {
             return Err(SqlError::internal("a portal ended twice"));
         };
         let (tag, single) = (running.tag(), running.single);
         match portal.cursor {
-            // FETCH may take it back.
+            // A cursor stays open, because a later FETCH may move back.
             Some(_) => (running.is_drained, running.sent) = (false, 0),
             None => portal.progress = Progress::Done(tag.clone().unwrap_or_default()),
         }
-        // A read that was streamed; writes were committed before their rows were shown.
+        // Commit a streamed read now. Writes were committed before their rows were sent.
         if single && matches!(self.transaction.state, State::Open(_)) {
             self.commit().await?;
         }
@@ -636,7 +642,7 @@ impl Session {
 }
 
 impl Running {
-    /// More rows of the source, or the end of them.
+    /// Queues the source's next batch; `None` marks the end of the source.
     fn take(&mut self, rows: Option<RowBatch>) {
         match rows {
             None => self.source = Source::Nothing,
@@ -645,7 +651,8 @@ impl Running {
     }
 }
 
-/// Lost connections, unknown outcomes, lack of resources and cancels come from no row. Any other error may, also a conflict.
+/// Returns whether an error may be caused by a stale speculative read. Only lost connections, unknown outcomes, lack of
+/// resources and cancels cannot.
 fn may_come_from_stale_row(error: &SqlError) -> bool {
     !["08", "40003", "53", "57"].iter().any(|class| error.sqlstate.0.starts_with(class))
 }
@@ -653,7 +660,7 @@ fn may_come_from_stale_row(error: &SqlError) -> bool {
 pub(super) fn few(shape: Arc<RowShape>, rows: keyrun::Rows, tag: Tag) -> Running {
     let mut running = Running::new(Arc::clone(&shape), tag);
     let count = match (shape.types.len(), &running.tag) {
-        // Rows without columns are rows.
+        // A SELECT without columns still returns its rows.
         (0, Tag::Select) => rows.count,
         (0, _) => 0,
         (width, _) => rows.datums.len() / width,

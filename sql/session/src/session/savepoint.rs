@@ -1,7 +1,7 @@
-//! SAVEPOINT, ROLLBACK TO, RELEASE: places in a transaction's writes, locks, and changes of the schema.
+//! SAVEPOINT, ROLLBACK TO and RELEASE, for a transaction's writes, locks, settings and schema changes.
 //!
-//! A statement that fails behind a savepoint leaves the transaction standing without the locks since, so that ROLLBACK TO can go on with
-//! it. How the schema goes back is told in [`crate::ddl::restore`].
+//! A statement that fails after a savepoint releases the locks taken since, but keeps the transaction so that ROLLBACK
+//! TO can resume it. [`crate::ddl::restore`] describes how schema changes are rolled back.
 
 use std::sync::Arc;
 
@@ -18,10 +18,10 @@ use crate::ddl::{
     restore::{Kept, Move},
 };
 
-/// Savepoints that one transaction holds at a time at most; each keeps the settings it may bring back, some kilobytes.
+/// Maximum number of savepoints that a transaction holds at a time. Each may keep a few kilobytes of settings.
 const MAX_SAVEPOINTS: usize = 100_000;
 
-/// 3B001.
+/// Returns error 3B001 for an unknown savepoint.
 fn unknown(name: &str) -> SqlError {
     SqlError::new(SqlState("3B001"), format!("savepoint \"{name}\" does not exist"))
 }
@@ -31,7 +31,7 @@ fn position(open: &Open, name: &str) -> SqlResult<usize> {
 }
 
 impl Session {
-    /// 25P01 outside of a block.
+    /// Fails with 25P01 outside of a transaction block.
     fn in_block_for(&self, command: &str) -> SqlResult<()> {
         if self.in_block() {
             return Ok(());
@@ -47,7 +47,7 @@ impl Session {
         Ok(Running::done("SAVEPOINT"))
     }
 
-    /// A place to go back to, in any transaction.
+    /// Sets a savepoint, also in an implicit transaction.
     pub(super) async fn place_savepoint(&mut self, name: String) -> SqlResult<()> {
         self.materialize_cursors().await?;
         let txn = self.begun().await?;
@@ -82,14 +82,14 @@ impl Session {
         Ok(())
     }
 
-    /// RELEASE: the savepoint and those behind it are forgotten.
+    /// Runs RELEASE, which removes the savepoint and all later ones.
     pub(super) fn release(&mut self, name: &str) -> SqlResult<Running> {
         self.in_block_for("RELEASE SAVEPOINT")?;
         self.forget_savepoint(name)?;
         Ok(Running::done("RELEASE"))
     }
 
-    /// There is no way back to it any more.
+    /// Removes a savepoint and all later ones, and keeps the changes made since.
     pub(super) fn forget_savepoint(&mut self, name: &str) -> SqlResult<()> {
         let open = self.open(false)?;
         let at = position(open, name)?;
@@ -101,14 +101,14 @@ impl Session {
         Ok(())
     }
 
-    /// ROLLBACK TO: also out of a failed transaction.
+    /// Runs ROLLBACK TO, which also recovers a failed transaction.
     pub(super) async fn roll_back_to(&mut self, name: &str) -> SqlResult<Running> {
         self.in_block_for("ROLLBACK TO SAVEPOINT")?;
         self.return_to_savepoint(name).await?;
         Ok(Running::done("ROLLBACK"))
     }
 
-    /// Undoes what was done since.
+    /// Undoes everything that the transaction has done since the named savepoint.
     pub(super) async fn return_to_savepoint(&mut self, name: &str) -> SqlResult<()> {
         let (at, schema, pending) = match &self.transaction.state {
             State::Open(open) | State::Failed { kept: Some(open), .. } => {
@@ -136,7 +136,7 @@ impl Session {
         if let Some(txn) = &open.txn
             && let Err(error) = txn.roll_back_to(&open.savepoints[at].place).await
         {
-            // What stands of it is not known: nothing is left to go back to.
+            // The state of the writes is now unknown, so no savepoint is usable any more.
             open.savepoints.clear();
             gateway.collect(restored.1.into_iter().map(|(_, to)| to).collect());
             self.fail(false);
@@ -149,7 +149,7 @@ impl Session {
         self.backend.pending.lock().roll_back_to(open.savepoints[at].said);
         open.deferred.lock().roll_back_to(&open.savepoints[at].deferred);
         let (values, ended) = open.savepoints[at].settings.clone();
-        // Without a change before the savepoint the end of the transaction finds what it is now.
+        // If no setting had changed before the savepoint, both commit and rollback keep the restored values.
         let unchanged = || ChangedSettings { rolled_back: values.clone(), committed: values.clone() };
         open.settings = open.settings.is_some().then(|| ended.unwrap_or_else(unchanged));
         let changes = self.settings.restore(&values);
@@ -162,7 +162,7 @@ impl Session {
         self.restore_schema(at, restored).await
     }
 
-    /// The schema is again what it was at a savepoint; what was made since is garbage.
+    /// Resets the pending schema changes to those of the savepoint `at`, and deletes the storage created since.
     async fn restore_schema(&mut self, at: usize, (restored, moves): (Option<Pending>, Vec<Move>)) -> SqlResult<()> {
         let gateway = Arc::clone(&self.gateway);
         let open = self.open(false)?;
@@ -173,7 +173,7 @@ impl Session {
         }
         open.pending = restored.map(Arc::new);
         if !moves.is_empty() {
-            // Tables have moved: it is by this one that they are found when the transaction comes back once more.
+            // Tables have new storage ids, so update the savepoint for a further ROLLBACK TO.
             let schema = Kept::now(&gateway, open.pending.as_ref(), None).await;
             open.savepoints[at].schema = schema?;
         }

@@ -2,18 +2,18 @@
 //!
 //! ```text
 //!   rows of the query   1 … forgotten │ older │ newer │ to come
-//!   position: on a row, from 1; 0 before the first row, and one more than there are rows behind the last
+//!   position: a row's number, from 1; 0 before the first row, and the row count plus one after the last
 //! ```
 
 use catalog::error::{SqlError, SqlResult, SqlState};
 use pg::{Value, eval::value_bytes};
 use table::spill::{RowStore, SpillSpace};
 
-/// A cursor with neither SCROLL nor NO SCROLL can go back over at least so many bytes of rows. It keeps twice as many at most, so
-/// that an export through a cursor does not copy its table to the disk.
+/// A cursor with neither SCROLL nor NO SCROLL can move back over at least this many bytes of rows. It keeps at most
+/// twice as many, so that an export through a cursor does not spool its whole table to disk.
 const BACKWARD_BYTES: usize = 16 << 20;
 
-/// See the module.
+/// A cursor's stored rows and its position. The module documentation has the layout.
 #[derive(Debug)]
 pub(super) struct CursorRows {
     /// SCROLL or NO SCROLL.
@@ -25,7 +25,7 @@ pub(super) struct CursorRows {
     position: u64,
 }
 
-/// 55000.
+/// Returns error 55000 for a backward move that the cursor cannot make.
 pub(super) fn forward_only() -> SqlError {
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "cursor can only scan forward")
         .with_hint("Declare it with SCROLL option to enable backward scan.")
@@ -47,7 +47,7 @@ impl CursorRows {
         self.position
     }
 
-    /// How many rows the query has given.
+    /// Returns the number of rows that the query has produced so far.
     pub fn count(&self) -> u64 {
         self.forgotten + (self.older.len() + self.newer.len()) as u64
     }
@@ -76,7 +76,8 @@ impl CursorRows {
         self.store(row)
     }
 
-    /// 55000 for a position from which the cursor lacks rows.
+    /// Sets the position. Fails with 55000 for a backward move without SCROLL support, or to a row that is no longer
+    /// stored.
     pub fn move_to(&mut self, position: u64) -> SqlResult<()> {
         if position < self.position && (!self.is_scrollable() || (self.forgotten > 0 && position <= self.forgotten)) {
             return Err(forward_only());
@@ -85,7 +86,8 @@ impl CursorRows {
         Ok(())
     }
 
-    /// Replaces `row` by the stored row at the position. `false` before the first row and behind the last.
+    /// Reads the stored row at the current position into `row`. Returns `false` before the first row and after the
+    /// last.
     pub fn current(&mut self, row: &mut Vec<Value>) -> SqlResult<bool> {
         let Some(index) = self.position.checked_sub(self.forgotten + 1) else { return Ok(false) };
         match (index as usize).checked_sub(self.older.len()) {

@@ -13,10 +13,11 @@ use parking_lot::Mutex;
 
 use super::Session;
 
-/// Combinations of user and search path that a session keeps. SET ROLE, SECURITY DEFINER and SET clauses alternate between a few.
+/// Maximum number of cached combinations of user and search path. SET ROLE, SECURITY DEFINER and SET clauses alternate
+/// between a few.
 const MAX_SEEN: usize = 4;
 
-/// The present catalog as the session has seen it lately, the last view first.
+/// The session's cached views of the current catalog, the most recently used first.
 #[derive(Default)]
 pub(super) struct View(Mutex<Vec<Seen>>);
 
@@ -27,7 +28,7 @@ struct Seen {
     seen: Arc<CatalogSnapshot>,
     /// The schemas of `path` that exist and that the user may use.
     schemas: Arc<[String]>,
-    /// The facts with this catalog, and the generation of the settings that they were made of.
+    /// The cached `pg::Facts` for this view, with the generation of the settings that they were built from.
     facts: Option<(u64, Arc<pg::Facts>)>,
 }
 
@@ -37,7 +38,8 @@ impl Session {
         format!("{TEMPORARY}{}_{}", self.gateway.id(), self.backend.pid)
     }
 
-    /// Where names without a schema are looked for. `creating`: what is made may be temporary.
+    /// Returns the session's effective search path and user. With `creating`, it includes the temporary schema even if
+    /// that is still empty.
     pub(super) fn searched(&self, catalog: &CatalogSnapshot, creating: bool) -> Searched {
         let temporary = if creating || self.has_temporary { self.temporary_schema().into() } else { "".into() };
         let actor = self.settings.actor();
@@ -78,13 +80,13 @@ impl Session {
 
     /// The session's settings with its search path, for a transaction that began at `now_us`.
     pub(super) fn settings_at(&self, now_us: i64) -> FormatSettings {
-        // The snapshot brings the view up to date.
+        // Called for its side effect: it moves the current view to the front.
         self.snapshot();
         let search_path = self.view.0.lock().first().map(|known| Arc::clone(&known.schemas));
         FormatSettings { now_us, search_path, ..self.settings.format.clone() }
     }
 
-    /// What `pg` may know of the session.
+    /// Returns the session state that the crate `pg` needs: user, search path, settings and time.
     pub(super) fn facts(&self) -> pg::Facts {
         self.facts_in(self.snapshot())
     }

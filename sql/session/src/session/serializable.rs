@@ -1,4 +1,4 @@
-//! What SERIALIZABLE needs of a session: DEFERRABLE (PostgreSQL manual, SET TRANSACTION), and care for changes of the schema.
+//! The session's part of SERIALIZABLE: DEFERRABLE (PostgreSQL manual, SET TRANSACTION), and concurrent schema changes.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -15,13 +15,13 @@ use table::write::Isolation;
 use super::{Session, own::OwnStatement, portal::Running, transaction::Open};
 use crate::statement::parse::transaction_control;
 
-/// The first pause between two looks at the transactions that a safe snapshot waits for. It doubles.
+/// The first pause between polls of the transactions that a safe snapshot waits for. It doubles each time.
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
-/// The longest such pause.
+/// The longest pause between these polls.
 const MAX_PAUSE: Duration = Duration::from_millis(200);
 
 impl Open {
-    /// Whether its snapshot is still to be taken, and has to be a safe one.
+    /// Returns whether the transaction is SERIALIZABLE READ ONLY DEFERRABLE and has no snapshot yet.
     pub(super) fn needs_safe_snapshot(&self) -> bool {
         self.deferrable
             && self.read_only
@@ -30,8 +30,8 @@ impl Open {
     }
 }
 
-/// Has a serializable transaction read the records of these enums. A scan of their labels has no span for the rows of a label that
-/// comes later, so the transaction must precede the one that adds it.
+/// Adds the definitions of these enums to a serializable transaction's read set. A scan by label has no span for a
+/// label that is added later, so the transaction must serialize before the one that adds it.
 pub(super) async fn read_enum_definitions(txn: &Txn, ids: &BTreeSet<u32>) -> SqlResult<()> {
     if txn.is_serializable() {
         let keys = ids.iter().map(|id| store::id_key(store::OBJECTS, *id)).filter(|key| !txn.has_read(key));
@@ -42,7 +42,7 @@ pub(super) async fn read_enum_definitions(txn: &Txn, ids: &BTreeSet<u32>) -> Sql
     Ok(())
 }
 
-/// A statement with `[NOT] DEFERRABLE`, for which sqlparser's tree has no place.
+/// Runs a statement with `[NOT] DEFERRABLE`, which sqlparser's tree cannot represent.
 impl OwnStatement for TransactionModes {
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<Running>> {
         Box::pin(async move {
@@ -60,7 +60,7 @@ impl OwnStatement for TransactionModes {
 }
 
 impl Session {
-    /// 25001 behind a savepoint or a query.
+    /// Sets DEFERRABLE for the open transaction. Fails with 25001 after a savepoint or a query.
     pub(super) fn set_deferrable(&mut self, deferrable: bool) -> SqlResult<()> {
         let open = self.open(false)?;
         let too_late = |why: &str| {
@@ -113,8 +113,8 @@ impl Session {
         }
     }
 
-    /// Whether a table of the transaction has got another storage, other indexes or other partitions since its snapshot.
-    /// Others may then have read its rows under keys that this transaction does not write.
+    /// Returns whether a table of the transaction has got new storage, indexes or partitions since its snapshot. Others
+    /// may then have read its rows under keys that this transaction does not write.
     pub(super) fn has_newer_table(&self, txn: &Txn) -> bool {
         let (catalog, snapshot) = (self.snapshot(), txn.first_snapshot());
         let is_newer = |table| catalog.usable_from(table) > snapshot || catalog.is_created_since(table, snapshot);

@@ -26,15 +26,15 @@ use super::{
 use crate::statement::encoding::encoding;
 
 pub use pg::facts::SERVER_VERSION;
-/// Settings of a client's own that a session keeps at most: each is a few words.
+/// Maximum number of custom settings, such as `app.user`, in a session.
 const MAX_OWN: usize = 1000;
 
-/// What may be done with a setting.
+/// The values that a setting accepts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     /// Fixed: SHOW only.
     Fixed,
-    /// Any text; kept and shown, without effect where PostgreSQL's effect does not exist here.
+    /// Any text. It is stored and shown, but may have no effect here.
     Free,
     /// One of these, in lower case.
     OneOf(&'static [&'static str]),
@@ -48,9 +48,9 @@ enum Kind {
     TimeZone,
     /// How dates are written, and the order of day, month and year.
     DateStyle,
-    /// What clients send and are sent text in: UTF-8, under any of its names.
+    /// The client encoding: only UTF-8, under any of its names.
     Encoding,
-    /// Names of schemas.
+    /// A list of schema names.
     SearchPath,
     /// A text search configuration.
     TextSearch,
@@ -72,7 +72,7 @@ const fn row(name: &'static str, default: &'static str, kind: Kind, reported: bo
     Row { name, default, kind, reported }
 }
 
-/// All settings, with the names people know.
+/// The built-in settings, under PostgreSQL's spelling of their names.
 const ROWS: &[Row] = &[
     row("application_name", "", Kind::Free, true),
     row("client_encoding", "UTF8", Kind::Encoding, true),
@@ -148,13 +148,13 @@ const ROWS: &[Row] = &[
 pub(super) const ROLE: &str = "role";
 pub(super) const SESSION_AUTHORIZATION: &str = "session_authorization";
 const IS_SUPERUSER: &str = "is_superuser";
-/// Where names without a schema are looked for.
+/// The setting with the schemas in which unqualified names are resolved.
 pub(super) const SEARCH_PATH: &str = "search_path";
-/// What texts are split into words by where no configuration is named.
+/// The setting with the default text search configuration.
 const TEXT_SEARCH: &str = "default_text_search_config";
-/// Where queries read that may be somewhat behind.
+/// The setting that chooses between current reads from leaders and stale reads from the nearest replica.
 const READ_FROM: &str = "flaredb.read_from";
-/// Which query blocks the columnar engine runs.
+/// The setting that controls which query blocks the columnar engine runs.
 const COLUMNAR: &str = "flaredb.columnar";
 /// The settings that analysis and constant folding read, beside the search path and the user.
 const ANALYSIS_SETTINGS: [&str; 6] =
@@ -170,17 +170,17 @@ const LEVELS: &[&str] = &["read uncommitted", "read committed", "repeatable read
 pub struct Settings {
     values: Arc<Held>,
     start: Arc<Held>,
-    /// What values look like.
+    /// The settings for the input and output formats of values.
     pub format: FormatSettings,
-    /// The names of the search path.
+    /// The parsed search path.
     path: Arc<[String]>,
-    /// What every statement asks for.
+    /// The parsed values of the settings that statements read often.
     pub(super) typed: Typed,
-    /// The functions that run with settings or a user of their own, the innermost last.
+    /// One frame per running function with its own SET clause or user, the innermost last.
     frames: Vec<Frame>,
-    /// Equal for sessions that may share analysed statements.
+    /// The values of the settings that affect analysis. Sessions with equal keys can share analysed statements.
     pub(super) analysis_key: Arc<str>,
-    /// Grows with each change of `format`, but for its time.
+    /// Incremented at each change that may affect `format`, other than of its time.
     pub(super) generation: u64,
 }
 
@@ -211,13 +211,13 @@ pub(super) struct Identity {
 
 #[derive(Clone, Debug)]
 struct Frame {
-    /// Oid and name of the current user inside.
+    /// The oid and name of the current user within the frame, for SECURITY DEFINER.
     user: Option<(u32, String)>,
-    /// Names of the frame's settings, and their values outside.
+    /// The settings that the frame changes, with the values to restore.
     outer: Vec<(String, String)>,
 }
 
-/// Values, by their place in [`ROWS`], and those of settings that only the client knows: `app.user`.
+/// The values of the built-in settings by their index in [`ROWS`], and those of custom settings such as `app.user`.
 #[derive(Clone, Debug)]
 struct Held {
     rows: Vec<String>,
@@ -248,7 +248,7 @@ impl Values {
         }
     }
 
-    /// Takes one value over from `settings`.
+    /// Copies one setting's current value from `settings`.
     pub fn take_over(&mut self, name: &str, settings: &Settings) {
         if name.eq_ignore_ascii_case(SESSION_AUTHORIZATION) {
             Arc::make_mut(&mut self.0).identity = settings.identity();
@@ -273,20 +273,20 @@ impl Values {
     }
 }
 
-/// Where a setting's value is.
+/// Where a setting's value is stored.
 enum Place {
-    /// In [`ROWS`].
+    /// A built-in setting, with its index in [`ROWS`].
     Row(usize),
-    /// With the client's own, whose names have a point; in lower case.
+    /// A custom setting, with its dotted name in lower case.
     Own(String),
-    /// The same; it has no effect.
+    /// A PostgreSQL setting without effect, stored among the custom ones.
     Idle(&'static Idle),
 }
 
 static PLACES: LazyLock<HashMap<&'static str, usize>> =
     LazyLock::new(|| ROWS.iter().enumerate().map(|(at, row)| (row.name, at)).collect());
 
-/// A setting's name as SHOW heads its column: `datestyle` is `DateStyle`.
+/// Returns a setting's name as SHOW's column header spells it: `DateStyle` for `datestyle`.
 pub(super) fn written(name: &str) -> &str {
     match place(name) {
         Ok(Place::Row(at)) => ROWS[at].name,
@@ -298,7 +298,7 @@ pub(super) fn written(name: &str) -> &str {
 fn place(name: &str) -> SqlResult<Place> {
     // SET TIME ZONE and old clients' spelling.
     let name = if name.eq_ignore_ascii_case("timezone") { "TimeZone" } else { name };
-    // Every statement asks for some of them, by their own names.
+    // Try the exact spelling first: internal callers use it on every statement.
     let at = PLACES.get(name).copied();
     if let Some(at) = at.or_else(|| ROWS.iter().position(|row| row.name.eq_ignore_ascii_case(name))) {
         return Ok(Place::Row(at));
@@ -359,7 +359,7 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// The present values are the session's first values, which RESET returns to.
+    /// Makes the current values the session's initial values, to which RESET returns.
     pub(super) fn begin(&mut self) {
         self.start = Arc::clone(&self.values);
     }
@@ -369,7 +369,7 @@ impl Settings {
     pub(super) fn first_identity(&self) -> Identity {
         self.start.identity
     }
-    /// Oid and name of the owner of the innermost SECURITY DEFINER function that runs.
+    /// Returns the oid and name of the owner of the innermost running SECURITY DEFINER function.
     pub(super) fn definer(&self) -> Option<&(u32, String)> {
         self.frames.iter().rev().find_map(|frame| frame.user.as_ref())
     }
@@ -378,7 +378,7 @@ impl Settings {
         let user = self.definer().map(|(oid, _)| *oid).or(role).unwrap_or(session_user);
         Actor { user, session_user, row_security: self.typed.row_security, replica: self.typed.replica }
     }
-    /// Takes an identity that the caller has checked; the changes to report.
+    /// Switches to an identity that the caller has checked. Returns the changes to report to the client.
     pub(super) fn assume(&mut self, identity: Identity, roles: &Roles) -> Vec<(String, String)> {
         Arc::make_mut(&mut self.values).identity = identity;
         let is_superuser = roles.is_superuser(identity.role.unwrap_or(identity.session_user));
@@ -389,11 +389,11 @@ impl Settings {
         ];
         shown.into_iter().filter_map(|(name, value)| self.store(PLACES[name], value)).collect()
     }
-    /// How many frames there are.
+    /// Returns the number of open frames.
     pub(super) fn frames(&self) -> usize {
         self.frames.len()
     }
-    /// Begins a frame. After an error the frame is there too, and has to be left.
+    /// Pushes a frame with these settings and user. The frame is pushed even on an error, and must be left.
     pub(super) fn enter_frame(&mut self, settings: &[String], user: Option<(u32, String)>) -> SqlResult<()> {
         let mut settings = settings.iter().filter_map(|setting| setting.split_once('='));
         let outer = settings.clone().map(|(name, _)| (name.to_owned(), self.show(name).unwrap_or_default().to_owned()));
@@ -406,7 +406,7 @@ impl Settings {
         while self.frames.len() > depth
             && let Some(frame) = self.frames.pop()
         {
-            // Only a setting that the frame could not change either is refused here.
+            // Errors are ignored: they occur only for a setting that the frame could not change either.
             frame.outer.iter().for_each(|(name, value)| drop(self.set(name, value)));
             self.name_users();
         }
@@ -416,7 +416,7 @@ impl Settings {
         let current = self.definer().map_or(if role == "none" { session } else { role }, |(_, name)| name);
         self.format.user = pg::User { current: current.into(), session: session.into(), ..Default::default() };
     }
-    /// All that ParameterStatus reports.
+    /// Returns the name and value of each setting that ParameterStatus reports.
     pub fn reported(&self) -> Vec<(String, String)> {
         let reported = ROWS.iter().zip(&self.values.rows).filter(|(row, _)| row.reported);
         reported.map(|(row, value)| (row.name.to_owned(), value.clone())).collect()
@@ -432,7 +432,7 @@ impl Settings {
             Place::Idle(idle) => Ok(self.values.own.get(idle.name).map_or(idle.default, String::as_str)),
         }
     }
-    /// SHOW ALL: without the client's own, as in PostgreSQL.
+    /// Returns the settings for SHOW ALL. As in PostgreSQL, custom settings are omitted.
     pub fn all(&self) -> impl Iterator<Item = (&'static str, &str)> {
         let rows = ROWS.iter().zip(&self.values.rows).map(|(row, value)| (row.name, value.as_str()));
         let idle =
@@ -443,7 +443,7 @@ impl Settings {
         all.sort_by_key(|(name, _)| name.to_lowercase());
         all.into_iter()
     }
-    /// SET; the change to report, if clients are told of it. 42704, 22023, 55P02.
+    /// Runs SET. Returns the change if ParameterStatus reports this setting. Fails with 42704, 22023 or 55P02.
     pub fn set(&mut self, name: &str, value: &str) -> SqlResult<Option<(String, String)>> {
         match place(name)? {
             Place::Row(at) => {
@@ -472,20 +472,21 @@ impl Settings {
             }
         }
     }
-    /// Sets what is no setting of the session for those who read a copy: [`super::called`].
+    /// Overwrites a value without checks. [`super::called`] uses it to show the transaction's modes in a copy of the
+    /// settings.
     pub(super) fn put(&mut self, name: &str, value: String) {
         if let Ok(Place::Row(at)) = place(name) {
             Arc::make_mut(&mut self.values).rows[at] = value;
         }
     }
-    /// The isolation level of this name; 22023 when there is none, 0A000 when it has to wait.
+    /// Validates the name of an isolation level and returns it in lower case. Fails with 22023 for an unknown one.
     pub fn checked_level(&self, value: &str) -> SqlResult<String> {
         match place("transaction_isolation")? {
             Place::Row(at) => self.checked(&ROWS[at], value),
             Place::Own(_) | Place::Idle(_) => Err(SqlError::internal("isolation levels are no setting")),
         }
     }
-    /// RESET; to what the session began with.
+    /// Runs RESET, which restores the session's initial value. Returns the change to report, if any.
     pub fn reset(&mut self, name: &str) -> SqlResult<Option<(String, String)>> {
         match place(name)? {
             Place::Row(at) if ROWS[at].kind == Kind::Fixed => Ok(None),
@@ -507,17 +508,18 @@ impl Settings {
             }
         }
     }
-    /// RESET ALL, which keeps the identity: the changes to report.
+    /// Runs RESET ALL, which keeps the session's user and role. Returns the changes to report.
     pub fn reset_all(&mut self) -> Vec<(String, String)> {
         let mut start = Values(Arc::clone(&self.start));
         start.take_over(SESSION_AUTHORIZATION, self);
         self.restore(&start)
     }
-    /// All values, to come back to with [`Settings::restore`].
+    /// Returns a snapshot of all values, for [`Settings::restore`].
     pub fn values(&self) -> Values {
         Values(Arc::clone(&self.values))
     }
-    /// The values of an earlier time: the changes to report. The client's own that were not there then are empty, as in PostgreSQL.
+    /// Restores earlier values, and returns the changes to report. As in PostgreSQL, custom settings created since then
+    /// become empty.
     pub fn restore(&mut self, values: &Values) -> Vec<(String, String)> {
         if Arc::ptr_eq(&values.0, &self.values) {
             return Vec::new();
@@ -537,12 +539,12 @@ impl Settings {
     pub(super) fn path(&self) -> &Arc<[String]> {
         &self.path
     }
-    /// A setting that is on or off.
+    /// Returns whether a boolean setting is on.
     pub fn is_on(&self, name: &str) -> bool {
         self.show(name).is_ok_and(|value| matches!(value, "on" | "true" | "yes" | "1"))
     }
 
-    /// `client_min_messages` lets a report of this severity through.
+    /// Returns whether `client_min_messages` lets a message of this severity through.
     pub fn shows(&self, severity: Severity) -> bool {
         let least =
             self.show("client_min_messages").ok().and_then(|least| MESSAGES.iter().position(|known| *known == least));
@@ -556,7 +558,7 @@ impl Settings {
         least <= MESSAGES.iter().position(|known| *known == place)
     }
 
-    /// Functions read the settings of clients and extensions without the session.
+    /// Copies the custom settings into `format`, where functions read them without access to the session.
     fn tell_extensions(&mut self) {
         if self.values.own != *self.format.extensions {
             self.format.extensions = Arc::new(self.values.own.clone());
@@ -666,7 +668,7 @@ fn invalid(name: &str, value: &str) -> SqlError {
     SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
 }
 
-/// As SHOW gives it: `Postgres, DMY`. What is not said stays as it was.
+/// Returns a DateStyle value as SHOW prints it, such as `Postgres, DMY`. An omitted part keeps its value from `before`.
 fn date_style(value: &str, before: &str) -> Option<String> {
     let (mut style, mut order) = before.split_once(", ").unwrap_or(("ISO", "MDY"));
     for word in value.split(',').map(|word| word.trim().to_lowercase()) {
@@ -688,7 +690,7 @@ fn date_style(value: &str, before: &str) -> Option<String> {
     Some(format!("{style}, {order}"))
 }
 
-/// 22023 for what is no number from 0 to 1.
+/// Fails with 22023 unless `value` is a number from 0 to 1.
 fn check_threshold(name: &str, value: &str) -> SqlResult<()> {
     match value.trim().parse::<f64>() {
         Ok(number) if (0.0..=1.0).contains(&number) => Ok(()),
@@ -732,12 +734,12 @@ fn shown_duration(milliseconds: u64) -> String {
     unit.map_or_else(|| "0".to_owned(), |(size, name)| format!("{}{name}", milliseconds / size))
 }
 
-/// 0 means no timeout.
+/// Parses a timeout setting. 0 means no timeout, and gives `None`.
 fn timeout(value: &str) -> Option<Duration> {
     duration(value).filter(|milliseconds| *milliseconds > 0).map(Duration::from_millis)
 }
 
-/// `250`, `250ms`, `2s`, `1min`, `1h`, `1d` in milliseconds.
+/// Parses a duration such as `250`, `250ms`, `2s`, `1min`, `1h` or `1d` into milliseconds.
 fn duration(value: &str) -> Option<u64> {
     let value = value.trim();
     let digits = value.find(|c: char| !c.is_ascii_digit()).unwrap_or(value.len());

@@ -16,19 +16,20 @@ use crate::{
     thread::yield_now,
 };
 
-/// After so many statements of one message other tasks of the thread have their turn: each of them may end without waiting for anything.
+/// After this many statements of one message the session yields to other tasks, since statements may finish without
+/// ever waiting.
 const STATEMENTS_AT_ONCE: usize = 64;
 
-/// What is left of a Query message.
+/// The execution state of a Query message.
 pub(super) struct Queue {
     /// Statements that have not started.
     rest: VecDeque<Parsed>,
-    /// There was only one: outside a transaction it is one of its own.
+    /// Whether the message has only one statement. Outside of a transaction, that is a transaction of its own.
     single: bool,
     running: Option<Portal>,
     /// The row description of `running` has been sent.
     described: bool,
-    /// Statements begun.
+    /// The number of statements started so far.
     begun: usize,
     /// The error that follows the row description just sent.
     failure: Option<SqlError>,
@@ -39,12 +40,12 @@ pub(super) struct Queue {
 pub(super) struct Parsed {
     sql: String,
     pub(super) read: Read,
-    /// Characters of the message before it.
+    /// The number of characters before the statement in its message, for error positions.
     before: u32,
 }
 
 impl Queue {
-    /// From the first statement on.
+    /// Creates a queue that starts at the first of these statements.
     pub(super) fn of(statements: impl IntoIterator<Item = Parsed>) -> Self {
         let rest: VecDeque<Parsed> = statements.into_iter().collect();
         let single = rest.len() == 1;
@@ -62,7 +63,8 @@ fn trimmed(sql: &str) -> &str {
 }
 
 impl Session {
-    /// Query: then call [`Session::next`] until `None`. After an error the rest of the text is dropped.
+    /// Handles a Query message. The caller then calls [`Session::next`] until it returns `None`. After an error the
+    /// remaining statements are skipped.
     pub async fn simple(&mut self, sql: &str) -> SqlResult<()> {
         self.begin_statement(sql)?;
         self.portals.remove("");
@@ -93,7 +95,8 @@ impl Session {
         Ok(())
     }
 
-    /// A statement that the gateway's cache has, without parsing it. The cache has only texts of one statement.
+    /// Returns a portal for a statement from the gateway's cache, without parsing it. Only single-statement texts are
+    /// cached.
     fn known(&mut self, sql: &str) -> Option<Portal> {
         self.transaction.check().ok()?;
         let (sql, catalog, planner) = (trimmed(sql), self.snapshot(), self.gateway.planner());
@@ -113,7 +116,7 @@ impl Session {
         let mut rest = VecDeque::with_capacity(texts.len());
         let (mut at, mut characters) = (0, 0);
         for text in &texts {
-            // The client counts from where its message began.
+            // Error positions count from the start of the whole message.
             let begin = text.as_ptr() as usize - sql.as_ptr() as usize;
             characters += sql[at..begin].chars().count();
             at = begin;
@@ -194,7 +197,7 @@ impl Session {
         if queue.begun.is_multiple_of(STATEMENTS_AT_ONCE) {
             yield_now().await;
         }
-        // Those of PREPARE and of functions get their values elsewhere.
+        // PREPARE and function definitions may contain `$n`, which get their values later.
         let has_own = matches!(read, Read::Command(Command::Prepare(_) | Command::Define(_)));
         let checked = if has_own { Ok(()) } else { check_no_parameters(&sql) };
         let planned = checked.and_then(|()| self.prepare_read(sql, read, Vec::new()));
@@ -216,7 +219,7 @@ impl Session {
         Ok(true)
     }
 
-    /// BEGIN was said and neither COMMIT nor ROLLBACK since.
+    /// Returns whether the session is in an explicit transaction block.
     pub(super) fn in_block(&self) -> bool {
         match &self.transaction.state {
             State::Idle => false,
@@ -225,7 +228,7 @@ impl Session {
         }
     }
 
-    /// After an error of a Query message nothing of an implicit transaction is left.
+    /// Rolls back the implicit transaction after an error in a Query message.
     pub(super) fn end_implicit(&mut self) {
         if !self.in_block() {
             self.end_portals();

@@ -1,4 +1,5 @@
-//! `pg_table_size` and its kin (manual, 9.27.7): the bytes of one replica, as the stores tell them.
+//! `pg_table_size` and related functions (manual, 9.27.7). They return the bytes of one replica, as the stores report
+//! them.
 
 use catalog::{
     CatalogSnapshot, Table,
@@ -17,13 +18,13 @@ use proto::{
 
 use super::Session;
 
-/// Ranges that are measured at a time.
+/// Maximum number of ranges measured concurrently.
 const MAX_PARALLEL: usize = 8;
 /// `pg_tablespace`: `pg_default` has all tables, `pg_global` has none.
 const TABLESPACES: [(u32, &str); 2] = [(1663, "pg_default"), (1664, "pg_global")];
 
 impl Session {
-    /// Answers one of the functions. NULL for an oid that nothing has.
+    /// Evaluates the size function `function`. Returns NULL for an unknown oid.
     pub(super) async fn size(&mut self, function: &str, arguments: &[Datum]) -> SqlResult<Datum> {
         let ranges = match function {
             "pg_database_size" => self.database_ranges(&arguments[0])?,
@@ -65,7 +66,7 @@ fn means(said: &Datum, oid: u32, name: &str) -> bool {
     }
 }
 
-/// An unknown name is an error, an unknown oid is none.
+/// Fails for an unknown name, and returns `None` for an unknown oid.
 fn unknown(said: &Datum, kind: &str, state: SqlState) -> SqlResult<Option<Vec<KeyRange>>> {
     match said {
         Datum::Text(name) => Err(SqlError::new(state, format!("{kind} \"{}\" does not exist", name.as_str()))),
@@ -105,7 +106,8 @@ fn relation_ranges(catalog: &CatalogSnapshot, function: &str, arguments: &[Datum
     }))
 }
 
-/// A relation without a range of its own. The rows of a table are its primary index.
+/// Returns whether the oid is a relation without its own key range, such as a view or a primary key, which is stored as
+/// the table's rows.
 fn has_no_keys(catalog: &CatalogSnapshot, oid: u32) -> bool {
     pg::relations::all().iter().any(|known| known.oid == oid)
         || catalog.tables().any(|table| table.primary_key.is_some() && oids::primary_index(table) == oid)

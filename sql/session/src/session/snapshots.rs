@@ -14,7 +14,7 @@ fn parse(identifier: &str) -> Option<(u32, Timestamp)> {
 }
 
 impl Session {
-    /// `pg_export_snapshot()`. 25001 behind a savepoint.
+    /// Implements `pg_export_snapshot()`. Fails with 25001 after a savepoint.
     pub(super) async fn export_snapshot(&mut self) -> SqlResult<String> {
         let open = self.open(false)?;
         if !open.savepoints.is_empty() {
@@ -49,7 +49,8 @@ impl Session {
         let message = format!("invalid snapshot identifier: \"{identifier}\"");
         let invalid = || SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message.clone());
         let ((pid, ts), client) = (parse(identifier).ok_or_else(invalid)?, self.gateway.client().clone());
-        // From here on this transaction keeps the versions, so the exporter only has to be open afterwards.
+        // Begin first, so that this transaction holds back garbage collection. The exporter then only has to be open at
+        // the check below.
         let txn = client.begin_with_snapshot(ts).await?;
         let mut sessions = client.gateways().await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
         let exporter = sessions.find(|session| session.pid == pid && (1..=ts.0).contains(&session.transaction));

@@ -1,6 +1,7 @@
-//! Bulk loads of COPY and INSERT … SELECT. A table that only this transaction knows is loaded directly.
+//! Bulk loads of COPY and INSERT … SELECT. An unpublished table is loaded directly.
 //!
-//! Staging: many rows for a table that never had a row are loaded under a new storage id.
+//! A published table that never had a row (a *blank* table) can be *staged*: its rows are loaded under a new storage
+//! id.
 //!
 //! ```text
 //!   rows ──► new storage id ──► table still blank, and locked without a wait? ── yes ──► COMMIT swaps the descriptor
@@ -29,10 +30,11 @@ use crate::{
 };
 use table::write::{BulkWriter, Certainty, Target, WriteOptions};
 
-/// From so many rows on, a bulk load saves more time than the change of the catalog costs.
+/// The row count from which a bulk load saves more time than its catalog change costs.
 pub(super) const LEAST_ROWS: usize = 10_000;
 
-/// A table and its successor. Dropping this deletes the successor's rows, unless a transaction has taken them over.
+/// A table, and its successor with the staging storage id. Dropping this deletes the staged rows, unless the
+/// transaction has adopted them.
 pub(super) struct Staged {
     gateway: Arc<Gateway>,
     table: Table,
@@ -48,7 +50,7 @@ impl Drop for Staged {
     }
 }
 
-/// The table's rows need no check against other rows, and no index of the table is being built.
+/// Returns whether a table can be staged: new rows need no check against other rows, and no index is being built.
 pub(super) fn suits(table: &Table) -> bool {
     !table.checks_new_rows() && table.stored_indexes().all(|(_, public)| public)
 }
@@ -95,7 +97,7 @@ impl Session {
     /// Makes the staged rows part of the open transaction.
     async fn adopt(&mut self, mut staged: Staged) -> SqlResult<()> {
         let (gateway, table) = (Arc::clone(&self.gateway), Arc::clone(&staged.table));
-        // The first look spares a table in use the lock.
+        // Check before locking too, so that a table in use is not locked needlessly.
         if is_blank(&gateway, &table).await? && self.lock_at_once(&table).await? {
             let catalog = self.catalog.of(self.backend.database.id);
             let is_unchanged = catalog.by_id(table.id).is_some_and(|now| now.version == table.version);
@@ -139,7 +141,8 @@ impl Session {
     }
 }
 
-/// A new storage id loses nothing: the table has no row, no history and no border of SPLIT AT.
+/// Returns whether the table has no row, no old version and no SPLIT AT boundary, so that replacing its storage loses
+/// nothing.
 async fn is_blank(gateway: &Gateway, table: &Table) -> SqlResult<bool> {
     let indexes = table.stored_indexes().map(|(id, _)| index_range(SQL_KEYSPACE, table.storage_id, id));
     for range in Vec::from_iter([table.rows()].into_iter().chain(indexes)) {

@@ -9,7 +9,8 @@ pub(super) fn all(parameters: &[(String, String)]) -> SqlResult<Vec<(String, Str
     Ok(options.into_iter().flatten().chain(named).collect())
 }
 
-/// The settings that it names, in their order. 0A000 for a switch that is no setting, 42601 for one that is none at all.
+/// Parses `options` into its settings, in order. Fails with 0A000 for another server switch, and 42601 for anything
+/// malformed.
 fn settings(options: &str) -> SqlResult<Vec<(String, String)>> {
     let mut words = words(options).into_iter();
     let mut settings = Vec::new();
@@ -37,7 +38,7 @@ fn invalid(word: &str) -> SqlError {
     SqlError::new(SqlState::SYNTAX_ERROR, format!("invalid command-line argument for server process: {word}"))
 }
 
-/// Cut at blanks; a backslash takes the character behind it as it is.
+/// Splits `options` at blanks. A backslash escapes the next character.
 fn words(options: &str) -> Vec<String> {
     let mut words = vec![String::new()];
     let mut characters = options.chars();

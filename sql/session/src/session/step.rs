@@ -18,12 +18,12 @@ use crate::{
     keyplan::stored::{StoredRows, Value},
 };
 
-/// What CopyInResponse and CopyOutResponse say.
+/// The contents of CopyInResponse and CopyOutResponse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CopyFormat {
-    /// How many columns.
+    /// The number of columns.
     pub columns: i16,
-    /// All of them, and the whole, are binary; otherwise text.
+    /// Whether the data and all its columns are binary rather than text.
     pub binary: bool,
 }
 
@@ -44,7 +44,7 @@ pub enum Step {
     CopyIn(CopyFormat),
     /// CopyOutResponse; [`Step::CopyData`] follow, then [`Step::CopyEnd`].
     CopyOut(CopyFormat),
-    /// Messages CopyData.
+    /// A batch of CopyData messages.
     CopyData(CopyMessages),
     /// CopyDone; [`Step::Done`] follows.
     CopyEnd,
@@ -53,21 +53,21 @@ pub enum Step {
 /// Types and settings all rows of a result share.
 #[derive(Debug)]
 pub struct RowShape {
-    /// Of the columns.
+    /// The types of the columns.
     pub types: Vec<ColumnType>,
-    /// Of the session, as of the statement's start.
+    /// The session's format settings at the statement's start.
     pub settings: FormatSettings,
 }
 
 #[derive(Clone, Debug)]
 enum RowData {
-    /// Row after row.
+    /// The values, row after row.
     Datums(Vec<Datum>),
     Arrow(RecordBatch),
     Stored(StoredRows),
 }
 
-/// Some rows of a result.
+/// A batch of result rows.
 #[derive(Clone, Debug)]
 pub struct RowBatch {
     shape: Arc<RowShape>,
@@ -76,31 +76,31 @@ pub struct RowBatch {
 }
 
 impl RowBatch {
-    /// `rows` rows of datums, row after row.
+    /// Creates a batch from `rows` rows of datums, stored row after row.
     pub fn from_datums(shape: Arc<RowShape>, rows: usize, datums: Vec<Datum>) -> Self {
         debug_assert_eq!(datums.len(), rows * shape.types.len());
         RowBatch { shape, rows, data: RowData::Datums(datums) }
     }
-    /// An Arrow batch.
+    /// Wraps an Arrow batch.
     pub fn from_arrow(shape: Arc<RowShape>, batch: RecordBatch) -> Self {
         RowBatch { shape, rows: batch.num_rows(), data: RowData::Arrow(batch) }
     }
     pub(crate) fn from_stored(shape: Arc<RowShape>, rows: StoredRows) -> Self {
         RowBatch { shape, rows: rows.count(), data: RowData::Stored(rows) }
     }
-    /// How many rows.
+    /// Returns the number of rows.
     pub fn len(&self) -> usize {
         self.rows
     }
-    /// None at all.
+    /// Returns whether the batch has no rows.
     pub fn is_empty(&self) -> bool {
         self.rows == 0
     }
-    /// How many columns.
+    /// Returns the number of columns.
     pub fn width(&self) -> usize {
         self.shape.types.len()
     }
-    /// The rows from `at` on, taken off: `self` keeps the ones before.
+    /// Removes and returns the rows from `at` on.
     pub fn split_off(&mut self, at: usize) -> RowBatch {
         let at = at.min(self.rows);
         let rest = self.rows - at;
@@ -116,7 +116,7 @@ impl RowBatch {
         };
         RowBatch { shape: Arc::clone(&self.shape), rows: rest, data }
     }
-    /// A copy of `count` rows from `at` on, all of which there are.
+    /// Returns a copy of `count` rows from `at` on. The range must be within the batch.
     pub fn slice(&self, at: usize, count: usize) -> RowBatch {
         let width = self.shape.types.len();
         let data = match &self.data {
@@ -175,7 +175,8 @@ impl RowBatch {
         }
         Ok(())
     }
-    /// Appends a text, which is the same in both formats. `false`: it needs blanks, and its characters have to be counted.
+    /// Appends a text cell, which is the same in both formats. Returns `false` without writing for a non-ASCII
+    /// `char(n)`, whose padding needs a character count.
     #[inline]
     fn put_text(&self, text: &[u8], column: usize, out: &mut BytesMut) -> bool {
         let column_type = self.shape.types[column];

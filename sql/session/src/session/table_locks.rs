@@ -62,7 +62,7 @@ fn lock_targets(
 }
 
 impl Session {
-    /// How a statement asks for table locks.
+    /// Returns the options with which the statement `sql` requests table locks.
     pub(super) fn ask(&self, sql: &str) -> Ask {
         Ask { wait: true, timeout: self.lock_timeout(), label: locking::label(sql) }
     }
@@ -99,7 +99,8 @@ impl Session {
         Ok(Running::done("LOCK TABLE"))
     }
 
-    /// Locks what a change of the schema changes; names are looked up anew behind each wait.
+    /// Locks the tables that `wanted` returns. It is called again after each round of locking, because names may
+    /// resolve differently by then.
     pub(super) async fn lock_for(
         &mut self,
         sql: &str,
@@ -122,13 +123,15 @@ impl Session {
         }
     }
 
-    /// Only this transaction knows the table, sequence or object with this id.
+    /// Returns whether the table, sequence or object with this id is unpublished, so that only this transaction sees
+    /// it.
     pub(super) fn is_own(&self, id: u32) -> bool {
         !self.catalog.current().has(id)
     }
 
     /// Locks the records of the owners and privileges that a statement has changed in `pending`, until the transaction ends.
-    /// `false`: another transaction has changed one of them first, and this gateway has that change now.
+    /// Returns `false` if another transaction has changed one of them first. This gateway's catalog then includes that
+    /// change.
     pub(super) async fn lock_protections(&mut self, pending: &Pending, tag: &str) -> SqlResult<bool> {
         let earlier = self.open(false)?.pending.clone();
         let mut changes = Vec::from_iter(&pending.changes.protections);
@@ -175,7 +178,7 @@ impl Session {
     }
 
     async fn use_table(&mut self, (table, name): (u32, &str), mode: Mode, ask: &Ask) -> SqlResult<()> {
-        // It is locked by its id, whatever the catalog says of it.
+        // Lock by id, without checking the catalog version.
         while let Entered::Blocked(table, mode) = self.transaction.fence.enter(&[(table, mode)], false, 0, || 0) {
             if !self.wait_for_table((table, mode), ask).await? {
                 return Err(not_available(name));
@@ -184,7 +187,8 @@ impl Session {
         self.begun().await.map(drop)
     }
 
-    /// Waits until no other session's lock is in the way of a use of a table; `false`: one is, and nobody waits.
+    /// Waits until no other session's lock conflicts with a weak lock on a table. With NOWAIT, returns `false` on a
+    /// conflict instead.
     pub(super) async fn wait_for_table(&mut self, (table, mode): (u32, Mode), ask: &Ask) -> SqlResult<bool> {
         let (fence, tables) = (Arc::clone(&self.transaction.fence), Arc::clone(&self.transaction.tables));
         let txn = self.begun().await?;

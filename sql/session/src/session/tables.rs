@@ -24,24 +24,25 @@ use crate::login::{
     rules::{ClientCert, Method, Rule, Word},
 };
 
-/// How a statement or a cursor got its name.
+/// The origin of a named statement or cursor, for `pg_prepared_statements` and `pg_cursors`.
 #[derive(Clone, Debug)]
 pub(super) struct Named {
-    /// The statement that gave it: PREPARE, DECLARE, or what the message Parse held.
+    /// The text of the PREPARE, the DECLARE or the Parse message.
     pub statement: String,
-    /// When, in microseconds since 1970.
+    /// The creation time, in microseconds since 1970.
     pub at_us: u64,
-    /// By a statement, not by a message.
+    /// Whether it was created by an SQL statement rather than a protocol message.
     pub by_sql: bool,
-    /// How often it has run by a custom plan, and how often by a generic plan.
+    /// The number of runs with a custom plan, and with a generic plan.
     pub plan_counts: Arc<[AtomicI64; 2]>,
 }
 
-/// What PostgreSQL says of a setting.
+/// PostgreSQL's description of a setting in `pg_settings`.
 struct Described {
     unit: &'static str,
     vartype: &'static str,
-    /// Context, category, least and greatest value, possible words, two descriptions: as they stand in `pg_settings`.
+    /// The other columns of `pg_settings` as (name, value): context, category, bounds, enum values and two
+    /// descriptions.
     rest: [(&'static str, &'static str); 7],
 }
 
@@ -73,7 +74,7 @@ const UNITS: [(&str, f64); 13] = [
     ("", 1.0),
 ];
 
-/// A value that SHOW gives with a unit, as a number of the setting's own: `4MB` are 4096 of `kB`.
+/// Converts a value as SHOW prints it into a number in the setting's `unit`: `4MB` is 4096 `kB`.
 fn in_unit(value: &str, unit: &str) -> String {
     let size = |unit: &str| UNITS.iter().find(|(known, _)| *known == unit).map(|(_, size)| size);
     let digits = value.trim_end_matches(|letter: char| letter.is_ascii_alphabetic()).trim_end();
@@ -95,7 +96,7 @@ fn pg_settings(now: &Settings) -> SystemTable {
     let (default, mut start) = (Settings::default(), now.clone());
     start.reset_all();
     for (name, value) in now.all() {
-        // PostgreSQL leaves out the few that it does not describe.
+        // Like PostgreSQL, omit the few settings that have no description.
         let Some(known) = DESCRIBED.get(&name.to_lowercase()) else { continue };
         let shown = |value: &str| text(in_unit(value, known.unit));
         let value_in = |settings: &Settings| settings.show(name).map_or(Datum::Null, shown);
@@ -121,7 +122,7 @@ fn pg_settings(now: &Settings) -> SystemTable {
 }
 
 impl Session {
-    /// A statement or cursor gets its name now.
+    /// Returns the origin record for a statement or cursor that is created now.
     pub(super) fn named_now(&self, statement: &str, by_sql: bool) -> Named {
         Named { statement: statement.to_owned(), at_us: self.gateway.now_us(), by_sql, plan_counts: Arc::default() }
     }

@@ -65,7 +65,7 @@ impl Session {
     }
 }
 
-/// The ids of the tables that CREATE INDEX or ALTER TABLE works on. A change of a name alone disturbs nobody.
+/// Returns the ids of the tables that CREATE INDEX or ALTER TABLE works on. A mere rename affects no cursor or check.
 /// DROP CONSTRAINT of a foreign key also works on the referenced table.
 fn named_tables(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec<u32> {
     use AlterAction::{DropConstraint, Rename, RenameColumn, RenameConstraint, SetSchema};

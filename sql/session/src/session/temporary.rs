@@ -1,4 +1,4 @@
-//! The end of temporary tables: ON COMMIT, DISCARD TEMP, the end of the session or of its process.
+//! Cleanup of temporary tables: ON COMMIT, DISCARD TEMP, the end of the session, and the death of its node.
 
 use std::sync::Arc;
 
@@ -22,7 +22,8 @@ impl Session {
         let (mut emptied, dropped) = (tables(OnCommit::DeleteRows), tables(OnCommit::Drop));
         emptied.retain(|table| table.family.partitioned_by.is_none());
         let open = self.open(false)?;
-        // A read-only transaction may have filled these tables. None of its statements follows.
+        // A read-only transaction may have written these tables. Clearing the flag is safe, because no more statements
+        // follow.
         open.read_only = false;
         let is_written = |table: &&Table| {
             open.txn.as_ref().is_some_and(|txn| txn.may_have_written(&table.rows()))
@@ -54,7 +55,7 @@ impl Session {
     /// Drops all that is in the session's temporary schema.
     pub(super) async fn drop_temporary(&mut self) {
         if self.has_temporary {
-            // A ROLLBACK brings the tables back.
+            // In a transaction block the flag stays set, because a ROLLBACK would bring the tables back.
             self.has_temporary = self.in_block();
             self.empty_schema(&self.temporary_schema()).await;
         }
@@ -78,7 +79,8 @@ impl Session {
 }
 
 impl Gateway {
-    /// Drops the temporary objects of processes that have ended. A silent node may come back with its sessions, so all nodes have to answer.
+    /// Drops the temporary objects of gateways that have ended. Does nothing unless all nodes answer, since an
+    /// unreachable node may still have its sessions.
     pub(crate) async fn drop_orphans(self: &Arc<Self>) -> SqlResult<()> {
         let all = self.known_catalog();
         let mut schemas = Vec::new();
@@ -107,7 +109,7 @@ impl Gateway {
     }
 }
 
-/// The gateway whose session has a temporary schema.
+/// Returns the id of the gateway whose session owns a temporary schema.
 fn gateway_of(schema: &str) -> Option<u64> {
     schema.strip_prefix(TEMPORARY)?.split('_').next()?.parse().ok()
 }

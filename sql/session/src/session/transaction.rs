@@ -36,36 +36,37 @@ use crate::{
     table_locks::TableLocks,
 };
 
-/// How long an error message waits for the release of locks. A store that is away must not keep the error from the client.
+/// How long an error message waits for the release of locks. An unreachable store must not keep the error from the
+/// client.
 const RELEASE_PATIENCE: Duration = Duration::from_secs(1);
 
-/// A transaction under way.
+/// An open transaction.
 pub(super) struct Open {
-    /// BEGIN was said: it lasts until COMMIT or ROLLBACK. Otherwise until the statement's end, or Sync.
+    /// Whether the transaction began with BEGIN. Otherwise it ends with its statement, or at Sync.
     pub explicit: bool,
-    /// Begun with its first statement that reads, writes or locks.
+    /// The KV transaction, begun by the first statement that reads, writes or locks.
     pub txn: Option<Txn>,
-    /// `txn` was begun to lock, and nothing has been read at its snapshot.
+    /// Whether `txn` was begun only to take locks, and nothing has been read at its snapshot yet.
     pub unread: bool,
     /// now(), in microseconds since 1970 UTC.
     pub now_us: i64,
-    /// What it changed of the schema.
+    /// The transaction's uncommitted schema changes.
     pub pending: Option<Arc<Pending>>,
-    /// It must not write.
+    /// Whether the transaction is READ ONLY.
     pub read_only: bool,
-    /// If it is serializable and read-only, it waits for a safe snapshot.
+    /// Whether the transaction is DEFERRABLE: if also serializable and read-only, it waits for a safe snapshot.
     pub deferrable: bool,
-    /// The catalog at the time of AS OF SYSTEM TIME, when it reads the past.
+    /// The catalog at the time of AS OF SYSTEM TIME, if the transaction reads the past and had to load it.
     pub past: Option<Arc<CatalogSnapshot>>,
-    /// It reads from the nearest replicas, some seconds behind.
+    /// Whether the transaction reads a past snapshot from the nearest replicas.
     pub near: bool,
-    /// What its statements see.
+    /// The isolation level.
     pub isolation: Isolation,
-    /// Oldest first; names may repeat, the last one counts.
+    /// The savepoints, oldest first. Of several with the same name, the latest is used.
     pub savepoints: Vec<Savepoint>,
-    /// The successor of a blank table, while the one statement of this transaction loads it.
+    /// The staging storage of a blank table, while this transaction's only statement bulk-loads it.
     pub staged: Option<super::staging::Staged>,
-    /// What SET and SET LOCAL changed in it; `None` when nothing.
+    /// The settings to restore at the transaction's end; `None` if no SET has run in it.
     pub settings: Option<ChangedSettings>,
     /// Constraints that are checked at COMMIT.
     pub deferred: Arc<Mutex<Deferred>>,
@@ -78,7 +79,7 @@ impl Open {
     }
 }
 
-/// What the settings will be when the transaction has ended.
+/// The settings to restore when the transaction ends, for either outcome.
 #[derive(Clone)]
 pub(super) struct ChangedSettings {
     /// After ROLLBACK.
@@ -87,37 +88,38 @@ pub(super) struct ChangedSettings {
     pub committed: Values,
 }
 
-/// A place that ROLLBACK TO goes back to.
+/// The transaction's state at a savepoint, which ROLLBACK TO restores.
 pub(super) struct Savepoint {
     pub name: String,
     pub place: kv::Savepoint,
-    /// The same in the transactions that fill unpublished tables around a block of a function.
+    /// For a PL/pgSQL block: the savepoints in the transactions that enclosing statements use to fill unpublished
+    /// tables.
     pub fills: Vec<(kv::Txn, kv::Savepoint)>,
-    /// The access mode at that time. RELEASE brings it back too.
+    /// The access mode at the savepoint. RELEASE restores it too.
     pub read_only: bool,
-    /// Of the row locks.
+    /// The position in the transaction's row locks.
     pub rows: kv::LockPlace,
-    /// The release of later row locks that an error has begun. It must end before rows are locked again.
+    /// The release of later row locks that an error has started. It must finish before rows are locked again.
     pub unlocking: Option<LockRelease>,
-    /// Of the advisory locks.
+    /// The position in the transaction's advisory locks.
     pub advisory: usize,
-    /// Of the tables used, and of those locked in strong modes.
+    /// The positions in the transaction's weak and strong table locks.
     pub tables: (usize, usize),
-    /// The schema at that time.
+    /// The schema changes at the savepoint.
     pub schema: restore::Kept,
-    /// Of what it has to say.
+    /// The position in the pending NOTIFY and LISTEN actions.
     pub said: crate::notification::Place,
-    /// The settings at that time.
+    /// The settings at the savepoint.
     pub settings: (Values, Option<ChangedSettings>),
-    /// The checks for COMMIT at that time.
+    /// The position in the deferred constraint checks.
     pub deferred: Place,
 }
 
 pub(super) enum State {
     Idle,
     Open(Box<Open>),
-    /// A statement failed; the client has to say ROLLBACK (or, in an implicit one, Sync). Nothing is open any more, but for what
-    /// ROLLBACK TO may bring back.
+    /// A statement has failed, and the client must send ROLLBACK (or Sync, in an implicit transaction). The transaction
+    /// is already rolled back, unless it has savepoints: then it is `kept` for ROLLBACK TO.
     Failed {
         explicit: bool,
         kept: Option<Box<Open>>,
@@ -127,15 +129,16 @@ pub(super) enum State {
 pub(super) struct Transaction {
     pub state: State,
     pub fence: Arc<Fence>,
-    /// Its strong table locks.
+    /// The transaction's strong table locks.
     pub tables: Arc<TableLocks>,
-    /// When the running message came, until a transaction begins at that time. So the literal `'now'` equals `now()`.
+    /// The arrival time of the current message, until a transaction takes it as its start time. This makes the literal
+    /// `'now'` equal `now()`.
     pub message_us: Option<u64>,
-    /// How many cursors of functions have got their names from the session.
+    /// The counter for the generated names of functions' unnamed cursors.
     pub unnamed_cursors: u64,
     /// The queries whose executors are on the stack, the innermost last.
     pub active_queries: Vec<Arc<CachedQuery>>,
-    /// The unpublished tables that these write.
+    /// The unpublished tables that the active queries write.
     pub fills: OpenFills,
     /// A procedure has ended a transaction during the client's statement. Such a statement must not run again.
     pub was_ended_by_procedure: bool,
@@ -145,17 +148,17 @@ pub(super) struct Transaction {
     pub nextval_calls: u64,
     /// The catalog of the first query, if the transaction keeps that query's snapshot.
     pub snapshot_catalog: Option<Arc<CatalogSnapshot>>,
-    /// By storage id: how that snapshot reads a newer storage. `None`: like any other.
+    /// How the transaction's snapshot reads each newer storage, by storage id. `None` means that it reads it normally.
     pub old_snapshots: BTreeMap<u32, Option<Arc<OldSnapshot>>>,
     /// Counts the requests of the running statement, for EXPLAIN ANALYZE.
     pub round_trips: Option<kv::RoundTrips>,
     /// The cumulative statistics, once the running statement has asked for them.
     pub cumulative: Option<Arc<super::cumulative::Cumulative>>,
-    /// The release of row locks that the last abort has begun.
+    /// The release of row locks that the last abort has started.
     pub lock_release: Option<LockRelease>,
 }
 
-/// 25P02.
+/// Returns error 25P02 for a statement in a failed transaction.
 pub(super) fn failed() -> SqlError {
     SqlError::new(
         SqlState::IN_FAILED_SQL_TRANSACTION,
@@ -183,7 +186,7 @@ impl Transaction {
             _ => 0,
         }
     }
-    /// A statement may run at all.
+    /// Fails with 25P02 if the transaction has failed.
     pub(super) fn check(&self) -> SqlResult<()> {
         match self.state {
             State::Failed { .. } => Err(failed()),
@@ -204,7 +207,7 @@ impl Session {
         })
     }
 
-    /// What the transaction has changed of the schema is now changed against the newest catalog.
+    /// Reapplies the transaction's pending schema changes to the newest catalog.
     pub(super) fn rebase(&mut self) {
         let current = self.catalog.of(self.backend.database.id);
         if let State::Open(open) = &mut self.transaction.state
@@ -243,7 +246,7 @@ impl Session {
         self.transaction.open().ok_or_else(failed)
     }
 
-    /// The open transaction, begun now if need be, at the snapshot of the statement that asks for it.
+    /// Returns the KV transaction at the current statement's snapshot, beginning it if necessary.
     pub(super) async fn txn(&mut self) -> SqlResult<Txn> {
         if self.open(false)?.needs_safe_snapshot() {
             return self.take_safe_snapshot().boxed().await;
@@ -255,7 +258,7 @@ impl Session {
         Ok(match open.isolation {
             _ if !known => begun,
             Isolation::ReadUncommitted | Isolation::ReadCommitted => begun.at_fresh_snapshot(),
-            // What it waited for, to lock tables, is part of what it sees.
+            // Take the snapshot now, so that it includes the commits that earlier table locks waited for.
             Isolation::RepeatableRead | Isolation::Serializable if unread => {
                 open.txn.insert(begun.with_late_snapshot().await?).clone()
             }
@@ -263,7 +266,8 @@ impl Session {
         })
     }
 
-    /// Takes the transaction's one snapshot before its first query waits for a table, as PostgreSQL does. `None` if there is none to take.
+    /// Takes the transaction's snapshot before its first query waits for a table, as PostgreSQL does. `None` if it
+    /// already has one, or keeps none.
     pub(super) async fn snapshot_before_wait(&mut self) -> SqlResult<Option<Timestamp>> {
         let open = self.open(false)?;
         if !open.isolation.keeps_snapshot() || open.fixed_snapshot().is_some() {
@@ -272,7 +276,8 @@ impl Session {
         Ok(self.txn().await?.read_ts_taken())
     }
 
-    /// The open transaction, begun now if need be, to lock by: its snapshot is taken when something is read.
+    /// Returns the KV transaction for taking locks, beginning it if necessary. Its snapshot is only fixed by the first
+    /// read.
     pub(super) async fn begun(&mut self) -> SqlResult<Txn> {
         let client = self.gateway.client().clone();
         let open = self.open(false)?;
@@ -287,7 +292,7 @@ impl Session {
         Ok(txn)
     }
 
-    /// Makes a new `kv` transaction that of the open transaction.
+    /// Installs a newly begun KV transaction in the open transaction.
     pub(super) fn begin_with(&mut self, txn: &Txn) -> SqlResult<&mut Open> {
         let open = self.open(false)?;
         (open.txn, open.unread) = (Some(txn.clone()), true);
@@ -302,7 +307,8 @@ impl Session {
         self.open(false)
     }
 
-    /// What a statement reads through, and the transaction that fills tables only this one knows.
+    /// Returns a statement's reader, and the separate transaction for its writes to unpublished tables, if there are
+    /// such tables.
     pub(super) async fn reader(&mut self) -> SqlResult<(Reader, Option<Txn>)> {
         let mut reader = Reader::new(self.txn().await?, Arc::clone(self.gateway.counters()));
         self.add_old_snapshots(&mut reader);
@@ -318,7 +324,7 @@ impl Session {
         Ok((reader.with_unpublished(unpublished, filling.clone()), Some(filling)))
     }
 
-    /// Commits what a statement wrote to tables only this transaction knows.
+    /// Commits a statement's writes to unpublished tables.
     pub(super) async fn commit_filling(&mut self, filling: Option<Txn>) -> SqlResult<()> {
         let Some(filling) = filling.filter(|txn| txn.write_count() > 0) else { return Ok(()) };
         let gateway = Arc::clone(&self.gateway);
@@ -337,7 +343,7 @@ impl Session {
         }
     }
 
-    /// The error a client sees for one of kv's: 23505 names the key's table and values.
+    /// Converts a KV error for the client. A duplicate key becomes 23505 with the table's name and the key's values.
     pub(super) fn explain(&self, error: kv::Error) -> SqlError {
         if let kv::Error::AlreadyExists { key } = &error
             && let Some((_, storage_id, _, _)) = proto::keyspace::split_prefix(key)
@@ -348,11 +354,12 @@ impl Session {
         error.into()
     }
 
-    /// Commits the open transaction; without one nothing happens. Whatever the result, it has ended. After a lost answer it is 40003.
+    /// Commits the open transaction, if there is one. The transaction ends whatever the result. An unknown outcome is
+    /// 40003.
     pub(super) async fn commit(&mut self) -> SqlResult<()> {
         self.transaction.message_us = None;
         let committed = if matches!(self.transaction.state, State::Open(_)) {
-            // The end of the transaction may bring back a role that sees more.
+            // Redact errors as the current role: the end of the transaction may restore a role that sees more.
             let catalog = self.snapshot();
             match std::panic::AssertUnwindSafe(self.commit_said()).catch_unwind().await {
                 Ok(committed) => committed.map_err(|error| catalog.redacted(error)),
@@ -370,7 +377,7 @@ impl Session {
         committed
     }
 
-    /// Commits with what the transaction has to say to others.
+    /// Runs the deferred checks and ON COMMIT actions, and commits the transaction with its notifications.
     fn commit_said(&mut self) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
             let mut ready = self.check_deferred("COMMIT", true).await;
@@ -429,7 +436,8 @@ impl Session {
             self.end(true);
             return Ok(());
         };
-        // Others learn of what it has changed before they come to its tables.
+        // Hold the table lock queues beyond the commit, so that waiters see the schema change before they get the
+        // tables.
         let queues = self.transaction.tables.detach(&txn);
         let result = self.commit_txn(&txn, pending.as_ref(), explicit).await;
         match result {
@@ -451,7 +459,8 @@ impl Session {
                 Ok(())
             }
             Err(error) => {
-                // A lost answer may mean success: then the storage ids are in use.
+                // An unknown outcome may be a success, in which case the new storage ids are in use and must not be
+                // deleted.
                 let unknown = error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN;
                 self.abandon(pending.filter(|_| !unknown), queues);
                 Err(error)
@@ -460,7 +469,7 @@ impl Session {
     }
 
     async fn commit_txn(&mut self, txn: &Txn, pending: Option<&Pending>, explicit: bool) -> SqlResult<Option<Version>> {
-        // ROLLBACK TO may still be giving locks back.
+        // A ROLLBACK TO may still be releasing table locks.
         self.transaction.tables.left().await;
         // A transaction that fails before its commit still has its row locks.
         self.transaction.fence.begin_commit().inspect_err(|_| txn.rollback())?;
@@ -498,7 +507,8 @@ impl Session {
         }
     }
 
-    /// The schema has changed for this session; now for everybody. `false`: not every gateway has confirmed it.
+    /// Publishes a committed schema change to all gateways, and schedules its garbage. Returns `false` if not every
+    /// gateway has confirmed it.
     async fn published(&mut self, version: Version, pending: Pending) -> bool {
         let published = self.gateway.publish(version).await;
         match &published {
@@ -537,8 +547,8 @@ impl Session {
         self.abandon(pending, queues);
     }
 
-    /// After an error: an explicit or multi-statement transaction has failed, one of a single statement is gone.
-    /// Within a function nothing happens yet, because the function may catch the error.
+    /// Aborts the transaction after an error. A `single` statement's transaction ends, and any other enters the failed
+    /// state. Within a function nothing happens yet, because the function may catch the error.
     pub(super) fn fail(&mut self, single: bool) {
         if !self.transaction.active_queries.is_empty() {
             return;
@@ -561,8 +571,8 @@ impl Session {
         }
     }
 
-    /// Waits, for a second at most, until the locks that an error has ended are free. Call it before the error is sent, so that
-    /// another session's NOWAIT or SKIP LOCKED does not meet them afterwards.
+    /// Waits up to a second until the locks of an aborted transaction are released. Call it before sending the error,
+    /// so that another session's NOWAIT or SKIP LOCKED does not run into them afterwards.
     pub async fn await_lock_release(&mut self) {
         let timeout = self.gateway.config().clock.sleep(RELEASE_PATIENCE);
         select(pin!(self.locks_released()), timeout).await;
@@ -577,7 +587,8 @@ impl Session {
         self.transaction.tables.left().await;
     }
 
-    /// An error ends the innermost subtransaction at once, so its locks do not wait for ROLLBACK TO.
+    /// Releases the locks taken since the last savepoint. An error aborts the innermost subtransaction at once, without
+    /// waiting for ROLLBACK TO.
     fn unlock_since_savepoint(&mut self, open: &mut Open) {
         let (Some(txn), Some(savepoint)) = (open.txn.clone(), open.savepoints.last_mut()) else { return };
         let (rows, (used, locked)) = (savepoint.rows, savepoint.tables);
@@ -592,7 +603,7 @@ impl Session {
 
     fn abandon(&mut self, pending: Option<Pending>, queues: Option<DetachedRows>) {
         if let Some(pending) = pending {
-            // The transaction may have altered types.
+            // Restore the committed type definitions, which the transaction may have altered.
             learned::learn(&self.catalog.of(self.backend.database.id));
             self.gateway.collect([pending.unpublished, pending.discarded].concat());
             self.gateway.collect_indexes([pending.unpublished_indexes, pending.discarded_indexes].concat());
@@ -604,7 +615,7 @@ impl Session {
         self.transaction.tables.end(queues);
     }
 
-    /// Leaves the transaction, which holds nothing in the stores any more.
+    /// Resets the session's state after the KV transaction has committed or rolled back.
     pub(super) fn end(&mut self, committed: bool) {
         let state = std::mem::replace(&mut self.transaction.state, State::Idle);
         if matches!(state, State::Open(_) | State::Failed { kept: Some(_), .. }) {
@@ -631,7 +642,7 @@ impl Session {
         self.backend.pending.lock().take();
     }
 
-    /// A setting is about to change; a transaction's end may change it back.
+    /// Saves the settings before their first change in a transaction, so that its end can restore them.
     pub(super) fn before_setting(&mut self) {
         if let State::Open(open) = &mut self.transaction.state
             && open.settings.is_none()
@@ -641,7 +652,7 @@ impl Session {
         }
     }
 
-    /// A setting has changed for more than the transaction.
+    /// Records a non-LOCAL change of a setting, so that it survives the commit.
     pub(super) fn after_setting(&mut self, name: &str) {
         if let State::Open(open) = &mut self.transaction.state
             && let Some(settings) = &mut open.settings

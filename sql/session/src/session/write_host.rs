@@ -1,4 +1,5 @@
-//! What writes ask of their session: table locks, row ids, bulk loads, and the statements of foreign-key actions.
+//! The services that a session provides to writes: table locks, row ids, bulk loads, and the statements of foreign key
+//! actions.
 
 use std::{
     cell::{Cell, RefCell},
@@ -27,13 +28,14 @@ use table::{
 use super::{Session, host::SessionHost, query::QueryOptions};
 use crate::thread;
 
-/// So many INSERT statements of functions check their own keys. The error of a later one may lack its context.
+/// The first this many INSERTs of a statement's functions check their keys at once. Later checks are batched, so their
+/// errors may lack context.
 const UNBATCHED_INSERTS: u64 = 16;
-/// Statements of actions that a session keeps.
+/// Maximum number of analysed foreign key actions that a session caches.
 const MAX_ACTIONS: usize = 64;
 
 thread_local! {
-    /// The analysed actions of this thread's session, the newest first.
+    /// The analysed foreign key actions of this thread's session, the newest first.
     static ACTIONS: RefCell<Vec<Arc<CachedQuery>>> = RefCell::default();
 }
 
@@ -41,13 +43,13 @@ thread_local! {
 #[derive(Default)]
 pub(super) struct NestedInserts {
     count: Cell<u64>,
-    /// The blocks with EXCEPTION that are open in these functions.
+    /// The number of open blocks with EXCEPTION in these functions.
     pub subtransactions: Cell<usize>,
     keys: RefCell<CarriedKeys>,
 }
 
 impl SessionHost<'_> {
-    /// Whether a function's statement may leave its keys to [`SessionHost::verify_carried_keys`].
+    /// Returns whether a function's INSERT may defer its uniqueness checks to [`SessionHost::verify_carried_keys`].
     pub(super) fn may_carry_keys(&self, query: &CachedQuery) -> bool {
         let NestedInserts { count, subtransactions, .. } = &self.inserts;
         query.write_kind == Some(WriteKind::Insert)
@@ -59,7 +61,8 @@ impl SessionHost<'_> {
         self.inserts.keys.borrow_mut().take_from(statement, self)
     }
 
-    /// 23505. Due before a function could catch that error, commit, or change the schema, and when the host ends.
+    /// Runs the deferred uniqueness checks, and fails with 23505. Must be called before a function could catch that
+    /// error, commit or change the schema, and when the host ends.
     pub(super) fn verify_carried_keys(&self) -> SqlResult<()> {
         self.inserts.keys.borrow_mut().verify(self)
     }
@@ -102,7 +105,7 @@ impl WriteBackend for SessionHost<'_> {
 
     fn begin_load(&self, table: &Table, may_stage: bool) -> SqlResult<Option<BulkWriter>> {
         let mut session = self.session.borrow_mut();
-        // The statements around this one read at a snapshot that is older than the load.
+        // A nested statement cannot bulk-load, because the enclosing statements' snapshots would not see the rows.
         if session.transaction.active_queries.len() > 1 {
             return Ok(None);
         }
@@ -115,7 +118,7 @@ impl WriteBackend for SessionHost<'_> {
 }
 
 impl Session {
-    /// The analysed statement of an action, with its table locked.
+    /// Returns the analysed statement of a foreign key action, with its table locked.
     fn locked_action(&mut self, action: &foreign::Statement) -> SqlResult<Arc<CachedQuery>> {
         let types = Vec::from_iter(action.parameters.iter().map(|(_, column_type)| column_type.pg_type.oid()));
         let is_it = |known: &Arc<CachedQuery>| *known.text() == action.text && known.statement().parameters() == types;
@@ -126,8 +129,8 @@ impl Session {
                 return Ok(known);
             }
             let catalog = self.snapshot();
-            // It runs as the table's owner, so the caller's search path must not choose its operators. Without a user it needs no
-            // privilege and passes all policies.
+            // The action runs as the table's owner, so the caller's search path must not choose its operators. Analysed
+            // without a user, it needs no privileges and bypasses all policies.
             let own_types =
                 types.iter().flat_map(|oid| catalog.parts_of_type(*oid)).filter_map(|id| catalog.object(id));
             let schemas =

@@ -1,6 +1,6 @@
 //! The setting TimeZone, as PostgreSQL reads it. PURE.
 //!
-//! | written | kept |
+//! | written | stored as |
 //! | --- | --- |
 //! | `europe/vienna` | `Europe/Vienna` |
 //! | `UTC+3`, `<+03>-03`: hours west of Greenwich | as it is written |
@@ -12,7 +12,7 @@ use pg::Zone;
 
 const HOUR: i64 = 3600;
 
-/// The name of the zone that `value` is. 22023 for none.
+/// Returns the canonical name of the time zone `value`. Fails with 22023 if it is invalid.
 pub(super) fn kept(value: &str) -> SqlResult<String> {
     let quoted = value.strip_prefix("INTERVAL '").and_then(|rest| rest.strip_suffix('\''));
     let zone = match quoted {
@@ -32,7 +32,7 @@ pub(super) fn kept(value: &str) -> SqlResult<String> {
     })
 }
 
-/// The zone some seconds east of UTC, named as `pg_tzset_offset` does.
+/// Returns the zone that is `seconds` east of UTC, named like PostgreSQL's `pg_tzset_offset` does.
 fn east(seconds: i64) -> Option<Zone> {
     let (sign, back) = if seconds < 0 { ('-', '+') } else { ('+', '-') };
     let seconds = seconds.abs();
@@ -46,7 +46,7 @@ fn east(seconds: i64) -> Option<Zone> {
     Zone::named(&format!("<{sign}{distance}>{back}{distance}"))
 }
 
-/// `-08:00`, `5:30`, `01:00:00`, in seconds.
+/// Parses an interval such as `-08:00`, `5:30` or `01:00:00` into seconds.
 fn interval(text: &str) -> Option<i64> {
     let text = text.trim();
     let (sign, digits) = match text.as_bytes().first()? {

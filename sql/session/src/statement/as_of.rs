@@ -1,15 +1,15 @@
-//! `AS OF SYSTEM TIME` behind a query, BEGIN or SET TRANSACTION: what was so at a time of the past. PURE.
+//! Parses `AS OF SYSTEM TIME` in a query, BEGIN or SET TRANSACTION, which reads data as of a past time. PURE.
 //!
 //! ```text
-//!   SELECT … FROM t AS OF SYSTEM TIME '-10s' WHERE …         so long ago
-//!   BEGIN AS OF SYSTEM TIME '2026-01-31 12:00:00+00'         then; without a zone, in the session's
+//!   SELECT … FROM t AS OF SYSTEM TIME '-10s' WHERE …         ten seconds ago
+//!   BEGIN AS OF SYSTEM TIME '2026-01-31 12:00:00+00'         at that time; the default zone is the session's
 //!   … AS OF SYSTEM TIME INTERVAL '-1 hour 30 minutes'
-//!   … AS OF SYSTEM TIME follower_read_timestamp()            what the nearest replica is sure to have, wherever that is
-//!   … AS OF SYSTEM TIME 1767225600000.7                      a timestamp of the cluster: milliseconds since 1970, and a count
+//!   … AS OF SYSTEM TIME follower_read_timestamp()            old enough for any replica to serve
+//!   … AS OF SYSTEM TIME 1767225600000.7                      a cluster timestamp: ms since 1970, logical counter
 //! ```
 //!
-//! sqlparser does not know the clause there, so it is taken out of the tokens before they are parsed. A time is only turned
-//! into a timestamp when the statement runs: by PD's clock.
+//! sqlparser does not accept the clause in these places, so it is removed from the tokens before parsing. The time is
+//! resolved to a timestamp only when the statement runs, by PD's clock.
 
 use std::time::Duration;
 
@@ -22,28 +22,29 @@ use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Word};
 
 use super::parse::characters;
 
-/// A time of the past, as it was said.
+/// The time of an AS OF SYSTEM TIME clause, as written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Moment {
-    /// In quotes: an interval, a time, or a timestamp of the cluster.
+    /// A quoted string: an interval, a time, or a cluster timestamp.
     Text(String),
     /// INTERVAL '…'.
     Interval(String),
-    /// A timestamp of the cluster.
+    /// An unquoted cluster timestamp.
     Number(String),
-    /// So long ago that replicas that do not lead have it, too.
+    /// `follower_read_timestamp()`: far enough in the past for followers to serve the read.
     Nearby,
 }
 
-/// What a clause says, and where it stands.
+/// The time of a clause, and the clause's span in the text.
 pub type Clause = (Moment, Span);
 
-/// Whether `sql` may hold the clause: cheap.
+/// A cheap test whether `sql` may contain the clause.
 pub fn may_look_back(sql: &str) -> bool {
     sql.as_bytes().windows(6).any(|word| word.eq_ignore_ascii_case(b"system"))
 }
 
-/// Takes the clause outside of all parentheses out of a statement's tokens, and says where it stood.
+/// Removes the clause from a statement's tokens, unless it is inside parentheses. Returns the other tokens and the
+/// clause.
 pub fn take(tokens: Vec<TokenWithSpan>) -> SqlResult<(Vec<TokenWithSpan>, Option<Clause>)> {
     let (mut rest, mut moment) = (Vec::with_capacity(tokens.len()), None);
     let (mut depth, mut at) = (0_usize, 0);
@@ -70,14 +71,14 @@ pub fn take(tokens: Vec<TokenWithSpan>) -> SqlResult<(Vec<TokenWithSpan>, Option
     Ok((rest, moment))
 }
 
-/// A statement's text with blanks where the clause stood: whatever else it says stays in its place.
+/// Returns a statement's text with the clause replaced by blanks, so that all other positions stay the same.
 pub fn left_out(sql: &str, clause: Span) -> String {
     let at = |place: Location| characters(sql, place.line as usize, place.column as usize).unwrap_or(1) as usize;
     let place = at(clause.start)..at(clause.end);
     sql.chars().zip(1..).map(|(letter, at)| if place.contains(&at) { ' ' } else { letter }).collect()
 }
 
-/// The next token that is no blank, from `at` on, and where it is.
+/// Returns the first non-whitespace token from `at` on, with its index.
 fn solid(tokens: &[TokenWithSpan], at: usize) -> Option<(usize, &Token)> {
     let rest = tokens.iter().enumerate().skip(at);
     rest.map(|(at, token)| (at, &token.token)).find(|(_, token)| !matches!(token, Token::Whitespace(_)))
@@ -90,9 +91,9 @@ fn word(tokens: &[TokenWithSpan], at: usize, wanted: &str) -> Option<usize> {
     }
 }
 
-/// Where the time stands, if the clause begins at `at`.
+/// If the clause begins at `at`, returns the index after `AS OF SYSTEM TIME`.
 fn clause(tokens: &[TokenWithSpan], at: usize) -> Option<usize> {
-    // Not at the blanks before it: they are the statement's.
+    // The clause's span must not include the whitespace before it.
     if matches!(tokens.get(at)?.token, Token::Whitespace(_)) {
         return None;
     }
@@ -122,7 +123,7 @@ fn parse_moment(tokens: &[TokenWithSpan], at: usize) -> SqlResult<(Moment, usize
     }
 }
 
-/// Behind `follower_read_timestamp()`.
+/// If `follower_read_timestamp()` is at `at`, returns the index after it.
 fn nearby(tokens: &[TokenWithSpan], at: usize) -> Option<usize> {
     let (open, parenthesis) = solid(tokens, word(tokens, at, "follower_read_timestamp")?)?;
     let (close, end) = solid(tokens, open + 1)?;
@@ -135,7 +136,7 @@ fn bad(text: &str) -> SqlError {
 }
 
 impl Moment {
-    /// The timestamp that is meant at PD's time `now`. 22023 when it lies in the future, or is no time.
+    /// Resolves to a timestamp, given PD's current time `now`. Fails with 22023 for a future or invalid time.
     pub fn resolve(&self, now: Timestamp, settings: &FormatSettings) -> SqlResult<Timestamp> {
         let ago = |micros: i64| -> Option<Timestamp> {
             let ms = u64::try_from(-i128::from(micros)).ok()?.div_ceil(1_000);
@@ -167,14 +168,14 @@ impl Moment {
     }
 }
 
-/// How far behind now `follower_read_timestamp()` is: what leaders say of the past is one second behind, and said every half
-/// second.
+/// How far `follower_read_timestamp()` lags behind now. Leaders' resolved timestamps lag by one second, and are sent
+/// every half second.
 pub const NEARBY: Duration = Duration::from_secs(3);
 
 /// Bits of a timestamp's milliseconds.
 const MS_BITS: u32 = u64::BITS - proto::timestamp::LOGICAL_BITS;
 
-/// `1767225600000.7`.
+/// Parses a cluster timestamp such as `1767225600000.7`.
 fn cluster_timestamp(text: &str) -> Option<Timestamp> {
     let (ms, logical) = text.split_once('.').unwrap_or((text, "0"));
     let digits =
@@ -183,7 +184,8 @@ fn cluster_timestamp(text: &str) -> Option<Timestamp> {
     (ms < 1 << MS_BITS && logical < 1 << proto::timestamp::LOGICAL_BITS).then(|| Timestamp::new(ms, logical))
 }
 
-/// `-10s`, `-1h30m`, `-1 hour 30 minutes`; a sign holds until the next one.
+/// Parses an interval such as `-10s`, `-1h30m` or `-1 hour 30 minutes` into microseconds. A sign applies until the next
+/// one.
 fn interval_micros(text: &str) -> Option<i64> {
     const UNITS: &[(&[&str], i64)] = &[
         (&["us", "microsecond", "microseconds"], 1),

@@ -1,14 +1,14 @@
-//! Where regions shall be cut: `ALTER TABLE|INDEX … SPLIT AT VALUES`, `CREATE TABLE … SPLIT INTO|AT`. PURE.
+//! Parses the SPLIT clause of `ALTER TABLE`, `ALTER INDEX` and `CREATE TABLE`, which sets region boundaries. PURE.
 //!
 //! ```text
-//!   ALTER TABLE [IF EXISTS] t  SPLIT AT VALUES (1), (2, 'x')          beginnings of the primary key
-//!   ALTER INDEX [IF EXISTS] i  SPLIT AT VALUES (1)                    beginnings of the index's key
+//!   ALTER TABLE [IF EXISTS] t  SPLIT AT VALUES (1), (2, 'x')          prefixes of the primary key
+//!   ALTER INDEX [IF EXISTS] i  SPLIT AT VALUES (1)                    prefixes of the index's key
 //!   ALTER TABLE t              SPLIT INTO 8 [REGIONS] [BETWEEN 0 AND 999999]
 //!   CREATE TABLE t (…) …       SPLIT …                                the same clauses
 //! ```
 //!
-//! PostgreSQL has no such thing and the parser does not know it: the clause is cut off here, at the first word SPLIT outside
-//! of parentheses that AT or INTO follows, and the parser gets the rest.
+//! PostgreSQL's grammar has no such clause. So the text is cut at the first `SPLIT AT` or `SPLIT INTO` outside of
+//! parentheses, and the two parts are parsed separately.
 
 use catalog::error::{SqlError, SqlResult};
 use pg::ddl::{CreateTable, Ddl, Utility};
@@ -28,50 +28,50 @@ use super::{
 /// A statement with a SPLIT clause.
 #[derive(Clone, Debug)]
 pub struct SplitStatement {
-    /// What is cut.
+    /// The table or index to split.
     pub target: Target,
-    /// Where.
+    /// The split points.
     pub borders: Borders,
 }
 
-/// What is cut.
+/// The relation that a SPLIT clause applies to.
 #[derive(Clone, Debug)]
 pub enum Target {
-    /// A table that is there.
+    /// An existing table.
     Table {
-        /// Its name.
+        /// The table's name.
         name: ObjectName,
-        /// A missing one is no error.
+        /// IF EXISTS: a missing table is not an error.
         if_exists: bool,
     },
-    /// An index.
+    /// An existing index.
     Index {
         /// The index's name.
         name: ObjectName,
-        /// A missing one is no error.
+        /// IF EXISTS: a missing index is not an error.
         if_exists: bool,
     },
     /// A table that is created first.
     Create(Box<CreateTable>),
 }
 
-/// Where.
+/// The split points of a SPLIT clause.
 #[derive(Clone, Debug)]
 pub enum Borders {
-    /// At keys that begin with these values.
+    /// SPLIT AT VALUES: at the keys that begin with these values.
     Values(Vec<Vec<Expr>>),
-    /// Into so many regions, each with as much of the first key column's values.
+    /// SPLIT INTO: into regions that each cover an equal share of the first key column's values.
     Into {
-        /// How many.
+        /// The number of regions.
         regions: u64,
-        /// The values that are spread; all of the type's when not said.
+        /// The range of values to divide; by default the type's whole range.
         between: Option<Box<(Expr, Expr)>>,
     },
 }
 
-/// The statement, if it has such a clause. `database` is the session's.
+/// Parses a statement with a SPLIT clause; `None` if it has none. `database` is the session's database.
 pub fn parse(sql: &str, database: &str) -> SqlResult<Option<SplitStatement>> {
-    // What does not even fall into tokens is reported by the usual way.
+    // The regular parser reports lexical errors.
     let Ok(tokens) = Tokenizer::new(&PostgreSqlDialect {}, sql).tokenize_with_location() else { return Ok(None) };
     let Some(at) = clause(&tokens) else { return Ok(None) };
     let (head, tail) = tokens.split_at(at);
@@ -92,7 +92,7 @@ fn is_word(token: &TokenWithSpan, word: &str) -> bool {
     matches!(&token.token, Token::Word(w) if w.quote_style.is_none() && w.value.eq_ignore_ascii_case(word))
 }
 
-/// Where the clause begins.
+/// Returns the index of the clause's first token.
 fn clause(tokens: &[TokenWithSpan]) -> Option<usize> {
     let mut depth = 0;
     for (at, token) in tokens.iter().enumerate() {
@@ -116,12 +116,12 @@ fn parser(tokens: &[TokenWithSpan]) -> Parser<'static> {
 }
 
 fn end(parser: &mut Parser<'_>) -> Result<(), ParserError> {
-    // One may be left of a prepared statement.
+    // The text of a prepared statement may still end with a semicolon.
     let _ = parser.consume_token(&Token::SemiColon);
     parser.expect_token(&Token::EOF).map(drop)
 }
 
-/// The CREATE TABLE before the clause.
+/// Parses the CREATE TABLE before the clause.
 fn created(sql: &str, database: &str) -> SqlResult<Target> {
     if let Command::Utility(parsed) = parse_one(sql)?
         && let Some(Utility::Ddl(ddl)) =
@@ -133,7 +133,7 @@ fn created(sql: &str, database: &str) -> SqlResult<Target> {
     Err(SqlError::syntax("syntax error: SPLIT belongs to CREATE TABLE, ALTER TABLE or ALTER INDEX"))
 }
 
-/// The relation behind ALTER.
+/// Parses the relation that follows ALTER.
 fn altered(mut parser: Parser<'_>) -> Result<Target, ParserError> {
     let table = parser.parse_keyword(Keyword::TABLE);
     if !table {

@@ -1,7 +1,7 @@
 //! Bounds the chains of operators in a statement, before it is parsed. PURE.
 //!
-//! The parser reads `a + b + c` in a loop, so its recursion limit does not see the depth of that tree. All later steps recurse.
-//! The chains along one path into parentheses add up. Operands that stand side by side do not.
+//! The parser reads `a + b + c` in a loop, so its recursion limit does not bound the depth of that tree, but all later
+//! steps recurse. Chains along one path into nested parentheses add up; those of sibling operands do not.
 
 use catalog::error::{SqlError, SqlResult};
 use sqlparser::{
@@ -10,15 +10,16 @@ use sqlparser::{
     tokenizer::{Token, TokenWithSpan, Tokenizer},
 };
 
-/// Most operators, and most casts, along a path. DataFusion's planner takes time cubic in their number.
+/// Maximum number of operators, and of casts, along a path. DataFusion's planning time is cubic in their number.
 const MAX_TERMS: usize = 100;
-/// Most comparisons, and most ANDs and ORs, along a path.
+/// Maximum number of comparisons, and of ANDs and ORs, along a path.
 const MAX_CONDITIONS: usize = 1000;
-/// Most UNIONs, INTERSECTs and EXCEPTs of a statement: each has all before it on its left.
+/// Maximum number of UNIONs, INTERSECTs and EXCEPTs in a statement. They form a left-deep tree.
 const MAX_SET_OPERATIONS: usize = 100;
-/// The same if most are UNIONs, which the planner puts side by side, and if PostgreSQL's grammar alone reads the statement.
+/// The higher limit for set operations that are mostly UNIONs, which the planner flattens. Applies only if sqlparser
+/// does not parse the statement.
 const MAX_UNIONS: usize = 1000;
-/// Most open groups. The parser's own limit is lower.
+/// Maximum number of nested groups. The parser's own limit is lower.
 const MAX_GROUPS: usize = 1000;
 
 /// The kinds of operators. Each is a position in [`Lengths`].
@@ -35,15 +36,15 @@ type Lengths = [usize; 4];
 
 const LIMITS: Lengths = [MAX_TERMS, MAX_TERMS, MAX_CONDITIONS, MAX_CONDITIONS];
 
-/// What stands in parentheses, in brackets, or in a CASE.
+/// The counts for one level of parentheses, brackets or CASE.
 #[derive(Default)]
 struct Group {
     is_case: bool,
     /// The next AND belongs to a BETWEEN.
     is_between: bool,
-    /// The operators of the present chain.
+    /// The operator counts of the current chain.
     own: Lengths,
-    /// The longest paths into that chain's groups.
+    /// The longest paths within the current chain's nested groups.
     inner: Lengths,
     /// The longest paths so far.
     longest: Lengths,

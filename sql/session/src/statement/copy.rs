@@ -8,63 +8,63 @@ use crate::statement::encoding::encoding;
 /// COPY … FROM STDIN or TO STDOUT.
 #[derive(Clone, Debug)]
 pub struct CopyStatement {
-    /// What is copied, and which way.
+    /// The table or query, the columns, and the direction.
     pub what: pg::Copy,
-    /// How rows are written.
+    /// The format options.
     pub layout: Layout,
 }
 
-/// How COPY writes rows.
+/// The format of COPY data, with all options resolved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layout {
     /// Text, CSV or binary.
     pub kind: Kind,
-    /// Between columns.
+    /// The byte that separates columns.
     pub delimiter: u8,
-    /// What stands for NULL.
+    /// The string that represents NULL.
     pub null: String,
-    /// The first line.
+    /// The HEADER option.
     pub header: Header,
-    /// Around fields of CSV.
+    /// The quote character of CSV.
     pub quote: u8,
-    /// Before a quote in a quoted field of CSV.
+    /// The character that escapes a quote within a quoted CSV field.
     pub escape: u8,
-    /// Columns that always have quotes.
+    /// FORCE_QUOTE: the columns whose non-NULL values are always quoted.
     pub force_quote: Columns,
-    /// Columns in which what stands for NULL is NULL in quotes too.
+    /// FORCE_NULL: the columns in which the NULL string means NULL even if quoted.
     pub force_null: Columns,
-    /// Columns in which what stands for NULL is text.
+    /// FORCE_NOT_NULL: the columns in which the NULL string is ordinary text.
     pub force_not_null: Columns,
 }
 
-/// The formats.
+/// The data format of COPY.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Lines of fields with escapes.
     Text,
     /// Lines of fields with quotes.
     Csv,
-    /// What the types' send functions give.
+    /// The binary output of the types' send functions.
     Binary,
 }
 
-/// What the first line is.
+/// The HEADER option: the meaning of the first line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Header {
-    /// A row.
+    /// There is no header; the first line is a row.
     No,
-    /// The columns' names; they are not looked at.
+    /// The first line has the column names, which are ignored on input.
     Yes,
-    /// The columns' names, which must be those of the table.
+    /// The first line has the column names, which must match those of the table.
     Match,
 }
 
 /// Columns that an option names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Columns {
-    /// `*`.
+    /// All columns: `*`.
     All,
-    /// These.
+    /// The named columns.
     Named(Vec<String>),
 }
 
@@ -89,7 +89,7 @@ pub fn parse(sql: &str) -> SqlResult<CopyStatement> {
     Ok(CopyStatement { what, layout })
 }
 
-/// Where PostgreSQL says the place of an option, by the kind of the error.
+/// Adds the option's position to those errors for which PostgreSQL reports one.
 fn placed(error: SqlError, option: &SaidOption, sql: &str) -> SqlError {
     let has_place = ["conflicting", "option \"", "argument to option", "COPY format"];
     let before =
@@ -100,7 +100,7 @@ fn placed(error: SqlError, option: &SaidOption, sql: &str) -> SqlError {
     }
 }
 
-/// The options as they were said.
+/// The options as written, before defaults and checks.
 #[derive(Default)]
 struct Given {
     kind: Option<Kind>,
@@ -120,7 +120,7 @@ impl Given {
     fn take(&mut self, option: &SaidOption, from: bool) -> SqlResult<()> {
         match option.name.as_str() {
             "format" => once(&mut self.kind, kind(option)?),
-            // A promise about visibility that rows of a new table keep anyway.
+            // FREEZE is accepted and ignored: the rows of a new table already have the visibility that it promises.
             "freeze" => once(&mut self.freeze, boolean(option)?),
             "delimiter" => once(&mut self.delimiter, word(option)?),
             "null" => once(&mut self.null, word(option)?),
@@ -241,7 +241,7 @@ fn kind(option: &SaidOption) -> SqlResult<Kind> {
     }
 }
 
-/// `None` when it is neither yes nor no.
+/// Parses an option's value as a boolean; `None` if it is not one.
 fn truth(option: &SaidOption) -> SqlResult<Option<bool>> {
     if option.said == Said::Nothing {
         return Ok(Some(true));
@@ -279,7 +279,7 @@ fn columns(option: &SaidOption, may_be_all: bool) -> SqlResult<Columns> {
     }
 }
 
-/// Names of PostgreSQL's encodings, in small letters and digits.
+/// The names of PostgreSQL's other encodings, reduced to letters and digits.
 const ENCODINGS: &str = "big5 eucCN eucJIS2004 eucJP eucKR eucTW gb18030 gbk iso88595 iso88596 iso88597 iso88598 johab koi8 koi8r koi8u \
     latin1 latin2 latin3 latin4 latin5 latin6 latin7 latin8 latin9 latin10 muleinternal sjis shiftjis2004 uhc \
     win1250 win1251 win1252 win1253 win1254 win1255 win1256 win1257 win1258 win866 win874 iso88591 iso88592 abc alt tcvn vscii win";

@@ -7,9 +7,9 @@ use super::{Command, parse_one};
 /// DECLARE … CURSOR.
 #[derive(Clone, Debug)]
 pub struct DeclareStatement {
-    /// What it says.
+    /// The cursor's name, options and query text.
     pub cursor: pg::Declare,
-    /// Its query.
+    /// The parsed query.
     pub query: Command,
 }
 

@@ -1,4 +1,4 @@
-//! EXPLAIN and PREPARE, which are about another statement. PURE.
+//! Parses EXPLAIN and PREPARE, which contain another statement. PURE.
 
 use catalog::{
     error::{SqlError, SqlResult, SqlState},
@@ -9,23 +9,23 @@ use planner::explain::{Format, Options};
 
 use super::{Command, copy, parse_one};
 
-/// A statement in another one.
+/// A statement nested in EXPLAIN or PREPARE.
 #[derive(Clone, Debug)]
 pub struct InnerStatement {
-    /// Its text.
+    /// The nested statement's text.
     pub sql: String,
-    /// How many characters stand before that.
+    /// The number of characters before it in the outer statement, for error positions.
     pub at: u32,
-    /// What it says.
+    /// The parsed statement.
     pub command: Command,
 }
 
 /// EXPLAIN.
 #[derive(Clone, Debug)]
 pub struct ExplainStatement {
-    /// What is explained.
+    /// The statement to explain.
     pub inner: InnerStatement,
-    /// How.
+    /// The options of EXPLAIN.
     pub options: Options,
 }
 
@@ -43,11 +43,11 @@ impl ExplainStatement {
 /// PREPARE.
 #[derive(Clone, Debug)]
 pub struct PrepareStatement {
-    /// The name that EXECUTE says.
+    /// The name of the prepared statement.
     pub name: String,
     /// The declared types of its parameters, as source text.
     pub types: Vec<String>,
-    /// What is prepared.
+    /// The statement to prepare.
     pub inner: InnerStatement,
 }
 

@@ -1,7 +1,7 @@
-//! Where in a statement's text an error belongs: the position of the name that is not known. PURE.
+//! Finds the position in a statement's text for an error about an unknown name. PURE.
 //!
-//! Whoever finds out that a column or table does not exist has no text at hand. The error says the name; here the statement's
-//! tokens are searched for it, at the places where such a name can stand.
+//! The code that detects a missing column or table has no access to the text. So this module takes the name from the
+//! error message, and searches the statement's tokens for it in the places where such a name can occur.
 
 use catalog::error::{SqlError, SqlState};
 use sqlparser::{
@@ -9,7 +9,7 @@ use sqlparser::{
     tokenizer::{Token, TokenWithSpan, Tokenizer, Word},
 };
 
-/// The error with its position in `sql`, where its name is found there.
+/// Adds to the error the position of its name in `sql`, if that is found.
 pub fn locate(error: SqlError, sql: &str) -> SqlError {
     if error.position.is_some() {
         return error;
@@ -26,7 +26,7 @@ pub fn locate(error: SqlError, sql: &str) -> SqlError {
     }
 }
 
-/// `column "x" …`, `column t.x …`, `column reference "x" …`
+/// Locates the name of a message `column "x" …`, `column t.x …` or `column reference "x" …`.
 fn column(message: &str, sql: &str) -> Option<u32> {
     let rest = message.strip_prefix("column ")?;
     match quoted(rest.strip_prefix("reference ").unwrap_or(rest)) {
@@ -42,7 +42,7 @@ fn column(message: &str, sql: &str) -> Option<u32> {
     }
 }
 
-/// `relation "t" …`, `missing FROM-clause entry for table "t"`
+/// Locates the name of a message `relation "t" …` or `missing FROM-clause entry for table "t"`.
 fn table(message: &str, sql: &str) -> Option<u32> {
     if let Some(rest) = message.strip_prefix("missing FROM-clause entry for table ") {
         let name = quoted(rest)?;
@@ -57,7 +57,7 @@ fn table(message: &str, sql: &str) -> Option<u32> {
     }
 }
 
-/// `function f…`
+/// Locates the name of a message `function f…`.
 fn function(message: &str, sql: &str) -> Option<u32> {
     let name = message.strip_prefix("function ")?.split(['(', ' ']).next()?;
     search(sql, |tokens, at| is(tokens, at, name) && tokens.precedes(at, &Token::LParen))
@@ -80,7 +80,7 @@ impl Tokens {
     fn precedes(&self, at: usize, token: &Token) -> bool {
         self.token(at + 1) == Some(token)
     }
-    /// A relation's name stands behind one of these.
+    /// Returns whether the previous token is one that can precede a relation's name.
     fn begins_relation(&self, at: usize) -> bool {
         match at.checked_sub(1).and_then(|before| self.token(before)) {
             Some(Token::Comma | Token::LParen) => true,
@@ -92,7 +92,7 @@ impl Tokens {
     }
 }
 
-/// The identifier at `at` is `name`, whose letters are as the catalog has them.
+/// Returns whether the token at `at` is the identifier `name`, after case folding.
 fn is(tokens: &Tokens, at: usize, name: &str) -> bool {
     match tokens.token(at) {
         Some(Token::Word(Word { value, quote_style: Some(_), .. })) => value == name,
@@ -101,7 +101,7 @@ fn is(tokens: &Tokens, at: usize, name: &str) -> bool {
     }
 }
 
-/// Characters from 1 to the first token that `fits`.
+/// Returns the 1-based character position of the first token that `fits`.
 fn search(sql: &str, fits: impl Fn(&Tokens, usize) -> bool) -> Option<u32> {
     let mut tokens = Tokenizer::new(&PostgreSqlDialect {}, sql).tokenize_with_location().ok()?;
     tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));

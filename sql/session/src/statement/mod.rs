@@ -1,4 +1,4 @@
-//! From a client's text to statements. PURE.
+//! Splits and parses a client's text into statements. PURE.
 
 pub mod as_of;
 pub mod borders;
@@ -29,7 +29,7 @@ pub use inner::{ExplainStatement, InnerStatement, PrepareStatement};
 pub use parse::parse_one;
 pub use split::split;
 
-/// 42P02 for a text with parameters where none can have a value.
+/// Fails with 42P02 if the text has a parameter, for contexts that supply no parameter values.
 pub fn check_no_parameters(sql: &str) -> SqlResult<()> {
     match pg::first_parameter(sql) {
         None => Ok(()),
@@ -45,17 +45,18 @@ pub fn check_no_parameters(sql: &str) -> SqlResult<()> {
 pub enum Command {
     /// Nothing but blanks and comments.
     Empty,
-    /// A statement on rows that only PostgreSQL's own grammar reads.
+    /// A statement for the executor that has no sqlparser tree, and so gets no key plan.
     Rows,
-    /// A statement about objects that are neither tables nor sequences, which the crate `pg` runs; its tag.
+    /// DDL that the crate `pg` runs, for objects other than tables and sequences, with its command tag.
     Define(&'static str),
     /// CREATE TABLE AS, SELECT INTO.
     CreateAs(Arc<pg::ddl::CreateTableAs>),
-    /// DDL, or another statement that is not about rows and that only PostgreSQL's grammar reads. The session dispatches on its node.
+    /// DDL or another utility statement, parsed by PostgreSQL's grammar. The session dispatches on its node.
     Utility(Arc<pg::Parsed>),
-    /// What sqlparser understands.
+    /// A statement parsed by sqlparser.
     Sql(Arc<ast::Statement>),
-    /// The same at a time of the past: a query, BEGIN or SET TRANSACTION; its text without the time.
+    /// A query, BEGIN or SET TRANSACTION with AS OF SYSTEM TIME: the time, the statement, and its text without the
+    /// clause.
     AsOf(Arc<Moment>, Arc<ast::Statement>, Arc<str>),
     /// EXPLAIN.
     Explain(Arc<ExplainStatement>),

@@ -5,11 +5,11 @@
 //!                                                literals: 7, 42
 //! ```
 //!
-//! [`shape`] is a lexer, not a parser: on the hot way (pgbench in simple mode, drivers that paste values) a
-//! statement costs one pass over its bytes before its plan is found. Only key plans are shared.
+//! [`shape`] is a lexer, not a parser, so on the hot path (pgbench in simple mode, drivers that inline values) a
+//! statement costs one pass over its bytes before its plan is found.
 //!
-//! Not here: what a literal's type is. PostgreSQL decides that by its look alone for numbers
-//! ([`Literal::literal_type`]) and by the place it stands in for strings.
+//! This module does not infer types from context. As in PostgreSQL, a number's type follows from its form
+//! ([`Literal::literal_type`]), and a string's type is left to the analysis.
 
 use std::borrow::Cow;
 
@@ -19,13 +19,13 @@ use catalog::types::PgType;
 /// INSERT, and its text would only fill the cache.
 pub const MAX_LITERALS: usize = 256;
 
-/// Longer statements are not looked up in the cache either, for the same reason.
+/// Longer statements are not cached either, because they too would only fill the cache.
 pub const MAX_SHAPE_BYTES: usize = 16 * 1024;
 
 /// A minus before these literals gives them a narrower type, so they stay in the shape.
 const TYPED_BY_SIGN: [&str; 2] = ["2147483648", "9223372036854775808"];
 
-/// What a literal looks like.
+/// The lexical form of a literal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum LiteralKind {
     /// Digits only.
@@ -39,16 +39,16 @@ pub enum LiteralKind {
 /// A literal of a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Literal {
-    /// Where it starts, in bytes.
+    /// The byte offset of the literal's start.
     pub start: usize,
-    /// Behind its last byte.
+    /// The byte offset after the literal's end.
     pub end: usize,
-    /// What it looks like.
+    /// The literal's lexical form.
     pub kind: LiteralKind,
 }
 
 impl Literal {
-    /// Its value's text: digits as they stand, a string without its quotes.
+    /// Returns the literal's value as text: a number as written, a string without its quotes.
     pub fn value<'a>(&self, sql: &'a str) -> Cow<'a, str> {
         let text = &sql[self.start..self.end];
         match self.kind {
@@ -60,7 +60,7 @@ impl Literal {
         }
     }
 
-    /// The type PostgreSQL gives the literal for its look.
+    /// Returns the type that PostgreSQL gives the literal by its form alone.
     pub fn literal_type(&self, sql: &str) -> PgType {
         match self.kind {
             LiteralKind::String => PgType::Unknown,
@@ -84,14 +84,14 @@ pub fn integer_type(digits: &str) -> PgType {
 /// A statement with `?` for every literal, and the literals.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shape {
-    /// The text between the literals.
+    /// The statement's text with `?` for each literal.
     pub text: String,
-    /// In the order of the text.
+    /// The literals, in text order.
     pub literals: Vec<Literal>,
 }
 
-/// Takes the literals out of `sql`. `None` where that is not worth it or not sure: too many literals, too
-/// long, an unterminated string or comment, or a `?` of the statement's own.
+/// Replaces the literals of `sql` with `?`. Returns `None` for a text that is too long or has too many literals, an
+/// unterminated string or comment, or a `?` of its own.
 pub fn shape(sql: &str) -> Option<Shape> {
     if sql.len() > MAX_SHAPE_BYTES {
         return None;
@@ -155,7 +155,7 @@ impl Scanner<'_> {
         self.bytes.get(self.at + ahead).copied().unwrap_or(0)
     }
 
-    /// The next token; the outer `None` gives up.
+    /// Returns the next token, or `Some(None)` at the end. `None` means that the text cannot be normalised.
     fn next(&mut self) -> Option<Option<Token>> {
         let start = self.at;
         if start == self.bytes.len() {
@@ -204,7 +204,7 @@ impl Scanner<'_> {
         }
     }
 
-    /// Over a quoted text whose quote is doubled inside.
+    /// Skips a quoted text, in which a doubled quote is an escape.
     fn quoted(&mut self, quote: u8) -> Option<()> {
         self.at += 1;
         loop {
@@ -220,7 +220,8 @@ impl Scanner<'_> {
         }
     }
 
-    /// Over a number. What is no plain decimal one (`0x1F`, `1e`, `1_000`) is left in the text.
+    /// Skips a number. Returns `None` for one that is not plain decimal (`0x1F`, `1e`, `1_000`), which stays in the
+    /// shape.
     fn number(&mut self) -> Option<LiteralKind> {
         let mut kind = LiteralKind::Integer;
         self.skip_while(|byte| byte.is_ascii_digit());
@@ -265,7 +266,7 @@ impl Scanner<'_> {
         }
     }
 
-    /// `$1`, or a dollar-quoted text, which stays in the shape.
+    /// Skips a parameter such as `$1`, or a dollar-quoted string. Both stay in the shape.
     fn dollar(&mut self) -> Option<()> {
         let start = self.at;
         self.at += 1;
@@ -281,7 +282,8 @@ impl Scanner<'_> {
         Some(())
     }
 
-    /// An identifier or keyword, or a string with a prefix (`E'…'`, `B'…'`, `X'…'`, `U&'…'`, `N'…'`), which stays in the shape.
+    /// Skips an identifier, a keyword or a prefixed string (`E'…'`, `B'…'`, `X'…'`, `U&'…'`, `N'…'`). All stay in the
+    /// shape.
     fn word(&mut self) -> Option<()> {
         let start = self.at;
         self.skip_while(is_word);
@@ -297,7 +299,7 @@ impl Scanner<'_> {
         Some(())
     }
 
-    /// Over `'…'` with backslash escapes.
+    /// Skips a string with backslash escapes.
     fn escaped(&mut self) -> Option<()> {
         self.at += 1;
         loop {

@@ -1,4 +1,4 @@
-//! One statement's text to a [`Command`], with PostgreSQL's syntax errors. PURE.
+//! Parses one statement's text into a [`Command`], with PostgreSQL's syntax errors. PURE.
 
 use std::sync::Arc;
 
@@ -13,14 +13,15 @@ use sqlparser::{
 
 use super::{Command, as_of, chains, copy, cursor, inner, regrouped, row_lock, split::skip_blank};
 
-/// Stack that a thread needs which runs sessions: parser, planner and expressions recurse as deep as a statement is nested, and
-/// the bounds below are what this much stack holds in a debug build.
+/// The stack size for threads that run sessions. Parser, planner and expressions recurse as deep as a statement is
+/// nested, and the limits below are chosen to fit this stack in a debug build.
 pub const THREAD_STACK_BYTES: usize = 16 << 20;
 /// Deepest nesting of parentheses and subqueries that is parsed; deeper is 54001.
 pub const MAX_DEPTH: usize = 100;
 /// Longest statement, in bytes; the parser needs many times as much memory.
 pub const MAX_STATEMENT_BYTES: usize = 16 << 20;
-/// A definition's chains of operators may be so many times as long as a query's. The stack bounds them, and no planner does.
+/// Operator chains in DDL may be this many times as long as in a query, because only the stack limits them and no
+/// planner.
 const DEFINITION_CHAIN_FACTOR: usize = 10;
 
 fn check_length_in_bytes(sql: &str) -> SqlResult<()> {
@@ -31,7 +32,7 @@ fn check_length_in_bytes(sql: &str) -> SqlResult<()> {
     Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message))
 }
 
-/// 54000 and 54001 for a text that PostgreSQL's grammar is not to read: it is too long, or nested too deep.
+/// Fails with 54000 if a text is too long, or 54001 if it is nested too deeply, for PostgreSQL's grammar.
 pub fn check_size(sql: &str) -> SqlResult<()> {
     check_length_in_bytes(sql)?;
     if nesting(sql) > MAX_DEPTH { Err(SqlError::too_complex()) } else { Ok(()) }
@@ -119,7 +120,7 @@ fn statement(parsed: &str, sql: &str) -> SqlResult<Command> {
     }
 }
 
-/// The query is a SELECT INTO.
+/// Returns whether the query is a SELECT INTO.
 fn has_into(body: &ast::SetExpr) -> bool {
     match body {
         ast::SetExpr::Select(select) => select.into.is_some(),
@@ -148,7 +149,7 @@ fn by_grammar(sql: &str) -> SqlResult<Command> {
     })
 }
 
-/// BEGIN or SET TRANSACTION as the session runs it, without DEFERRABLE.
+/// Converts BEGIN or SET TRANSACTION to sqlparser's tree, which the session runs. DEFERRABLE is left out.
 pub(crate) fn transaction_control(statement: &TransactionModes) -> ast::Statement {
     use ast::{TransactionAccessMode as Access, TransactionIsolationLevel as Level, TransactionMode as Mode};
     let level = statement.isolation.as_deref().map(|level| match level {
@@ -177,7 +178,7 @@ pub(crate) fn transaction_control(statement: &TransactionModes) -> ast::Statemen
     }
 }
 
-/// The deepest parentheses and brackets of a text, or more: it counts those in strings too.
+/// Returns an upper bound of a text's nesting depth of parentheses and brackets. Those in strings count too.
 fn nesting(sql: &str) -> usize {
     let (mut depth, mut deepest) = (0usize, 0);
     for byte in sql.bytes() {
@@ -191,7 +192,7 @@ fn nesting(sql: &str) -> usize {
     deepest
 }
 
-/// What AS OF SYSTEM TIME may stand behind.
+/// Returns whether the statement may have AS OF SYSTEM TIME.
 fn may_be_past(statement: &ast::Statement) -> bool {
     matches!(
         statement,
@@ -201,7 +202,7 @@ fn may_be_past(statement: &ast::Statement) -> bool {
     )
 }
 
-/// `SET (a, b) = (x, y)` is `SET a = x, b = y`; what has no such form stays.
+/// Rewrites `SET (a, b) = (x, y)` to `SET a = x, b = y`. Other assignments are unchanged.
 fn single_assignments(assignments: Vec<ast::Assignment>) -> Vec<ast::Assignment> {
     let single = |assignment: ast::Assignment| match (assignment.target, assignment.value) {
         (ast::AssignmentTarget::Tuple(names), ast::Expr::Tuple(values)) if names.len() == values.len() => {
@@ -215,7 +216,7 @@ fn single_assignments(assignments: Vec<ast::Assignment>) -> Vec<ast::Assignment>
     assignments.into_iter().flat_map(single).collect()
 }
 
-/// The parser's complaint in PostgreSQL's words, with the position its text names.
+/// Converts sqlparser's error to PostgreSQL's wording, with the position taken from its message.
 pub fn syntax(error: ParserError, sql: &str) -> SqlError {
     let text = match error {
         ParserError::RecursionLimitExceeded => return SqlError::too_complex(),
@@ -237,19 +238,19 @@ pub fn syntax(error: ParserError, sql: &str) -> SqlError {
     }
 }
 
-/// `3, Column: 7` as characters from 1.
+/// Converts the end of a parser message, such as `3, Column: 7`, to a 1-based character position.
 fn position(place: &str, sql: &str) -> Option<u32> {
     let (line, column) = place.split_once(", Column: ")?;
     characters(sql, line.trim().parse().ok()?, column.trim().parse().ok()?)
 }
 
-/// A line and a column, both from 1, as characters from 1.
+/// Converts a 1-based line and column to a 1-based character position.
 pub fn characters(sql: &str, line: usize, column: usize) -> Option<u32> {
     let before: usize = sql.split('\n').take(line.checked_sub(1)?).map(|line| line.chars().count() + 1).sum();
     u32::try_from(before + column).ok()
 }
 
-/// The first word or two of a statement, for messages about what has to wait.
+/// Returns the first one or two keywords of a statement, for "not supported" errors.
 pub fn shown(statement: &ast::Statement) -> String {
     let text = statement.to_string();
     let words: Vec<&str> =

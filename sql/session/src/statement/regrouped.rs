@@ -1,4 +1,5 @@
-//! Where PostgreSQL reads operators otherwise than sqlparser 0.63 does (manual, section 4.1.6). PURE.
+//! Corrects the cases in which sqlparser 0.63 parses operators differently from PostgreSQL (manual, section 4.1.6).
+//! PURE.
 //!
 //! | written | PostgreSQL | sqlparser |
 //! | --- | --- | --- |
@@ -15,7 +16,7 @@ use sqlparser::{
     tokenizer::{Token, TokenWithSpan},
 };
 
-/// Puts the operands where PostgreSQL has them. 42601 for comparisons in a row.
+/// Regroups operands by PostgreSQL's precedence. Fails with 42601 for chained comparisons.
 pub fn regroup(statement: &mut Statement) -> SqlResult<()> {
     match VisitMut::visit(statement, &mut Regrouper) {
         ControlFlow::Continue(()) => Ok(()),
@@ -71,7 +72,7 @@ fn is_comparison(op: &BinaryOperator) -> bool {
     matches!(op, Eq | NotEq | Lt | LtEq | Gt | GtEq)
 }
 
-/// The tokens with `IS NULL` for ISNULL and `IS NOT NULL` for NOTNULL, which are no names without quotes.
+/// Replaces the keywords ISNULL and NOTNULL with `IS NULL` and `IS NOT NULL`, except where they are names.
 pub fn spelled_out(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
     if !tokens.iter().any(|token| null_test(&token.token).is_some()) {
         return tokens;
@@ -93,7 +94,7 @@ pub fn spelled_out(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
     written
 }
 
-/// The tokens with `=` for `OPERATOR(pg_catalog.=)`, and so for other operators, where ANY, SOME or ALL follows.
+/// Replaces `OPERATOR(pg_catalog.op)` with the bare operator where ANY, SOME or ALL follows.
 pub fn plainly_called(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
     if !tokens.iter().any(|token| is_word(&token.token, "OPERATOR")) {
         return tokens;

@@ -1,8 +1,8 @@
-//! FOR UPDATE, FOR NO KEY UPDATE, FOR SHARE, FOR KEY SHARE behind a query. PURE.
+//! Parses the locking clauses FOR UPDATE, FOR NO KEY UPDATE, FOR SHARE and FOR KEY SHARE. PURE.
 //!
-//! sqlparser knows two of the four, one table behind OF, and no LIMIT behind them. So the clauses are taken out of a statement's
-//! tokens before it is parsed. Those of its own query are put into the parsed one in a form of ours ([`encoded`]); those of a
-//! query in parentheses come back at its end, in the same form spelled so that sqlparser reads it:
+//! sqlparser supports only two of the four modes, one table after OF, and no LIMIT after the clause. So the clauses are
+//! removed from the tokens before parsing. Those of the top-level query are then added to the tree in an [`encoded`]
+//! form. Those of a parenthesised query are reinserted at its end, as tokens of that same form:
 //!
 //! ```text
 //!   (SELECT id FROM q FOR NO KEY UPDATE OF q SKIP LOCKED LIMIT 1)
@@ -16,18 +16,18 @@ use sqlparser::{
     tokenizer::{Token, TokenWithSpan, Whitespace, Word},
 };
 
-/// One clause.
+/// A locking clause.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RowLockClause {
-    /// How strong.
+    /// The lock strength.
     pub mode: RowLockMode,
-    /// Of these tables, by name or alias; of all when empty.
+    /// The tables after OF, by name or alias. Empty means all tables.
     pub of: Vec<Ident>,
-    /// NOWAIT, SKIP LOCKED.
+    /// The behaviour on a locked row: wait, NOWAIT or SKIP LOCKED.
     pub on_locked: OnLocked,
 }
 
-/// Whether `sql` may hold a clause: cheap.
+/// A cheap test whether `sql` may contain a locking clause.
 pub fn may_lock(sql: &str) -> bool {
     sql.as_bytes().windows(4).any(|word| word[..3].eq_ignore_ascii_case(b"for") && word[3].is_ascii_whitespace())
 }
@@ -35,7 +35,7 @@ pub fn may_lock(sql: &str) -> bool {
 /// Takes the clauses outside of all parentheses out of a statement's tokens, and moves those inside to the end of their query.
 pub fn take(tokens: Vec<TokenWithSpan>) -> SqlResult<(Vec<TokenWithSpan>, Vec<RowLockClause>)> {
     let (mut rest, mut clauses) = (Vec::with_capacity(tokens.len()), Vec::new());
-    // Of the parentheses around the one at hand.
+    // The clauses collected at each enclosing level of parentheses.
     let mut around: Vec<Vec<RowLockClause>> = Vec::new();
     let mut at = 0;
     while let Some(token) = tokens.get(at) {
@@ -158,7 +158,7 @@ pub fn query_of(statement: &mut Statement) -> Option<&mut Query> {
     }
 }
 
-/// The clause as a parsed query carries it: the mode's name before the tables.
+/// Encodes a clause for sqlparser's tree: the name after OF consists of the mode's name, followed by the tables.
 pub fn encoded(clause: RowLockClause) -> LockClause {
     let mut parts = vec![Ident::with_quote('"', clause.mode.as_str_name())];
     parts.extend(clause.of);

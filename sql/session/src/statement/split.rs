@@ -1,7 +1,7 @@
 //! Cuts a query string at its semicolons. PURE.
 
-/// The statements of a query string, without their semicolons; blank ones are left out. A semicolon in parentheses parts the actions of a
-/// rule, one in BEGIN ATOMIC … END the statements of a function.
+/// Returns the non-blank statements of a query string, without their semicolons. Semicolons within parentheses (a
+/// rule's actions) or BEGIN ATOMIC … END (a function's body) do not split.
 pub fn split(sql: &str) -> Vec<&str> {
     let bytes = sql.as_bytes();
     let mut statements = Vec::new();
@@ -43,12 +43,12 @@ fn push<'a>(statement: &'a str, statements: &mut Vec<&'a str>) {
     }
 }
 
-/// Nothing but blanks and comments.
+/// Returns whether the text has only blanks and comments.
 pub fn is_blank(sql: &str) -> bool {
     skip_blank(sql).is_empty()
 }
 
-/// The text behind leading blanks and comments.
+/// Returns the text after any leading blanks and comments.
 pub fn skip_blank(sql: &str) -> &str {
     let bytes = sql.as_bytes();
     let mut at = 0;
@@ -64,7 +64,8 @@ pub fn skip_blank(sql: &str) -> &str {
     &sql[at..]
 }
 
-/// The end of the token that starts at `at`, as far as it can hide a semicolon: quotes, comments, dollar quotes.
+/// Returns the end of the token at `at`. Only tokens that can hide a semicolon are skipped whole: quotes, comments and
+/// dollar quotes.
 fn token_end(bytes: &[u8], at: usize) -> usize {
     let find = |from: usize, what: &[u8]| {
         let found = bytes.get(from..).and_then(|rest| rest.windows(what.len()).position(|window| window == what));

@@ -1,4 +1,4 @@
-//! Type names of the parser as PostgreSQL types.
+//! Converts sqlparser's type names to PostgreSQL types.
 
 use catalog::{
     error::{SqlError, SqlResult, SqlState},
@@ -13,7 +13,7 @@ use sqlparser::{
 
 use super::{identifier::folded, parse::MAX_DEPTH};
 
-/// The built-in type that a name means. 42704 for none, 0A000 for one of PostgreSQL's that has to wait.
+/// Returns the built-in type for a parsed name. Fails with 42704 for an unknown type, and 0A000 for an unsupported one.
 pub fn column_type(data_type: &DataType) -> SqlResult<ColumnType> {
     use DataType as D;
     Ok(match data_type {
@@ -51,7 +51,7 @@ pub fn column_type(data_type: &DataType) -> SqlResult<ColumnType> {
     })
 }
 
-/// A type that the parser's words are not needed for. 42704.
+/// Resolves a type name through the crate `pg`. Fails with 42704 if it is unknown.
 fn of_postgresql(name: &str) -> SqlResult<ColumnType> {
     let (oid, type_mod) = pg::io::named(name, &pg::Facts::default())?;
     let pg_type = PgType::from_oid(oid).ok_or_else(|| undefined(name))?;
@@ -100,7 +100,7 @@ fn timestamp(precision: Option<u64>, zone: &TimezoneInfo) -> SqlResult<ColumnTyp
     Ok(ColumnType { pg_type, type_mod })
 }
 
-/// Types the parser has no word for: `oid`, `name`, `pg_catalog.int4`, `"char"`.
+/// Resolves a type name that is no keyword of sqlparser: `oid`, `name`, `pg_catalog.int4`, `"char"`.
 fn custom(name: &ObjectName, arguments: &[String]) -> SqlResult<ColumnType> {
     let parts: Vec<String> = name.0.iter().filter_map(|part| part.as_ident()).map(folded).collect();
     let modified = match arguments {
@@ -113,7 +113,7 @@ fn custom(name: &ObjectName, arguments: &[String]) -> SqlResult<ColumnType> {
         _ => return of_postgresql(&modified),
     };
     let quoted = name.0.last().and_then(|part| part.as_ident()).is_some_and(|ident| ident.quote_style.is_some());
-    // Without quotes `char` is character(1); the parser has a word for that one.
+    // Only the quoted `"char"` is the one-byte type. Unquoted, `char` means character(1).
     let row = TYPES.iter().find(|row| row.name == last && (row.pg_type != PgType::Char || quoted));
     match row {
         Some(row) if arguments.is_empty() => Ok(row.pg_type.plain()),

@@ -21,7 +21,7 @@ use table::{
     statistics::{self, TableStatistics},
 };
 
-/// Most common values, and buckets of a histogram, at most: PostgreSQL's `default_statistics_target`.
+/// Maximum number of most common values, and of histogram buckets: PostgreSQL's `default_statistics_target`.
 const TARGET: usize = 100;
 /// Bytes of PostgreSQL's page.
 const PAGE_BYTES: u64 = 8192;
@@ -49,7 +49,7 @@ pub async fn with_sizes(
     Ok(sized)
 }
 
-/// The columns that the user may read, of tables without row security for the user.
+/// Returns `pg_stats`. It shows only the columns that the user may read, of tables without row security for the user.
 pub async fn pg_stats(snapshot: &CatalogSnapshot, client: &kv::Client) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_stats");
     for table in Vec::from_iter(snapshot.tables().filter(|table| !snapshot.has_row_security(table, snapshot.user()))) {
@@ -117,7 +117,7 @@ fn distribution<'a>(
             counts.entry(key).or_insert((shown, 0)).1 += 1;
         }
     }
-    // Among many values, one that was drawn a few times is common only by chance.
+    // Among many distinct values, one that was sampled a few times may be common only by chance.
     let least = if distinct <= TARGET as f64 { 2 } else { 10 };
     let (mut common, rare): (Vec<_>, Vec<_>) = counts.into_values().partition(|(_, count)| *count >= least);
     common.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
@@ -132,7 +132,7 @@ fn distribution<'a>(
     )
 }
 
-/// Bytes in the order of the values. Arrays, ranges and other compound types have none.
+/// Returns bytes that sort like the value. `None` for arrays, ranges and other compound types.
 fn sort_key(datum: &Datum, of: ColumnType) -> Option<Vec<u8>> {
     let oid = of.pg_type.oid();
     if pg::keys::has(oid) {

@@ -1,44 +1,45 @@
-//! Table locks: LOCK TABLE, and what every statement and every change of the schema locks (PostgreSQL 13.3.1).
+//! Table locks: those of LOCK TABLE, and those that every statement and schema change takes (PostgreSQL manual,
+//! 13.3.1).
 //!
 //! ```text
-//!   weak modes     ACCESS SHARE, ROW SHARE, ROW EXCLUSIVE: what statements on rows take. Each gateway has them of every table, with its catalog
-//!                  lease; a session notes in its fence what it uses. No message.
-//!   strong modes   the others:   1  a place in the queue of the table, a row lock                            in a leader's memory
-//!                                2  enter the table's record, in which nobody who lives stands against it    replicated
-//!                                3  call the table back: every gateway puts up a barrier, behind which new uses that the lock excludes
-//!                                   wait, and acknowledges when those before it have ended                   in gateways' memory
-//!                  at the end:   leave the record ─► lower the barriers ─► give the row lock up
+//!   weak modes     ACCESS SHARE, ROW SHARE and ROW EXCLUSIVE, which queries and DML take. A gateway's catalog lease
+//!                  grants them for all tables, without a message. A session records its uses in its `Fence`.
+//!   strong modes   1  queue: take a row lock on the table's queue key                       in a leader's memory
+//!                  2  join the table's holder record, once it has no live conflict          replicated
+//!                  3  call back: each gateway raises a barrier that blocks new conflicting
+//!                     uses, and acknowledges when the earlier ones have ended               in gateways' memory
+//!   release        leave the record ─► lower the barriers ─► release the row lock
 //! ```
 //!
-//! A change of the schema leaves the record with its own commit, and lowers the barriers when the change is published. Its session may die
-//! in between. So whoever reads a record also reads the catalog's version, and reaches that version before it goes on.
+//! A schema change leaves the record in its own commit, and lowers the barriers once the change is published. Its
+//! session may die in between. So every reader of a record also reads the catalog version, and waits until its gateway
+//! has that version.
 //!
-//! The record is what counts, as with advisory locks ([`crate::advisory`]): a lost queue lets the next one come as far as the record. A gateway
-//! that starts, or whose lease ran out, reads all records before it serves. So the lock is had when every gateway that may live has
-//! acknowledged, and PD says which may: one is dead when PD's time has passed its lease, below which its commits stay, and so
-//! has a clock by which it shows nothing any more. A gateway that was silent so long dooms its transactions when it comes back.
+//! As with advisory locks ([`crate::advisory`]), the record is authoritative: if the queue is lost, the next request
+//! still waits for the record's holders. A gateway that starts, or whose lease has expired, reads all records before it
+//! serves. So a lock is granted once every gateway that PD considers live has acknowledged it. A gateway is dead once
+//! its lease has expired both by PD's timestamps, which bound its commits, and by the clock after which it returns no
+//! results. If it comes back, it aborts its open transactions.
 //!
-//! One whose node is back is dead at once. The new process has the lock of the data directory, so the old one shows nothing any more; and
-//! every store has told the new one that it refuses what the old one had sent, and has done with what it had begun (`kv::service::callers`).
-//! Both are needed: a write on its way would otherwise be committed below the lease, after the lock was had. Where a store does
-//! not answer there is no proof, and the lease is waited for.
+//! A gateway whose node has restarted is dead at once, for two reasons that are both needed. The new process holds the
+//! lock of the data directory, so the old one returns no more results. And every store has confirmed that it refuses
+//! the old process's requests and has finished those it had begun (`kv::service::callers`); otherwise an in-flight
+//! write could commit after the lock was granted. If a store does not answer, the lease has to expire first.
 //!
-//! A statement that meets a barrier stands in the table's queue, too, so that it comes after whom it waits for, is seen, and is part of
-//! the waits that are searched for deadlocks. It goes on as soon as the barrier is lowered, or the record says that it stands for nobody. Who
-//! has a use already that the lock waits for does not wait for the lock. And who has its turn and waits for transactions of gateways tells
-//! the queue's store for which.
+//! A statement blocked by a barrier also joins the table's queue, so that it keeps its order, appears in lock views and
+//! takes part in deadlock detection. It proceeds as soon as the barrier is lowered, or the record shows that the
+//! barrier has no holder. A transaction that already has a use which the lock waits for is not blocked. A request at
+//! the head of the queue reports the transactions that it waits for to the queue's store.
 //!
-//! A request that has its turn and still waits may be part of a soft deadlock (`kv::deadlock`). It then lowers its barriers and
-//! goes to the end of the queue.
+//! A request at the head of the queue that still waits may be part of a soft deadlock (`kv::deadlock`). It then lowers
+//! its barriers and moves to the end of the queue.
 //!
-//! Difference from PostgreSQL: A LOCK TABLE that a lost lease may have undone is 40001.
+//! Unlike in PostgreSQL, a transaction fails with 40001 if an expired lease may have voided its LOCK TABLE.
 //!
 //! | file | |
 //! | --- | --- |
-//! | `mode` | modes and what they exclude (PURE) |
-//! | `record` | the record, keys (PURE) |
-//! | `barriers` | what a gateway knows of strong locks |
-//! | `strong` | the three steps, and the way back |
+//! | `catalog::table_locks` | the modes and their conflicts, the record, and a gateway's barriers |
+//! | `strong` | taking and releasing strong locks |
 //! | `weak` | waiting at a barrier |
 
 mod strong;
@@ -60,12 +61,13 @@ use crate::config::GatewayConfig;
 
 pub(crate) use self::weak::Wanted;
 
-/// Strong locks of one transaction at most, each with a row in some leader's memory and a record.
+/// Maximum number of strong locks per transaction. Each takes a row lock in some leader's memory, and a record.
 const MAX_LOCKS: usize = 10_000;
-/// Pauses of one that waits for what nobody will call it for.
+/// Backoff for waits that have to poll, because nothing notifies them.
 pub(crate) const FIRST_PAUSE: Duration = Duration::from_millis(10);
 pub(crate) const MAX_PAUSE: Duration = Duration::from_millis(200);
-/// How long a gateway is asked to wait for the end of uses; after the first look, which is short, so that a deadlock is seen soon.
+/// How long a gateway waits for conflicting uses before it answers a callback. The first wait is short, so that a
+/// deadlock is detected early.
 const FIRST_LOOK: Duration = Duration::from_millis(5);
 const LOOK: Duration = Duration::from_millis(400);
 
@@ -79,22 +81,22 @@ pub(crate) struct TableLocks {
 
 #[derive(Default)]
 struct State {
-    /// In the order in which they were taken.
+    /// The held locks as (table id, mode), in acquisition order.
     held: Vec<(u32, Mode)>,
-    /// Of the last change of a record.
+    /// The sequence number of the session's last lock change, so that gateways can ignore outdated messages.
     turn: u64,
-    /// Records that are being left; what comes next comes behind them.
+    /// The background release in progress. Later acquisitions and releases wait for it.
     leaving: Option<Shared<BoxFuture<'static, ()>>>,
 }
 
-/// How a lock is asked for.
+/// The options of a table lock request.
 #[derive(Clone, Debug)]
 pub(crate) struct Ask {
-    /// Or 55P03 at once.
+    /// Whether to wait for a conflicting lock. If false, the request fails at once (NOWAIT, 55P03).
     pub wait: bool,
-    /// lock_timeout; `None`: as long as it takes.
+    /// `lock_timeout`; `None` means no limit.
     pub timeout: Option<Duration>,
-    /// For those who look at who waits for whom: the statement.
+    /// The statement's text, shown in lock views and deadlock reports.
     pub label: Bytes,
 }
 
@@ -103,7 +105,7 @@ impl Ask {
         self.timeout.map(|limit| clock.now() + limit)
     }
 
-    /// The same request for a row lock.
+    /// Returns a row lock request with the same options.
     pub(crate) fn row_lock(&self, mode: RowLockMode) -> RowLock {
         let on_locked = match (self.wait, self.timeout) {
             (false, _) => OnLocked::Refuse,
@@ -115,12 +117,12 @@ impl Ask {
 }
 
 impl TableLocks {
-    /// Of a new session.
+    /// Creates the empty lock set of a new session.
     pub(crate) fn new(config: GatewayConfig, catalog: Arc<LeasedCatalog>, me: SessionId) -> Arc<Self> {
         Arc::new(TableLocks { config, catalog, me, state: Mutex::default() })
     }
 
-    /// How many the transaction has taken: a place for [`TableLocks::end_since`].
+    /// Returns the number of strong locks taken so far, as a position for [`TableLocks::end_since`].
     pub(crate) fn place(&self) -> usize {
         self.state.lock().held.len()
     }
@@ -135,7 +137,8 @@ impl TableLocks {
         self.state.lock().modes(table)
     }
 
-    /// Reads a table's record in a new transaction. On return the gateway works with all changes that former holders have committed.
+    /// Reads a table's holder record in a new transaction. On return, this gateway's catalog includes all changes of
+    /// former holders.
     async fn read(&self, table: u32) -> SqlResult<(Txn, Vec<Holder>)> {
         self.read_in(self.config.client.begin().await?, table).await
     }
@@ -146,7 +149,7 @@ impl TableLocks {
         Ok((txn, holders))
     }
 
-    /// Waits until this gateway has a catalog version that is committed.
+    /// Waits until this gateway's catalog has reached a committed version, and has PD publish it if necessary.
     pub(crate) async fn reach_version(&self, version: u64) -> SqlResult<()> {
         if version > self.catalog.current_version() {
             self.config.pd.publish_catalog(version, Bytes::new()).await?;
@@ -178,12 +181,12 @@ impl fmt::Debug for TableLocks {
     }
 }
 
-/// 55P03.
+/// Returns error 55P03 for a table lock that is not available.
 pub(crate) fn not_available(table: &str) -> SqlError {
     SqlError::new(SqlState::LOCK_NOT_AVAILABLE, format!("could not obtain lock on relation \"{table}\""))
 }
 
-/// `false`: another session was there first, or the answer is lost; look again.
+/// Commits a table's holder record. Returns `false` on a write conflict or an unknown outcome; the caller then retries.
 async fn write(txn: Txn, table: u32, holders: &[Holder]) -> SqlResult<bool> {
     table_locks::put(&txn, table, holders)?;
     match txn.commit(CommitOptions { floor: Floor::StartTs, max_commit_ts: None }).await {

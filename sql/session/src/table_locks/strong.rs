@@ -1,4 +1,4 @@
-//! Taking a strong lock, and giving it back.
+//! Acquisition and release of strong table locks.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,7 +26,7 @@ use proto::{
 
 use super::{Ask, FIRST_LOOK, FIRST_PAUSE, Fence, LOOK, MAX_LOCKS, MAX_PAUSE, TableLocks, write};
 
-/// A lock that is being taken; given back when that ends otherwise.
+/// Guard for an acquisition in progress. Dropping it before the lock is granted undoes the acquisition.
 struct Taking<'a> {
     locks: &'a Arc<TableLocks>,
     table: u32,
@@ -41,18 +41,18 @@ impl Drop for Taking<'_> {
     }
 }
 
-/// What a round of questions to all gateways has found.
+/// The result of one round of callbacks to all gateways.
 struct Round {
-    /// Every gateway that may live has acknowledged.
+    /// Whether every gateway that may be alive has acknowledged.
     done: bool,
-    /// Transactions that are in the way.
+    /// The start timestamps of the transactions with conflicting uses.
     in_the_way: Vec<Timestamp>,
 }
 
 /// How an attempt to take a lock has ended.
 enum Attempt {
     Granted,
-    /// Not without waiting.
+    /// The lock cannot be granted without waiting, and the request is NOWAIT.
     Unavailable,
     Deadlock(Box<Deadlock>),
 }
@@ -64,8 +64,9 @@ const MAX_YIELDS: usize = 2;
 const YIELD_PAUSE: std::time::Duration = std::time::Duration::from_millis(20);
 
 impl TableLocks {
-    /// Takes a lock in a strong mode for the transaction `txn`, whose session has `fence`; `false`: not without waiting.
-    /// `entering` is a new transaction for the table's record. 40P01, 55P03 as for row locks.
+    /// Takes a strong lock for the transaction `txn`, whose session has `fence`. `entering` is a new transaction for
+    /// updating the table's record. Returns `false` if a NOWAIT request would have to wait. Fails with 40P01 or 55P03
+    /// like a row lock.
     pub(crate) async fn take(
         self: &Arc<Self>,
         (txn, mut entering): (&Txn, Txn),
@@ -104,7 +105,8 @@ impl TableLocks {
         }
     }
 
-    /// The three steps. Unless the lock is granted, the record is left again and the barriers are lowered.
+    /// Queues for the lock, joins the holder record and calls the gateways back. Unless the lock is granted, the last
+    /// two steps are undone.
     async fn attempt(
         self: &Arc<Self>,
         (txn, entering): (&Txn, Txn),
@@ -118,7 +120,7 @@ impl TableLocks {
         let (queued, early) =
             join(txn.lock_rows(&[record::queue_key(table)], &ask.row_lock(row_mode)), self.read_in(entering, table))
                 .await;
-        // The write of a record that has changed since then fails.
+        // The record was read while queueing. That is safe, because writing it fails if it has changed since.
         let early = early.ok().filter(|(_, holders)| holders.is_empty());
         match queued {
             Ok(_) => {}
@@ -137,14 +139,15 @@ impl TableLocks {
         fence.hold(table, mode);
         self.state.lock().held.push((table, mode));
         taking.taken = true;
-        // A lease that runs out from here on dooms the fence.
+        // Check that the lease has held so far. If it expires later, the fence aborts the transaction.
         match self.catalog.lapses() == lapses && self.catalog.holds() {
             true => Ok(Attempt::Granted),
             false => Err(SqlError::serialization("The gateway's catalog lease ran out.")),
         }
     }
 
-    /// Enters a table's record as soon as nobody who lives stands in it against `mode`. `early`: the record as it was read before.
+    /// Joins a table's holder record once it lists no live holder that conflicts with `mode`. `early` is an earlier
+    /// read of the record, for the first attempt.
     async fn enter(
         &self,
         (table, mut early): (u32, Option<(Txn, Vec<Holder>)>),
@@ -186,7 +189,7 @@ impl TableLocks {
         Ok(())
     }
 
-    /// Those whose session has ended, and can't commit any more.
+    /// Returns those `holders` whose session has ended and can no longer commit.
     pub(super) async fn dead(&self, holders: &[Holder]) -> SqlResult<Vec<Holder>> {
         let mut dead = Vec::new();
         if holders.is_empty() {
@@ -212,7 +215,8 @@ impl TableLocks {
         Ok(dead)
     }
 
-    /// What the dead had changed of the schema, and not told anybody, is told now; nobody waits for them any more.
+    /// Cleans up after dead holders: publishes any schema change that they committed, and lowers their barriers on the
+    /// gateways.
     async fn bury(&self, table: u32, dead: Vec<Holder>) -> SqlResult<()> {
         if dead.is_empty() {
             return Ok(());
@@ -224,7 +228,7 @@ impl TableLocks {
         Ok(())
     }
 
-    /// Has every gateway that may live acknowledge the lock.
+    /// Calls all gateways back until every live one has acknowledged the lock.
     async fn call_back(
         &self,
         txn: &Txn,
@@ -247,14 +251,15 @@ impl TableLocks {
                 return Ok(if round.done { Attempt::Granted } else { Attempt::Unavailable });
             }
             if round.in_the_way.is_empty() && clock.now().since(began) < MAX_PAUSE {
-                // A gateway is silent: it may be gone, which takes a while to be certain.
+                // A gateway does not answer. It may be dead, but that is certain only when its lease has expired.
                 clock.sleep(MAX_PAUSE).await;
             }
             (look, in_the_way) = (LOOK, round.in_the_way);
         }
     }
 
-    /// A round, unless the time is over, or those in the way wait for `txn` themselves.
+    /// Runs a round of callbacks. Fails at the lock timeout, or on a deadlock between `txn` and the transactions
+    /// `in_the_way`.
     async fn unless_ended(
         &self,
         round: impl Future<Output = SqlResult<Round>>,
@@ -315,19 +320,21 @@ impl TableLocks {
         Ok(Round { done: live?.iter().all(|gateway| acknowledged.contains(gateway)), in_the_way })
     }
 
-    /// The places in queues leave the transaction, which ends: they are for [`TableLocks::end`]. `None`: there are none.
+    /// Detaches the queue row locks from the ending transaction, so that [`TableLocks::end`] releases them later.
+    /// `None` if there are none.
     pub(crate) fn detach(&self, txn: &Txn) -> Option<DetachedRows> {
         let held = &self.state.lock().held;
         let queues: Vec<Bytes> = held.iter().map(|(table, _)| record::queue_key(*table)).collect();
         (!queues.is_empty()).then(|| txn.detach_rows(&queues))
     }
 
-    /// The transaction has ended: its locks are given back, in the background, and then its places in queues.
+    /// Releases all locks of an ended transaction in the background, and then its queue row locks.
     pub(crate) fn end(self: &Arc<Self>, queues: Option<DetachedRows>) {
         self.give_back(self.held_since(0), queues);
     }
 
-    /// The same after a change of the schema that is published. Its commit has left the records.
+    /// Like `end`, after a published schema change. Its commit has already left the records, so only the barriers and
+    /// queues remain.
     pub(crate) fn end_published(&self, queues: Option<DetachedRows>) {
         for table in self.held_since(0) {
             let turn = self.state.lock().next_turn();
@@ -336,19 +343,19 @@ impl TableLocks {
         drop(queues);
     }
 
-    /// The transaction goes back to a place: later locks are given back, in the background.
+    /// Releases, in the background, the locks taken since `place`.
     pub(crate) fn end_since(self: &Arc<Self>, place: usize) {
         self.give_back(self.held_since(place), None);
     }
 
-    /// Tables locked since a place, of which the session counts nothing more.
+    /// Removes the locks taken since `place` from the session's list, and returns their tables.
     fn held_since(&self, place: usize) -> BTreeSet<u32> {
         let mut state = self.state.lock();
         let place = place.min(state.held.len());
         state.held.split_off(place).into_iter().map(|(table, _)| table).collect()
     }
 
-    /// Until what is being given back is given back.
+    /// Waits until the background releases in progress have finished.
     pub(crate) async fn left(&self) {
         let leaving = self.state.lock().leaving.clone();
         if let Some(leaving) = leaving {
@@ -356,7 +363,7 @@ impl TableLocks {
         }
     }
 
-    /// Starts to give back what the session does not count any more of these tables.
+    /// Starts a background task that reduces the session's entries for these tables to the modes that it still holds.
     fn give_back(self: &Arc<Self>, tables: impl IntoIterator<Item = u32>, queues: Option<DetachedRows>) {
         let tables: Vec<u32> = tables.into_iter().collect();
         if tables.is_empty() {
@@ -383,7 +390,7 @@ impl TableLocks {
         self.config.spawn.spawn(leaving.boxed());
     }
 
-    /// Until the record says what the session has. One that could not say so for long is found out when its session has ended.
+    /// Writes the session's remaining modes to the record, retrying until that succeeds, and then lowers the barriers.
     async fn leave(self: &Arc<Self>, table: u32, holder: Holder) {
         let mut pause = FIRST_PAUSE;
         loop {
@@ -416,7 +423,8 @@ impl TableLocks {
         write(txn, table, &holders).await
     }
 
-    /// Tells other gateways, in the background. One that is not told looks by itself.
+    /// Sends a holder's new modes to the other gateways, in the background. A gateway that misses this finds out by
+    /// polling the record.
     fn spread(&self, table: u32, holder: Holder) {
         let client = self.config.client.clone();
         let SessionId { gateway, pid } = holder.session;

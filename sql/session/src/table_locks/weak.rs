@@ -14,22 +14,22 @@ use kv::{RowLockMode, Txn};
 
 use super::{Ask, MAX_PAUSE, TableLocks};
 
-/// Of so many looks at the record one asks all nodes whether who stands in it lives.
+/// One in this many polls of the record also asks all nodes whether its holders are alive.
 const LOOKS_FOR_DEAD: u32 = 10;
-/// The pause of a waiter while another one looks at the record.
+/// The pause of a waiter while another waiter polls the record.
 const IDLE_PAUSE: Duration = Duration::from_secs(1);
 
-/// A use that waits.
+/// A weak lock request that is blocked by a barrier.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Wanted {
     pub table: u32,
     pub mode: Mode,
-    /// What the transaction has of the table already.
+    /// The modes in which the transaction already holds the table.
     pub held: Modes,
 }
 
 impl TableLocks {
-    /// Waits until no barrier is in the way, for the transaction `txn`; `false`: there is one, and nobody waits.
+    /// Waits until no barrier blocks the request of transaction `txn`. With NOWAIT, returns `false` if one does.
     pub(crate) async fn wait(&self, txn: &Txn, wanted: Wanted, ask: &Ask) -> SqlResult<bool> {
         if !ask.wait {
             self.look(wanted, false).await?;
@@ -41,7 +41,8 @@ impl TableLocks {
         let mut lowered = pin!(self.lowered(wanted, ask));
         let waited = match select(lowered.as_mut(), pin!(txn.lock_rows(&key, &lock))).await {
             Either::Left((lowered, _)) => lowered,
-            // First in the queue, which may have been lost with its leader: the barrier decides.
+            // Reaching the head of the queue is not enough, because a leader change may have lost it. The barrier
+            // decides.
             Either::Right((Ok(_), _)) => lowered.await,
             Either::Right((Err(error), _)) => Err(error.into()),
         };
@@ -55,7 +56,7 @@ impl TableLocks {
         self.catalog.barriers().stop(table, mode, held, self.me)
     }
 
-    /// Until no barrier is in the way. What the record does not know stands for nobody.
+    /// Waits until no barrier blocks the request. Polls the record to remove barriers that have no holder.
     async fn lowered(&self, wanted: Wanted, ask: &Ask) -> SqlResult<()> {
         let until = ask.until(&*self.config.clock);
         let (clock, barriers) = (&self.config.clock, self.catalog.barriers());
@@ -70,7 +71,7 @@ impl TableLocks {
                 return Err(kv::Error::LockTimeout.into());
             }
             select(lowered, clock.sleep(pause.min(left))).await;
-            // One waiter looks for all of the gateway's. The others only see to it that somebody does.
+            // Only one waiter per gateway polls the record. The others wake up rarely, to take over if needed.
             pause = IDLE_PAUSE;
             if let Some(look) = barriers.claim_look(wanted.table, clock.now(), MAX_PAUSE / 2) {
                 pause = MAX_PAUSE;
@@ -79,9 +80,9 @@ impl TableLocks {
         }
     }
 
-    /// Lowers barriers that stand for nobody; with `thorough` also those of sessions that have died.
+    /// Lowers the barriers whose holder is no longer in the record; with `thorough` also those of dead sessions.
     async fn look(&self, wanted: Wanted, thorough: bool) -> SqlResult<()> {
-        // Seen before the record is read: a barrier of somebody who has entered since is none of them.
+        // List the barriers before reading the record, so that the barrier of a newer holder is never taken for stale.
         let seen = self.catalog.barriers().on(wanted.table);
         let against = seen.iter().filter(|holder| holder.session != self.me);
         let against: Vec<Holder> = against.copied().collect();
@@ -93,7 +94,7 @@ impl TableLocks {
         let (stand, mut gone): (Vec<Holder>, Vec<Holder>) = against.into_iter().partition(stands);
         if thorough {
             gone.extend(self.dead(&stand).await?);
-            // A session may have committed just before its death.
+            // Read again, to reach the catalog version that a session may have committed just before it died.
             self.read(wanted.table).await?;
         }
         self.catalog.barriers().lower(wanted.table, &gone);

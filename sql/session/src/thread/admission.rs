@@ -1,8 +1,9 @@
 //! Admission control: bounds the sessions' threads that compute at the same time. The driver of `run_queue.rs`.
 //!
-//! The kernel shares the cores evenly among threads. Hundreds of busy sessions would leave too little to the threads of Raft and of
-//! the catalog lease. So a thread needs a slot to start, to begin a statement, and to pass a check for interrupts. It gives the slot
-//! up whenever it waits. The code of `kv` has no such check, so no request, latch or commit waits for a slot.
+//! The kernel shares the cores evenly among threads, so hundreds of busy sessions would starve the threads of Raft and
+//! of the catalog lease. A session's thread therefore needs a slot to start, to begin a statement, and to pass an
+//! interrupt check. It releases the slot whenever it waits. The code of `kv` has no such check, so no request, latch or
+//! commit waits for a slot.
 
 use std::{
     cell::RefCell,
@@ -19,28 +20,29 @@ use parking_lot::Mutex;
 
 use super::run_queue::{MAX_HOLD, Priority, RunQueue, SLICE, SliceTimes};
 
-/// How often a waiter looks for slots that are held too long. Any other use of the queue finds them too.
+/// How often a waiter checks for slots that are held too long. Any other use of the queue finds them too.
 const STALL_CHECK: Duration = MAX_HOLD.saturating_mul(2);
-/// A thread reads the clock at one of so many checks.
+/// A thread reads the clock at only one in this many interrupt checks.
 const CHECKS_PER_READING: u32 = 8;
 
-/// A short statement of the process has ended since a long one has looked. Key plans count too, which never ask for a slot.
+/// Set when a short statement ends, and cleared when a long one ends a slice. Key plans count too, although they take
+/// no slot.
 static SAW_SHORT: AtomicBool = AtomicBool::new(false);
 
-/// What admission control asks of the operating system. Each function concerns the calling thread.
+/// The operating system services that admission control needs. Each function applies to the calling thread.
 #[derive(Clone, Copy)]
 pub struct ThreadControl {
     /// The CPU time that the thread has used.
     pub cpu_time: fn() -> Duration,
     /// The time that the thread has waited for a core; zero where the system does not tell.
     pub run_delay: fn() -> Duration,
-    /// The thread runs short statements from now on, which mostly wait.
+    /// Tells the system that the thread now runs short statements, which mostly wait.
     pub runs_short: fn(),
-    /// The thread computes for long from now on.
+    /// Tells the system that the thread now runs a long computation.
     pub runs_long: fn(),
 }
 
-/// The slots of a process.
+/// The CPU admission control of a process: its slots and their queue.
 pub struct Admission {
     clock: Arc<dyn Clock>,
     threads: ThreadControl,
@@ -54,7 +56,7 @@ pub(super) struct Slot {
 }
 
 impl Admission {
-    /// For all cores that the process may use.
+    /// Creates admission control for all cores that the process may use.
     pub fn new(clock: Arc<dyn Clock>, threads: ThreadControl) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Admission { clock, threads, queue: Mutex::new(RunQueue::new(cores)) }
@@ -102,21 +104,21 @@ impl Drop for Slot {
     }
 }
 
-/// What the running statement of a thread has used.
+/// The CPU usage of a thread's running statement.
 struct Usage {
     admission: &'static Admission,
-    /// With the time from which it counts.
+    /// The held slot, and the time at which it was granted.
     slot: Option<(Slot, Instant)>,
-    /// Of the current slice, under earlier slots.
+    /// The time of the current slice that was used under earlier slots.
     time: Duration,
     /// The thread's CPU time at the end of the first slice. A slice ends by the clock, also while the kernel runs other threads.
     cpu_time: Option<Duration>,
-    /// Slices of CPU time since then. From 1 on the statement is long.
+    /// The number of slices of CPU time used since `cpu_time`. From 1 on, the statement counts as long.
     slices: u8,
     checks: u32,
     /// The thread's times at the end of the last slice of a long statement.
     counted: Option<SliceTimes>,
-    /// Is due when the thread has its next slot.
+    /// A pause to take after the thread gets its next slot.
     pause: Duration,
 }
 
@@ -135,7 +137,7 @@ impl Usage {
         }
     }
 
-    /// The claim to the next slot, for a thread that has none.
+    /// Returns the priority with which a thread without a slot requests the next one.
     fn next_priority(&mut self) -> Priority {
         let was_long = self.slices > 0;
         match self.time < SLICE {
@@ -181,7 +183,7 @@ pub(super) fn occupy(slot: Slot) {
     });
 }
 
-/// Whether the thread has to wait for [`next_slice`] before it computes on.
+/// Returns whether the thread must wait for [`next_slice`] before it continues.
 pub(crate) fn is_slice_over() -> bool {
     let is_over = with_usage(|usage| {
         let Some((_, since)) = &usage.slot else { return true };
@@ -205,12 +207,12 @@ pub(crate) async fn next_slice() {
     }
 }
 
-/// Whether the thread needs its first slot since ReadyForQuery.
+/// Returns whether the thread has had no slot since ReadyForQuery.
 pub(super) fn needs_first_slot() -> bool {
     with_usage(|usage| usage.slot.is_none() && usage.time.is_zero()) == Some(true)
 }
 
-/// The thread is about to wait.
+/// Releases the thread's slot. Call it before the thread waits.
 pub fn end_slice() {
     with_usage(|usage| {
         if let Some((_slot, since)) = usage.slot.take() {
@@ -219,9 +221,9 @@ pub fn end_slice() {
     });
 }
 
-/// The thread's next statement starts as a short one.
+/// Resets the thread's usage, so that its next statement starts as a short one.
 pub(super) fn reset_usage() {
-    // The load spares the cores a write to a shared cache line.
+    // Load before storing, to avoid needless writes to a shared cache line.
     if !SAW_SHORT.load(Relaxed) && with_usage(|usage| usage.slices).is_none_or(|slices| slices == 0) {
         SAW_SHORT.store(true, Relaxed);
     }

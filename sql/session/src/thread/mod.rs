@@ -5,8 +5,9 @@
 //!   thread                                              └─► polls it; block_on ─┘ idle, or only key plans for long
 //! ```
 //!
-//! The whole future moves, so consecutive statements pay for no change of thread. A thread serves one session, and belongs to no
-//! pool that waiting sessions could exhaust. Without a tokio runtime, as in the simulator, task and thread run in lockstep.
+//! The whole future moves to the thread, so consecutive statements need no thread switch. Each thread serves one
+//! session; there is no pool that waiting sessions could exhaust. Without a tokio runtime, as in the simulator, task
+//! and thread run in lockstep.
 
 mod admission;
 mod run_queue;
@@ -30,7 +31,7 @@ pub use waiter::is_dedicated;
 pub(crate) use waiter::{block_on, is_abandoned, note_ready_for_query};
 use worker::Worker;
 
-/// What a future and the task that polls it tell each other about a thread.
+/// The handshake by which a future asks the task that polls it for a thread.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Offer {
     /// No [`SessionThread`] polls the future.
@@ -54,12 +55,12 @@ pub struct SessionThread {
 }
 
 impl SessionThread {
-    /// Its threads compute only when `admission` lets them.
+    /// Creates a `SessionThread` whose threads run under `admission` control.
     pub fn new(admission: &'static Admission) -> Self {
         SessionThread { admission: Some(admission), ..SessionThread::default() }
     }
 
-    /// Its threads run only while the task is polled, also on a tokio runtime.
+    /// Creates a `SessionThread` whose threads run only while the task is polled, even on a tokio runtime.
     pub(crate) fn in_lockstep() -> Self {
         SessionThread { is_lockstep: true, ..SessionThread::default() }
     }
@@ -75,7 +76,8 @@ impl SessionThread {
         Worker::start(slot, self.is_lockstep, predecessors)
     }
 
-    /// Goes the way of a new session's first statement: waits for a slot, and starts a thread. 53000 when the system refuses one.
+    /// Waits for a slot and starts a thread, as a new session's first statement would. Fails with 53000 if no thread
+    /// can be started.
     pub async fn probe(mut self) -> SqlResult<()> {
         self.run(enter()).await
     }

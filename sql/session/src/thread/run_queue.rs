@@ -1,11 +1,12 @@
 //! Which of the sessions' threads run, and which one is next: a multilevel feedback queue. PURE.
 //!
-//! A thread that has waited goes first, then a new statement, then the statement that has used the fewest time slices.
-//! Long statements never have all slots, and mostly leave half of them free, so a short statement finds one at once.
-//! At regular intervals the longest waiter goes first instead, so nobody starves.
+//! A thread that resumes after a wait goes first, then a new statement, then the statement that has used the fewest
+//! time slices. Long statements never hold all slots and usually leave half of them free, so a short statement finds
+//! one at once. At regular intervals the longest waiter goes first instead, to prevent starvation.
 //!
-//! When other processes starve this one, the kernel makes all its threads wait for what any of them has used. Long statements then run
-//! one at a time and pause, as long as there are short ones (CockroachDB's elastic CPU control does the same).
+//! When other processes starve this one, the kernel charges the CPU use of any of its threads to all of them. Long
+//! statements then run one at a time and pause, as long as there are short ones (like CockroachDB's elastic CPU
+//! control).
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -16,38 +17,39 @@ use kv::Instant;
 
 /// How long a statement runs before it goes back into the queue.
 pub(super) const SLICE: Duration = Duration::from_millis(10);
-/// A slot that is held for so long no longer counts. So holders that cannot be interrupted stop nobody.
+/// A slot held for this long is reclaimed, so that holders that cannot be interrupted do not block the queue.
 pub(super) const MAX_HOLD: Duration = Duration::from_millis(500);
-/// Some holders wait for the disk or for a mutex, so the slots are more than the cores.
+/// There are more slots than cores, because some holders wait for the disk or for a mutex.
 const SLOTS_PER_CORE: usize = 4;
-/// Statements that have used so many slices or more take equal turns.
+/// Statements that have used at least this many slices share the lowest priority.
 const MAX_COUNTED_SLICES: u8 = 8;
 
-/// The process is starved when long statements wait so many times as long for a core as they run. Its own slots cause less.
+/// The process counts as starved when long statements wait for a core this many times as long as they run. Its own
+/// slots alone cause less waiting.
 const STARVED_WAIT_PER_RUN: u32 = 5;
-/// Long statements go on yielding for so long after a short one.
+/// Long statements keep yielding for this long after the last short one.
 const YIELD_FOR: Duration = Duration::from_secs(2);
-/// A pause of a long statement at most; well below [`MAX_HOLD`], because it keeps its slot.
+/// The longest pause of a long statement. Well below [`MAX_HOLD`], because it keeps its slot meanwhile.
 const MAX_PAUSE: Duration = Duration::from_millis(200);
 
-/// What the kernel has done with a thread during some time.
+/// The kernel's scheduling times of a thread over some period.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SliceTimes {
     pub ran: Duration,
-    /// For a core.
+    /// The time spent waiting for a core.
     pub waited: Duration,
 }
 
-/// Why a thread asks for a slot; the most urgent reason is the least.
+/// The priority of a slot request. Smaller values are more urgent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Priority {
-    /// It has waited, and goes on with the rest of its slice.
+    /// A short statement resumes after a wait, with the rest of its slice.
     Resume,
-    /// The same in a long statement.
+    /// A long statement resumes after a wait, with the rest of its slice.
     ResumeLong,
-    /// It begins a statement, or its statement is still short.
+    /// A statement begins, or is still short.
     Start,
-    /// Its statement is long, and has used up so many slices.
+    /// A long statement has used up this many slices.
     Expired(u8),
 }
 
@@ -64,30 +66,30 @@ struct SlotHolder {
     is_long: bool,
 }
 
-/// The slots, and those who wait for one.
+/// The slots, and the threads that wait for one.
 pub(super) struct RunQueue<W> {
     cores: usize,
-    /// In the order of their grants.
+    /// The slots in use, in the order in which they were granted.
     holders: VecDeque<SlotHolder>,
     grants: u64,
     /// Each waiter with the time of its arrival. No level is empty.
     levels: BTreeMap<Priority, VecDeque<(Instant, W)>>,
-    /// When a waiter last got an extra turn, which does not depend on how many short statements run.
+    /// When a waiter last got an extra turn. Extra turns come at fixed intervals, however many short statements run.
     extra_turn_at: Instant,
     /// Only every second extra turn goes to the longest waiter, because on a slow machine all turns are extra ones.
     takes_oldest: bool,
     /// Young statements are taken from both ends of a level in turn, so one that follows a burst does not wait for all of it.
     takes_newest: bool,
-    /// Of the slices of long statements; older ones count less and less.
+    /// A decaying sum of the times of long statements' recent slices.
     recent: SliceTimes,
-    /// Until then there count as being short statements.
+    /// Short statements count as present until this time.
     has_short_until: Instant,
-    /// Long statements run one at a time.
+    /// Whether the process is starved, so that long statements run one at a time.
     is_yielding: bool,
 }
 
 impl<W> RunQueue<W> {
-    /// `cores` is 1 or more.
+    /// Creates a queue for `cores` cores, which must be at least 1.
     pub fn new(cores: usize) -> Self {
         let (holders, levels, extra_turn_at, recent, has_short_until) = Default::default();
         let (takes_oldest, takes_newest, is_yielding) = (false, false, false);
@@ -105,20 +107,21 @@ impl<W> RunQueue<W> {
         }
     }
 
-    /// A long statement has ended a slice. `saw_short`: a short one has ended since the last call. Returns its pause before the next.
+    /// Records a long statement's slice, and returns its pause before the next one. `saw_short` says that a short
+    /// statement has ended since the last call.
     pub fn end_long_slice(&mut self, times: SliceTimes, saw_short: bool, now: Instant) -> Duration {
         self.recent =
             SliceTimes { ran: self.recent.ran * 7 / 8 + times.ran, waited: self.recent.waited * 7 / 8 + times.waited };
         if saw_short {
             self.has_short_until = now + YIELD_FOR;
         }
-        // A thread that pauses waits less, and that must not end the pauses.
+        // Hysteresis: pausing reduces the waiting time, which must not by itself end the pauses.
         let threshold = if self.is_yielding { STARVED_WAIT_PER_RUN / 2 } else { STARVED_WAIT_PER_RUN };
         self.is_yielding = now < self.has_short_until && self.recent.waited > self.recent.ran * threshold;
         if self.is_yielding { times.waited.min(MAX_PAUSE) } else { Duration::ZERO }
     }
 
-    /// The number of a slot, if one is free and nobody as urgent waits.
+    /// Grants a slot and returns its number, if one is free and no equally urgent waiter could take it.
     pub fn try_acquire(&mut self, priority: Priority, now: Instant) -> Option<u64> {
         let is_first = self.levels.range(..=priority).all(|(urgent, _)| !self.has_room(*urgent, false));
         (is_first && self.has_room(priority, false)).then(|| self.grant(priority, now))
@@ -129,7 +132,7 @@ impl<W> RunQueue<W> {
         self.levels.entry(priority.min(Priority::Expired(MAX_COUNTED_SLICES))).or_default().push_back((now, waiter));
     }
 
-    /// Frees a slot, unless [`MAX_HOLD`] has done so.
+    /// Frees a slot, unless it was already reclaimed after [`MAX_HOLD`].
     pub fn release(&mut self, slot: u64) {
         if let Ok(at) = self.holders.binary_search_by_key(&slot, |holder| holder.slot) {
             self.holders.remove(at);
@@ -188,7 +191,7 @@ mod tests {
         std::iter::from_fn(|| queue.try_acquire(priority, ZERO)).count()
     }
 
-    /// The order in which waiters run, when they arrive in turn and each grant comes `step` after the one before.
+    /// Returns the order in which waiters run, if they arrive in list order and grants are `step` apart.
     fn order(waiters: &[Priority], step: Duration) -> Vec<usize> {
         let (mut queue, mut now) = (RunQueue::new(1), ZERO);
         for (number, priority) in waiters.iter().enumerate() {

@@ -18,42 +18,42 @@ use table::memory::thread_bytes;
 
 use super::admission::{end_slice, reset_usage};
 
-/// After so many ReadyForQuery messages without a use of the thread the session is a task again: tasks share their wake-ups, and their
-/// frames to other nodes. That pays for a new thread after about so many statements.
+/// After this many ReadyForQuery messages without needing its thread, a session returns to its task. Tasks share
+/// wake-ups and frames to other nodes, which after about this many statements outweighs the cost of a new thread.
 const MAX_UNUSED_ROUNDS: u32 = 16;
-/// The number for a thread that holds compiled functions, which a new thread would have to compile again.
+/// `MAX_UNUSED_ROUNDS` for a thread that holds compiled functions, which a new thread would have to compile again.
 const MAX_UNUSED_ROUNDS_WITH_FUNCTIONS: u32 = 1000;
 /// An idle session gives up its first thread after this time: a stack and the allocator's caches take some 100 KiB.
 const FIRST_IDLE_TIMEOUT: Duration = Duration::from_millis(20);
-/// The time doubles with each further thread of the session, so many times at most.
+/// The idle timeout doubles with each further thread of the session, at most this many times.
 const MAX_DOUBLINGS: u32 = 6;
-/// The time for a thread that holds compiled functions.
+/// The idle timeout of a thread that holds compiled functions.
 const IDLE_TIMEOUT_WITH_FUNCTIONS: Duration = Duration::from_secs(60);
 
-/// A thread that has grown by so many bytes drops its compiled functions between two statements. Their cache counts entries and not
-/// bytes, and one folded constant may have megabytes.
+/// A thread whose memory has grown by this much drops its compiled functions between statements. Their cache limits
+/// entries, not bytes, and one folded constant may take megabytes.
 const MAX_GROWTH_BYTES: i64 = 32 << 20;
 
-/// A future with its output sent elsewhere.
+/// A future for the session's thread. It sends its output through a channel.
 pub(super) type Job = BoxFuture<'static, ()>;
 
 thread_local! {
-    /// Set on the thread of a session.
+    /// The thread's `Waiter` and waker. Set only on a session's thread.
     static CURRENT: OnceCell<(Arc<Waiter>, Waker)> = const { OnceCell::new() };
     /// ReadyForQuery messages since the session last needed this thread.
     static UNUSED_ROUNDS: Cell<u32> = const { Cell::new(0) };
-    /// The least that the thread has held at a ReadyForQuery since it last dropped its compiled functions, in bytes.
+    /// The thread's lowest memory use at a ReadyForQuery since it last dropped its compiled functions, in bytes.
     static LEAST_BYTES: Cell<i64> = const { Cell::new(0) };
 }
 
-/// Where a job is.
+/// The state of a job between the task and the thread.
 #[derive(Default)]
 pub(super) enum Stage {
     #[default]
     Idle,
     Submitted(Job),
     Running,
-    /// In lockstep: the thread stands still until the task is polled.
+    /// In lockstep: the thread is paused until the task is polled.
     Suspended,
     /// The thread is done with the job. An unfinished job goes back to the task.
     Ended(Option<Job>),
@@ -62,16 +62,17 @@ pub(super) enum Stage {
 /// What a task and its thread share. It is also the waker of all futures on the thread.
 #[derive(Default)]
 pub(super) struct Waiter {
-    /// The task blocks while the thread runs, so that a seed of the simulator replays.
+    /// Whether the task blocks while the thread runs, which makes simulator runs deterministic.
     pub is_lockstep: bool,
     /// How many threads the session has had before this one.
     pub predecessors: u32,
     pub stage: Mutex<Stage>,
     pub changed: Condvar,
     pub task: AtomicWaker,
-    /// The task is gone.
+    /// Whether the task has been dropped.
     pub is_abandoned: AtomicBool,
-    /// A count and no flag, because an inner wait must not consume the wake-up of an outer one.
+    /// The number of wake-ups. A counter rather than a flag, so that an inner wait cannot consume the wake-up of an
+    /// outer one.
     pub wakeups: AtomicU64,
 }
 
@@ -87,14 +88,14 @@ impl Wake for Waiter {
 }
 
 impl Waiter {
-    /// Has the thread look at the atomic fields again.
+    /// Wakes the thread, so that it rechecks the atomic fields.
     pub fn notify(&self) {
-        // The thread holds the lock from its look until it waits.
+        // The thread holds the lock from its check until it waits, so taking the lock here prevents a lost wake-up.
         drop(self.stage.lock());
         self.changed.notify_all();
     }
 
-    /// The life of the thread.
+    /// The thread's main loop: runs jobs until the task is dropped.
     pub fn serve(self: &Arc<Self>) {
         CURRENT.with(|current| {
             let (_, waker) = current.get_or_init(|| (Arc::clone(self), Waker::from(Arc::clone(self))));
@@ -114,7 +115,7 @@ impl Waiter {
         if let Stage::Submitted(job) = std::mem::replace(&mut *stage, Stage::Running) { Some(job) } else { None }
     }
 
-    /// Returns a job that no longer needs the thread.
+    /// Polls a job until it completes. Returns the unfinished job if it no longer needs the thread.
     fn run_job(&self, mut job: Job, waker: &Waker) -> Option<Job> {
         while !self.is_abandoned.load(SeqCst) {
             let wakeups = self.wakeups.load(SeqCst);
@@ -136,7 +137,7 @@ impl Waiter {
         }
     }
 
-    /// Blocks until there have been more than `wakeups` wake-ups. `false` after the timeout.
+    /// Blocks until the wake-up count differs from `wakeups`. Returns `false` on a timeout.
     fn park(&self, wakeups: u64, timeout: Option<Duration>) -> bool {
         end_slice();
         let is_woken = || self.wakeups.load(SeqCst) != wakeups;
@@ -182,7 +183,7 @@ pub(crate) fn is_abandoned() -> bool {
     CURRENT.with(|current| current.get().is_some_and(|(waiter, _)| waiter.is_abandoned.load(SeqCst)))
 }
 
-/// Whether the caller runs on a thread that its session is going to keep. It holds up nobody else when it blocks there.
+/// Returns whether the caller runs on a thread that its session will keep, where blocking delays no other session.
 pub fn is_dedicated() -> bool {
     CURRENT.with(|current| current.get().is_some()) && is_needed()
 }
@@ -192,13 +193,13 @@ fn is_needed() -> bool {
     unused < MAX_UNUSED_ROUNDS || (unused < MAX_UNUSED_ROUNDS_WITH_FUNCTIONS && pg::user_function_calls() > 0)
 }
 
-/// Keeps the session on its thread until the next ReadyForQuery. `false` on another thread.
+/// Keeps the session on its thread until the next ReadyForQuery. Returns `false` if the caller is not on that thread.
 pub(super) fn retain_thread() -> bool {
     UNUSED_ROUNDS.set(0);
     is_dedicated()
 }
 
-/// No statement runs, so the session may leave its thread.
+/// Records a ReadyForQuery: no statement runs, so the session may leave its thread.
 pub(crate) fn note_ready_for_query() {
     reset_usage();
     if is_dedicated() {

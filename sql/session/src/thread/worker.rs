@@ -1,4 +1,4 @@
-//! The session's thread as its task holds it.
+//! The handle by which a session's task controls its thread.
 
 use std::{
     future::poll_fn,
@@ -22,7 +22,7 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    /// `None` when the system refuses a thread.
+    /// Starts the thread; `None` if the system refuses.
     pub fn start(slot: Option<Slot>, is_lockstep: bool, predecessors: u32) -> Option<Self> {
         let runtime = Handle::try_current().ok();
         let is_lockstep = is_lockstep || runtime.is_none();
@@ -65,7 +65,7 @@ impl Drop for Worker {
     fn drop(&mut self) {
         self.waiter.is_abandoned.store(true, SeqCst);
         self.waiter.notify();
-        // Nothing of a crashed node may happen later in a simulation.
+        // Join in lockstep, so that a crashed node's thread cannot act later in a simulation.
         if let Some(thread) = self.thread.take().filter(|_| self.waiter.is_lockstep) {
             drop(thread.join());
         }

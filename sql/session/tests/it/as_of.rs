@@ -1,4 +1,4 @@
-//! AS OF SYSTEM TIME: what was so at a time of the past; over a local kv layer.
+//! Tests of AS OF SYSTEM TIME (reads at a past timestamp), over a local kv layer.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use super::support::{connect, gateway, local, planted_gateway};
 use bytes::{Buf, BytesMut};
 use session::{LocalSession, SqlError, SqlState, Step};
 
-/// Runs a Query message: its rows as text, or its error.
+/// Runs a Query message and returns its rows as text, or its error.
 async fn rows(session: &mut LocalSession, sql: &str) -> Result<Vec<String>, SqlError> {
     session.simple(sql).await?;
     let mut out = Vec::new();
@@ -36,7 +36,7 @@ async fn state(session: &mut LocalSession, sql: &str) -> SqlState {
     rows(session, sql).await.map(|rows| panic!("{sql}: {rows:?}")).unwrap_err().sqlstate
 }
 
-/// Until what the store was told before has run out, and it hears of the safe point: 72000.
+/// Repeats `sql` until it fails with 72000. The store learns of a new safe point only when its cached one has expired.
 async fn too_old(session: &mut LocalSession, sql: &str) {
     for _ in 0..100_000 {
         match rows(session, sql).await {
@@ -76,7 +76,7 @@ async fn the_past_is_read_by_every_kind_of_plan() {
         assert_eq!(rows(&mut s, &past.replace(&then.to_string(), &format!("'{then}'"))).await.unwrap(), [wanted]);
         assert_ne!(rows(&mut s, &sql.replace("{}", "")).await.unwrap_or_default(), [wanted], "{sql}");
     }
-    // A whole transaction, and its cursor.
+    // AS OF SYSTEM TIME applies to a whole transaction, and to its cursor.
     run(&mut s, &[&format!("begin as of system time '{then}'")]).await;
     assert_eq!(rows(&mut s, "select count(*) from t").await.unwrap(), ["9"]);
     run(&mut s, &["declare c cursor for select k from t order by k"]).await;
@@ -99,7 +99,7 @@ async fn what_cannot_be_is_refused() {
     let made = local.client.timestamp().await.unwrap();
     let at = |ts| format!("select * from t as of system time {ts}");
     assert_eq!(rows(&mut s, &at(made)).await.unwrap(), ["1"]);
-    // Before the table was, and before it was what it is.
+    // A read fails at a time before the table was created, or before its last TRUNCATE.
     assert_eq!(state(&mut s, &at(before)).await, SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE);
     run(&mut s, &["truncate t"]).await;
     assert_eq!(state(&mut s, &at(made)).await, SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE);
@@ -120,7 +120,7 @@ async fn what_cannot_be_is_refused() {
     run(&mut s, &["rollback", &format!("begin as of system time {now}")]).await;
     assert_eq!(state(&mut s, "set transaction read write").await, SqlState::SYNTAX_ERROR);
     run(&mut s, &["rollback"]).await;
-    // Below the safe point.
+    // A read below the GC safe point fails.
     local.pd.set_safe_point(now.next());
     too_old(&mut s, &at(now)).await;
     assert!(rows(&mut s, "select * from t").await.unwrap().is_empty());
@@ -139,7 +139,7 @@ async fn a_transaction_that_is_too_old_is_told_so() {
     assert_eq!(rows(&mut s, "select count(*) from t").await.unwrap(), ["1"]);
 }
 
-/// Until a query's only value is `wanted`.
+/// Repeats a query until its only value is `wanted`.
 async fn becomes(local: &kv::local::Local, session: &mut LocalSession, sql: &str, wanted: &str) {
     let deadline = local.clock.now() + Duration::from_secs(30);
     loop {
@@ -161,7 +161,7 @@ async fn the_nearest_replicas_are_read_some_seconds_behind_by_what_only_reads() 
     run(&mut s, &made).await;
     run(&mut s, &["set flaredb.read_from = 'nearest'"]).await;
     assert_eq!(rows(&mut s, "show flaredb.read_from").await.unwrap(), ["nearest"]);
-    // Its table was made too lately: read as it is now.
+    // The table is newer than the follower read timestamp, so the query reads the current data.
     assert_eq!(rows(&mut s, "select v from t").await.unwrap(), ["1"]);
     let old = "select count(*) from t as of system time follower_read_timestamp()";
     let deadline = local.clock.now() + Duration::from_secs(30);
@@ -171,7 +171,7 @@ async fn the_nearest_replicas_are_read_some_seconds_behind_by_what_only_reads() 
     }
     becomes(&local, &mut s, old, "1").await;
     run(&mut s, &["update t set v = 2"]).await;
-    // By key, by a scan, by a query.
+    // A key lookup, a scan and an aggregate all see the old value.
     for old in ["select v from t where k = 1", "select v from t", "select max(v) from t group by k"] {
         assert_eq!(rows(&mut s, old).await.unwrap(), ["1"], "{old}");
     }
@@ -185,7 +185,7 @@ async fn the_nearest_replicas_are_read_some_seconds_behind_by_what_only_reads() 
     assert_eq!(state(&mut s, "set transaction read write").await, SqlState::ACTIVE_SQL_TRANSACTION);
     run(&mut s, &["rollback"]).await;
     becomes(&local, &mut s, "select v from t", "2").await;
-    // Its rows of then are not what it is now.
+    // After DDL the old snapshot does not match the table's definition, so queries read the current data.
     run(&mut s, &["update t set v = 4", "create index i on t (v)"]).await;
     assert_eq!(rows(&mut s, "select v from t where v > 3").await.unwrap(), ["4"]);
     run(&mut s, &["truncate t"]).await;

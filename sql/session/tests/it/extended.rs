@@ -1,4 +1,5 @@
-//! The extended protocol's messages, conflicts between sessions and gateways, limits; over a local kv layer.
+//! Tests of extended protocol messages, of conflicts between sessions and gateways, and of limits, over a local kv
+//! layer.
 
 use std::{sync::Arc, time::Duration};
 
@@ -7,7 +8,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use futures::future::BoxFuture;
 use session::{Gateway, LocalSession, SqlError, SqlState, Step, TransactionStatus, types::Format};
 
-/// Runs a Query message: its tags and rows as text, or its error.
+/// Runs a Query message and returns its command tags and rows as text, or its error.
 async fn simple(session: &mut LocalSession, sql: &str) -> Result<Vec<String>, SqlError> {
     session.simple(sql).await?;
     drain(session, &[]).await
@@ -72,7 +73,7 @@ async fn a_prepared_statement_is_planned_once() {
     let rows = prepared(&mut session, &[b"-3", b"1"], Format::Text).await.unwrap();
     assert_eq!(rows, ["22", "UPDATE 1"]);
     assert_eq!(gateway.planner_runs(), before);
-    // The simple protocol: the same shape, other literals.
+    // In the simple protocol, statements that differ only in their literals share a plan.
     simple(&mut session, "select v from t where k = 1").await.unwrap();
     let before = gateway.planner_runs();
     assert_eq!(simple(&mut session, "select v from t where k = 2;").await.unwrap(), ["20", "SELECT 1"]);
@@ -99,7 +100,8 @@ async fn bind_resolves_names_by_the_present_search_path() {
     }
 }
 
-/// What was prepared while the transaction's own TRUNCATE was in sight goes to other rows than the table has after ROLLBACK.
+/// A statement prepared after an uncommitted TRUNCATE refers to the new storage. After ROLLBACK it must use the table's
+/// old storage.
 #[tokio::test]
 async fn a_statement_prepared_in_a_transaction_that_changed_the_table_outlives_its_rollback() {
     let gateway = gateway(&local()).await;
@@ -142,7 +144,7 @@ async fn portals_give_rows_in_parts_and_pipelines_are_one_transaction() {
     assert_eq!(drain(&mut session, &[]).await.unwrap(), ["1", "suspended"]);
     assert_eq!(simple(&mut session, "truncate t").await.unwrap_err().sqlstate, SqlState::OBJECT_IN_USE);
     session.sync().await.unwrap();
-    // Two Executes before a Sync: the second one's error takes the first one's row away.
+    // Two Executes before one Sync: the error of the second rolls back the row of the first.
     session.parse("i", "insert into t values ($1)", &[]).await.unwrap();
     for value in [&b"9"[..], b"1"] {
         session.bind("", "i", &[], vec![Some(Bytes::from_static(value))], &[]).await.unwrap();
@@ -187,7 +189,7 @@ async fn gateways_together() {
     simple(&mut sessions[0], "create table t (k int primary key, v int)").await.unwrap();
     simple(&mut sessions[1], "insert into t values (1, 1)").await.unwrap();
     assert_eq!(simple(&mut sessions[2], "select v from t where k = 1").await.unwrap()[0], "1");
-    // Tables that are made at the same time all come about.
+    // Concurrent CREATE TABLE statements all succeed.
     let (a, rest) = sessions.split_at_mut(1);
     let both = futures::future::join(
         simple(&mut a[0], "create table a (x int)"),
@@ -203,7 +205,7 @@ fn deep_and_long_statements_are_refused_not_crashed_on() {
     on_a_server_thread(deep_and_long);
 }
 
-/// With as much stack as the server's threads have.
+/// Runs `test` on a thread with the stack size of the server's threads.
 fn on_a_server_thread<F: Future<Output = ()>>(test: impl FnOnce() -> F + Send + 'static) {
     let run = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(test());
     std::thread::Builder::new().stack_size(session::THREAD_STACK_BYTES).spawn(run).unwrap().join().unwrap();
@@ -245,7 +247,7 @@ async fn a_cancel_ends_the_running_statement() {
     assert_eq!(simple(&mut session, "select k from t").await.unwrap()[0], "1");
 }
 
-/// A clock for those who wait for minutes: they wait for moments.
+/// A clock that shortens every sleep of more than 20 seconds to 100 ms.
 struct Hasty(Arc<dyn kv::Clock>);
 
 impl kv::MonotonicClock for Hasty {
@@ -263,7 +265,8 @@ impl kv::Clock for Hasty {
     }
 }
 
-/// What was made behind a savepoint and taken back is deleted: rows, entries, and the notes about them.
+/// After ROLLBACK TO, the data of tables and indexes created since the savepoint is deleted: rows, index entries and
+/// garbage notes.
 #[tokio::test]
 async fn what_a_savepoint_takes_back_is_deleted() {
     let mut local = local();
@@ -318,7 +321,8 @@ async fn what_a_savepoint_takes_back_is_deleted() {
     assert_eq!(simple(&mut session, "select * from u").await.unwrap(), ["1|1", "SELECT 1"]);
 }
 
-/// Each of these futures is copied several times for every statement. At 14 KiB the copies took a sixth of a read by key.
+/// Each of these futures is copied several times per statement. At a size of 14 KiB, the copies cost a sixth of the
+/// time of a point read.
 #[tokio::test]
 async fn the_futures_of_a_statement_are_small() {
     let local = local();

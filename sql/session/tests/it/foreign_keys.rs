@@ -1,5 +1,5 @@
-//! No child is without its parent: after random statements of several sessions, in transactions with savepoints and constraints put
-//! off, over tables with every action.
+//! Checks that no child row loses its parent. Several sessions run random statements, with savepoints and deferred
+//! constraints, on tables with every referential action.
 
 use super::support::{
     connect, gateway, local,
@@ -7,7 +7,7 @@ use super::support::{
 };
 use proptest::prelude::*;
 
-/// Runs of random statements.
+/// Number of random statement sequences to run.
 const RUNS: u32 = 8;
 
 const TABLES: [&str; 7] = [
@@ -21,7 +21,7 @@ const TABLES: [&str; 7] = [
         p int REFERENCES gone ON DELETE CASCADE ON UPDATE SET NULL)",
 ];
 const CHILDREN: [&str; 5] = ["kept", "gone", "lost", "late", "grand"];
-/// How many rows have no parent.
+/// Queries that count the rows without a parent.
 const ORPHANS: [&str; 6] = [
     "SELECT count(*) FROM kept c LEFT JOIN p ON p.id = c.p WHERE c.p IS NOT NULL AND p.id IS NULL",
     "SELECT count(*) FROM gone c LEFT JOIN p ON p.id = c.p WHERE c.p IS NOT NULL AND p.id IS NULL",
@@ -31,7 +31,7 @@ const ORPHANS: [&str; 6] = [
     "SELECT count(*) FROM grand c LEFT JOIN grand g ON g.id = c.up WHERE c.up IS NOT NULL AND g.id IS NULL",
 ];
 
-/// A statement of one of the sessions.
+/// Generates a random statement for a random session.
 fn statement() -> impl Strategy<Value = Said> {
     let child = prop::sample::select(CHILDREN.to_vec());
     let text = (0u8..13, child, 0i32..14, 0i32..8, 0i32..8).prop_map(|(kind, child, id, a, b)| {
@@ -74,7 +74,7 @@ fn statement() -> impl Strategy<Value = Said> {
     (0..SESSIONS, prop_oneof![6 => text, 2 => other.prop_map(str::to_owned)])
 }
 
-/// What is wrong after these statements.
+/// Runs the statements, and describes any internal error or orphaned rows.
 async fn orphans_after(statements: Vec<Said>) -> Option<String> {
     let local = local();
     let gateway = gateway(&local).await;
@@ -92,7 +92,8 @@ async fn orphans_after(statements: Vec<Said>) -> Option<String> {
     None
 }
 
-/// A constraint is tried again and again between two tables whose rows come and go, until a moment without orphans; none come then.
+/// Retries ADD FOREIGN KEY while other sessions insert and delete rows, until it succeeds. No orphan may appear
+/// afterwards.
 #[tokio::test]
 async fn a_constraint_comes_under_writers() {
     let local = local();

@@ -1,11 +1,11 @@
-//! `docs/functions.md` names the functions of PostgreSQL 15 that are missing. `UPDATE_GOLDENFILES=1` writes it anew.
+//! Checks the list of missing PostgreSQL 15 functions in `docs/functions.md`. `UPDATE_GOLDENFILES=1` regenerates it.
 
 use std::{fmt::Write, fs, path::Path};
 
 use super::support::{connect, gateway, local, rows};
 
-/// The functions that a statement can call, with their arguments. Those of I/O and of access methods are left out, and those that would do
-/// something.
+/// Lists the functions that a statement can call, with their argument types. It omits I/O functions, access method
+/// functions, and functions with side effects.
 const CALLABLE: &str = "
     SELECT p.proname::text, p.prokind::text, coalesce(string_agg(format_type(t, NULL), '|' ORDER BY n), '')
     FROM pg_proc p
@@ -20,7 +20,7 @@ const CALLABLE: &str = "
     HAVING coalesce(bool_and(t::regtype::text NOT IN ('internal', 'cstring', 'record', 'anyenum', 'pg_ddl_command')), true)
     ORDER BY 1, 3";
 
-/// Types that stand for the pseudo-types.
+/// The concrete type that the test passes for each pseudo-type.
 const STANDS_FOR: [(&str, &str); 12] = [
     ("anyelement", "integer"),
     ("anynonarray", "integer"),

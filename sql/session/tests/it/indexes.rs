@@ -1,5 +1,5 @@
-//! Every row has its entry in every index of its table, and no entry is without its row: after random statements of
-//! several sessions, and after CREATE INDEX under writers. And no two rows share a value that they must not.
+//! Checks that indexes match their tables (no missing and no dangling entry) and that unique constraints hold, after
+//! random statements of several sessions and after CREATE INDEX with concurrent writers.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -16,11 +16,11 @@ use table::{
     write::special_indexes,
 };
 
-/// Runs of random statements.
+/// Number of random statement sequences to run.
 const RUNS: u32 = 10;
 
 const TABLE: &str = "CREATE TABLE r (k int PRIMARY KEY, a int UNIQUE, b int, c text)";
-/// Where rows may share values until a statement or a transaction ends.
+/// A table with deferrable unique constraints: duplicates are allowed until the end of the statement or transaction.
 const LATE: &str = "CREATE TABLE s (k int PRIMARY KEY DEFERRABLE, a int UNIQUE DEFERRABLE INITIALLY DEFERRED, b int,
     UNIQUE NULLS NOT DISTINCT (b, a) DEFERRABLE)";
 const INDEXES: [&str; 4] = [
@@ -39,7 +39,7 @@ async fn pairs(txn: &kv::Txn, range: proto::KeyRange) -> BTreeMap<Bytes, Bytes> 
     found
 }
 
-/// What is wrong with the indexes.
+/// Describes the first mismatch between an index and its table, if there is one.
 async fn disagreement(local: &kv::local::Local) -> Option<String> {
     let txn = local.client.begin().await.expect("a snapshot");
     let catalog = store::load(&txn).await.expect("the catalog");
@@ -71,7 +71,7 @@ async fn disagreement(local: &kv::local::Local) -> Option<String> {
     None
 }
 
-/// Two rows that have a value which only one may have.
+/// Describes a duplicate value in a unique index, if there is one.
 fn shared(index: &IndexCodec, entries: &BTreeMap<Bytes, Bytes>) -> Option<String> {
     let values = entries.keys().map(|key| index.values(key).expect("an entry"));
     let values =
@@ -81,7 +81,7 @@ fn shared(index: &IndexCodec, entries: &BTreeMap<Bytes, Bytes>) -> Option<String
     Some(format!("two rows share {:?} in {}", again[0], index.descriptor.name))
 }
 
-/// A statement of one of the sessions, on the table whose constraints may be deferred.
+/// Generates a random statement on the table with deferrable constraints, for a random session.
 fn late_statement() -> impl Strategy<Value = Said> {
     let text = (0u8..12, 0i32..12, 0i32..12, 0i32..5).prop_map(|(kind, k, a, b)| {
         let a = if a == 0 { "NULL".to_owned() } else { a.to_string() };
@@ -118,7 +118,7 @@ fn late_statement() -> impl Strategy<Value = Said> {
     (0..SESSIONS, prop_oneof![4 => text, 3 => other.prop_map(str::to_owned)])
 }
 
-/// A statement of one of the sessions.
+/// Generates a random statement on the table `r`, for a random session.
 fn statement() -> impl Strategy<Value = Said> {
     let text = (0u8..9, 0i32..12, 0i32..12, 0i32..6, 0u8..5).prop_map(|(kind, k, a, b, c)| {
         let c = if c == 0 { "NULL".to_owned() } else { format!("'{}'", "x".repeat(c.into())) };
@@ -162,7 +162,7 @@ async fn agrees_after(statements: &[Said], plant: session::planted::Plant) -> Op
     }
 }
 
-/// What random statements find: nothing, or what is wrong.
+/// Runs random statements on a gateway with the given planted bug. The error describes the fault that they found.
 fn searched(plant: session::planted::Plant, statement: impl Strategy<Value = Said>) -> Result<(), String> {
     search(RUNS, statement, async |statements| agrees_after(&statements, plant).await)
 }
@@ -220,10 +220,11 @@ async fn an_index_is_built_under_writers() {
     assert_eq!(disagreement(&local).await, None);
 }
 
-/// Until the garbage of a build is gone: it is kept for as long as somebody may look for the outcome of a commit among it.
+/// Longest wait for the entries of an aborted index build to be deleted. They are kept as long as a reader may need
+/// them to find out whether a transaction committed.
 const GARBAGE_MAX: Duration = Duration::from_secs(60);
 
-/// Entries of all indexes that `t` can have, as everybody sees them.
+/// Counts the committed entries of all secondary indexes of a table's storage.
 async fn entries(local: &kv::local::Local, storage_id: u32) -> usize {
     let range = proto::KeyRange::new(
         proto::keyspace::index_prefix(proto::keyspace::SQL_KEYSPACE, storage_id, 1),
@@ -299,7 +300,8 @@ async fn an_older_snapshot_uses_a_new_index_only_of_an_unchanged_table() {
     assert_eq!(run(&mut session, "SELECT k FROM t WHERE v = 8").await.expect("a row"), Some(1));
 }
 
-/// A gateway may die between the commit of a change and its publication. The commit has left the table's lock.
+/// A gateway may die after it commits a schema change and before it publishes it. The commit has already released the
+/// table lock.
 #[tokio::test]
 async fn the_next_holder_of_a_table_lock_knows_a_change_that_was_never_published() {
     let local = local();

@@ -59,7 +59,7 @@ impl Database {
         store::commit(&txn).await.expect("the damage is committed");
     }
 
-    /// Leaves the indexes of `t` as a CREATE INDEX CONCURRENTLY does whose node dies after its first step.
+    /// Marks the indexes of `t` invalid, as if the node had died after the first step of CREATE INDEX CONCURRENTLY.
     async fn invalidate(&mut self) {
         let txn = self.local.client.begin().await.expect("a transaction");
         let catalog = store::load(&txn).await.expect("the catalog");
@@ -78,7 +78,7 @@ impl Database {
     }
 }
 
-/// The key and the value of a row, then those of its entries. A negative number stands for NULL.
+/// Returns the key and value of a row, followed by those of its index entries. A negative number stands for NULL.
 fn records(target: &Target, values: [i32; 6]) -> Vec<(Bytes, Bytes)> {
     let row = values.map(|value| if value < 0 { Datum::Null } else { Datum::Int4(value) });
     let key = target.codec.key(&row).expect("a key");

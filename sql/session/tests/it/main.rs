@@ -1,4 +1,5 @@
-//! What a gateway does over a local kv layer: one binary, since each is linked with the whole query engine.
+//! Integration tests of a gateway over a local kv layer. They form one binary, because each binary links the whole
+//! query engine.
 
 mod as_of;
 mod extended;

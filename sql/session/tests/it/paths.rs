@@ -1,8 +1,8 @@
-//! A statement goes one of two ways: by a key plan, whose expressions `session::scalar` compiles, or through the executor. The same
-//! expression over the same row must give the same type, and the same text or the same SQLSTATE, on both.
+//! Differential test of the two execution paths: key plans, whose expressions `session::scalar` compiles, and the
+//! general executor. An expression over the same row must give the same type, and the same text or SQLSTATE, on both.
 //!
-//! `WHERE k = 1` is a key plan, `WHERE k + 0 = 1` is none; EXPLAIN says so. An expression that no key plan takes goes the
-//! general way twice, which is fine; how many of the listed ones may is bounded.
+//! `WHERE k = 1` gets a key plan and `WHERE k + 0 = 1` does not, as EXPLAIN shows. An expression that key plans do not
+//! support runs in the executor both times. `MAX_GENERAL` limits how many of the listed expressions may do so.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use proptest::{
 };
 use session::{Gateway, LocalSession, Step};
 
-/// Generated expressions a run compares.
+/// Number of generated expressions that one run compares.
 const GENERATED: u32 = 200;
 
 const TABLE: &str = "CREATE TABLE one (k int4 PRIMARY KEY, i2 int2, i4 int4, i8 int8, f4 float4, f8 float8, n numeric(12,3), \
@@ -32,7 +32,7 @@ const ROWS: [&str; 5] = [
      '00000000-0000-0000-0000-000000000000', '\\x00')",
 ];
 
-/// Time zones: what depends on one must depend on it both ways.
+/// Time zones to test in: both paths must apply the session's zone in the same way.
 const ZONES: [&str; 2] = ["UTC", "Europe/Berlin"];
 
 const LISTED: &str = "
@@ -59,7 +59,7 @@ const LISTED: &str = "
     + i4; - t; NOT i4; i4 AND b; i2 < 40000; i2 = 40000; i4 = 3000000000; i4 > 2147483648; i8 < 9223372036854775808; i4 > 0.5; nothing; one.i4; other.i4
 ";
 
-/// Listed expressions of which a key plan need not know anything (functions, division of numerics and the like).
+/// Maximum number of listed expressions without a key plan (function calls, division of numerics and the like).
 const MAX_GENERAL: usize = 100;
 
 #[tokio::test(flavor = "current_thread")]
@@ -88,7 +88,7 @@ fn generated_expressions_agree() {
     let (_gateway, session) = runtime.block_on(start());
     let session = std::cell::RefCell::new(session);
     let config = ProptestConfig { cases: GENERATED, failure_persistence: None, ..ProptestConfig::default() };
-    // The same expressions in every run: CI is no place to find new ones.
+    // A fixed seed gives the same expressions in every run, so that CI does not fail at random.
     let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::default()));
     let checked = runner.run(&(expression(), 1..=ROWS.len()), |(expr, row)| {
         let differs = runtime.block_on(difference(&mut session.borrow_mut(), &expr, row));
@@ -158,7 +158,7 @@ fn expression() -> impl Strategy<Value = String> {
     prop_oneof![number, truth]
 }
 
-/// What the two ways make of an expression over one row, where that differs.
+/// Evaluates an expression over one row on both paths, and describes the results if they differ.
 async fn difference(session: &mut LocalSession, expr: &str, row: usize) -> Option<String> {
     let by_key = ask(session, &format!("SELECT {expr} FROM one WHERE k = {row}")).await;
     let general = ask(session, &format!("SELECT {expr} FROM one WHERE k + 0 = {row}")).await;

@@ -1,4 +1,5 @@
-//! Known statements are not planned again. `tests/psql/plan_cache.sql` checks that their answers stay right.
+//! Checks that cached statements are not planned again. `tests/psql/plan_cache.sql` checks that their results stay
+//! correct.
 
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ const SETUP: &str = "
     CREATE FUNCTION decoded(k int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN RETURN k; END $$;
     CREATE FUNCTION name_of(k int) RETURNS text LANGUAGE plpgsql AS $$ BEGIN RETURN (SELECT name FROM owner WHERE id = k); END $$";
 
-/// Each gives the name of the owner whose id stands for `#`.
+/// Statements that each return the name of the owner whose id replaces `#`.
 const STATEMENTS: [&str; 8] = [
     "SELECT name FROM pet JOIN owner ON owner.id = pet.owner WHERE pet.id = #",
     "SELECT name FROM pet JOIN owner ON owner.id = pet.owner WHERE owner.id = # ORDER BY 1 LIMIT 5",
@@ -35,7 +36,7 @@ async fn start() -> (Arc<Gateway>, LocalSession) {
     (gateway, session)
 }
 
-/// How often the planner runs for a statement with these ids.
+/// Runs a statement once for each id, and returns how often the planner ran.
 async fn plans(gateway: &Gateway, session: &mut LocalSession, statement: &str, ids: std::ops::Range<u32>) -> u64 {
     let before = gateway.planner_runs();
     for id in ids {

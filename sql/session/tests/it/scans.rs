@@ -1,5 +1,5 @@
-//! Statements read few rows of a large table, by generic plans as by custom ones. `tests/psql/scans.sql` and `index_bounds.sql`
-//! check that they are the right rows.
+//! Checks that statements read only a few rows of a large table, with both generic and custom plans.
+//! `tests/psql/scans.sql` and `index_bounds.sql` check that they return the right rows.
 
 use session::LocalSession;
 
@@ -15,7 +15,7 @@ const SETUP: &str = "
     CREATE INDEX ON job (cost);
     CREATE VIEW owned AS SELECT j.id, p.owner FROM job j LEFT JOIN job p ON p.id = j.parent";
 
-/// Each statement with the most rows that it may read when `$1` is 7.
+/// Statements, each with the maximum number of rows that it may read when `$1` is 7.
 const STATEMENTS: [(&str, u32); 20] = [
     ("SELECT abs(id) FROM job WHERE id = $1 AND at IS NOT NULL", 1),
     ("SELECT abs(id) FROM job WHERE owner = $1 AND parent > 0", 10),
@@ -39,7 +39,7 @@ const STATEMENTS: [(&str, u32); 20] = [
     ("WITH RECURSIVE up AS (SELECT 1990 + $1 AS id UNION SELECT parent FROM job JOIN up USING (id)) TABLE up", 12),
 ];
 
-/// The rows that the scans of `job` have given or rejected, by the lines of EXPLAIN ANALYZE.
+/// Counts the rows that the scans of `job` returned or filtered out, from the output of EXPLAIN ANALYZE.
 fn rows_read(plan: &[String]) -> u32 {
     let number = |line: &str, label: &str| line.split_once(label)?.1.split([' ', ')']).next()?.parse::<u32>().ok();
     let (mut read, mut loops) = (0, 0);
@@ -85,7 +85,7 @@ async fn a_generic_plan_is_adopted_where_no_value_needs_another() {
     {
         let prepare = format!("DEALLOCATE ALL; PREPARE s AS SELECT upper(name) FROM job WHERE {condition}");
         rows(&mut session, &prepare).await.expect(condition);
-        // Statistics that expire meanwhile start the count again.
+        // More executions than necessary, because the count of custom plans restarts if the cached statistics expire.
         let plans =
             rows(&mut session, &format!("EXPLAIN EXECUTE s ({value});").repeat(12)).await.expect(condition).concat();
         assert_eq!(plans.iter().any(|line| line.contains("$1")), is_adopted, "{plans:#?}");

@@ -19,7 +19,7 @@ use tokio::task::JoinHandle;
 use super::support;
 
 test_each_path! { in "sql/session/testscripts/session" => script }
-// The same where transactions keep nothing in memory.
+// The same scripts, with transactions that spill all their writes to the stores.
 test_each_path! { in "sql/session/testscripts/session" as spilling => spilling_script }
 
 fn script(path: &std::path::Path) {
@@ -27,8 +27,8 @@ fn script(path: &std::path::Path) {
 }
 
 fn spilling_script(path: &std::path::Path) {
-    // What has spilled is locked before COMMIT: a parent that is not committed is waited for, and of two transactions that have read what
-    // the other writes the first to commit gives way.
+    // These scripts give other results, because spilled writes are locked before COMMIT: a child waits for an
+    // uncommitted parent, and of two transactions that each read what the other writes, the first to commit fails.
     let earlier = ["foreign_key_races", "serializable"];
     if !earlier.iter().any(|name| path.ends_with(name)) {
         run(path, support::spilling);
@@ -42,7 +42,7 @@ fn run(path: &std::path::Path, local: fn() -> kv::local::Local) {
     goldenscript::run(&mut sessions, path).expect("the script runs");
 }
 
-/// How long a statement may take that does not wait for another session.
+/// Time limit for a statement that does not wait for another session.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 struct Sessions<'a> {
@@ -54,7 +54,7 @@ struct Sessions<'a> {
 
 enum Slot {
     Idle(Box<LocalSession>),
-    /// Its statement waits for a row lock.
+    /// The session's statement waits for a row lock.
     Waiting(JoinHandle<(Box<LocalSession>, String)>),
 }
 
@@ -65,7 +65,8 @@ impl<'a> Sessions<'a> {
         Sessions { runtime, local, gateway, sessions: BTreeMap::new() }
     }
 
-    /// Runs a statement until it is done or waits for another session; then tells what has become of those that waited.
+    /// Runs a statement until it ends or waits for another session. The output includes the results of waiting
+    /// statements that have ended meanwhile.
     async fn step(&mut self, id: u32, sql: &str, data: Option<&str>) -> String {
         let mut out = String::new();
         match self.sessions.remove(&id) {
@@ -98,7 +99,7 @@ impl<'a> Sessions<'a> {
         out
     }
 
-    /// Somebody is neither done nor waits for a row lock. What a statement leaves to the background is given time to happen.
+    /// Whether some statement is still running, that is, has neither ended nor waits for a row lock.
     fn unsettled(&self) -> bool {
         let waiting = self.sessions.values().filter(|slot| matches!(slot, Slot::Waiting(task) if !task.is_finished()));
         let waiters: BTreeSet<_> = self.local.service.row_waits().into_iter().map(|wait| wait.waiter).collect();
@@ -113,7 +114,7 @@ impl<'a> Sessions<'a> {
             tokio::task::yield_now().await;
         }
         let ids: Vec<u32> = self.sessions.keys().copied().collect();
-        // The one that ran first, then those it has let go on.
+        // Print the current session first, then the sessions that it has unblocked.
         for other in std::iter::once(id).chain(ids.into_iter().filter(|other| *other != id)) {
             match self.sessions.remove(&other) {
                 Some(Slot::Waiting(task)) if task.is_finished() => {
@@ -150,7 +151,7 @@ impl Runner for Sessions<'_> {
     }
 }
 
-/// A timestamp without what stands behind it.
+/// Returns the timestamp that `word` starts with, without trailing punctuation. Empty if there is none.
 fn name_of(word: &str) -> String {
     let digit = |letter: char| letter.is_ascii_digit() || letter == '.';
     if !word.starts_with(|letter: char| letter.is_ascii_digit()) {
@@ -166,7 +167,7 @@ fn failure(error: &SqlError) -> String {
             write!(out, "\n{name}: {text}").expect("a String takes everything");
         }
     }
-    // Transactions are named by timestamps.
+    // Errors name transactions by their timestamps, which differ between runs. Replace them by T1, T2 and so on.
     let names: BTreeSet<String> = out.split_whitespace().filter(|word| word.contains('.')).map(name_of).collect();
     for (at, name) in names.iter().filter(|name| name.len() > 10).enumerate() {
         out = out.replace(name, &format!("T{}", at + 1));

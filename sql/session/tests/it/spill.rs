@@ -1,18 +1,18 @@
-//! Statements that need more memory than queries may hold go on with files, up to the limit of the disk.
+//! Checks that statements which exceed the query memory limit spill to files, up to the disk quota.
 
 use session::{Gateway, GatewayConfig, SqlState};
 use table::spill::SpillSpace;
 
 use super::support::{config, connect, local, rows, start};
 
-/// Memory of all queries: a part of what each statement below holds.
+/// The memory limit for all queries together. Each statement below needs more.
 const MEMORY_BYTES: usize = 1 << 20;
 const DISK_BYTES: u64 = 60 << 20;
 
-/// About 5 MB.
+/// A view with about 5 MB of rows.
 const WIDE: &str = "CREATE VIEW wide AS SELECT g, lpad((g % 10000)::text, 250) AS t FROM generate_series(1, 20000) g";
 
-/// Each with its first value.
+/// Statements, each with the first value of its result.
 const STATEMENTS: &[(&str, &str)] = &[
     ("SELECT g::text FROM wide ORDER BY t, wide.g OFFSET 19999", "19999"),
     ("SELECT count(*)::text FROM (SELECT FROM wide GROUP BY t HAVING count(*) = 2) s", "10000"),

@@ -1,4 +1,5 @@
-//! A gateway binds the definitions of builds that kept them as the user wrote them. Such records are written below SQL.
+//! Checks that a gateway binds the names in definitions that older builds stored as the user wrote them. The test
+//! writes such records directly to the catalog.
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use session::{
 
 use super::support::{connect, gateway, local, rows};
 
-/// The objects, in the form in which those builds stored them.
+/// Names and definitions of the objects, in the form in which older builds stored them.
 const OBJECTS: [(&str, &str); 4] = [
     ("label", "CREATE FUNCTION label(anyelement) RETURNS text LANGUAGE sql AS $$SELECT 'old'$$"),
     ("broken", "CREATE VIEW broken AS SELECT 1 AS n"),

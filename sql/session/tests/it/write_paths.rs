@@ -1,7 +1,8 @@
-//! Every kind of constraint against every way of writing a row.
+//! Tests every kind of constraint against every way of writing a row.
 //!
-//! In each cell a bad value is refused and leaves nothing behind, a good value is stored, and `flaredb.check_table` finds no fault.
-//! The trace events with the field `write_path` show that the statement has really taken the way.
+//! For each combination, a bad value is refused and leaves nothing behind, a good value is stored, and
+//! `flaredb.check_table` finds no fault. Trace events with the field `write_path` prove that the statement took the
+//! intended path.
 
 use std::{collections::BTreeSet, fmt::Debug, sync::Arc};
 
@@ -11,10 +12,10 @@ use tracing::{Event, Metadata, Subscriber, field::Field, span};
 
 use super::support::{connect, gateway, local, rows};
 
-/// So many rows into a blank table are a bulk load.
+/// An insert of this many rows into a blank table becomes a bulk load.
 const MANY: usize = 10_001;
 
-/// What a constraint means for the ways that a table can take.
+/// How a constraint restricts the write paths of its table.
 #[derive(Clone, Copy, PartialEq)]
 enum Class {
     /// Each row is checked as it is written.
@@ -25,7 +26,8 @@ enum Class {
     Computed,
 }
 
-/// The statements that make `t (id, v)`, the type of `v`, a value that the last row must not have, and the SQLSTATE. Row 1 has the value 1.
+/// A test case: the DDL of `t (id, v)`, the type of `v`, a value that is invalid in the last row, the expected
+/// SQLSTATE, and the class. Row 1 has the value 1.
 type Constraint = (&'static str, &'static str, Option<&'static str>, &'static str, Class);
 
 #[rustfmt::skip]
@@ -54,10 +56,12 @@ const SETUP: &str =
     "CREATE TABLE parent (id int PRIMARY KEY, twin int, UNIQUE (id, twin)); INSERT INTO parent VALUES (1, 1), (2, 2);
     CREATE ROLE guest";
 
-/// While one test runs [`create_types`], the process may forget the later ones. Other tests hold this while they use them.
+/// Write-locked by [`create_types`], during which the process may forget the types that come later in its list. Tests
+/// hold the read lock while they use the types.
 static TYPES: tokio::sync::RwLock<()> = tokio::sync::RwLock::const_new(());
 
-/// A process knows types by their ids, whatever their cluster. So all tests that need types begin with the same ones.
+/// Creates the tests' types. The process caches types by id across all clusters, so all tests that need types must
+/// create the same ones first.
 pub async fn create_types(session: &mut LocalSession) {
     let create = "CREATE DOMAIN positive AS int CHECK (VALUE > 0); CREATE DOMAIN required AS int NOT NULL;
         CREATE TYPE boxed AS (n positive)";
@@ -65,12 +69,13 @@ pub async fn create_types(session: &mut LocalSession) {
     rows(session, create).await.expect("the types");
 }
 
-/// A way of writing. In its statements `$V` is the last row's value as a literal, `$FIRST` the value of row 1, `$T` their type and `$N` the last id.
+/// A way of writing rows. In its statements, `$V` is the last row's value as a literal, `$FIRST` the value of row 1,
+/// `$T` their type, and `$N` the last id.
 #[derive(Clone, Copy)]
 struct Way {
     /// The `write_path` that the statements take.
     path: &'static str,
-    /// How many rows the table has before and afterwards. COPY gets the rows between.
+    /// The table's row count before and after the statements. COPY receives the additional rows.
     rows: (usize, usize),
     /// Messages of the simple protocol, with ` / ` between them.
     statements: &'static str,
@@ -115,7 +120,8 @@ impl Way {
         written
     }
 
-    /// The path for a table with this constraint. `None` where the way does not exist for such a table.
+    /// Returns the expected `write_path` for a table with this constraint, or `None` if this way does not apply to such
+    /// a table.
     fn path_for(self, (table, .., class): Constraint) -> Option<&'static str> {
         let is_generated = table.contains("GENERATED");
         Some(match (self.path, class) {
@@ -138,12 +144,12 @@ impl Way {
         }
     }
 
-    /// What goes wrong with one constraint.
+    /// Tests this way of writing against one constraint, and returns the faults found.
     async fn faults(self, session: &mut LocalSession, constraint: Constraint, paths: &PathLog) -> Vec<String> {
         let ((table, type_name, bad, state, _), mut faults) = (constraint, Vec::new());
         let Some(path) = self.path_for(constraint) else { return faults };
         self.prepare(session, constraint).await;
-        // As in PostgreSQL: "invalid ON UPDATE specification".
+        // PostgreSQL also fails with 0A000 here: "invalid ON UPDATE specification".
         let state = if table.contains("PARTITION") && self.statements.contains("DO UPDATE") { "0A000" } else { state };
         let before = contents(session).await;
         match self.write(session, type_name, bad).await {

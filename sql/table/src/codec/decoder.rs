@@ -1,4 +1,4 @@
-//! Chosen columns of rows and of index entries, decoded straight to values. PURE.
+//! Decodes selected columns of rows and of index entries directly into `Value`s. PURE.
 //!
 //! A text is copied into the allocation of the value that it replaces, so a scan allocates nothing for most columns.
 
@@ -17,13 +17,13 @@ use super::{
     table::{is_in_key, value_of},
 };
 
-/// Labels of one enum column that are remembered. They are searched one by one.
+/// Maximum number of cached labels for one enum column. The cache is searched linearly.
 const MAX_LABELS: usize = 32;
 
-/// A wanted column of a key.
+/// A key column to decode, with its slot in the output.
 #[derive(Clone, Copy, Debug)]
 struct KeyTarget {
-    /// Among the key's columns.
+    /// The column's position in the key.
     place: usize,
     slot: usize,
     column_type: ColumnType,
@@ -34,18 +34,19 @@ struct KeyTarget {
 pub struct KeyDecoder {
     columns: SmallVec<[KeyColumn; 2]>,
     shards: Shards,
-    /// In the order of their places.
+    /// The columns to decode, in key order.
     targets: SmallVec<[KeyTarget; 2]>,
 }
 
 impl KeyDecoder {
-    /// For the entries of a secondary index. `wanted` is as for [`RowDecoder::new`]; it keeps the columns that the index lacks.
+    /// Creates a decoder for the entries of a secondary index. `wanted` is as for [`RowDecoder::new`]; the columns that
+    /// this decoder provides are removed from it.
     pub fn of_index(table: &TableDescriptor, index: &IndexCodec, wanted: &mut Vec<(usize, usize)>) -> Self {
         let mut decoder = KeyDecoder { shards: index.form().shards(), ..KeyDecoder::default() };
         for (place, (at, column)) in index.form().columns().iter().enumerate() {
             decoder.columns.push(*column);
             let position = if index.key_type(place).is_some() { index.key_column(place) } else { Some(*at) };
-            // The row's key has its columns in full length.
+            // Primary key columns are decoded from the row key instead, where they are never truncated.
             let is_here = |(at, _): &mut (usize, usize)| Some(*at) == position && !table.key.contains(at);
             let target =
                 |(at, slot): (usize, usize)| KeyTarget { place, slot, column_type: table.columns[at].column_type };
@@ -54,7 +55,7 @@ impl KeyDecoder {
         decoder
     }
 
-    /// Assigns the wanted columns of a whole key. XX001 when it does not decode.
+    /// Decodes the wanted columns of a complete key into their slots in `out`. Fails with XX001 if the key is corrupt.
     #[inline]
     pub fn decode(&self, key: &[u8], out: &mut [Value]) -> SqlResult<()> {
         let (mut rest, mut place) = (self.shards.values_in(key), 0);
@@ -77,16 +78,16 @@ impl KeyDecoder {
     }
 }
 
-/// A wanted column of a row's value.
+/// A column to decode from a row's value, with its slot in the output.
 #[derive(Clone, Debug)]
 struct FieldTarget {
     id: u32,
     slot: usize,
     column_type: ColumnType,
     is_opaque: bool,
-    /// What the rows from before ADD COLUMN have, as a row of this column alone.
+    /// The column's value in rows written before ADD COLUMN, encoded as a row with only this column.
     missing: Option<bytes::Bytes>,
-    /// Stored forms with their values; see [`RowDecoder::learn_labels`].
+    /// Cached enum labels: stored bytes with their decoded values. See [`RowDecoder::learn_labels`].
     labels: Vec<(Vec<u8>, Value)>,
 }
 
@@ -94,12 +95,12 @@ struct FieldTarget {
 #[derive(Clone, Debug, Default)]
 pub struct RowDecoder {
     key: KeyDecoder,
-    /// In the order of their ids.
+    /// The non-key columns to decode, sorted by column id.
     fields: Vec<FieldTarget>,
 }
 
 impl RowDecoder {
-    /// `wanted` has positions in the table's columns, each with its slot in the output.
+    /// Creates a decoder. Each pair in `wanted` is a column's position in the table and its slot in the output.
     pub fn new(table: &TableDescriptor, wanted: impl IntoIterator<Item = (usize, usize)>) -> Self {
         let RowDecoder { mut key, mut fields } = RowDecoder::default();
         key.shards = Shards::new(table.hash_shards);
@@ -126,7 +127,8 @@ impl RowDecoder {
         RowDecoder { key, fields }
     }
 
-    /// Assigns the wanted columns. `value` is not read if the key has them all. XX001 when the row does not decode.
+    /// Decodes the wanted columns into their slots in `out`. `value` is not read if the key has them all. Fails with
+    /// XX001 if the row is corrupt.
     #[inline]
     pub fn decode(&self, key: &[u8], value: &[u8], out: &mut [Value]) -> SqlResult<()> {
         self.key.decode(key, out)?;
@@ -151,7 +153,8 @@ impl RowDecoder {
         Ok(())
     }
 
-    /// Remembers the enum labels of a row, which spares later rows their look-up. Only for a decoder of one statement.
+    /// Caches the enum labels of a row, which saves their lookup in later rows. Use it only on a decoder that lives for
+    /// one statement.
     pub fn learn_labels(&mut self, value: &[u8]) -> SqlResult<()> {
         for target in self.fields.iter_mut().filter(|target| target.is_opaque && target.labels.len() < MAX_LABELS) {
             if target.column_type.pg_type.row().category != 'E' {

@@ -1,22 +1,24 @@
-//! Entries of secondary indexes, and what keys of either kind begin with. PURE.
+//! The encoding of secondary index entries, and the key layout that primary and secondary indexes share. PURE.
 //!
 //! ```text
-//!   key    keyspace ‖ storage id ‖ index id ‖ the index's columns ‖ the row key's columns      others may have the same values
-//!          keyspace ‖ storage id ‖ index id ‖ the index's columns                              none may
-//!   value  version u8                          and in the second case the row key's columns
+//!   key    keyspace ‖ storage id ‖ index id ‖ the index's columns ‖ the row key's columns      non-unique form
+//!          keyspace ‖ storage id ‖ index id ‖ the index's columns                              unique form
+//!   value  version u8                          in the unique form followed by the row key's columns
 //! ```
 //!
-//! Entries of a unique index are of the second form, but for rows with a NULL where NULLs are distinct, and but for an index whose
-//! constraint may be deferred: rows may have the same values for a while. Columns that may be NULL have a byte more than in a
-//! primary key (see [`super::key`]).
+//! A unique index uses the unique form, with two exceptions: rows with a NULL, if NULLs are distinct, and indexes of
+//! deferrable constraints, which may hold duplicates for a while. A nullable column takes one byte more than a primary
+//! key column (see [`super::key`]).
+//!
+//! The index of a deferrable constraint also has guard keys. A guard never has a value. A transaction locks it while it
+//! checks that only one row has these column values.
 //!
 //! ```text
-//!   guard  keyspace ‖ storage id ‖ index id ‖ 03 ‖ the index's columns     beside the entries of an index that may be deferred: never has
-//!                                                                          a value, is locked by who looks how many rows have these
+//!   guard  keyspace ‖ storage id ‖ index id ‖ 03 ‖ the index's columns
 //! ```
 //!
-//! The columns of a special index are the values of its expressions, or their sort keys as bytea ([`KeyOrder`]).
-//! Those of an inverted index are the key's number and one of its terms.
+//! The columns of a special index are the values of its expressions, or their sort keys as bytea ([`KeyOrder`]). The
+//! columns of an inverted index are the number of the index key and one of that key's terms.
 
 use std::sync::Arc;
 
@@ -42,14 +44,14 @@ use super::{
 };
 use crate::expression::{Evaluator, Expression};
 
-/// The format of an entry's value.
+/// The format version of an entry's value.
 const VERSION: u8 = 1;
-/// What a guard has before its columns, of which the first begins with another byte.
+/// The byte before the columns of a guard key. No encoded first column starts with it.
 const GUARD: u8 = 3;
-/// Characters of a text that a special index keeps, unless it is unique. Its readers check the rows themselves.
+/// A non-unique special index truncates texts to this many characters. Its readers recheck the rows.
 const KEPT_CHARACTERS: usize = 200;
 
-/// What the keys of an index consist of, up to where the row key may follow.
+/// The key layout of a primary or secondary index: its prefix and columns, without the row key suffix.
 #[derive(Clone, Debug)]
 pub struct KeyForm {
     storage_id: u32,
@@ -59,51 +61,52 @@ pub struct KeyForm {
 }
 
 impl KeyForm {
-    /// The primary key's, or the row id's.
+    /// Returns the layout of the table's row keys: the primary key, or the hidden row id.
     pub fn primary(table: &TableDescriptor) -> Self {
         let column = |at: &usize| (*at, KeyColumn::of(&table.columns[*at]));
         let (columns, shards) = (table.key.iter().map(column).collect(), Shards::new(table.hash_shards));
         KeyForm { storage_id: table.storage_id, index: PRIMARY_INDEX, columns, shards }
     }
 
-    /// A secondary index's.
+    /// Returns the layout of a secondary index's keys.
     pub fn secondary(table: &TableDescriptor, index: &IndexDescriptor) -> Self {
         let column = |column: &IndexColumn| {
             let IndexColumn { at, descending, nulls_first } = *column;
-            // A column's NOT NULL may change, and its keys must not.
+            // Always encode as nullable: NOT NULL may be added or dropped later, and the stored keys must stay valid.
             (at, KeyColumn { nullable: true, descending, nulls_first, ..KeyColumn::of(&table.columns[at]) })
         };
         let (columns, shards) = (index.columns.iter().map(column).collect(), Shards::new(index.hash_shards));
         KeyForm { storage_id: table.storage_id, index: index.id, columns, shards }
     }
 
-    /// Its columns: positions in the table's, and how they are encoded.
+    /// Returns the key's columns: the position of each in the table, and its encoding.
     pub fn columns(&self) -> &[(usize, KeyColumn)] {
         &self.columns
     }
-    /// Position in the table of the column at a place of the key.
+    /// Returns the position in the table of the key's column number `place`.
     pub fn position(&self, place: usize) -> usize {
         self.columns[place].0
     }
-    /// It is the table's own.
+    /// Whether this is the layout of the table's row keys.
     pub fn is_primary(&self) -> bool {
         self.index == PRIMARY_INDEX
     }
-    /// What follows in a key, or in a guard, from the first column's value on.
+    /// Returns the encoded columns of a key or guard key, without the prefix, the guard byte and the shard.
     pub fn values_in<'a>(&self, key: &'a [u8]) -> &'a [u8] {
         let is_guard = !self.is_primary() && key.get(PREFIX_LEN) == Some(&GUARD);
         self.shards.values_in(&key[usize::from(is_guard)..])
     }
-    /// Its hash shards.
+    /// Returns the hash shards of the index.
     pub fn shards(&self) -> Shards {
         self.shards
     }
-    /// All keys.
+    /// Returns the key range of the whole index.
     pub fn range(&self) -> KeyRange {
         index_range(SQL_KEYSPACE, self.storage_id, self.index)
     }
 
-    /// The key, or the beginning of keys, with these values of the first columns. 54000 when it is too long.
+    /// Encodes values of the leading columns as a key, or as a key prefix if some are left out. Fails with 54000 if it
+    /// is too long.
     pub fn key_of(&self, values: &[Datum]) -> SqlResult<Bytes> {
         let mut out = BytesMut::from(&index_prefix(SQL_KEYSPACE, self.storage_id, self.index)[..]);
         for (value, (_, column)) in values.iter().zip(&self.columns) {
@@ -116,40 +119,41 @@ impl KeyForm {
 /// An index's entry for one row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Its key.
+    /// The entry's key.
     pub key: Bytes,
-    /// Its value.
+    /// The entry's value.
     pub value: Bytes,
-    /// No other row may have this key.
+    /// Whether no other row may have an entry with this key.
     pub unique: bool,
 }
 
-/// Makes and reads the entries of one index.
+/// Encodes and decodes the entries of one index.
 #[derive(Clone, Debug)]
 pub struct IndexCodec {
-    /// The index. The columns of one over expressions are those of a row of their values.
+    /// The index. For an expression index, column positions refer to the row of the expressions' values.
     pub descriptor: IndexDescriptor,
     form: KeyForm,
-    /// The shards of the table's rows, and the column that chooses among them. Entries hold row keys without their shards.
+    /// The hash shards of the table's rows, and the hashed column. Entries store row keys without the shard byte.
     row_shards: Option<(Shards, KeyColumn)>,
-    /// The error says why the expressions do not compile any more.
+    /// The compiled expressions of a special index, or the error if they no longer compile.
     computed: Option<Arc<SqlResult<Computed>>>,
 }
 
-/// What the planner matches the conditions of a query with. A register is the position of a column in the table.
+/// The definition of a special index, which the planner matches against a query's conditions. In its expressions, a
+/// register number is a column's position in the table.
 #[derive(Clone, Debug)]
 pub struct IndexDefinition {
-    /// The folded keys.
+    /// The key expressions, after constant folding.
     pub keys: Vec<Expr>,
-    /// The folded condition of a partial index.
+    /// The predicate of a partial index, after constant folding.
     pub predicate: Option<Expr>,
-    /// The entries are the terms of the keys.
+    /// Whether the index is inverted: it has one entry for each term of a key.
     pub inverted: bool,
     /// For each key, the kind of terms that the entries hold of it.
     pub terms: Vec<Option<TermKind>>,
 }
 
-/// Which module makes the terms of a key.
+/// The module that extracts the terms of an inverted index's key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TermKind {
     /// [`pg::terms`].
@@ -172,7 +176,7 @@ impl TermKind {
 #[derive(Debug)]
 struct Computed {
     keys: Vec<Expression>,
-    /// For each key that is stored as a sort key, the oid of its type below all domains.
+    /// For each key that is stored as a sort key, the oid of its base type (with all domains resolved).
     sort_types: Vec<Option<u32>>,
     predicate: Option<Expression>,
     labels: Vec<String>,
@@ -186,7 +190,7 @@ fn sort_type(of: ColumnType, order: KeyOrder) -> Option<u32> {
     let own = of.pg_type.oid();
     let base = (order.by_sort_key && of.is_opaque() && !pg::types::is_of_extension(own))
         .then(|| of.pg_type.below_domains())?;
-    // The binary form of a text has its order already, and serves prefixes.
+    // Text needs no sort key: its bytes are already in order, and they support prefix searches.
     Some(base.oid()).filter(|oid| !base.is_text() && pg::eval::has_stored_sort_key(*oid))
 }
 
@@ -213,13 +217,13 @@ impl Computed {
         self.keys.iter().chain(&self.predicate)
     }
 
-    /// The value of the key at a place, or its sort key where the entries hold that.
+    /// Returns the stored form of the index key number `place`: the value itself, or its sort key.
     fn stored(&self, place: usize, datum: Datum) -> SqlResult<Datum> {
         let Some(of) = self.sort_types[place].filter(|_| !datum.is_null()) else { return Ok(datum) };
         Ok(Datum::Bytea(pg::eval::stored_sort_key(of, &values::value(&datum, self.keys[place].gives())?)?.into()))
     }
 
-    /// The columns of each entry of a row.
+    /// Computes the column values of each index entry of a row.
     fn of(&self, row: &[Datum], evaluator: &dyn Evaluator) -> SqlResult<Vec<Vec<Datum>>> {
         if let Some(predicate) = &self.predicate
             && predicate.eval(row, evaluator)? != Datum::Bool(true)
@@ -244,7 +248,7 @@ impl Computed {
     }
 }
 
-/// The predicate says no more than that some of these columns are not NULL.
+/// Whether the predicate consists only of IS NOT NULL tests of some of `columns`.
 fn only_excludes_nulls(predicate: &Expr, columns: &[usize]) -> bool {
     match &predicate.kind {
         ExprKind::Bool(BoolOp::And, parts) => parts.iter().all(|part| only_excludes_nulls(part, columns)),
@@ -255,7 +259,7 @@ fn only_excludes_nulls(predicate: &Expr, columns: &[usize]) -> bool {
     }
 }
 
-/// Whether no expression can tell two values of a column apart, as it can -0 from 0, or 1.0 from 1.00.
+/// Whether two values of a column are indistinguishable. -0 and 0, or 1.0 and 1.00, are equal but not identical.
 pub(crate) fn is_identical(left: &Datum, right: &Datum) -> bool {
     match (left, right) {
         (Datum::Float4(left), Datum::Float4(right)) => left.to_bits() == right.to_bits(),
@@ -271,18 +275,18 @@ fn row_shards(table: &TableDescriptor) -> Option<(Shards, KeyColumn)> {
 }
 
 impl IndexCodec {
-    /// For an index of a table.
+    /// Creates the codec of a plain secondary index.
     pub fn new(table: &TableDescriptor, index: &IndexDescriptor) -> Self {
         let (form, row_shards) = (KeyForm::secondary(table, index), row_shards(table));
         IndexCodec { form, row_shards, descriptor: index.clone(), computed: None }
     }
 
-    /// For a special index of a table.
+    /// Creates the codec of a special index, and compiles its expressions.
     pub fn special(table: &TableDescriptor, index: &SpecialIndex) -> Self {
         let computed = Computed::new(table, index);
         let types: Vec<PgType> = match &computed {
             Ok(computed) if computed.inverted => vec![PgType::Int2, PgType::Bytea],
-            // ALTER COLUMN TYPE may have changed the types since the index was made.
+            // Use the current types: ALTER COLUMN TYPE may have changed them since the index was created.
             Ok(computed) => {
                 let keys = computed.keys.iter().zip(&computed.sort_types);
                 keys.map(|(key, sorted)| sorted.map_or(key.gives().key_type(), |_| PgType::Bytea)).collect()
@@ -315,7 +319,7 @@ impl IndexCodec {
         IndexCodec { descriptor, form, row_shards: row_shards(table), computed: Some(Arc::new(computed)) }
     }
 
-    /// The expressions that it is over; `None` for columns.
+    /// Returns the key expressions of a special index as error messages show them. `None` for a plain index.
     pub fn labels(&self) -> Option<&[String]> {
         self.compiled().map(|computed| computed.labels.as_slice())
     }
@@ -329,13 +333,13 @@ impl IndexCodec {
         self.computed.as_deref().and_then(|computed| computed.as_ref().err()).cloned().map_or(Ok(()), Err)
     }
 
-    /// What queries may find a special index by. `None` if its expressions are not immutable.
+    /// Returns the definition of a special index for the planner. `None` if its expressions are not immutable.
     pub fn definition(&self) -> Option<&IndexDefinition> {
         self.compiled()?.definition.as_ref()
     }
 
-    /// An expression calls a function that a user has written. If its result changes, entries outlive their rows until a REINDEX.
-    /// So readers fetch and test each row.
+    /// Whether an expression calls a user-defined function. If such a function's result changes, stale entries remain
+    /// until REINDEX, so readers fetch and recheck each row.
     pub fn calls_users(&self) -> bool {
         self.compiled().is_some_and(|computed| computed.expressions().any(Expression::calls_users))
     }
@@ -345,12 +349,13 @@ impl IndexCodec {
         self.compiled()?.keys.get(key).map(Expression::gives)
     }
 
-    /// The position of the column that a special index's key is. `None` for an expression.
+    /// Returns the table position of a special index's key, if that key is a plain column. `None` for an expression.
     pub fn key_column(&self, key: usize) -> Option<usize> {
         self.compiled()?.keys.get(key)?.as_column()
     }
 
-    /// The first keys, as far as they are among `columns`. Empty if the index may lack a row that has no NULL in `columns`.
+    /// Returns the leading index columns that are all among `columns`. Empty if the index may lack a row that has no
+    /// NULL in `columns`.
     pub fn leading_columns(&self, columns: &[usize]) -> Vec<usize> {
         let has_all_rows = self.definition().is_some_and(|own| {
             !own.inverted && !self.calls_users() && own.predicate.iter().all(|test| only_excludes_nulls(test, columns))
@@ -362,8 +367,8 @@ impl IndexCodec {
         (0..self.form.columns.len()).map_while(position).take_while(|at| columns.contains(at)).collect()
     }
 
-    /// The beginning of the entries with these values in the [`IndexCodec::leading_columns`]. Long texts may share it.
-    /// 54000 when it is too long.
+    /// Returns the key prefix of the entries with these values in the [`IndexCodec::leading_columns`]. Different long
+    /// texts may share a prefix, because they are truncated. Fails with 54000 if the prefix is too long.
     pub fn prefix_of(&self, values: Vec<Datum>) -> SqlResult<Bytes> {
         let Some(computed) = self.compiled() else { return self.form.key_of(&values) };
         let columns = values.into_iter().zip(&self.form.columns);
@@ -372,7 +377,7 @@ impl IndexCodec {
         self.form.key_of(&stored.collect::<SqlResult<Vec<_>>>()?)
     }
 
-    /// Whether two versions of a row differ in a column that its entries are made of.
+    /// Whether two versions of a row differ in a column that this index depends on.
     pub fn is_affected(&self, old: &[Datum], new: &[Datum]) -> bool {
         let differs = |at: usize| !is_identical(&old[at], &new[at]);
         match self.computed.as_deref() {
@@ -382,17 +387,18 @@ impl IndexCodec {
         }
     }
 
-    /// The columns of an inverted index's entry.
+    /// Returns the column values of an inverted index's entry for one term of the key number `key`.
     pub fn term(key: usize, term: &[u8]) -> Vec<Datum> {
         vec![Datum::Int2(key as i16), Datum::Bytea(Bytes::copy_from_slice(term))]
     }
 
-    /// How many characters of a text one of its columns holds. `None`: all. A cut behind a blank would change the order of `character`.
+    /// Returns the number of characters to which texts in this index column are truncated, or `None` if they are stored
+    /// whole. `character` is never truncated, because a cut after a blank would change its order.
     pub fn kept_characters(&self, column: KeyColumn) -> Option<usize> {
         (self.computed.is_some() && !self.descriptor.unique && !column.trims_blanks()).then_some(KEPT_CHARACTERS)
     }
 
-    /// A value as a special index keeps it. The order of values stays.
+    /// Truncates a text to the length that the index stores. This preserves the order of values.
     fn shortened(&self, value: Datum, column: KeyColumn) -> Datum {
         match (&value, self.kept_characters(column)) {
             (Datum::Text(text), Some(kept)) if let Some((end, _)) = text.as_str().char_indices().nth(kept) => {
@@ -402,12 +408,13 @@ impl IndexCodec {
         }
     }
 
-    /// What its keys begin with.
+    /// Returns the layout of the index's keys.
     pub fn form(&self) -> &KeyForm {
         &self.form
     }
 
-    /// The entries of a row under `row_key`. Only an inverted index has several. 54000 when a key is too long.
+    /// Returns the entries of the row stored under `row_key`. Only an inverted index has more than one. Fails with
+    /// 54000 if a key is too long.
     pub fn entries(&self, row: &[Datum], row_key: &[u8], evaluator: &dyn Evaluator) -> SqlResult<Vec<Entry>> {
         self.check()?;
         let Some(computed) = self.compiled() else { return Ok(vec![self.entry_of(row, row_key)?]) };
@@ -418,7 +425,7 @@ impl IndexCodec {
         computed.of(row, evaluator)?.into_iter().map(entry).collect()
     }
 
-    /// The entry of a row in an index that is not inverted. `None` when the index does not have the row.
+    /// Returns a row's entry in an index that is not inverted. `None` if the row fails a partial index's predicate.
     pub fn entry(&self, row: &[Datum], row_key: &[u8], evaluator: &dyn Evaluator) -> SqlResult<Option<Entry>> {
         Ok(self.entries(row, row_key, evaluator)?.pop())
     }
@@ -442,7 +449,7 @@ impl IndexCodec {
         Ok(Entry { key: stored_key(key, self.form.shards, &self.form.columns)?, value, unique })
     }
 
-    /// The guard of the values that `key` ends with, as [`KeyForm::key_of`] writes them. 54000 when it is too long.
+    /// Returns the guard key for `key`, which is a result of [`KeyForm::key_of`]. Fails with 54000 if it is too long.
     pub fn guard(&self, key: &[u8]) -> SqlResult<Bytes> {
         let (prefix, values) = key.split_at(PREFIX_LEN.min(key.len()));
         let mut guard = BytesMut::with_capacity(key.len() + 1);
@@ -452,14 +459,14 @@ impl IndexCodec {
         bounded(guard)
     }
 
-    /// The key of the row that an entry is of; XX001 for what is no entry.
+    /// Returns the key of the row that an entry points to. Fails with XX001 if the entry is corrupt.
     pub fn row_key(&self, key: &[u8], value: &[u8]) -> SqlResult<Bytes> {
         let mut row = BytesMut::new();
         self.append_row_key(key, value, &mut row)?;
         Ok(row.freeze())
     }
 
-    /// The same, written to the empty buffer `row`.
+    /// Like `row_key`, but writes the key to the empty buffer `row`.
     pub fn append_row_key(&self, key: &[u8], value: &[u8], row: &mut BytesMut) -> SqlResult<()> {
         let (version, suffix) = value.split_first().ok_or_else(|| corrupt("it is empty"))?;
         if *version != VERSION {
@@ -481,20 +488,21 @@ impl IndexCodec {
         Ok(())
     }
 
-    /// XX001 for an entry whose row is not there.
+    /// Returns error XX001 for an entry whose row does not exist.
     pub fn dangling(&self) -> SqlError {
         let name = &self.descriptor.name;
         SqlError::new(SqlState::DATA_CORRUPTED, format!("index \"{name}\" has an entry without a row"))
     }
 
-    /// The values of its columns, in the index's order.
+    /// Decodes the column values of an entry's key, in index order.
     pub fn values(&self, key: &[u8]) -> SqlResult<Vec<Datum>> {
         let mut rest = self.form.shards.values_in(key);
         self.form.columns.iter().map(|(_, column)| key::decode(&mut rest, *column)).collect()
     }
 }
 
-/// An expression as messages show it: in parentheses, unless it is a column or a call. Only `public` counts as searched.
+/// Formats an index expression for messages: in parentheses, unless it is a column or a function call. Functions
+/// outside `public` are schema-qualified.
 fn label(text: &str, table: &TableDescriptor) -> String {
     let is_column = pg::binding::columns_of(text).iter().any(|name| quoted(name) == text);
     let shown = pg::aliases::remove(text, |id| {
@@ -551,7 +559,7 @@ mod tests {
                 assert_eq!(index.values(&entry.key).unwrap(), values);
                 assert!(index.form().range().contains(&entry.key) && !table.rows().contains(&entry.key));
                 assert!(entry.key.starts_with(&index.form().key_of(&values[..1]).unwrap()));
-                // The guard is no beginning of an entry, and lies in the index.
+                // The guard key lies within the index's range, and is not a prefix of the entry's key.
                 let all = index.form().key_of(&values).unwrap();
                 let guard = index.guard(&all).unwrap();
                 assert!(index.form().range().contains(&guard) && guard > entry.key && !entry.key.starts_with(&guard));

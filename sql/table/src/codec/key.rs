@@ -13,7 +13,7 @@
 //!   DESC                     all bytes of the value flipped
 //! ```
 //!
-//! Text orders by bytes (collation "C"). `character` comes without trailing blanks, as PostgreSQL compares it.
+//! Text is ordered by bytes (collation "C"). `character` is encoded without trailing blanks, as PostgreSQL compares it.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use catalog::{
@@ -22,7 +22,7 @@ use catalog::{
     types::{Datum, Decimal, FormatSettings, PgType, Text, binary},
 };
 
-/// Longest encoded key, in bytes: keys are held in locks, region borders and routing tables.
+/// Maximum length of an encoded key, in bytes. Keys are also stored in locks, region boundaries and routing tables.
 pub const MAX_KEY_BYTES: usize = 8 * 1024;
 
 const NULL_FIRST: u8 = 0x00;
@@ -37,16 +37,16 @@ const NAN: u8 = 0x04;
 /// Makes exponents from −38 to 38 positive.
 const EXPONENT_BIAS: i32 = 0x8000;
 
-/// How a column stands in a key.
+/// How a column is encoded in a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyColumn {
-    /// Its type.
+    /// The column's type.
     pub pg_type: PgType,
-    /// May be NULL: costs a byte.
+    /// Whether the column may be NULL, which costs one byte.
     pub nullable: bool,
-    /// Greatest first.
+    /// Whether the column sorts in descending order.
     pub descending: bool,
-    /// NULLs before all values.
+    /// Whether NULLs sort before all values.
     pub nulls_first: bool,
     /// See [`ColumnDescriptor::has_legacy_keys`].
     pub is_legacy: bool,
@@ -57,19 +57,19 @@ impl KeyColumn {
     pub fn primary(pg_type: PgType) -> Self {
         KeyColumn { pg_type, nullable: false, descending: false, nulls_first: false, is_legacy: false }
     }
-    /// The same for a column of a table.
+    /// Like `primary`, with the key type and legacy flag of a table's column.
     pub fn of(column: &ColumnDescriptor) -> Self {
         KeyColumn { is_legacy: column.has_legacy_keys, ..KeyColumn::primary(column.column_type.key_type()) }
     }
-    /// Its keys lack the trailing blanks of its values.
+    /// Whether the encoding drops a value's trailing blanks.
     pub fn trims_blanks(self) -> bool {
         self.pg_type == PgType::Bpchar && !self.is_legacy
     }
-    /// A sort key stands before each value.
+    /// Whether each encoded value is preceded by its sort key.
     pub fn has_prefix(self) -> bool {
         !self.pg_type.is_known() && !self.is_legacy
     }
-    /// What all keys begin with that go on behind `prefix` with a value, and not with NULL, of this nullable column.
+    /// Returns the prefix of all keys that start with `prefix` and have a non-NULL value in this nullable column next.
     pub fn values_behind(self, prefix: &[u8]) -> Bytes {
         let mut out = BytesMut::from(prefix);
         out.put_u8(NOT_NULL);
@@ -81,7 +81,8 @@ fn corrupt() -> SqlError {
     SqlError::new(SqlState::DATA_CORRUPTED, "a key does not decode by its table's descriptor")
 }
 
-/// Appends a column to a key. The datum is of the column's type; NULL only where the column is nullable.
+/// Appends a column's value to a key. The datum must be of the column's type, and may be NULL only if the column is
+/// nullable.
 pub fn encode(datum: &Datum, column: KeyColumn, out: &mut BytesMut) {
     if column.nullable {
         let null = if column.nulls_first { NULL_FIRST } else { NULL_LAST };
@@ -98,23 +99,23 @@ pub fn encode(datum: &Datum, column: KeyColumn, out: &mut BytesMut) {
     }
 }
 
-/// Equal values get equal bytes.
+/// Encodes a value of an opaque type in its canonical form, so that equal values get equal bytes.
 fn encode_opaque(datum: &Datum, column: KeyColumn, out: &mut BytesMut) {
     let (oid, mut bytes) = (column.pg_type.oid(), BytesMut::new());
     binary::send(datum, column.pg_type.plain(), &FormatSettings::default(), &mut bytes);
     if column.has_prefix() {
         encode_bytes(&pg::eval::key_prefix(oid, &bytes), out);
     }
-    // Bytes that are no value of the type equal only themselves.
+    // Bytes that are not a valid value of the type have no canonical form, and are encoded unchanged.
     let canonical = (!pg::keys::is_bytewise(oid)).then(|| pg::keys::canonical(oid, &bytes).ok()).flatten();
     encode_bytes(canonical.as_deref().unwrap_or(&bytes), out);
 }
 
 fn encode_value(datum: &Datum, out: &mut BytesMut) {
     match datum {
-        // No column of a key is an array.
+        // The caller has written the NULL marker, and nothing follows it.
         Datum::Null => {}
-        // Only equal values are found by it: their order is not PostgreSQL's.
+        // This encoding supports only equality: its order is not PostgreSQL's.
         Datum::Other(v) => encode_bytes(v, out),
         Datum::Bool(v) => out.put_u8(u8::from(*v)),
         Datum::Int2(v) => out.put_u16(*v as u16 ^ 1 << 15),
@@ -169,7 +170,8 @@ fn encode_numeric(value: &Decimal, out: &mut BytesMut) {
     }
 }
 
-/// Takes a column off the front of `key`; XX001 when it is not of that column's form.
+/// Decodes one column from the front of `key`, and advances `key`. Fails with XX001 if the bytes are not valid for the
+/// column.
 #[inline]
 pub fn decode(key: &mut &[u8], column: KeyColumn) -> SqlResult<Datum> {
     if column.nullable {
@@ -211,7 +213,7 @@ pub fn decode(key: &mut &[u8], column: KeyColumn) -> SqlResult<Datum> {
     })
 }
 
-/// Like [`decode`], without copying a text.
+/// Advances `key` past one column, like [`decode`] but without copying a text.
 pub fn skip(key: &mut &[u8], column: KeyColumn) -> SqlResult<()> {
     let has_terminator = column.pg_type.is_text() || column.pg_type == PgType::Bytea || !column.pg_type.is_known();
     if !has_terminator || (column.nullable && key.first() != Some(&NOT_NULL)) {
@@ -274,7 +276,7 @@ fn decode_numeric(key: &mut &[u8], flip: u8) -> SqlResult<Decimal> {
     let mantissa = if negative { -mantissa } else { mantissa };
     let mut scale = len as i32 * 2 - exponent;
     let mut mantissa = mantissa;
-    // An odd count of digits got a 0 behind it that may be one too many for the scale.
+    // An odd number of digits was padded with a 0, which could exceed the maximum scale. Strip trailing zeros.
     while scale > 0 && mantissa % 10 == 0 {
         mantissa /= 10;
         scale -= 1;

@@ -1,4 +1,4 @@
-//! Keys as people read them, for EXPLAIN and for the borders of regions. PURE.
+//! Formats keys as readable text, for EXPLAIN and for region boundaries. PURE.
 
 use catalog::{
     TableDescriptor,
@@ -9,7 +9,7 @@ use proto::{KeyRange, keyspace::split_prefix};
 
 use super::{KeyForm, key};
 
-/// A range of an index's keys.
+/// Formats a range of an index's keys.
 pub fn shown_range(table: &TableDescriptor, form: &KeyForm, range: &KeyRange) -> String {
     if *range == form.range() {
         return "all rows".to_owned();
@@ -18,7 +18,7 @@ pub fn shown_range(table: &TableDescriptor, form: &KeyForm, range: &KeyRange) ->
     format!("[{}, {end})", shown_key(table, form, &range.start))
 }
 
-/// A border of a region that lies in a table: the values of its rows' keys, or of an index's.
+/// Formats a region boundary inside a table as the values of a row key or of an index key.
 pub fn shown_border(table: &TableDescriptor, key: &[u8]) -> String {
     // The values of a special index may be sort keys or terms, which have no text.
     if let Some((_, _, id, values)) = split_prefix(key)
@@ -37,20 +37,21 @@ fn hex(bytes: &[u8]) -> String {
     format!("0x{}", bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>())
 }
 
-/// The name of the secondary index, plain or special, that a key is of.
+/// Returns the name of the secondary index, plain or special, that a key belongs to.
 pub fn index_name<'a>(table: &'a TableDescriptor, key: &[u8]) -> Option<&'a str> {
     let (_, _, id, _) = split_prefix(key)?;
     let special = || table.special_indexes.iter().find(|index| index.id == id).map(|index| index.name.as_str());
     index_of(table, key).map(|index| index.name.as_str()).or_else(special)
 }
 
-/// The secondary index that a key is of.
+/// Returns the plain secondary index that a key belongs to.
 pub fn index_of<'a>(table: &'a TableDescriptor, key: &[u8]) -> Option<&'a IndexDescriptor> {
     let (_, _, id, _) = split_prefix(key)?;
     table.indexes.iter().find(|index| index.id == id)
 }
 
-/// The values of a key's columns as far as the key goes. A bound that was moved behind a value shows the bytes that don't decode.
+/// Formats the column values of a key or key prefix. Bytes that do not decode, as in an exclusive bound, are shown in
+/// hex.
 pub fn shown_key(table: &TableDescriptor, form: &KeyForm, key: &[u8]) -> String {
     if key == form.range().end {
         return "end".to_owned();

@@ -7,8 +7,8 @@
 //!   ctid = (number / 65,535, number % 65,535 + 1)
 //! ```
 //!
-//! The hash is SHA-256 of the row's key and stored value, so a locator names one version of a row. Two rows with hashed keys may share
-//! a locator, so whoever writes must check that.
+//! The hash is SHA-256 of the row's key and stored value, so a locator identifies one version of a row. Two rows with
+//! hashed keys may share a locator, so a statement that writes by `ctid` must check for that.
 
 use bytes::Bytes;
 use catalog::{
@@ -21,13 +21,14 @@ use sha2::{Digest, Sha256};
 
 use super::TableCodec;
 
-/// Numbers of each of the two exact forms.
+/// The number of locators in each of the two exact forms.
 const FORM_SIZE: u64 = 1 << 46;
-/// Bits of the hash in each of them.
+/// The number of hash bits in each of the two exact forms.
 const VERSION_BITS: [u32; 2] = [16, 8];
-/// Numbers below this one hold keys.
+/// Locators below this number are exact: they contain the row's key.
 const EXACT: u64 = 2 * FORM_SIZE;
-/// Offsets in a block. PostgreSQL never uses the offset 0, and clients cut their scans there.
+/// The number of offsets in a block. PostgreSQL never uses offset 0, and clients use it as the boundary of `ctid` range
+/// scans.
 const OFFSETS: u64 = u16::MAX as u64;
 
 /// A row's locator.
@@ -41,9 +42,10 @@ pub fn integer_key(table: &TableDescriptor) -> Option<PgType> {
 }
 
 impl Locator {
-    /// The locator of the row that `table` stores under this key and value. XX001 for a key that does not decode.
+    /// Returns the locator of the row that `table` stores under this key and value. Fails with XX001 if the key is
+    /// corrupt.
     pub fn of(table: &TableDescriptor, codec: &TableCodec, key: &[u8], value: &[u8]) -> SqlResult<Self> {
-        // The storage id changes when the table is written anew.
+        // Hash the key without its prefix, because the storage id changes when the table is rewritten.
         let key_values = key.get(proto::keyspace::PREFIX_LEN..).unwrap_or_default();
         let digest = Sha256::new().chain_update(key_values).chain_update(value).finalize();
         let hash = digest.iter().take(8).fold(0, |hash, byte| hash << 8 | u64::from(*byte));
@@ -56,13 +58,13 @@ impl Locator {
         Ok(Locator(EXACT + hash % (u64::from(u32::MAX) * OFFSETS - EXACT)))
     }
 
-    /// From the binary form of `tid`. `None` for a value that no row has.
+    /// Decodes the binary form of a `tid`. Returns `None` for a value that no row can have.
     pub fn decode(tid: &[u8]) -> Option<Self> {
         let (block, offset) = (u32::from_be_bytes(*tid.first_chunk()?), u16::from_be_bytes(*tid.last_chunk()?));
         Some(Locator(u64::from(block) * OFFSETS + u64::from(offset.checked_sub(1)?)))
     }
 
-    /// No other row can have this locator.
+    /// Whether the locator contains the row's key, so that no other row can have it.
     pub fn is_exact(self) -> bool {
         self.0 < EXACT
     }
@@ -78,18 +80,18 @@ impl Locator {
         TableCodec::new(table).key_of(&[value]).ok()
     }
 
-    /// Bytes that only equal locators share.
+    /// Returns the locator's number as bytes, which are equal only for equal locators.
     pub fn to_bytes(self) -> [u8; 8] {
         self.0.to_be_bytes()
     }
 
-    /// As a value of type `tid`.
+    /// Returns the locator as a value of type `tid`.
     pub fn value(self) -> Value {
         Value::Int8(((self.0 / OFFSETS) << 16 | (self.0 % OFFSETS + 1)).cast_signed())
     }
 }
 
-/// 54000 where a locator may mean more than one row.
+/// Returns error 54000 for a locator that may match more than one row.
 pub fn ambiguous() -> SqlError {
     SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "ctid does not identify the rows of this table")
         .with_hint("Use the primary key.")

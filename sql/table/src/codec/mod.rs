@@ -7,8 +7,8 @@
 //!   hash-sharded keys                                                                   (see shards.rs)
 //! ```
 //!
-//! Keys order as their values do in PostgreSQL, and none is a prefix of another. A value holds the columns that the key does
-//! not give back exactly; NULLs are left out, so that ADD COLUMN touches no row.
+//! Keys sort as their values do in PostgreSQL, and no key is a prefix of another. The value holds the columns that
+//! cannot be decoded exactly from the key. NULLs are omitted, so ADD COLUMN does not have to rewrite rows.
 
 mod decoder;
 pub mod index;

@@ -1,4 +1,4 @@
-//! The value of a row. PURE.
+//! The encoding of a row's non-key columns as a kv value. PURE.
 //!
 //! ```text
 //!   value   version u8 = 1 ‖ field*            fields in the order of column ids; NULL: no field
@@ -6,11 +6,11 @@
 //!   kind 0  varint, zigzag       booleans, integers, dates, timestamps, oid
 //!   kind 1  8 bytes LE           double precision
 //!   kind 2  length varint ‖ …    text, bytea, uuid, numeric (scale u8 ‖ mantissa, least two's complement BE), opaque values
-//!   kind 3  –                    NULL in a column that older rows have a value in which they do not hold
+//!   kind 3  –                    explicit NULL, in a column where an absent field means the ADD COLUMN default
 //!   kind 5  4 bytes LE           real
 //! ```
 //!
-//! A field says how long it is without its column's type, so that columns which were dropped are stepped over.
+//! A field's length is known without its column's type, so the fields of dropped columns can be skipped.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use catalog::{
@@ -20,7 +20,7 @@ use catalog::{
 
 /// The version of the format above.
 pub const VERSION: u8 = 1;
-/// Longest row, in bytes: it has to fit a proposal.
+/// Maximum size of a row, in bytes. A row must fit into one Raft proposal.
 pub const MAX_ROW_BYTES: usize = 4 << 20;
 
 const VARINT: u64 = 0;
@@ -96,7 +96,7 @@ pub fn push(column_id: u32, datum: &Datum, out: &mut BytesMut) {
     put_varint(zigzag(varint), out);
 }
 
-/// Appends a NULL that is not the same as no field.
+/// Appends an explicit NULL, for a column in which an absent field means the ADD COLUMN default.
 pub fn push_null(column_id: u32, out: &mut BytesMut) {
     put_varint(u64::from(column_id) << 3 | NULL, out);
 }
@@ -119,9 +119,9 @@ pub enum Payload<'a> {
 /// A row's value, to be decoded.
 #[derive(Clone, Copy)]
 pub enum Stored<'a> {
-    /// Fields with a length share its buffer.
+    /// Variable-length fields share the value's buffer.
     Shared(&'a Bytes),
-    /// Fields with a length are copied, when they are wanted.
+    /// Variable-length fields are copied when they are decoded.
     Lent(&'a [u8]),
 }
 
@@ -140,7 +140,7 @@ impl<'a> Stored<'a> {
         }
     }
 
-    /// One of the value's fields as a datum of its column's type.
+    /// Converts one of the value's fields to a datum of its column's type.
     pub fn datum(self, payload: Payload<'_>, column_type: ColumnType) -> SqlResult<Datum> {
         let pg_type = column_type.pg_type;
         let wrong = || corrupt(&format!("a field is no {}", pg_type.sql_name()));
@@ -176,7 +176,7 @@ pub struct Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
-    /// XX001 for a version this build does not know.
+    /// Starts reading a value. Fails with XX001 if it is empty or has an unknown format version.
     pub fn new(stored: Stored<'a>) -> SqlResult<Self> {
         match stored.bytes().split_first() {
             Some((&VERSION, rest)) => Ok(Fields { rest }),
@@ -225,7 +225,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// The numeric of a field.
+/// Decodes the payload of a numeric field. Returns `None` if it is corrupt.
 #[inline]
 pub fn unpack(bytes: &[u8]) -> Option<Decimal> {
     let (scale, mantissa) = bytes.split_first()?;

@@ -5,15 +5,15 @@
 //!   stored      keyspace ‖ storage id ‖ index id ‖ 10 + shard ‖   first column ‖ …       shard = CRC-32 of the first column mod count
 //! ```
 //!
-//! Only the first column is hashed, as in YugabyteDB. So keys that agree in it stand together and in order, and only a range of
-//! the first column has to be read from all shards.
+//! Only the first column is hashed, as in YugabyteDB. So keys with the same first column are adjacent and sorted, and
+//! only a range scan over the first column has to read all shards.
 
 use bytes::{Bytes, BytesMut};
 use proto::{KeyRange, keyspace::PREFIX_LEN};
 
 use super::key::{self, KeyColumn};
 
-/// The byte of the first shard: above those that begin a column or a guard of a secondary index.
+/// The byte of shard 0. It is greater than any byte that starts a column or a guard key of a secondary index.
 const FIRST_SHARD: u8 = 0x10;
 
 /// The hash shards of an index. The default is an index without shards.
@@ -36,13 +36,13 @@ impl Shards {
         self.0
     }
 
-    /// The columns of a stored key, from the first one on.
+    /// Returns the encoded columns of a stored key, without the prefix and the shard byte.
     #[inline]
     pub fn values_in(self, key: &[u8]) -> &[u8] {
         key.get(PREFIX_LEN + usize::from(self.is_sharded())..).unwrap_or_default()
     }
 
-    /// Makes an unsharded key, or the beginning of one, a stored one. Without a whole `first` column it stays as it is.
+    /// Inserts the shard byte into an unsharded key or key prefix. Does nothing if the `first` column is incomplete.
     #[inline]
     pub fn assign(self, key: &mut BytesMut, first: KeyColumn) {
         if !self.is_sharded() {
@@ -55,12 +55,12 @@ impl Shards {
         }
     }
 
-    /// A stored key without its shard. Such keys have the order of their values.
+    /// Returns a stored key without its shard byte. Such keys sort in the order of their values.
     pub fn unsharded(self, key: &[u8]) -> Bytes {
         [&key[..PREFIX_LEN.min(key.len())], self.values_in(key)].concat().into()
     }
 
-    /// The stored keys of an unsharded range within one index: a range for each shard, ascending.
+    /// Converts an unsharded range within one index to stored key ranges: one for each shard, in ascending order.
     pub fn spread(self, range: &KeyRange) -> Vec<KeyRange> {
         if !self.is_sharded() {
             return vec![range.clone()];
@@ -74,7 +74,8 @@ impl Shards {
         (0..self.0).map(part).collect()
     }
 
-    /// The number of the shard that a stored key, or a border among such keys, lies in.
+    /// Returns the number of the shard that contains a stored key or a region boundary. `None` if the index is not
+    /// sharded.
     pub fn shard_of(self, key: &[u8]) -> Option<u8> {
         key.get(PREFIX_LEN)?.checked_sub(FIRST_SHARD).filter(|_| self.is_sharded())
     }

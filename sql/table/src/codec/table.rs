@@ -1,4 +1,4 @@
-//! Rows of one table to keys and values and back. PURE.
+//! Encodes the rows of one table as keys and values, and decodes them. PURE.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use catalog::{
@@ -15,7 +15,7 @@ use super::{
     row::{self, Payload, Stored},
 };
 
-/// The stored form of an unsharded key of these columns. 54000 when it is too long.
+/// Converts an unsharded key of these columns to its stored form. Fails with 54000 if it is too long.
 pub(super) fn stored_key(mut key: BytesMut, shards: Shards, columns: &[(usize, KeyColumn)]) -> SqlResult<Bytes> {
     if let Some((_, first)) = columns.first() {
         shards.assign(&mut key, *first);
@@ -23,25 +23,25 @@ pub(super) fn stored_key(mut key: BytesMut, shards: Shards, columns: &[(usize, K
     bounded(key)
 }
 
-/// A column as the codec sees it.
+/// The properties of a column that the codec needs.
 #[derive(Clone, Debug)]
 struct Column {
     id: u32,
     column_type: ColumnType,
     scale: Option<u8>,
-    /// Of an opaque type.
+    /// Whether the column's type is opaque, that is, stored in its binary form.
     opaque: bool,
-    /// Read from the key, not from the value.
+    /// Whether the column is decoded from the key instead of the value.
     in_key: bool,
-    /// What rows have that do not say.
+    /// The column's value in rows that have no field for it: NULL, or the default at the time of ADD COLUMN.
     missing: Datum,
 }
 
 /// A column's value while a row is decoded.
 pub enum Cell<'a> {
-    /// From the key, or the value of a column that is newer than the row.
+    /// A value decoded from the key, or the default of a column that was added after the row was written.
     Datum(Datum),
-    /// From the row's value.
+    /// A field of the row's stored value, not yet converted to a datum.
     Field(Payload<'a>),
 }
 
@@ -52,12 +52,12 @@ pub struct TableCodec {
     columns: Vec<Column>,
     key: Vec<(usize, KeyColumn)>,
     shards: Shards,
-    /// Positions of the columns in the value, by column id.
+    /// Positions of the columns that are stored in the value, sorted by column id.
     by_id: Vec<usize>,
 }
 
 impl TableCodec {
-    /// For a table.
+    /// Creates the codec of a table.
     pub fn new(table: &TableDescriptor) -> Self {
         let column = |(at, column): (usize, &catalog::ColumnDescriptor)| {
             let in_key = table.key.contains(&at) && is_in_key(column);
@@ -83,7 +83,7 @@ impl TableCodec {
         out
     }
 
-    /// The key of a row, which must have no NULL in its key columns. 54000 when it is too long.
+    /// Encodes the key of a row, which must have no NULL in its key columns. Fails with 54000 if the key is too long.
     pub fn key(&self, row: &[Datum]) -> SqlResult<Bytes> {
         let mut out = self.prefix();
         for (at, column) in &self.key {
@@ -92,7 +92,7 @@ impl TableCodec {
         stored_key(out, self.shards, &self.key)
     }
 
-    /// The key, or the beginning of keys, with these values of the first key columns.
+    /// Encodes values of the leading key columns as a key, or as a key prefix if some are left out.
     pub fn key_of(&self, values: &[Datum]) -> SqlResult<Bytes> {
         let mut out = self.prefix();
         for (value, (_, column)) in values.iter().zip(&self.key) {
@@ -101,7 +101,7 @@ impl TableCodec {
         stored_key(out, self.shards, &self.key)
     }
 
-    /// The value of a row. 54000 when it is too long.
+    /// Encodes the value of a row. Fails with 54000 if the row is too big.
     pub fn value(&self, row: &[Datum]) -> SqlResult<Bytes> {
         let mut out = BytesMut::with_capacity(16 + row.iter().map(|datum| 8 + datum.heap_bytes()).sum::<usize>());
         row::start(&mut out);
@@ -129,14 +129,15 @@ impl TableCodec {
         Ok(out.freeze())
     }
 
-    /// The whole row.
+    /// Decodes all columns of a row.
     pub fn decode(&self, key: &[u8], value: &Bytes) -> SqlResult<Vec<Datum>> {
         let mut row = vec![Datum::Null; self.columns.len()];
         self.decode_into(key, Stored::Shared(value), None, &mut row)?;
         Ok(row)
     }
 
-    /// Decodes into `row` (one datum for each column of the table, NULL before); columns that `wanted` leaves out stay as they are.
+    /// Decodes the `wanted` columns (`None`: all) into `row`, which must have one NULL datum for each column of the
+    /// table. Other columns are left unchanged.
     pub fn decode_into(
         &self,
         key: &[u8],
@@ -158,7 +159,7 @@ impl TableCodec {
         )
     }
 
-    /// Hands each wanted column to `put` once at most, with its position. The other wanted columns are NULL.
+    /// Calls `put` at most once for each wanted column, with its position. Wanted columns that get no call are NULL.
     #[inline]
     pub fn cells<'a>(
         &self,
@@ -189,7 +190,7 @@ impl TableCodec {
         Ok(())
     }
 
-    /// A row of which only the key's columns are known; the others are NULL.
+    /// Decodes a key into a row in which all non-key columns are NULL.
     pub fn decode_key(&self, key: &[u8]) -> SqlResult<Vec<Datum>> {
         let mut row = vec![Datum::Null; self.columns.len()];
         self.key_cells(
@@ -219,7 +220,7 @@ impl TableCodec {
         Ok(())
     }
 
-    /// Keys hold numerics without their trailing zeros.
+    /// Restores the declared scale of a numeric, because keys store numerics without trailing zeros.
     fn rescaled(&self, at: usize, datum: Datum) -> SqlResult<Datum> {
         match (datum, self.columns[at].scale) {
             (Datum::Numeric(value), Some(scale)) => value.rescale(scale).map(Datum::Numeric),
@@ -228,7 +229,8 @@ impl TableCodec {
     }
 }
 
-/// Whether a key gives the values of this column back exactly. −0 and 0 share a key, and so do values with one canonical form.
+/// Whether this column's values can be decoded exactly from a key. They cannot if distinct values share a key, such as
+/// −0 and 0, or values with the same canonical form.
 pub(super) fn is_in_key(column: &ColumnDescriptor) -> bool {
     let of = column.column_type;
     !matches!(of.pg_type, PgType::Float4 | PgType::Float8)
@@ -236,7 +238,7 @@ pub(super) fn is_in_key(column: &ColumnDescriptor) -> bool {
         && (!of.is_opaque() || pg::keys::is_bytewise(of.pg_type.oid()))
 }
 
-/// A value as a row of its column alone.
+/// Encodes a value as a row that has only this column.
 pub fn alone(column: &ColumnDescriptor, value: &Datum) -> Bytes {
     let mut out = BytesMut::new();
     row::start(&mut out);
@@ -257,7 +259,7 @@ pub(super) fn value_of(row: &Bytes, column_type: ColumnType) -> SqlResult<Datum>
     field.map_or(Ok(Datum::Null), |(_, payload)| Stored::Shared(row).datum(payload, column_type))
 }
 
-/// 54000 for a key that is too long.
+/// Returns the key, or fails with 54000 if it is too long.
 pub(super) fn bounded(key: BytesMut) -> SqlResult<Bytes> {
     if key.len() > key::MAX_KEY_BYTES {
         return Err(SqlError::new(

@@ -1,7 +1,8 @@
-//! The events that wait for COMMIT, and SET CONSTRAINTS.
+//! Constraint and trigger events that are deferred until COMMIT, and the state of SET CONSTRAINTS.
 //!
-//! Events are only appended to a log, which may spill. A constraint's events always fire together, so the ranges of the log that
-//! each constraint still has to fire say what is pending. A savepoint is a copy of these ranges.
+//! Events are appended to a log, which may spill to disk. The events of one constraint always fire together, so it is
+//! enough to record, for each constraint, where its pending events start in the log. A savepoint is a copy of these
+//! positions.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,25 +18,25 @@ use crate::spill::{RecordStore, SpillSpace};
 #[derive(Default)]
 pub struct Deferred {
     log: Option<RecordStore>,
-    /// The parts of the log that ROLLBACK TO has taken back, ascending.
+    /// The ranges of the log that ROLLBACK TO has undone, in ascending order.
     undone: Vec<Range<usize>>,
     now: Place,
 }
 
-/// A state that ROLLBACK TO goes back to.
+/// The state of the deferred events at a savepoint, which ROLLBACK TO restores.
 #[derive(Clone, Debug, Default)]
 pub struct Place {
     /// The length of the log.
     end: usize,
-    /// By the ids of constraint and table.
+    /// The pending events, by constraint id and table id.
     pending: BTreeMap<(u32, u32), PendingEvents>,
-    /// SET CONSTRAINTS ALL: whether they are deferred.
+    /// The mode that SET CONSTRAINTS ALL has set: true for DEFERRED.
     all: Option<bool>,
-    /// The same for single constraints, by id.
+    /// The mode that SET CONSTRAINTS has set for single constraints, by id: true for DEFERRED.
     named: BTreeMap<u32, bool>,
 }
 
-/// The events of one constraint and table from a position of the log on.
+/// The pending events of one constraint and table: all of its events from log position `first` on.
 #[derive(Clone, Debug)]
 struct PendingEvents {
     first: usize,
@@ -60,7 +61,7 @@ impl Place {
 }
 
 impl Deferred {
-    /// Keeps the event of a deferrable constraint if that is deferred now. `false`: it is due.
+    /// Logs the event if its constraint is currently deferred. Returns false if the event must run now instead.
     pub(super) fn defer(&mut self, event: &Event, spill: &SpillSpace) -> SqlResult<bool> {
         if !self.now.defers(event.constraint, event.deferral) {
             return Ok(false);
@@ -78,12 +79,13 @@ impl Deferred {
         Ok(true)
     }
 
-    /// Nothing waits.
+    /// Whether no event is pending.
     pub fn is_empty(&self) -> bool {
         self.now.pending.is_empty()
     }
 
-    /// Takes the events whose constraints are not deferred any more, or all. `None` if there are none.
+    /// Takes the events whose constraints are no longer deferred, or with `all` every event. Returns `None` if there
+    /// are none.
     pub fn take_due(&mut self, all: bool, spill: &SpillSpace) -> SqlResult<Option<EventQueue>> {
         let pending = std::mem::take(&mut self.now.pending).into_iter();
         let (due, waiting) =
@@ -118,20 +120,20 @@ impl Deferred {
         self.now.pending.iter().filter(|(_, events)| events.source == source).map(|((_, table), _)| *table).collect()
     }
 
-    /// The ids of the tables whose written rows wait for the check of a foreign key.
+    /// Returns the ids of the tables that have pending foreign key events.
     pub fn foreign_key_tables(&self) -> BTreeSet<u32> {
         self.tables(Source::ForeignKey)
     }
 
-    /// The ids of the tables whose triggers wait.
+    /// Returns the ids of the tables that have pending trigger events.
     pub fn firing_tables(&self) -> BTreeSet<u32> {
         self.tables(Source::Trigger)
     }
 
-    /// The values that wait for the check of a unique constraint of the wanted tables, by the ids of table and index. `None` stands
-    /// for all values.
+    /// Returns the values with a pending unique check in the wanted tables, by table id and index id. `None` stands for
+    /// all values of the index.
     pub fn unique_values(&mut self, is_wanted: impl Fn(u32) -> bool) -> SqlResult<UniqueValues> {
-        /// More values of one index are not held in memory.
+        /// Maximum number of values of one index to collect. Beyond it, the whole index is checked.
         const MAX_VALUES: usize = 10_000;
         let (mut wanted, mut found) = (self.now.pending.clone(), UniqueValues::new());
         wanted.retain(|(_, table), events| events.source == Source::Unique && is_wanted(*table));
@@ -153,17 +155,17 @@ impl Deferred {
         self.now.named.clear();
     }
 
-    /// SET CONSTRAINTS of a constraint by its id.
+    /// Applies SET CONSTRAINTS to one constraint, given by its id.
     pub fn set(&mut self, constraint: u32, is_deferred: bool) {
         self.now.named.insert(constraint, is_deferred);
     }
 
-    /// For ROLLBACK TO.
+    /// Returns the current state, for a later ROLLBACK TO.
     pub fn place(&self) -> Place {
         self.now.clone()
     }
 
-    /// ROLLBACK TO. Events that have fired since then are pending again.
+    /// Restores a savepoint's state. Events that have fired since the savepoint become pending again.
     pub fn roll_back_to(&mut self, place: &Place) {
         let end = self.now.end;
         if end > place.end {

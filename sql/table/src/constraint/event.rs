@@ -1,4 +1,4 @@
-//! What a written row leaves to be done, and its form in a queue that may spill. PURE.
+//! The checks, actions and trigger calls that a written row causes, and their encoding in a queue that may spill. PURE.
 
 use bytes::{Buf, BufMut, Bytes};
 use catalog::{
@@ -15,36 +15,36 @@ pub struct Event {
     pub table: u32,
     /// The id of the foreign key, index or trigger.
     pub constraint: u32,
-    /// Whether it may wait for COMMIT.
+    /// Whether the event may be deferred until COMMIT.
     pub deferral: Deferral,
-    /// What is to be done.
+    /// The work to do.
     pub kind: EventKind,
 }
 
 /// The kinds of events.
 #[derive(Clone, Debug)]
 pub enum EventKind {
-    /// A row needs a parent, if it still has these values.
+    /// Check that a written row has a parent, if the row still has these values.
     Reference {
         /// The row's key. Empty for a row of a bulk load, which nothing can have changed.
         row_key: Bytes,
-        /// Of the foreign key's columns.
+        /// The values of the foreign key's columns.
         values: Vec<Datum>,
     },
-    /// A key has gone that rows may reference.
+    /// A referenced key was deleted or updated: check or change the rows that reference it.
     Removal {
         /// The id of the referencing table.
         child: u32,
-        /// What becomes of those rows.
+        /// The referential action for the referencing rows.
         action: Action,
-        /// The values of the referenced columns.
+        /// The old values of the referenced columns.
         old: Vec<Datum>,
-        /// Their values after an update; empty after a delete.
+        /// The new values of the referenced columns after an update. Empty after a delete.
         new: Vec<Datum>,
     },
-    /// At most one row may have these values of an index's columns. Empty: that holds for all values.
+    /// Check that at most one row has these values in an index's columns. Empty values mean: check the whole index.
     Unique(Vec<Datum>),
-    /// An AFTER trigger whose WHEN condition has held.
+    /// Fire an AFTER trigger whose WHEN condition was true.
     Trigger(TriggerEvent),
 }
 
@@ -53,11 +53,11 @@ pub enum EventKind {
 pub struct TriggerEvent {
     /// `TG_OP`.
     pub operation: Operation,
-    /// The number under which the running statement keeps the trigger. It means nothing once the event is deferred.
+    /// The trigger's index in the running statement's list of triggers. It is meaningless once the event is deferred.
     pub slot: u32,
-    /// OLD.
+    /// The row `OLD`.
     pub old: Option<Vec<Value>>,
-    /// NEW.
+    /// The row `NEW`.
     pub new: Option<Vec<Value>>,
 }
 
@@ -148,7 +148,7 @@ fn take_bytes(bytes: &mut &[u8]) -> Option<Bytes> {
     bytes.split_off(..length).map(Bytes::copy_from_slice)
 }
 
-/// Datums carry their kinds here, because their table may have been dropped when they are read.
+/// Encodes datums with type tags, because their table may have been dropped by the time they are decoded.
 fn put_datums(datums: &[Datum], out: &mut Vec<u8>) {
     out.put_u16(datums.len() as u16);
     for datum in datums {

@@ -7,7 +7,7 @@
 //!                                   └────────────┴── an action changes the referencing rows
 //! ```
 //!
-//! The events between two triggers are one batch, because no function can tell in which order they ran.
+//! The events between two triggers run as one batch, because no user code can observe their order.
 
 mod deferred;
 mod event;
@@ -25,14 +25,14 @@ pub use queue::{EventQueue, RowChange, Step};
 
 use crate::{reader::Reader, spill::SpillSpace, write::RowLocking};
 
-/// What the enforcement of constraints needs of a session.
+/// The session state that constraint enforcement needs.
 #[derive(Clone)]
 pub struct ConstraintState {
     /// The tables and their constraints.
     pub catalog: Arc<CatalogSnapshot>,
     /// How rows are locked.
     pub locking: RowLocking,
-    /// What the transaction has deferred.
+    /// The transaction's deferred events.
     pub deferred: Arc<Mutex<Deferred>>,
     /// `session_replication_role` is `replica`: foreign keys and ordinary triggers are off.
     pub replica: bool,
@@ -46,6 +46,6 @@ pub struct ConstraintState {
 pub struct Integrity<'a> {
     /// Reads the tables with the transaction's newest writes.
     pub reader: &'a Reader,
-    /// Of the session.
+    /// The session's catalog, lock settings and deferred events.
     pub state: &'a ConstraintState,
 }

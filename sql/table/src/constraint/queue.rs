@@ -1,4 +1,4 @@
-//! The events of one statement: how rows add them, and in which order they run.
+//! The event queue of one statement: how written rows add events, and in which order the events run.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -26,27 +26,29 @@ use crate::{
     write::Target,
 };
 
-/// Events of one batch at most.
+/// Maximum number of events in one batch.
 const BATCH_EVENTS: usize = 4096;
-/// Up to so many events run in exactly their order. Beyond, those of one constraint run together, actions before checks.
+/// A batch of up to this many events runs in queue order. A larger one is grouped by constraint, with actions before
+/// checks.
 const ORDERED_EVENTS: usize = 32;
 
-/// What has happened to a row, with its versions in the order old, new.
+/// A change of one row. Where there are two versions, the old one comes first.
 #[derive(Clone, Copy)]
 pub enum RowChange<'a> {
-    /// It was inserted.
+    /// The row was inserted.
     Insert(&'a [Datum]),
-    /// It was updated.
+    /// The row was updated.
     Update(&'a [Datum], &'a [Datum]),
-    /// It was deleted.
+    /// The row was deleted.
     Delete(&'a [Datum]),
-    /// An update has moved it to another partition, where it counts as inserted. Both versions have this table's columns.
+    /// An update moved the row to another partition, where it counts as inserted. Both versions have this table's
+    /// columns.
     Move(&'a [Datum], &'a [Datum]),
 }
 
-/// What [`Integrity::advance`] leaves to its caller.
+/// Work that [`Integrity::advance`] hands to its caller.
 pub enum Step {
-    /// Lock these tables, by id, and go on with the catalog as it is then.
+    /// Lock these tables, by id, and continue with the catalog as of after the locks.
     LockTables(Vec<(u32, Mode)>),
     /// Fire the trigger of this event.
     Trigger(Event),
@@ -54,26 +56,26 @@ pub enum Step {
     Action(Statement),
 }
 
-/// A written table, and the foreign keys that reference it: each with the id of its own table, the oldest first.
+/// A written table and the foreign keys that reference it, oldest first, each with the id of its child table.
 struct WrittenTable {
     target: Arc<Target>,
     referrers: Vec<(u32, ForeignKeyDescriptor)>,
 }
 
-/// The events of one statement, first in, first out. Spills.
+/// The events of one statement, first in, first out. The queue may spill to disk.
 pub struct EventQueue {
     records: RecordStore,
     /// The next record to run.
     position: usize,
-    /// The parents of the references before this record were asked for.
+    /// The parents of the `Reference` events before this record have been prefetched.
     prefetched_to: usize,
-    /// The rest of the running batch. The events of a group differ only in their values.
+    /// The remaining groups of the current batch. The events of a group differ only in their values.
     pub(super) groups: VecDeque<Vec<Event>>,
-    /// These come before the groups.
+    /// Statements of referential actions, which run before the remaining groups.
     pub(super) actions: VecDeque<Statement>,
-    /// By id.
+    /// The written tables, by id.
     tables: BTreeMap<u32, Arc<WrittenTable>>,
-    /// The table locks that the caller was asked for.
+    /// The table locks already requested from the caller.
     locks: Vec<(u32, Mode)>,
     is_bulk_load: bool,
 }
@@ -86,24 +88,25 @@ impl EventQueue {
         EventQueue { records, position: 0, prefetched_to: 0, groups, actions, tables, locks, is_bulk_load: false }
     }
 
-    /// For the rows of a bulk load. Its unique constraints are checked by one scan each.
+    /// Creates a queue for a bulk load, in which each deferrable unique constraint is checked by one index scan.
     pub fn for_bulk_load(spill: &SpillSpace) -> Self {
         EventQueue { is_bulk_load: true, ..EventQueue::new(spill) }
     }
 
-    /// Appends an event. 53100 when the disk is full.
+    /// Appends an event. Fails with 53100 if the disk is full.
     pub fn push(&mut self, event: &Event) -> SqlResult<()> {
         self.records.push_with(|record| event.encode(record))
     }
 
-    /// Nothing is left to run.
+    /// Whether no event is left to run.
     pub fn is_empty(&self) -> bool {
         self.position == self.records.len() && self.groups.is_empty() && self.actions.is_empty()
     }
 }
 
 impl Integrity<'_> {
-    /// Queues the checks and actions for a row that was just written, in the order of the names of PostgreSQL's triggers.
+    /// Queues the checks and actions for a row that was just written, in the order in which PostgreSQL fires its
+    /// internal triggers (by name).
     pub fn queue_row(&self, queue: &mut EventQueue, table: &Table, change: RowChange<'_>) -> SqlResult<()> {
         if !table.is_linked() && !table.checks_new_rows() {
             return Ok(());
@@ -118,7 +121,8 @@ impl Integrity<'_> {
         for (child, key) in written.referrers.iter().filter(|_| has_foreign_keys) {
             let Some((event, old)) = foreign::removal(table, *child, key, change).zip(old) else { continue };
             queue.push(&event)?;
-            // Nobody may have taken the row for the parent of a new child since it was locked.
+            // The write must fail if the row lock was lost, because another transaction could have added a child
+            // meanwhile.
             if !self.reader.is_unpublished(table.storage_id) && !self.state.plant.has(Planted::UnguardedParent) {
                 self.reader.txn(table.storage_id).guard_rows([written.target.codec.key(old)?]);
             }
@@ -145,7 +149,7 @@ impl Integrity<'_> {
             return Ok(Arc::clone(known));
         }
         let catalog = &self.state.catalog;
-        // The partitions of a table have its constraints, and its rows.
+        // Skip partitioned children: their partitions hold the rows, and have copies of the constraints.
         let keys = catalog.keys_on(table).into_iter().filter(|(child, _)| child.family.partitioned_by.is_none());
         let mut referrers =
             keys.map(|(child, key)| Ok((child.id, catalog.key_within(key, table)?))).collect::<SqlResult<Vec<_>>>()?;
@@ -161,7 +165,8 @@ impl Integrity<'_> {
         Ok(written)
     }
 
-    /// Runs all events, for a caller that has locked the tables that they reach, and knows that no trigger fires there. 23503, 23505.
+    /// Runs all events. The caller must have locked every table that they reach, and know that no trigger fires there.
+    /// Fails with 23503 or 23505 on a violation.
     pub async fn enforce(&self, queue: &mut EventQueue, settings: &FormatSettings) -> SqlResult<()> {
         while let Some(step) = self.advance(queue, settings).await? {
             if !matches!(step, Step::LockTables(_)) {
@@ -171,7 +176,8 @@ impl Integrity<'_> {
         Ok(())
     }
 
-    /// Runs or defers events up to the next one that needs the caller. `None` when the queue is empty. 23503, 23505.
+    /// Runs or defers events up to the next one that needs the caller. Returns `None` when the queue is empty. Fails
+    /// with 23503 or 23505 on a violation.
     pub async fn advance(&self, queue: &mut EventQueue, settings: &FormatSettings) -> SqlResult<Option<Step>> {
         loop {
             if let Some(statement) = queue.actions.pop_front() {
@@ -198,7 +204,7 @@ impl Integrity<'_> {
         }
     }
 
-    /// Groups the due events up to and with the next trigger. Returns the table locks that they need in addition.
+    /// Groups the due events up to and including the next trigger. Returns the additional table locks that they need.
     fn next_batch(&self, queue: &mut EventQueue) -> SqlResult<Vec<(u32, Mode)>> {
         let (mut batch, mut trigger) = (Vec::new(), None);
         while batch.len() < BATCH_EVENTS
@@ -233,7 +239,7 @@ impl Integrity<'_> {
         Ok(queue.locks[known..].to_vec())
     }
 
-    /// The other tables that an event reads or writes.
+    /// Returns the locks on the other tables that an event reads or writes.
     fn table_locks(&self, event: &Event) -> Vec<(u32, Mode)> {
         match &event.kind {
             EventKind::Removal { child, .. } => {
@@ -247,7 +253,8 @@ impl Integrity<'_> {
         }
     }
 
-    /// Asks in one round trip for the parents of several foreign keys, and in a long queue also for those behind the next triggers.
+    /// Locks the parents of several foreign keys in one round trip. In a long queue this includes the events after the
+    /// next triggers.
     async fn prefetch(&self, queue: &mut EventQueue) -> SqlResult<()> {
         let is_short = queue.groups.iter().map(Vec::len).sum::<usize>() <= ORDERED_EVENTS;
         let ahead = if is_short && queue.position > ORDERED_EVENTS { BATCH_EVENTS } else { 0 };
@@ -266,7 +273,7 @@ impl Integrity<'_> {
         self.prefetch_parents(&events).await
     }
 
-    /// Events of constraints that were dropped meanwhile do nothing.
+    /// Runs one group of events. Events of constraints that were dropped meanwhile do nothing.
     async fn run_group(&self, queue: &mut EventQueue, group: Vec<Event>, settings: &FormatSettings) -> SqlResult<()> {
         let Some(first) = group.first() else { return Ok(()) };
         let Some(table) = self.state.catalog.by_id(first.table) else { return Ok(()) };

@@ -1,17 +1,19 @@
-//! UNIQUE and PRIMARY KEY constraints that may be deferred: checked when a statement ends or the transaction does, by looking.
+//! Deferrable UNIQUE and PRIMARY KEY constraints. They are checked by an index scan at the end of the statement or
+//! transaction.
 //!
 //! ```text
-//!   index       value 7, row a          entries as those of an index that is not unique: while a statement or a transaction
-//!               value 7, row b          runs, several rows may have one value
-//!   guard       value 7                 its lock is held by who looks whether 7 is the value of one row only
+//!   index       value 7, row a          entries as in a non-unique index: several rows may have the same value
+//!               value 7, row b          until the check
+//!   guard       value 7                 locked by the transaction that checks that only one row has the value 7
 //! ```
 //!
-//! Whoever gives a row a value looks at it later, but before its commit. First it locks the value's guard, so that of two that do the second
-//! waits for the end of the first; then it counts the value's rows at a snapshot that is taken under the lock. Rows of others that
-//! stand in the way are waited for, too: their writers may be about to remove them. The lock is written as well, without a
-//! change: if it goes with its leader, and another one has looked meanwhile, then one of the two commits cannot.
+//! A transaction that gives a row a value checks that value before it commits. It first locks the value's guard key, so
+//! that a second transaction with the same value waits for the first to end. Then it counts the rows with the value, at
+//! a snapshot taken under the lock. It also waits for the writers of conflicting rows, which may be about to remove
+//! them. The guard lock is also part of the commit, as a lock-only write. So if a leader change loses the lock and
+//! another transaction checks the value meanwhile, one of the two commits fails.
 //!
-//! Who has a value and removes it need not look.
+//! A transaction that only removes a value needs no check.
 
 use std::{collections::BTreeSet, ops::ControlFlow};
 
@@ -37,13 +39,13 @@ use crate::{
     },
 };
 
-/// Values that one request looks at.
+/// Maximum number of values that one request checks.
 const LOOKS_AT_ONCE: usize = 1024;
 
-/// An entry: its key and its value.
+/// The key and value of an index entry.
 type Found = (Bytes, Bytes);
 
-/// The values that a written row has got in an index, if no other row may have them.
+/// Returns a written row's values in a unique index, if they need a check: they have changed, and no NULL exempts them.
 pub(super) fn new_values(index: &IndexCodec, old: Option<&[Datum]>, new: &[Datum]) -> SqlResult<Option<Vec<Datum>>> {
     let (form, values) = (index.form(), values_of(&index.descriptor, new));
     if index.descriptor.nulls_distinct && values.iter().any(Datum::is_null) {
@@ -59,12 +61,13 @@ fn values_of(index: &IndexDescriptor, row: &[Datum]) -> Vec<Datum> {
     index.columns.iter().map(|column| row[column.at].clone()).collect()
 }
 
-/// 23505 for a value that several rows have in a complete index, 23502 for a NULL in a primary key's. All of it is read.
+/// Scans a complete index. Fails with 23505 for a duplicate value, and with 23502 for a NULL in a primary key.
 pub async fn all_distinct(txn: &Txn, table: &Table, index: &IndexDescriptor) -> SqlResult<()> {
     each_violation(txn, table, index, ControlFlow::Break).await?.map_or(Ok(()), Err)
 }
 
-/// Hands each error of [`all_distinct`] to `report`, and returns what that breaks with.
+/// Passes each violation that [`all_distinct`] would find to `report`. Stops when `report` breaks, and returns its
+/// value.
 pub async fn each_violation<B>(
     txn: &Txn,
     table: &Table,
@@ -96,7 +99,7 @@ pub async fn each_violation<B>(
     Ok(None)
 }
 
-/// Whether several rows have one of `values` in an index, or with `None` any value. Takes no locks.
+/// Whether an index has duplicates of one of `values`, or with `None` of any value. Takes no locks.
 pub async fn has_duplicate(
     txn: &Txn,
     table: &Table,
@@ -111,7 +114,7 @@ pub async fn has_duplicate(
     Ok(several(txn, &keys).await?.is_some())
 }
 
-/// The first two entries of the first of these values that has more than one.
+/// Finds the first of these values that has more than one entry, and returns its first two entries.
 async fn several(txn: &Txn, values: &[Bytes]) -> SqlResult<Option<[Found; 2]>> {
     for some in values.chunks(LOOKS_AT_ONCE) {
         let mut open = Vec::from_iter(some.iter().map(|value| (KeyRange::new(value.clone(), prefix_end(value)), None)));
@@ -132,7 +135,7 @@ async fn several(txn: &Txn, values: &[Bytes]) -> SqlResult<Option<[Found; 2]>> {
 }
 
 impl Integrity<'_> {
-    /// 23505 for a value of an index that several rows have.
+    /// Checks a group of unique events. Fails with 23505 if several rows have one of their values.
     pub(super) async fn check_unique(&self, table: &Table, index: &IndexDescriptor, events: &[Event]) -> SqlResult<()> {
         let (codec, txn, mut keys) =
             (IndexCodec::new(table, index), self.reader.txn(table.storage_id), BTreeSet::new());
@@ -169,7 +172,7 @@ impl Integrity<'_> {
         Err(restless())
     }
 
-    /// From now on until this transaction ends nobody else looks at these values.
+    /// Locks the guard keys, so that no other transaction can check these values until this one ends.
     async fn meet(&self, txn: &Txn, guards: &[Bytes]) -> SqlResult<()> {
         if self.state.plant.has(Planted::LookAlone) {
             return Ok(());

@@ -1,8 +1,8 @@
-//! Cumulative statistics (PostgreSQL manual, 28.2): what the sessions of a gateway have done since the gateway started.
+//! Cumulative statistics (PostgreSQL manual, 28.2): counts of the activity of a gateway's sessions since it started.
 //!
 //! ```text
 //!   statements ── Reader::count ──► Counters of this gateway ──┐
-//!                                   Counters of other gateways ─┴─► Totals ──► pg_stat_user_tables and its kin
+//!                                   Counters of other gateways ─┴─► Totals ──► pg_stat_user_tables and others
 //! ```
 //!
 //! Counters live in memory, so a node that restarts begins at zero. As in PostgreSQL, work that is rolled back counts too.
@@ -16,22 +16,22 @@ use catalog::{CatalogSnapshot, error::SqlResult, system::oids};
 use dashmap::DashMap;
 use proto::wire::{CounterStatus, CountersRequest, gateway_request::Body};
 
-/// What is counted, and under which oid. Messages have the numbers.
+/// The kinds of counters. Each counter belongs to an oid. The numeric values are part of the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Counter {
-    /// Of a table: scans of all its rows. Of an index: scans by the index.
+    /// For a table, the number of full scans. For an index, the number of index scans.
     Scans = 0,
-    /// Of a table: new rows.
+    /// Rows inserted into a table.
     Inserted = 1,
-    /// Of a table: changed rows.
+    /// Rows updated in a table.
     Updated = 2,
-    /// Of a table: removed rows.
+    /// Rows deleted from a table.
     Deleted = 3,
-    /// Of a table: rows of all three kinds since this gateway analysed the table.
+    /// Rows inserted, updated or deleted since this gateway last analysed the table.
     Unanalysed = 4,
-    /// Of a database: committed transactions.
+    /// Committed transactions of a database.
     Commits = 5,
-    /// Of a database: transactions that were rolled back.
+    /// Rolled back transactions of a database.
     Rollbacks = 6,
 }
 
@@ -74,7 +74,8 @@ impl Counters {
         self.0.retain(|(_, oid), _| *oid != own && database.table_with(*oid).is_none());
     }
 
-    /// Removes the counters of dropped objects. Tables of open transactions are newer than all that `catalog` has.
+    /// Removes the counters of dropped objects. Tables with ids above all in `catalog` may be uncommitted, so their
+    /// counters stay.
     pub fn prune(&self, catalog: &CatalogSnapshot) {
         let is_new = |oid: u32| pg::oids::table_of(oid).is_some_and(|id| id > catalog.highest_id());
         let is_database = |oid: u32| catalog.databases().any(|known| oids::database(known.id) == oid);
@@ -82,12 +83,12 @@ impl Counters {
     }
 }
 
-/// The sums over the gateways that answer.
+/// The counters summed over all gateways that answered.
 #[derive(Debug)]
 pub struct Totals(BTreeMap<(u32, u32), u64>);
 
 impl Totals {
-    /// Asks all gateways.
+    /// Fetches the counters of all gateways and sums them.
     pub async fn fetch(client: &kv::Client) -> SqlResult<Self> {
         let (answers, mut sums) =
             (client.ask_gateways(Body::Counters(CountersRequest::default())).await?, BTreeMap::new());
@@ -97,7 +98,7 @@ impl Totals {
         Ok(Totals(sums))
     }
 
-    /// One sum.
+    /// Returns the cluster-wide value of a counter.
     pub fn get(&self, counter: Counter, oid: u32) -> u64 {
         self.0.get(&(counter as u32, oid)).copied().unwrap_or(0)
     }

@@ -1,8 +1,9 @@
-//! Admission control for memory: large statements grow in turns while the process is short of it, and get 53200 at its limit.
+//! Admission control for memory. While the process is short of memory, large statements allocate one at a time. At the
+//! limit they fail with 53200.
 //!
-//! Operators and caches have shares of their own. Single values, the variables of functions and write buffers have none.
-//! An [`Account`] measures these: it adds up what threads allocate and do not free while they work for one transaction.
-//! Small transactions never ask for the process's size, so they go on.
+//! Operators and caches have their own memory budgets. Single values, function variables and write buffers have none,
+//! so an [`Account`] measures them: it sums the net allocations of threads while they work for one transaction. Small
+//! transactions never check the process's size, so they are never held up.
 
 mod queue;
 
@@ -20,28 +21,30 @@ use parking_lot::Mutex;
 pub use queue::MemoryPressure;
 use queue::MemoryQueue;
 
-/// A transaction asks for the process's size whenever it has grown by so many bytes.
+/// A transaction checks the process's size each time it has grown by this many bytes.
 const STEP_BYTES: i64 = 4 << 20;
-/// A buffer that has doubled fills its new half, and is copied at its next doubling. No check sees these three halves become resident.
+/// The factor by which observed growth may continue before the next check. A buffer that has doubled fills its new
+/// half, and is copied at its next doubling: three times its last growth.
 const UNSEEN_GROWTH: usize = 3;
 
-/// A statement is large, and may have to wait for memory, once it has grown by so many bytes.
+/// A statement counts as large, and may have to wait for memory, once it has grown by this many bytes.
 const LARGE_BYTES: i64 = 2 * STEP_BYTES;
 
-/// What the process knows of its memory.
+/// Measures the memory use of the process.
 pub trait Meter: Send + Sync {
     /// Bytes that this thread has allocated, less those that it has freed.
     fn thread_bytes(&self) -> i64;
     /// Whether `more` bytes would take the process beyond its limit, even after the caches have given their memory back.
     fn lacks(&self, more: usize) -> bool;
-    /// The pressure after `more` bytes, and the bytes that the process uses now apart from its caches.
+    /// Returns the memory pressure after allocating `more` bytes, and the bytes that the process uses now, excluding
+    /// caches.
     fn pressure(&self, more: usize) -> (MemoryPressure, usize);
 }
 
 static METER: OnceLock<&'static dyn Meter> = OnceLock::new();
 static QUEUE: Mutex<MemoryQueue> = Mutex::new(MemoryQueue::new());
 
-/// Sets the meter of the process; the first one stays. Without a meter no transaction is refused.
+/// Installs the process's meter. Only the first call has an effect. Without a meter, no transaction is refused memory.
 pub fn measure_with(meter: &'static dyn Meter) {
     METER.get_or_init(|| meter);
 }
@@ -51,7 +54,8 @@ pub fn thread_bytes() -> i64 {
     METER.get().map_or(0, |meter| meter.thread_bytes())
 }
 
-/// Runs a computation of `pg` on this thread. 53200 when the computation grows while the process has no room, 57014 once `stopped` is set.
+/// Runs a computation of `pg` on this thread. Fails with 53200 if it grows beyond the process's memory limit, and with
+/// 57014 once `stopped` is set.
 pub fn bounded<T>(stopped: Option<Arc<AtomicBool>>, compute: impl FnOnce() -> pg::Result<T>) -> pg::Result<T> {
     let (account, mut known) = (Account::default(), thread_bytes());
     let check = move |more: usize| {
@@ -65,28 +69,29 @@ pub fn bounded<T>(stopped: Option<Arc<AtomicBool>>, compute: impl FnOnce() -> pg
     pg::interrupt::checked(check, compute)
 }
 
-/// The growth of a session's transaction, and of its running statement. One thread uses it at a time.
+/// Tracks the memory growth of a session's transaction and of its running statement. One thread uses it at a time.
 #[derive(Debug, Default)]
 pub struct Account {
-    /// Bytes of the transaction since the last look at the process.
+    /// Bytes that the transaction has allocated since it last checked the process's size.
     unchecked: AtomicI64,
-    /// Bytes of the statement since its last request to the queue.
+    /// Bytes that the statement has allocated since its last request to the queue.
     unrequested: AtomicI64,
     /// The statement's number in the queue; 0 while the statement is small.
     number: AtomicU64,
 }
 
 impl Account {
-    /// Adds what the transaction has allocated; negative when it has freed more.
+    /// Adds the transaction's net allocation, which is negative if it has freed more than it allocated.
     pub fn add(&self, bytes: i64) {
-        // Memory that other threads allocated earns no credit. A lost update only delays the next check.
+        // Clamp at 0, so that freeing memory allocated elsewhere earns no credit. A lost update only delays the next
+        // check.
         for growth in [&self.unchecked, &self.unrequested] {
             growth.store((growth.load(Relaxed) + bytes).max(0), Relaxed);
         }
     }
 
-    /// Adds what the calling thread, which serves one session, has allocated since its last call. Returns the bytes that it may take
-    /// before the next call, beside those that it announces.
+    /// Adds the calling thread's net allocation since its last call. The thread must serve only one session. Returns an
+    /// estimate of the bytes that may become resident unnoticed before the next call.
     pub fn add_thread(&self) -> usize {
         thread_local! {
             static KNOWN: std::cell::Cell<i64> = const { std::cell::Cell::new(0) };
@@ -97,7 +102,8 @@ impl Account {
         if grown < STEP_BYTES { 0 } else { grown as usize * UNSEEN_GROWTH }
     }
 
-    /// For code that cannot wait. 53200 when the transaction has grown by a step, or is about to take `more` bytes, and the process has no room.
+    /// The memory check for code that cannot wait. Fails with 53200 if allocating `more` bytes would exceed the
+    /// process's limit. Checks only after `STEP_BYTES` of growth, counting `more`.
     pub fn check(&self, more: usize) -> SqlResult<()> {
         if self.unchecked.load(Relaxed).saturating_add_unsigned(more as u64) < STEP_BYTES {
             return Ok(());
@@ -106,14 +112,14 @@ impl Account {
         if METER.get().is_some_and(|meter| meter.lacks(more)) { Err(out_of_memory()) } else { Ok(()) }
     }
 
-    /// Whether the statement has to call [`Account::request`] before it grows on, by `more` bytes at once.
+    /// Whether the statement must call [`Account::request`] before it allocates `more` bytes.
     pub fn is_due(&self, more: usize) -> bool {
         let exceeds = |growth: &AtomicI64, bytes| growth.load(Relaxed).saturating_add_unsigned(more as u64) >= bytes;
         exceeds(&self.unchecked, STEP_BYTES) || exceeds(&self.unrequested, LARGE_BYTES)
     }
 
-    /// Whether the statement may grow on. After `false` it waits some milliseconds and asks again. `now` is of a monotonic clock.
-    /// 53200 when waiting would not help.
+    /// Returns whether the statement may allocate `more` bytes. After false, the caller waits some milliseconds and
+    /// retries. `now` comes from a monotonic clock. Fails with 53200 if waiting would not help.
     pub fn request(&self, more: usize, now: Duration) -> SqlResult<bool> {
         static NUMBERS: AtomicU64 = AtomicU64::new(1);
         let Some(meter) = METER.get() else { return Ok(self.grant(true)) };
@@ -141,7 +147,7 @@ impl Account {
         true
     }
 
-    /// The statement has ended, and gives up its turn.
+    /// Resets the statement's growth and removes it from the queue. Called when the statement ends.
     pub fn end_statement(&self) {
         self.unrequested.store(0, Relaxed);
         if let number @ 1.. = self.number.load(Relaxed) {
@@ -150,7 +156,7 @@ impl Account {
         }
     }
 
-    /// The transaction has ended.
+    /// Resets the account. Called when the transaction ends.
     pub fn end_transaction(&self) {
         self.unchecked.store(0, Relaxed);
         self.end_statement();

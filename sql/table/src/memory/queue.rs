@@ -1,47 +1,49 @@
-//! Which of the large statements may grow while memory is short. PURE.
+//! Decides which large statement may allocate while memory is short. PURE.
 //!
-//! Statements that grow side by side all reach the limit before one of them ends. So under pressure one statement has the turn, and
-//! the others wait in the order of their arrival. The turn passes on when that statement ends, or when the process has stopped growing:
-//! the statement may stream for hours, or wait for a row lock of a statement in the queue.
+//! Statements that grow concurrently would all reach the limit before any of them ends. So under pressure only one
+//! statement has the turn to grow, and the others wait in arrival order. The turn passes on when that statement ends,
+//! or when the process stops growing, because the statement may stream for hours or wait for a row lock that a queued
+//! statement holds.
 
 use std::{
     collections::{BTreeSet, VecDeque},
     time::Duration,
 };
 
-/// Growth below so many bytes is noise.
+/// Growth of less than this many bytes is ignored as noise.
 const LEAST_GROWTH: usize = 4 << 20;
-/// The turn passes on when the process has not grown for so long, under high and under critical pressure.
+/// The turn passes on if the process has not grown for this long: under high pressure, and under critical pressure.
 const LEVEL_FOR: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(12));
-/// A waiter that has not asked for so long has given up.
+/// A waiter that has not retried for this long is removed from the queue.
 const SILENT_FOR: Duration = Duration::from_secs(5);
 /// How long the statement with the turn waits at the limit for other large statements to end.
 const AT_LIMIT_FOR: Duration = Duration::from_secs(10);
 
-/// How much of its limit the process uses for other things than caches.
+/// How close the process's memory use, excluding caches, is to its limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemoryPressure {
     /// All statements may grow.
     Low,
     /// One statement grows at a time.
     High,
-    /// What is left may be just enough for that one.
+    /// One statement grows at a time, and the remaining memory may be just enough for it.
     Critical,
 }
 
 /// The statement that may grow under pressure.
 struct GrowthTurn {
     statement: u64,
-    /// The most bytes that the process has used during the turn, and since when.
+    /// The process's peak memory use during this turn, in bytes, and when it was reached.
     peak: (usize, Duration),
-    /// Since when it is refused memory.
+    /// When the statement was first refused memory at the limit.
     at_limit: Option<Duration>,
 }
 
-/// The large statements of a process, by numbers of the caller's. Times are of one monotonic clock.
+/// The queue of a process's large statements, identified by numbers that the caller assigns. All times come from one
+/// monotonic clock.
 pub(super) struct MemoryQueue {
     statements: BTreeSet<u64>,
-    /// Each with the time of its last request.
+    /// The waiting statements in arrival order, each with the time of its last request.
     waiters: VecDeque<(u64, Duration)>,
     turn: Option<GrowthTurn>,
 }
@@ -51,7 +53,8 @@ impl MemoryQueue {
         MemoryQueue { statements: BTreeSet::new(), waiters: VecDeque::new(), turn: None }
     }
 
-    /// Whether a statement may grow now. If not, it asks again soon. `used` is the bytes from which `pressure` follows.
+    /// Returns whether a statement may grow now. If not, the caller retries soon. `used` is the process's memory use in
+    /// bytes.
     pub fn admits(&mut self, statement: u64, (pressure, used): (MemoryPressure, usize), now: Duration) -> bool {
         self.statements.insert(statement);
         if let Some(turn) = &mut self.turn {
@@ -83,13 +86,14 @@ impl MemoryQueue {
         is_next
     }
 
-    /// An admitted statement would take the process beyond its limit. Returns whether it waits for others to end; otherwise it fails.
+    /// Called when an admitted statement would exceed the process's limit. Returns true if it should wait for others to
+    /// end, false if it must fail.
     pub fn waits_at_limit(&mut self, statement: u64, now: Duration) -> bool {
         let Some(turn) = self.turn.as_mut().filter(|turn| turn.statement == statement) else { return false };
         self.statements.len() > 1 && now < *turn.at_limit.get_or_insert(now) + AT_LIMIT_FOR
     }
 
-    /// A statement has ended.
+    /// Removes a statement that has ended.
     pub fn leave(&mut self, statement: u64) {
         self.statements.remove(&statement);
         self.waiters.retain(|(waiter, _)| *waiter != statement);
@@ -101,7 +105,7 @@ impl MemoryQueue {
 mod tests {
     use super::{MemoryPressure::*, *};
 
-    /// Which of the statements 1 to 3 may grow when they ask in this order.
+    /// Returns those of the statements 1 to 3 that are admitted when they ask in this order.
     fn admitted(queue: &mut MemoryQueue, pressure: MemoryPressure, mib: usize, second: u64) -> Vec<u64> {
         let now = Duration::from_secs(second);
         Vec::from_iter((1..=3).filter(|statement| queue.admits(*statement, (pressure, mib << 20), now)))

@@ -1,4 +1,4 @@
-//! Whole Arrow columns to values and back. `catalog::types::arrow` says which Arrow type holds which column type. PURE.
+//! Converts whole Arrow columns to values and back. `catalog::types::arrow` maps column types to Arrow types. PURE.
 
 use arrow::{
     array::{Array, ArrayRef, AsArray},
@@ -14,10 +14,10 @@ use catalog::{
 };
 use pg::{Numeric, Value};
 
-/// Labels of an enum that are remembered within a column. They are searched one by one.
+/// Maximum number of enum labels that are cached while a column is converted. The cache is searched linearly.
 const MAX_LABELS: usize = 32;
 
-/// The values of a column of this type.
+/// Converts an Arrow column of the SQL type `of` to values.
 pub fn values_of(column: &ArrayRef, of: ColumnType) -> SqlResult<Vec<Value>> {
     fn each<T>(cells: impl IntoIterator<Item = Option<T>>, value: impl Fn(T) -> Value) -> SqlResult<Vec<Value>> {
         Ok(cells.into_iter().map(|cell| cell.map_or(Value::Null, &value)).collect())
@@ -54,7 +54,8 @@ fn opaque_values(column: &ArrayRef, pg_type: PgType) -> SqlResult<Vec<Value>> {
     each.collect()
 }
 
-/// One column of the values of all chunks. 0A000 for a numeric that the type's decimals cannot hold.
+/// Builds one Arrow column from chunks of values. Fails with 0A000 for a numeric that the Arrow decimal type cannot
+/// hold.
 pub fn column_of(chunks: impl IntoIterator<Item = SqlResult<Vec<Value>>>, of: ColumnType) -> SqlResult<ArrayRef> {
     let mut builder = ColumnBuilder::stored(of, 0);
     for chunk in chunks {

@@ -1,4 +1,4 @@
-//! Ranges of keys from the bounds of one column. PURE.
+//! Computes key ranges from the bounds on one column. PURE.
 
 use bytes::{Bytes, BytesMut};
 use catalog::types::Datum;
@@ -6,7 +6,8 @@ use proto::KeyRange;
 
 use crate::codec::key::KeyColumn;
 
-/// Most points or ranges that IN lists may multiply to; beyond, the last list bounds nothing.
+/// Maximum number of points or ranges in the cross product of IN lists. A list that would exceed it is not used as a
+/// bound.
 pub const MAX_SPANS: usize = 1024;
 
 /// The keys to read.
@@ -18,7 +19,7 @@ pub enum Spans {
     Ranges(Vec<KeyRange>),
 }
 
-/// A value beside the range of the column's type.
+/// A bound converted to a column's type, whose range it may exceed.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Fitted {
     /// A value of the column's type.
@@ -27,12 +28,12 @@ pub enum Fitted {
     Above,
     /// Below all values of the type.
     Below,
-    /// NULL: no row compares with it.
+    /// NULL, which no row matches.
     Nothing,
 }
 
-/// The key range of a prefix and the bounds of the column behind it, each with whether it belongs to the range; `None` when it is
-/// empty. With a bound no NULL is in it.
+/// Returns the range of keys that start with `prefix` and whose next column lies between the bounds, or `None` if it is
+/// empty. Each bound's flag says whether it is inclusive. Any bound excludes NULLs.
 pub fn range(
     prefix: &Bytes,
     lower: &Option<(Fitted, bool)>,
@@ -46,7 +47,7 @@ pub fn range(
     };
     let bounded = lower.is_some() || upper.is_some();
     let values = if column.nullable && bounded { column.values_behind(prefix) } else { prefix.clone() };
-    // Where the greatest come first the bounds change sides.
+    // In a descending column, the upper bound comes first in key order.
     let (first, last) = if column.descending { (upper, lower) } else { (lower, upper) };
     let open = |fitted: &Fitted, at_start: bool| match fitted {
         Fitted::Below => at_start != column.descending,
@@ -70,7 +71,7 @@ pub fn range(
     (end.is_empty() || start < end).then(|| KeyRange::new(start, end))
 }
 
-/// The first key behind all keys that start with `prefix`; empty when there is none.
+/// Returns the first key after all keys that start with `prefix`, or an empty key if there is none.
 pub fn prefix_end(prefix: &[u8]) -> Bytes {
     let mut end = BytesMut::from(prefix);
     while let Some(last) = end.last_mut() {

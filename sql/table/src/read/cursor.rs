@@ -1,11 +1,12 @@
-//! Cursors over keys or ranges of one index. Many cursors share their requests.
+//! Cursors over keys or ranges of one index. Several cursors can be filled by the same requests.
 //!
 //! ```text
 //!   keys ──── get ───► entries ─┐
 //!   ranges ── scan ──► pages ───┴─ of a secondary index: get ──► rows
 //! ```
 //!
-//! A cursor never waits: when it has nothing at hand, its owner calls [`IndexRead::fill`]. Each batch is larger than the one before.
+//! A cursor never blocks: when its buffer is empty, its owner calls [`IndexRead::fill`]. Each batch is larger than the
+//! one before.
 
 use std::collections::VecDeque;
 
@@ -19,79 +20,80 @@ use smallvec::SmallVec;
 use super::{key_filter::KeyFilter, shard_merge};
 use crate::codec::{IndexCodec, Shards};
 
-/// The first batch of a reader that wants all rows.
+/// Number of rows in the first batch of a reader that wants all rows.
 pub const FIRST_BATCH_ROWS: usize = 256;
-/// A batch has so many times the rows of the one before,
+/// The factor by which each batch is larger than the one before.
 const BATCH_GROWTH: usize = 4;
-/// up to this. The stores also bound a page's bytes.
+/// Maximum number of rows in a batch. The stores also limit a page's size in bytes.
 const MAX_BATCH_ROWS: usize = 8192;
-/// Keys, and also spans, of one call at most.
+/// Maximum number of keys or spans in one read call.
 const MAX_KEYS: usize = 1024;
-/// Bytes that a read by keys should bring at most, by the width of the rows before.
+/// Target size of one read by keys, in bytes. The number of keys follows from the average width of earlier rows.
 const GET_BYTES: usize = 4 << 20;
 
-/// What a cursor has at hand.
+/// The result of advancing a cursor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step<'a> {
     /// A key with its value.
     Row(&'a [u8], &'a [u8]),
-    /// Nothing before [`IndexRead::fill`].
+    /// No row is buffered: call [`IndexRead::fill`] first.
     Pending,
-    /// It has given all rows.
+    /// The cursor has returned all its rows.
     End,
 }
 
-/// A position in some spans of an index. The default has no rows.
+/// A cursor over some keys or ranges of an index. The default cursor has no rows.
 #[derive(Default)]
 pub struct IndexCursor {
-    /// Not read yet, in the order of the scan; like `ranges`.
+    /// The keys that have not been read yet, in scan order. `ranges` is the same for ranges.
     keys: VecDeque<Bytes>,
     ranges: VecDeque<KeyRange>,
-    /// Of the ranges that were begun.
+    /// The buffered pages of the ranges that have been started.
     pages: VecDeque<SpanPage>,
-    /// In the first page.
+    /// The read position in the first page, in bytes.
     offset: usize,
-    /// What was read by keys, and how much of it was given.
+    /// The rows that were fetched by key. `given` of them have been returned.
     rows: SmallVec<[(Bytes, Bytes); 1]>,
     given: usize,
-    /// The pages hold entries whose rows are to be fetched.
+    /// Whether the pages hold index entries whose rows must still be fetched.
     fetches_rows: bool,
     batch_rows: usize,
     filters: Vec<KeyFilter>,
     merged: Shards,
-    /// With filters, pages grow apart from the batches of rows, because a page may bring no row.
+    /// The page size when there are filters. It grows independently of `batch_rows`, because a page may yield no row.
     filtered_page_rows: usize,
-    /// The read of the first page's rest.
+    /// The read-ahead of the page that follows the first one.
     ahead: Option<BoxFuture<'static, Result<Vec<SpanPage>, kv::Error>>>,
 }
 
 impl IndexCursor {
-    /// Over whole keys, in the given order. The first batch has up to `rows` rows.
+    /// Creates a cursor over complete keys, in the given order. The first batch has up to `rows` rows.
     pub fn of_keys(keys: Vec<Bytes>, rows: usize) -> Self {
         IndexCursor { keys: keys.into(), batch_rows: rows.clamp(1, MAX_BATCH_ROWS), ..IndexCursor::default() }
     }
 
-    /// The same over ranges.
+    /// Creates a cursor over ranges, in the given order. The first batch has up to `rows` rows.
     pub fn of_ranges(ranges: Vec<KeyRange>, rows: usize) -> Self {
         IndexCursor { ranges: ranges.into(), ..IndexCursor::of_keys(Vec::new(), rows) }
     }
 
-    /// Over one row that is at hand.
+    /// Creates a cursor over one row that has already been read.
     pub fn of_row(key: Bytes, value: Bytes) -> Self {
         IndexCursor { rows: [(key, value)].into(), ..IndexCursor::default() }
     }
 
-    /// The key of a new cursor over one key.
+    /// Returns the key if exactly one key remains to be read.
     pub fn single_key(&self) -> Option<&Bytes> {
         self.keys.front().filter(|_| self.keys.len() == 1)
     }
 
-    /// If there are shards, its ranges are unsharded ones, and each gives the entries of all shards in the order of their values.
+    /// For a hash-sharded index, treats the cursor's ranges as unsharded, and merges the entries of all shards in value
+    /// order.
     pub fn merging(self, shards: Shards) -> Self {
         IndexCursor { merged: shards, ..self }
     }
 
-    /// Leaves out the entries of its ranges that fail one of the filters.
+    /// Makes the cursor skip the entries that fail one of the filters.
     pub fn with_filters(self, filters: Vec<KeyFilter>) -> Self {
         if filters.iter().any(|filter| filter.ranges.is_empty()) {
             return IndexCursor::default();
@@ -123,7 +125,7 @@ impl IndexCursor {
         if self.pages.is_empty() && self.ranges.is_empty() && self.keys.is_empty() { Step::End } else { Step::Pending }
     }
 
-    /// Drops the ranges that have ended. Whether the first page then has an entry left.
+    /// Drops the pages of finished ranges, and returns whether the first remaining page has an unread entry.
     #[inline]
     fn has_entry(&mut self) -> bool {
         while let Some(page) = self.pages.front() {
@@ -141,7 +143,8 @@ impl IndexCursor {
         self.pages.front()?.rows.read(&mut self.offset)
     }
 
-    /// Puts new pages before the others. Ranges at their end that have brought nothing are asked together again.
+    /// Puts new pages in front of the buffered ones. Trailing ranges that returned nothing yet go back to `ranges`, to
+    /// be read again together.
     fn accept(&mut self, pages: impl DoubleEndedIterator<Item = SpanPage>) {
         self.offset = 0;
         for page in pages.rev() {
@@ -157,11 +160,12 @@ impl IndexCursor {
 /// How the cursors of one scan are read.
 #[derive(Clone, Copy)]
 pub struct IndexRead<'a> {
-    /// A statement's view.
+    /// The transaction, with the statement's view of its writes.
     pub txn: &'a Txn,
-    /// The cursors go through this secondary index and give the rows of its entries. `None`: they give what their keys hold.
+    /// The secondary index whose entries are resolved to rows. With `None`, cursors return the keys and values that
+    /// they read.
     pub rows_of: Option<&'a IndexCodec>,
-    /// Each range is read from its end.
+    /// Whether each range is read backwards.
     pub reverse: bool,
 }
 
@@ -170,7 +174,7 @@ pub struct IndexRead<'a> {
 struct KeyBatch {
     keys: SmallVec<[Bytes; 4]>,
     owners: SmallVec<[usize; 4]>,
-    /// Row keys are cut from this buffer.
+    /// The shared buffer in which row keys are allocated.
     buffer: BytesMut,
 }
 
@@ -197,8 +201,9 @@ impl KeyBatch {
 }
 
 impl IndexRead<'_> {
-    /// Reads on for the first cursor, which is pending, and for as many of the others as fit the same requests.
-    /// `row_bytes` carries the average width of the rows from call to call; it begins as 0. XX001 for an entry without a row.
+    /// Fetches more rows for the first cursor, which must be pending, and for as many of the others as fit into the
+    /// same requests. `row_bytes` carries the average row width from call to call, and starts at 0. Fails with XX001
+    /// for an index entry without a row.
     pub async fn fill(self, cursors: &mut [IndexCursor], row_bytes: &mut usize) -> SqlResult<()> {
         let most_keys = GET_BYTES.checked_div(*row_bytes).map_or(FIRST_BATCH_ROWS, |keys| keys.clamp(1, MAX_KEYS));
         let mut batch = KeyBatch::default();
@@ -236,7 +241,8 @@ impl IndexRead<'_> {
                     (count, bytes) = (count + 1, bytes + key.len() + value.len());
                     cursors[owner].rows.push((key, value));
                 }
-                // The transaction may have removed a newer version of the row than its snapshot has the entry of.
+                // A missing row proves corruption only if the transaction has not written: it may have deleted a newer
+                // version of the row, which leaves the snapshot's entry visible.
                 (None, Some(index)) if self.txn.write_count() == 0 && !index.calls_users() => {
                     return Err(index.dangling());
                 }
@@ -266,7 +272,8 @@ impl IndexRead<'_> {
                 None => self.txn.scan_spans(&[rest], options).await?,
             };
             first.apply_filters(&mut pages, self.reverse);
-            // A serializable transaction would answer for rows that it may never ask for.
+            // Read ahead, but not at SERIALIZABLE: rows that the query never uses would count as read and could cause
+            // conflicts.
             if let [SpanPage { rows, rest: Some(rest) }] = &pages[..]
                 && options.limit == MAX_BATCH_ROWS
                 && !rows.is_empty()
@@ -295,7 +302,7 @@ impl IndexRead<'_> {
     }
 }
 
-/// Moves the next entries of the cursors that have no row at hand to `batch`, as row keys.
+/// For each cursor without a buffered row, adds the row keys of its next index entries to `batch`.
 fn take_entries(
     cursors: &mut [IndexCursor],
     index: &IndexCodec,

@@ -1,7 +1,7 @@
-//! Conditions on the columns of an index behind those that its spans bound (manual, 11.3). PURE.
+//! Conditions on index columns that follow the columns bounded by the scan's spans (PostgreSQL manual, 11.3). PURE.
 //!
-//! They are tested on the bytes of each key, so a rejected entry is not decoded and its row is not fetched. When a page ends with
-//! a rejected entry, the scan goes on at the next key that may pass (a skip scan).
+//! The conditions are tested on the bytes of each key, so a rejected entry is not decoded and its row is not fetched.
+//! When a page ends with a rejected entry, the scan continues at the next key that may pass (a skip scan).
 //!
 //! ```text
 //!   INDEX (priority, due)   due <= 5      (0, 4) (0, 7) (0, 8) │ (0, 9) … (0, 99999) │ (1, 2) …
@@ -18,14 +18,14 @@ use crate::codec::key::{self, KeyColumn};
 /// The values that one column of a key may have.
 #[derive(Clone, Debug)]
 pub struct KeyFilter {
-    /// The columns before it.
+    /// The key columns before the filtered one.
     pub before: Vec<KeyColumn>,
     /// Ascending and disjoint ranges of a key's bytes from that column on.
     pub ranges: Vec<KeyRange>,
 }
 
 impl KeyFilter {
-    /// Removes the entries of a page that fail, and the keys at the start of its rest that cannot pass.
+    /// Removes the failing entries from a page, and advances `page.rest` past keys that cannot pass.
     pub(super) fn apply(&self, page: &mut SpanPage, reverse: bool) {
         if let Some(rest) = &page.rest
             && let Some((head, below)) = page.rows.iter().last().and_then(|(key, _)| self.rejection(key))
@@ -42,8 +42,8 @@ impl KeyFilter {
         page.rows = page.rows.filter(|key| self.rejection(key).is_none());
     }
 
-    /// For a key that fails: its bytes before the column, and the number of ranges below it. A corrupt key passes, so that its
-    /// reader reports it.
+    /// Returns `None` if a key passes, and otherwise its bytes before the filtered column and the number of ranges
+    /// below it. A corrupt key passes, so that decoding it reports the error.
     fn rejection<'k>(&self, key: &'k [u8]) -> Option<(&'k [u8], usize)> {
         let mut tail = key.get(PREFIX_LEN..)?;
         self.before.iter().try_for_each(|column| key::skip(&mut tail, *column)).ok()?;

@@ -1,4 +1,4 @@
-//! Keys and values to Arrow batches.
+//! Decodes stored rows into Arrow batches.
 
 use std::sync::Arc;
 
@@ -27,21 +27,21 @@ pub fn schema_of(table: &TableDescriptor, columns: &[usize]) -> Schema {
     Schema::new(Vec::from_iter(fields))
 }
 
-/// Which columns of which rows: made once for a scan.
+/// The columns that a scan decodes, and their Arrow schema. Built once per scan.
 #[derive(Debug)]
 pub struct RowShape {
     codec: TableCodec,
-    /// For each column of the output: its builder.
+    /// The index of the builder of each output column.
     output: Vec<usize>,
-    /// For each builder.
+    /// The column type of each builder.
     types: Vec<ColumnType>,
-    /// For each column of the table: its builder, if it is wanted.
+    /// The index of the builder of each table column, or `None` if the column is not wanted.
     places: Vec<Option<usize>>,
     schema: SchemaRef,
 }
 
 impl RowShape {
-    /// `columns` are positions in the table's columns.
+    /// Creates the shape of a scan that returns the table's columns at these positions.
     pub fn new(table: &TableDescriptor, columns: Vec<usize>) -> Self {
         let (mut places, mut types) = (vec![None; table.columns.len()], Vec::new());
         let place = |at: &usize| {
@@ -54,7 +54,7 @@ impl RowShape {
         RowShape { codec: TableCodec::new(table), schema: Arc::new(schema_of(table, &columns)), output, types, places }
     }
 
-    /// Of the batches.
+    /// Returns the Arrow schema of the batches.
     pub fn schema(&self) -> &SchemaRef {
         &self.schema
     }
@@ -72,13 +72,13 @@ impl RowShape {
 /// Collects rows into a batch.
 pub struct RowBuilder {
     shape: Arc<RowShape>,
-    /// Each with the number of its values.
+    /// The column builders, each with the number of values that it holds.
     builders: Vec<(ColumnBuilder, usize)>,
     rows: usize,
 }
 
 impl RowBuilder {
-    /// Decodes a row and appends it; XX001 when it does not decode.
+    /// Decodes a row and appends it. Fails with XX001 if the row is corrupt.
     pub fn push(&mut self, key: &[u8], value: Stored<'_>) -> SqlResult<()> {
         self.rows += 1;
         if self.builders.is_empty() {
@@ -107,17 +107,17 @@ impl RowBuilder {
         Ok(())
     }
 
-    /// Rows so far.
+    /// Returns the number of rows appended so far.
     pub fn len(&self) -> usize {
         self.rows
     }
 
-    /// Nothing was pushed.
+    /// Whether no row has been appended.
     pub fn is_empty(&self) -> bool {
         self.rows == 0
     }
 
-    /// The batch.
+    /// Returns the appended rows as one batch.
     pub fn finish(mut self) -> SqlResult<RecordBatch> {
         let mut columns = Vec::from_iter(self.builders.iter_mut().map(|(builder, _)| builder.finish()));
         columns.iter_mut().for_each(Array::shrink_to_fit);
@@ -128,7 +128,7 @@ impl RowBuilder {
     }
 }
 
-/// Appends a field of a common type without a datum in between. `None`: nothing was appended.
+/// Appends a field of a common type without creating a datum. Returns `None` if this fast path does not apply.
 #[inline]
 fn append_directly(builder: &mut ColumnBuilder, payload: Payload<'_>) -> Option<()> {
     match (builder, payload) {

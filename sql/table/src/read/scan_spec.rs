@@ -1,4 +1,4 @@
-//! What a scan over column blocks tells the store about its table.
+//! The description of a table that a columnar scan sends to the stores.
 
 use bytes::Bytes;
 use catalog::{
@@ -9,19 +9,19 @@ use prost::Message;
 
 use super::rows::RowShape;
 
-/// The format of [`ScanSpec`]; a store refuses a newer one.
+/// The format version of [`ScanSpec`]. A store refuses any other version.
 const SPEC_VERSION: u32 = 1;
 
-/// What a store has to know about a table to decode its rows.
+/// The table metadata that a store needs to decode rows.
 #[derive(Clone, PartialEq, Message)]
 pub struct ScanSpec {
-    /// Of this message.
+    /// The format version of this message.
     #[prost(uint32, tag = "1")]
     version: u32,
-    /// The table's id in keys.
+    /// The table's storage id, which is part of its key prefix.
     #[prost(uint32, tag = "2")]
     storage_id: u32,
-    /// All columns.
+    /// All columns of the table.
     #[prost(message, repeated, tag = "3")]
     columns: Vec<SpecColumn>,
     /// Positions of the key's columns.
@@ -65,7 +65,7 @@ impl ScanSpec {
         self.wanted.iter().filter_map(|at| Some(self.columns.get(*at as usize)?.id))
     }
 
-    /// For a scan of `columns` (positions) of a table, as the wire has it.
+    /// Encodes the spec for a scan of the table's columns at these positions.
     pub fn encode(table: &TableDescriptor, columns: &[usize]) -> Bytes {
         let column = |column: &ColumnDescriptor| SpecColumn {
             id: column.id,
@@ -87,7 +87,7 @@ impl ScanSpec {
         spec.encode_to_vec().into()
     }
 
-    /// The shape of the rows it asks for; `Err` says what is wrong with it.
+    /// Returns the shape of the requested rows, or a message if the spec is invalid.
     pub fn shape(self) -> Result<RowShape, String> {
         if self.version != SPEC_VERSION {
             return Err(format!("scan spec version {} is not known here", self.version));

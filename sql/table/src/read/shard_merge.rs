@@ -1,8 +1,8 @@
 //! Reads a range of a hash-sharded index in the order of its values.
 //!
 //! ```text
-//!   shard 0    1  4  6  9 │ …          Each shard gives a page. The merged page ends where the first of them ends, because that
-//!   shard 1    2  3  5 │ 7  8 …        shard may have the next entry. What the others have read beyond is read again.
+//!   shard 0    1  4  6  9 │ …          Each shard returns a page. The merged page ends where the first unread key of
+//!   shard 1    2  3  5 │ 7  8 …        any shard may lie. Entries beyond that are read again for the next page.
 //!   merged     1  2  3  4  5  6 │ …
 //! ```
 
@@ -13,7 +13,8 @@ use proto::KeyRange;
 
 use crate::codec::Shards;
 
-/// The first page of an unsharded range, with the stored keys and an unsharded rest. It has `options.limit` rows at most.
+/// Reads the first page of an unsharded range, of at most `options.limit` rows. The page has stored keys, and its
+/// `rest` is an unsharded range.
 pub(super) async fn first_page(
     txn: &Txn,
     shards: Shards,
@@ -21,9 +22,9 @@ pub(super) async fn first_page(
     options: SpanOptions,
 ) -> SqlResult<SpanPage> {
     let spans = shards.spread(range);
-    // Values are spread evenly, so twice a shard's share mostly fills the page.
+    // Values are spread evenly, so reading twice each shard's share usually fills the page.
     let limit = options.limit.min(2 * options.limit.div_ceil(spans.len()) + 2);
-    // One call for all spans would promise progress only in the first.
+    // One call per shard, because a call with several spans guarantees progress only in the first.
     let reads = Vec::from_iter(spans.chunks(1).map(|span| txn.scan_spans(span, SpanOptions { limit, ..options })));
     let pages = Vec::from_iter(try_join_all(reads).await?.into_iter().flatten());
     Ok(merge(shards, range, &pages, options))

@@ -5,7 +5,7 @@ use std::{fs::File, io, os::unix::fs::FileExt, path::PathBuf};
 /// Where temporary files are created.
 #[derive(Debug)]
 pub(super) enum FileDriver {
-    /// In this folder; `None` is the system's.
+    /// In this folder, or with `None` in the system's temporary folder.
     Disk(Option<PathBuf>),
     Memory,
 }
@@ -40,7 +40,7 @@ impl TemporaryFile {
         Ok(())
     }
 
-    /// The bytes that its disk has left.
+    /// Returns the free bytes on the file's disk.
     pub(super) fn free_bytes(&self) -> io::Result<u64> {
         match self {
             TemporaryFile::Disk(file) => Ok(rustix::fs::fstatvfs(file).map(|disk| disk.f_bavail * disk.f_frsize)?),

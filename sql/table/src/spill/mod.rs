@@ -1,11 +1,11 @@
-//! Working memory of statements, and temporary files for what exceeds it.
+//! The working memory of statements, and temporary files for data that exceeds it.
 //!
 //! ```text
 //!   SpillSpace ── reservation ──► Reservation      an operator's share of the one pool
 //!       └──────── file ─────────► SpillFile ◄───── RecordStore ◄── RowStore
 //! ```
 //!
-//! Files come through a driver, so the simulator spills without a disk.
+//! Files are created through a driver, so that the simulator can spill without a disk.
 
 mod driver;
 mod records;

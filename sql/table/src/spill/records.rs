@@ -4,24 +4,27 @@
 //!   block   record* ‖ (end of a record, u32 LE)*
 //! ```
 //!
-//! Records are gathered in blocks. When the pool refuses a block, all blocks move to a file.
+//! Records are collected in blocks. When the memory pool refuses a block, all blocks move to a file.
 
 use catalog::error::{SqlError, SqlResult, SqlState};
 
 use super::{Reservation, SpillFile, SpillSpace};
 
-/// Bytes after which a block ends: large enough for few system calls, small enough for a merge of hundreds of runs.
+/// The size at which a block is closed, in bytes: large enough for few system calls, small enough to merge hundreds of
+/// runs.
 const BLOCK_BYTES: usize = 64 << 10;
-/// Blocks of the file that stay in memory for random access. A window frame is read at its start, its end and the current row.
+/// Number of file blocks cached for random access. A window frame is read at its start, at its end and at the current
+/// row.
 const CACHED_BLOCKS: usize = 4;
 const END_BYTES: usize = size_of::<u32>();
 
-/// A position in a store. The default is the first record. At the end it stays valid for records that are pushed later.
+/// A read position in a store. The default is the first record. A cursor at the end goes on to records that are pushed
+/// later.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RecordCursor(usize);
 
 impl RecordCursor {
-    /// Before the record with this index.
+    /// Returns a cursor that reads the record with this index next.
     pub fn at(index: usize) -> Self {
         RecordCursor(index)
     }
@@ -34,7 +37,7 @@ impl RecordCursor {
 
 #[derive(Debug)]
 struct Block {
-    /// The indexes of its records.
+    /// The indexes of the block's records.
     records: std::ops::Range<usize>,
     /// Empty while the block is only in the file.
     content: Vec<u8>,
@@ -42,13 +45,13 @@ struct Block {
     bytes: usize,
 }
 
-/// Byte records that are read in order or by index, also between pushes.
+/// A sequence of byte records that can be read in order or by index, also while more are appended.
 #[derive(Debug)]
 pub struct RecordStore {
     reservation: Reservation,
     is_on_disk: bool,
     blocks: Vec<Block>,
-    /// The records and the ends of the block that is being filled.
+    /// The block that is being filled: its records, and their end offsets.
     tail: (Vec<u8>, Vec<u8>),
     len: usize,
     block_bytes: usize,
@@ -57,12 +60,12 @@ pub struct RecordStore {
     cached: Vec<usize>,
     /// The block that was read last.
     current: usize,
-    /// A reader has gone back to an earlier block. Until then one cached block is enough.
+    /// Whether a reader has gone back to an earlier block. Until then, one cached block is enough.
     is_random: bool,
 }
 
 impl RecordStore {
-    /// An empty store that takes memory from the pool as long as it gets some.
+    /// Creates an empty store that stays in memory as long as the pool grants its reservation.
     pub fn new(space: &SpillSpace) -> Self {
         RecordStore {
             reservation: space.reservation(),
@@ -83,12 +86,12 @@ impl RecordStore {
         RecordStore { is_on_disk: true, ..RecordStore::new(space) }
     }
 
-    /// Appends a record. 53100 when the disk is full.
+    /// Appends a record. Fails with 53100 if the disk is full.
     pub fn push(&mut self, record: &[u8]) -> SqlResult<()> {
         self.push_with(|out| out.extend_from_slice(record))
     }
 
-    /// Appends the record that `write` appends to its argument. 53100 when the disk is full.
+    /// Appends a record, which `write` appends to the given buffer. Fails with 53100 if the disk is full.
     #[inline]
     pub fn push_with(&mut self, write: impl FnOnce(&mut Vec<u8>)) -> SqlResult<()> {
         let (records, ends) = &mut self.tail;
@@ -134,17 +137,17 @@ impl RecordStore {
         self.len
     }
 
-    /// It has no record.
+    /// Whether the store has no records.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// Bytes of its file; 0 while it has none.
+    /// Returns the size of the store's file in bytes, or 0 if it has not spilled.
     pub fn spilled_bytes(&self) -> u64 {
         self.file.as_ref().map_or(0, SpillFile::bytes)
     }
 
-    /// Removes all records. Cursors must start anew.
+    /// Removes all records. Existing cursors become invalid.
     pub fn clear(&mut self) {
         self.blocks.clear();
         self.cached.clear();
@@ -154,14 +157,16 @@ impl RecordStore {
         self.reservation.try_resize(0);
     }
 
-    /// The record at `cursor`, which then moves on; `None` at the end. XX000 when the file cannot be read.
+    /// Returns the record at `cursor` and advances the cursor, or returns `None` at the end. Fails with XX000 if the
+    /// file cannot be read.
     pub fn read(&mut self, cursor: &mut RecordCursor) -> SqlResult<Option<&[u8]>> {
         let record = self.get(cursor.0)?;
         cursor.0 += usize::from(record.is_some());
         Ok(record)
     }
 
-    /// The record with this index, from 0; `None` beyond the end. XX000 when the file cannot be read.
+    /// Returns the record with this index (from 0), or `None` beyond the end. Fails with XX000 if the file cannot be
+    /// read.
     pub fn get(&mut self, index: usize) -> SqlResult<Option<&[u8]>> {
         if index >= self.len {
             return Ok(None);
@@ -181,7 +186,7 @@ impl RecordStore {
         record.map(Some).ok_or_else(|| SqlError::internal("a temporary file is damaged"))
     }
 
-    /// Makes a block the current one.
+    /// Makes a block the current one, and reads it from the file if necessary.
     fn load(&mut self, at: usize) -> SqlResult<()> {
         self.is_random |= at < self.current;
         self.current = at;

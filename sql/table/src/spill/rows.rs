@@ -8,7 +8,8 @@ use pg::{
 
 use super::{RecordCursor, RecordStore, SpillSpace};
 
-/// Rows that are read in order or by index, also between pushes. Errors are those of [`RecordStore`].
+/// A sequence of rows that can be read in order or by index, also while more are appended. It fails as [`RecordStore`]
+/// does.
 #[derive(Debug)]
 pub struct RowStore(RecordStore);
 
@@ -28,12 +29,12 @@ impl RowStore {
         self.0.push_with(|out| row.into_iter().for_each(|value| serialize(value, out)))
     }
 
-    /// Replaces `row` by the row at `cursor`, which then moves on. `false` at the end.
+    /// Reads the row at `cursor` into `row` and advances the cursor. Returns false at the end.
     pub fn read(&mut self, cursor: &mut RecordCursor, row: &mut Vec<Value>) -> SqlResult<bool> {
         decode(self.0.read(cursor)?, row)
     }
 
-    /// Replaces `row` by the row with this index, from 0. `false` beyond the end.
+    /// Reads the row with this index (from 0) into `row`. Returns false beyond the end.
     pub fn get(&mut self, index: usize, row: &mut Vec<Value>) -> SqlResult<bool> {
         decode(self.0.get(index)?, row)
     }
@@ -43,17 +44,17 @@ impl RowStore {
         self.0.len()
     }
 
-    /// It has no row.
+    /// Whether the store has no rows.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Bytes of its file; 0 while it has none.
+    /// Returns the size of the store's file in bytes, or 0 if it has not spilled.
     pub fn spilled_bytes(&self) -> u64 {
         self.0.spilled_bytes()
     }
 
-    /// Removes all rows. Cursors must start anew.
+    /// Removes all rows. Existing cursors become invalid.
     pub fn clear(&mut self) {
         self.0.clear();
     }

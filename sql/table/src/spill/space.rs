@@ -12,16 +12,17 @@ use catalog::error::{SqlError, SqlResult, SqlState};
 
 use super::driver::{FileDriver, TemporaryFile};
 
-/// Bytes that every reservation has without the pool, so each operator makes progress and a short statement touches no shared
-/// counter. Reservations also grow in steps of this size.
+/// Bytes that every reservation may use without asking the pool, so that each operator can make progress and a short
+/// statement touches no shared counter. Reservations also grow in steps of this size.
 const FLOOR_BYTES: usize = 256 << 10;
-/// The floor is at most this fraction of a pool, so that the small pools of tests cause spills.
+/// The floor is at most the pool's size divided by this number, so that the small pools of tests cause spills.
 const FLOORS_IN_POOL: usize = 16;
-/// The pool of a gateway that was given no limits.
+/// The pool size of a gateway without configured limits.
 const DEFAULT_MEMORY_BYTES: usize = 512 << 20;
-/// Files stop growing when their disk has less left. The store shares that disk, and gives up its leaderships at half of this.
+/// Temporary files stop growing when their disk has less free space than this. The store shares that disk, and gives up
+/// its Raft leaderships at half of this.
 const DISK_RESERVE_BYTES: u64 = 1 << 30;
-/// The disk is asked for its free space each time the files of a pool have got so many more bytes.
+/// The disk's free space is checked each time a pool has written this many bytes to its files.
 const DISK_CHECK_BYTES: u64 = 16 << 20;
 
 /// A memory pool with temporary files. Clones share both.
@@ -46,17 +47,18 @@ impl Default for SpillSpace {
 }
 
 impl SpillSpace {
-    /// With files in `folder`, as large as its disk allows; `None` is the system's folder of temporary files.
+    /// Creates a pool whose files go to `folder` (`None`: the system's temporary folder) and are limited only by the
+    /// disk.
     pub fn new(memory_bytes: usize, folder: Option<PathBuf>) -> Self {
         Self::with_driver(memory_bytes, u64::MAX, FileDriver::Disk(folder))
     }
 
-    /// With files of up to `disk_bytes` together in the system's folder, for tests of a full disk.
+    /// Creates a pool whose files are limited to `disk_bytes` in total, for tests of a full disk.
     pub fn with_quota(memory_bytes: usize, disk_bytes: u64) -> Self {
         Self::with_driver(memory_bytes, disk_bytes, FileDriver::Disk(None))
     }
 
-    /// With files that are kept in memory, for the simulator and for tests.
+    /// Creates a pool whose files are kept in memory, for the simulator and for tests.
     pub fn in_memory(memory_bytes: usize) -> Self {
         Self::with_driver(memory_bytes, u64::MAX, FileDriver::Memory)
     }
@@ -72,7 +74,7 @@ impl SpillSpace {
         Reservation { space: self.clone(), floor: self.0.floor, granted: 0 }
     }
 
-    /// A new, empty file. 53100 when it cannot be created.
+    /// Creates an empty temporary file. Fails with 53100 if it cannot be created.
     pub fn file(&self) -> SqlResult<SpillFile> {
         Ok(SpillFile { file: self.0.driver.create().map_err(disk_full)?, space: self.clone(), bytes: 0 })
     }
@@ -82,7 +84,7 @@ impl SpillSpace {
         self.0.memory_bytes
     }
 
-    /// Takes bytes from the pool if it has them, for an engine that divides its memory itself.
+    /// Reserves bytes and returns true if the pool has them. For an engine that divides its memory itself.
     pub fn try_grow(&self, bytes: usize) -> bool {
         let fits = self.0.reserved.fetch_add(bytes, Relaxed) + bytes <= self.0.memory_bytes;
         if !fits {
@@ -91,34 +93,34 @@ impl SpillSpace {
         fits
     }
 
-    /// Takes bytes that are in use already, also beyond the limit.
+    /// Reserves bytes that are already in use, even beyond the limit.
     pub fn grow(&self, bytes: usize) {
         self.0.reserved.fetch_add(bytes, Relaxed);
     }
 
-    /// Gives back bytes of [`SpillSpace::try_grow`] or [`SpillSpace::grow`].
+    /// Releases bytes reserved by [`SpillSpace::try_grow`] or [`SpillSpace::grow`].
     pub fn shrink(&self, bytes: usize) {
         self.0.reserved.fetch_sub(bytes, Relaxed);
     }
 
-    /// Bytes that were ever written to its files.
+    /// Returns the total number of bytes ever written to the pool's files.
     pub fn written_bytes(&self) -> u64 {
         self.0.written.load(Relaxed)
     }
 }
 
-/// Memory of one holder. It returns to the pool when this is dropped.
+/// One holder's share of the memory pool. Dropping it returns the memory to the pool.
 #[derive(Debug)]
 pub struct Reservation {
     space: SpillSpace,
     floor: usize,
-    /// Taken from the pool, beyond the floor.
+    /// Bytes taken from the pool, in addition to the floor.
     granted: usize,
 }
 
 impl Reservation {
-    /// Asks for `bytes` in all. `false`: nothing has changed, and the holder must spill. Shrinking always succeeds.
-    /// A holder gets at most half of what the others leave.
+    /// Resizes the reservation to `bytes` in total. If it returns false, nothing has changed and the holder must spill.
+    /// Shrinking always succeeds. A holder gets at most half of the memory that the other holders leave free.
     #[inline]
     pub fn try_resize(&mut self, bytes: usize) -> bool {
         let needed = bytes.saturating_sub(self.floor);
@@ -143,7 +145,7 @@ impl Reservation {
         true
     }
 
-    /// The space that it belongs to.
+    /// Returns the pool that the reservation belongs to.
     pub fn space(&self) -> &SpillSpace {
         &self.space
     }
@@ -168,7 +170,7 @@ pub struct SpillFile {
 }
 
 impl SpillFile {
-    /// Appends `bytes` and returns their offset. 53100 when the disk or the quota is full.
+    /// Appends `bytes` and returns their offset. Fails with 53100 if the disk is full or the quota is exhausted.
     pub fn append(&mut self, bytes: &[u8]) -> SqlResult<u64> {
         let (pool, offset, length) = (&self.space.0, self.bytes, bytes.len() as u64);
         let written = pool.written.fetch_add(length, Relaxed);
@@ -189,13 +191,13 @@ impl SpillFile {
         Ok(offset)
     }
 
-    /// Fills `out` from `offset` on. XX000 when that fails.
+    /// Fills `out` with the bytes at `offset`. Fails with XX000 on an I/O error.
     pub fn read_at(&self, offset: u64, out: &mut [u8]) -> SqlResult<()> {
         let failed = |error| SqlError::internal(format!("could not read from a temporary file: {error}"));
         self.file.read_at(offset, out).map_err(failed)
     }
 
-    /// Its length, in bytes.
+    /// Returns the file's length in bytes.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }

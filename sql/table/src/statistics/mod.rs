@@ -1,4 +1,4 @@
-//! Statistics for the planner (manual, 14.2): row counts, distinct values, and a sample of rows.
+//! Statistics for the planner (PostgreSQL manual, 14.2): row counts, distinct values, and a sample of rows.
 //!
 //! ```text
 //!   system table 15, index 0    storage id u32 → Summary
@@ -8,9 +8,10 @@
 //! The planner runs conditions over the sample, so it also estimates patterns and correlated columns (`planner::cost`).
 //! Statistics change plans, never results. They are written outside of the session's transaction, and are no part of the catalog or of a backup.
 //!
-//! A gateway analyses a table by itself after enough changes by its own sessions, and when a plan finds it without statistics.
-//! Until then the row count follows the rows that its sessions have added.
-//! An analysis ends with a scan that has the leaders build column blocks of the narrow columns, so that the first query finds them.
+//! A gateway analyses a table automatically when its own sessions have changed enough rows, or when a plan finds no
+//! statistics for it. Until then, the row count is extrapolated from the rows that its sessions have added. An analysis
+//! ends with a scan that makes the region leaders build column blocks for the narrow columns, so that the first query
+//! finds them ready.
 
 mod sample;
 
@@ -46,48 +47,50 @@ use crate::{
     read::scan_spec::ScanSpec,
 };
 
-/// Below so many rows every plan is fast. An automatic analysis then changes no plan, and so no order of rows.
+/// Below this many rows every plan is fast. An automatic analysis of such a table does not change plans, and so does
+/// not change the order of results.
 pub const LEAST_ROWS: u64 = 1000;
-/// A table that has doubled by so many rows is analysed as soon as a plan needs it.
+/// A table that has at least doubled, and has grown by this many rows, is analysed as soon as a plan needs it.
 const URGENT_ROWS: u64 = 10_000;
 
-/// A gateway sees the analyses of other gateways after this time at most.
+/// How long cached statistics are used. After this time a gateway sees the analyses of other gateways.
 const CACHED_FOR: Duration = Duration::from_secs(10);
-/// Bytes of the samples that a gateway keeps, without their decoded columns.
+/// Maximum total size of the samples that a gateway caches, not counting their decoded columns.
 const CACHED_BYTES: usize = 64 << 20;
-/// What a cached table counts beside its sample.
+/// The bytes charged for each cached table in addition to its sample.
 const ENTRY_BYTES: usize = 1 << 10;
-/// Between two looks for changed tables: PostgreSQL's `autovacuum_naptime`.
+/// The interval between checks for changed tables, like PostgreSQL's `autovacuum_naptime`.
 const NAP: Duration = Duration::from_secs(60);
-/// A table is analysed again after so many changes and a tenth of its rows, as by PostgreSQL's autovacuum.
+/// A table is analysed again after this many row changes plus a tenth of its rows, as in PostgreSQL's autovacuum.
 const LEAST_CHANGES: u64 = 50;
-/// Bytes of a page. Sessions on the same thread wait while a page is read.
+/// Size of a scan page during an analysis, in bytes. Sessions on the same thread wait while a page is processed.
 const PAGE_BYTES: u64 = 256 << 10;
 
-/// Column blocks are built ahead for columns whose values have at most so many bytes on average.
+/// Column blocks are built in advance for columns whose average width is at most this many bytes.
 pub const NARROW_BYTES: u32 = 16;
-/// They are built for tables from this many rows on; smaller ones are scanned in milliseconds.
+/// Column blocks are built in advance only for tables with at least this many rows. Smaller ones are scanned in
+/// milliseconds.
 pub const BLOCKS_FROM_ROWS: u64 = 50_000;
 
-/// Rows of a part of a parallel scan at least: two column blocks.
+/// Minimum number of rows in one part of a parallel scan: two column blocks.
 const PART_ROWS: u64 = 32_768;
-/// Parts of a table at most. A scan of a quarter of the table still has one for each partition.
+/// Maximum number of parts of a table. A scan of a quarter of the table still has one part for each scan partition.
 const PARTS: u64 = 16;
 
-/// What is known of one table.
+/// The statistics of one table.
 #[derive(Debug)]
 pub struct TableStatistics {
-    /// Counts.
+    /// The row count, size and column estimates.
     pub summary: Summary,
-    /// Stored rows, each drawn with the same chance.
+    /// A uniform random sample of the stored rows.
     pub sample: Run,
-    /// Rows of the sample.
+    /// The number of rows in the sample.
     pub drawn: usize,
     /// Ascending keys that cut the table into parts with the same number of rows, for parallel scans.
     pub borders: Vec<Bytes>,
     /// The columns of the sample that the columnar engine has decoded, by their ids and types.
     pub decoded: Mutex<HashMap<(u32, ColumnType), ArrayRef>>,
-    /// The same for the planner.
+    /// The columns of the sample that the planner has decoded, by their ids and types.
     values: Mutex<HashMap<(u32, ColumnType), SampleColumn>>,
 }
 
@@ -102,12 +105,12 @@ impl TableStatistics {
         TableStatistics { summary, sample, drawn, borders, decoded: Mutex::default(), values: Mutex::default() }
     }
 
-    /// Changes when plans should be made again.
+    /// Returns a value that changes whenever cached plans should be rebuilt.
     pub fn version(&self) -> u64 {
         self.summary.analysed_us ^ self.summary.rows.rotate_left(32)
     }
 
-    /// The sample's values of the column at a position of the table. `None` for a sample that does not decode.
+    /// Returns the sample's values of the table's column at position `at`, or `None` if the sample does not decode.
     pub fn sample_column(&self, table: &Table, at: usize) -> Option<SampleColumn> {
         let ColumnDescriptor { id, column_type, .. } = table.columns[at];
         if let Some(known) = self.values.lock().get(&(id, column_type)) {
@@ -124,7 +127,7 @@ impl TableStatistics {
         Some(column)
     }
 
-    /// The statistics of a table that has grown to `rows` rows.
+    /// Extrapolates the statistics of a table that has grown to `rows` rows.
     fn extrapolate(before: Option<&Self>, rows: u64) -> Option<Self> {
         let Some(before) = before else {
             return Some(Self::new(
@@ -135,7 +138,7 @@ impl TableStatistics {
         let mut summary = Summary { rows, ..before.summary.clone() };
         let factor = rows as f64 / before.summary.rows.max(1) as f64;
         summary.bytes = (summary.bytes as f64 * factor) as u64;
-        // As in PostgreSQL, the values of a column grow with the table where they are more than a tenth of its rows.
+        // As in PostgreSQL, a column's distinct count scales with the table if it exceeds a tenth of the rows.
         for column in summary.columns.values_mut().filter(|column| column.distinct * 10.0 > before.summary.rows as f64)
         {
             column.distinct *= factor;
@@ -167,7 +170,7 @@ struct Cache {
     bytes: usize,
 }
 
-/// One gateway's cache and counters.
+/// One gateway's statistics cache, and its automatic analyses.
 pub struct Statistics {
     client: Client,
     clock: Arc<dyn Clock>,
@@ -175,7 +178,7 @@ pub struct Statistics {
     background: Option<Handle>,
     cache: Mutex<Cache>,
     counters: Arc<Counters>,
-    /// The ids of planned tables that have no statistics.
+    /// The ids of tables for which the planner found no statistics.
     missing: Mutex<BTreeSet<u32>>,
     wanted: Notify,
 }
@@ -205,7 +208,7 @@ pub async fn summaries(client: &Client) -> SqlResult<BTreeMap<u32, Summary>> {
     Ok(all)
 }
 
-/// The positions of the columns whose blocks are built ahead; none for a small table.
+/// Returns the positions of the columns whose blocks are built in advance. Empty for a small table.
 fn narrow_columns(table: &Table, summary: &Summary) -> Vec<usize> {
     let is_narrow = |(_, column): &(usize, &ColumnDescriptor)| {
         summary.rows >= BLOCKS_FROM_ROWS
@@ -214,7 +217,8 @@ fn narrow_columns(table: &Table, summary: &Summary) -> Vec<usize> {
     table.visible().filter(is_narrow).map(|(at, _)| at).collect()
 }
 
-/// The next page of a scan; with a job, as one of its batches. `units` says how much of the job's work the page is.
+/// Reads the next page of a scan. With a `job`, the read is one of its batches, and `units` gives the page's share of
+/// its progress.
 async fn next_page(
     scan: &mut kv::Scan,
     job: Option<&Job>,
@@ -240,7 +244,8 @@ async fn yield_once() {
 }
 
 impl Statistics {
-    /// An empty cache. Automatic analyses run on `background`, or else in the task of [`Statistics::keep_fresh`].
+    /// Creates an empty cache. Automatic analyses run on `background`, or without it in the task of
+    /// [`Statistics::keep_fresh`].
     pub fn new(client: Client, clock: Arc<dyn Clock>, background: Option<Handle>, counters: Arc<Counters>) -> Self {
         let cache = Mutex::new(Cache { entries: LruCache::unbounded(), bytes: 0 });
         Statistics { client, clock, background, cache, counters, missing: Mutex::default(), wanted: Notify::new() }
@@ -252,7 +257,7 @@ impl Statistics {
         self.counters.get(Counter::Inserted, oid).wrapping_sub(self.counters.get(Counter::Deleted, oid))
     }
 
-    /// What [`Statistics::of_table`] gives, if that needs no read.
+    /// Like [`Statistics::of_table`], but only from the cache. The outer `None` means that a read is needed.
     pub fn cached(&self, table: &Table) -> Option<Option<Arc<TableStatistics>>> {
         let (now, changes) = (self.clock.now(), self.counters.get(Counter::Unanalysed, pg::oids::oid_of(table.id)));
         let mut cache = self.cache.lock();
@@ -273,7 +278,8 @@ impl Statistics {
         Some(entry.statistics.clone())
     }
 
-    /// For planning. A table that was never analysed has none, or only a row count. The `Arc` stays the same while its content does.
+    /// Returns a table's statistics for planning. A table that was never analysed has none, or only a row count. The
+    /// same `Arc` is returned as long as the statistics are unchanged.
     pub async fn of_table(&self, table: &Table) -> SqlResult<Option<Arc<TableStatistics>>> {
         if let Some(known) = self.cached(table) {
             return Ok(known);
@@ -306,7 +312,7 @@ impl Statistics {
         }
     }
 
-    /// Reads all committed rows of a table, and stores its statistics. An automatic analysis consists of background jobs.
+    /// Reads all committed rows of a table, and stores its statistics. An automatic analysis runs as background jobs.
     pub async fn analyze(&self, table: &Table, automatic: bool) -> SqlResult<()> {
         let start = |kind| automatic.then(|| self.client.jobs().start(kind, table.rows().start, 0));
         let job = start(JobKind::Statistics);
@@ -323,7 +329,7 @@ impl Statistics {
         Ok(())
     }
 
-    /// Stores the statistics, and returns the columns whose blocks are built ahead.
+    /// Samples a table and stores its statistics. Returns the columns whose blocks should be built in advance.
     async fn sample(&self, table: &Table, job: Option<&Job>) -> SqlResult<Vec<usize>> {
         self.counters.clear(Counter::Unanalysed, pg::oids::oid_of(table.id));
         let (reader, mut sampler) = (self.client.begin().await?, sample::Sampler::default());
@@ -340,7 +346,7 @@ impl Statistics {
         txn.put(statistics_key(SUMMARIES, table.storage_id), record::versioned(&summary))?;
         txn.put(statistics_key(SAMPLES, table.storage_id), sample.bytes().clone())?;
         match store::commit(&txn).await {
-            // After a conflict, another analysis has just stored its result.
+            // A write conflict is harmless: it means that another analysis has just stored its result.
             Err(error) if !error.is_retryable() => return Err(error.into()),
             _ => self.remember(table, Some(TableStatistics::new(summary, sample))),
         }
@@ -355,7 +361,7 @@ impl Statistics {
         Ok(())
     }
 
-    /// Analyses changed tables, one at a time, for ever.
+    /// Analyses changed tables, one at a time, in an endless loop.
     pub async fn keep_fresh(self: Arc<Self>, catalog: Arc<LeasedCatalog>) {
         loop {
             futures::future::select(self.clock.sleep(NAP), std::pin::pin!(self.wanted.notified())).await;
@@ -381,7 +387,7 @@ impl Statistics {
         let (statistics, table) = (Arc::clone(self), Arc::clone(table));
         let analysis = async move { statistics.analyze(&table, true).await };
         let Some(background) = &self.background else { return analysis.await };
-        // Dropping the result ends the analysis.
+        // Dropping the `result` handle cancels the analysis.
         let (analysis, result) = analysis.remote_handle();
         background.spawn(analysis);
         result.await

@@ -1,6 +1,6 @@
-//! Drawing a sample in one pass, and what follows from the sample. PURE.
+//! Draws a sample of rows in one pass, and computes column estimates from it. PURE.
 //!
-//! The sample has the rows whose keys have the smallest hashes. So equal tables give equal statistics.
+//! The sample consists of the rows whose keys have the smallest hashes, so equal tables give equal statistics.
 
 use std::{
     collections::{BinaryHeap, HashMap},
@@ -14,31 +14,31 @@ use prost::Message;
 
 use crate::codec::{TableCodec, table::alone};
 
-/// Rows from which distinct values are estimated: as many as PostgreSQL takes by default.
+/// Number of rows sampled to estimate distinct values: PostgreSQL's default.
 const DRAWN_ROWS: usize = 30_000;
-/// Bytes of these rows at most.
+/// Maximum total size of the sampled rows, in bytes.
 const DRAWN_BYTES: usize = 16 << 20;
-/// Rows that are stored for the planner, which decodes them for every plan.
+/// Number of sample rows that are stored for the planner, which decodes them for every plan.
 const STORED_ROWS: usize = 1_000;
-/// Bytes of these rows at most.
+/// Maximum total size of the stored sample, in bytes.
 const STORED_BYTES: usize = 256 << 10;
 
-/// The counts of a table.
+/// The row count, size and column estimates of a table.
 #[derive(Clone, PartialEq, Message)]
 pub struct Summary {
-    /// Exact at the time of the analysis.
+    /// The number of rows, exact at the time of the analysis.
     #[prost(uint64, tag = "1")]
     pub rows: u64,
-    /// Of the rows' keys and values, without compression.
+    /// The total size of the rows' keys and values, without compression.
     #[prost(uint64, tag = "2")]
     pub bytes: u64,
-    /// By column id.
+    /// The estimates for each column, by column id.
     #[prost(btree_map = "uint32, message", tag = "3")]
     pub columns: std::collections::BTreeMap<u32, ColumnSummary>,
     /// The end of the analysis, in microseconds since 1970 UTC; 0 in older records.
     #[prost(uint64, tag = "4")]
     pub analysed_us: u64,
-    /// A gateway analysed the table by itself.
+    /// Whether the analysis was automatic rather than requested by ANALYZE.
     #[prost(bool, tag = "5")]
     pub automatic: bool,
 }
@@ -62,7 +62,7 @@ pub(super) struct Sampler {
     summary: Summary,
     drawn: BinaryHeap<(u64, Vec<u8>, Bytes)>,
     drawn_bytes: usize,
-    /// The smallest hash that has been dropped.
+    /// The smallest hash that has been dropped from the sample. Rows with this or a greater hash are skipped.
     bound: Option<u64>,
 }
 
@@ -95,7 +95,7 @@ impl Sampler {
     }
 
     pub(super) fn finish(mut self, table: &TableDescriptor) -> SqlResult<(Summary, Run)> {
-        /// The row format's version and the field's tag.
+        /// Bytes of an encoded single value that are not payload: the row format's version and the field's tag.
         const FRAME_BYTES: usize = 2;
         let codec = TableCodec::new(table);
         let mut seen = vec![(HashMap::<u64, usize>::new(), 0); table.columns.len()];
@@ -127,7 +127,8 @@ impl Sampler {
     }
 }
 
-/// The estimator Duj1 of Haas and Stokes, "Estimating the Number of Classes in a Finite Population" (1998). `share` of all rows were drawn.
+/// Estimates the number of distinct values with Duj1 of Haas and Stokes, "Estimating the Number of Classes in a Finite
+/// Population" (1998). `share` is the sampled fraction of the table.
 fn distinct(counts: &HashMap<u64, usize>, share: f64) -> f64 {
     let once = counts.values().filter(|count| **count == 1).count() as f64;
     let values = counts.values().sum::<usize>().max(1) as f64;

@@ -1,4 +1,5 @@
-//! Writes of rows that are all at hand and fire no trigger: those of key plans, COPY and foreign-key actions.
+//! Writes batches of rows that are already in memory and fire no trigger: those of key plans, COPY and foreign key
+//! actions.
 
 use catalog::{
     error::SqlResult,
@@ -9,9 +10,10 @@ use kv::{RowLockMode, Txn};
 
 use super::{Certainty, PendingKeys, RowWriter, Target, sequential_order, target::Change};
 
-/// Rows after which their keys are verified, and the transaction may spill.
+/// After this many rows, their keys are verified and the transaction may spill.
 const FLUSH_ROWS: usize = 1024;
-/// The same in bytes of their values, far below what a transaction's buffer may exceed its limit by.
+/// Like `FLUSH_ROWS`, in bytes of row values. It is far below the amount by which a transaction's buffer may exceed its
+/// limit.
 const FLUSH_BYTES: usize = 4 << 20;
 
 /// How a batch of rows is written.
@@ -26,7 +28,7 @@ pub struct WriteOptions<'a> {
 }
 
 impl Target {
-    /// Adds rows. A key that exists is 23505: at once, or at the commit if the options leave it to that.
+    /// Inserts rows. A duplicate key fails with 23505: immediately, or at commit with `Certainty::AtCommit`.
     pub async fn insert(&self, txn: &Txn, rows: &[Vec<Datum>], options: WriteOptions<'_>) -> SqlResult<()> {
         let insert = |writer: &mut RowWriter<'_>, at: usize| {
             self.check_row(&rows[at], options.settings)?;
@@ -35,7 +37,7 @@ impl Target {
         self.write_each(txn, rows.len(), options, insert).await
     }
 
-    /// Changes rows, which may take each other's keys. Returns their [`sequential_order`].
+    /// Updates rows, which may take over each other's keys. Returns their [`sequential_order`].
     pub async fn update(&self, txn: &Txn, changes: &[Change], options: WriteOptions<'_>) -> SqlResult<Vec<usize>> {
         if let Certainty::Locked(locking) = options.certainty {
             let is_weak =
@@ -46,7 +48,7 @@ impl Target {
             }
         }
         let (mut versions, mut order) = (std::collections::VecDeque::with_capacity(changes.len()), Vec::new());
-        // Each row has two steps, and all rows take the first before any takes the second.
+        // Two passes: all rows give up their old keys before any row writes its new ones.
         let update = |writer: &mut RowWriter<'_>, step: usize| {
             let change = &changes[step % changes.len()];
             if step == changes.len() {
@@ -67,7 +69,7 @@ impl Target {
         Ok(order)
     }
 
-    /// Removes rows; each change's row is the one that goes.
+    /// Deletes rows. Each change's `row` is the row to delete.
     pub async fn delete(&self, txn: &Txn, gone: &[Change], options: WriteOptions<'_>) -> SqlResult<()> {
         let delete = |writer: &mut RowWriter<'_>, at: usize| {
             writer.delete(&gone[at].old_key, &gone[at].row, false).map(|()| heap_bytes(&gone[at].row))
@@ -75,7 +77,8 @@ impl Target {
         self.write_each(txn, gone.len(), options, delete).await
     }
 
-    /// Calls `write` for each step. It returns about how many bytes it has written.
+    /// Calls `write` for each step, and verifies the pending keys at intervals. `write` returns the approximate number
+    /// of bytes that it wrote.
     async fn write_each(
         &self,
         txn: &Txn,

@@ -1,4 +1,5 @@
-//! Filling a storage id that no other transaction reads yet. Rows and index entries are gathered, sorted and loaded without transactions.
+//! Bulk loads into a storage that no other transaction reads yet. Rows and index entries are collected, sorted and
+//! ingested without transactions.
 
 use std::sync::Arc;
 
@@ -23,16 +24,16 @@ use crate::{
     statistics::{BLOCKS_FROM_ROWS, NARROW_BYTES},
 };
 
-/// Bytes of the chunks of all indexes together.
+/// The memory budget for the chunks of all indexes together, in bytes.
 const ENTRY_BYTES: usize = 3 * CHUNK_BYTES;
 
 /// Builds the column blocks of loaded rows while the next rows are read, so the first scan finds them.
 struct BlockBuilder {
-    /// The blocks below this key are built or under way.
+    /// The blocks below this key are built or being built.
     built_to: Bytes,
-    /// The end of the rows whose load is under way.
+    /// The end key of the rows that are being loaded.
     loading_to: Option<Bytes>,
-    /// The first rows that were seen, and each column's bytes in them.
+    /// The number of rows sampled so far, and each column's total bytes in them.
     sample: (u64, Vec<u64>),
     building: Option<BoxFuture<'static, Result<(), kv::Error>>>,
 }
@@ -50,8 +51,9 @@ impl BlockBuilder {
         }
     }
 
-    /// A load has ended, and the load of all rows that were seen since has begun.
-    /// `last_key`: while all keys have ascended. Rows in another order would drop the blocks again.
+    /// Starts building the blocks of the chunk that has just been loaded. Called when the next load has started.
+    /// `last_key` is `None` if keys have not been ascending: no blocks are built then, because later loads would
+    /// invalidate them.
     async fn advance(&mut self, client: &Client, table: &Table, last_key: Option<&[u8]>) {
         if let Some(building) = self.building.take()
             && let Err(error) = building.await
@@ -69,18 +71,19 @@ impl BlockBuilder {
     }
 }
 
-/// Writes rows to a storage id that only its transaction knows. After a failure the written rows stay, and the storage id is garbage.
+/// Writes rows to a storage that only its transaction knows. After a failure the written rows remain, and the storage
+/// must be garbage collected.
 pub struct BulkWriter {
     client: Client,
     target: Arc<Target>,
     rows: Loader,
-    /// In the order of the target's indexes.
+    /// One loader for each of the target's indexes, in their order.
     indexes: Vec<Loader>,
     blocks: BlockBuilder,
 }
 
 impl BulkWriter {
-    /// Into the storage id of `target`.
+    /// Creates a writer that fills the storage of `target`.
     pub fn new(client: Client, target: Target, space: &SpillSpace) -> Self {
         tracing::trace!(write_path = "bulk load");
         let target = Arc::new(target);
@@ -94,12 +97,13 @@ impl BulkWriter {
         BulkWriter { client, rows, indexes, blocks, target }
     }
 
-    /// The table with the storage id that is filled.
+    /// Returns the table whose storage is being filled.
     pub fn target(&self) -> &Target {
         &self.target
     }
 
-    /// Adds a row. Fails as [`Target::check_row`] does, and with 23505 for a key that came before, at [`BulkWriter::finish`] at the latest.
+    /// Adds a row. Fails as [`Target::check_row`] does. A duplicate key fails with 23505, at the latest in
+    /// [`BulkWriter::finish`].
     pub async fn push(&mut self, row: &[Datum], evaluator: &impl Evaluator) -> SqlResult<()> {
         self.target.check_row(row, evaluator)?;
         let (key, value) = (self.target.codec.key(row)?, self.target.codec.value(row)?);
@@ -135,7 +139,8 @@ impl BulkWriter {
     }
 }
 
-/// Two rows with one key also have one entry. The error must name the primary key.
+/// Prefers a primary key violation to an index's error, because two rows with the same primary key also produce the
+/// same index entry.
 async fn primary_key_first(rows: &mut Loader, of_index: SqlError) -> SqlError {
     match of_index.sqlstate {
         SqlState::UNIQUE_VIOLATION => rows.finish().await.err().unwrap_or(of_index),

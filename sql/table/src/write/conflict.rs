@@ -1,7 +1,8 @@
 //! INSERT … ON CONFLICT: finds the row that has one of a new row's unique keys, or reserves these keys.
 //!
-//! Conflicts are looked for among the newest rows, whatever the snapshot. An index entry that exists is only probed and never
-//! locked: the writer of its row locks the row first and the entry later, and the two would wait for each other.
+//! Conflicts are searched among the latest row versions, regardless of the snapshot. An existing index entry is only
+//! probed and never locked: the writer of its row locks the row first and the entry later, so locking it here could
+//! deadlock.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,19 +17,19 @@ use kv::{LockedRow, OnLocked, OwnChange, RowLock, RowLockMode, Txn};
 use super::{RowLocking, Target};
 use crate::expression::Evaluator;
 
-/// The unique constraints whose violation ON CONFLICT handles; that of another is an error.
+/// The unique constraints whose violations ON CONFLICT handles. Violating any other constraint is an error.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Arbiters {
     key: bool,
     /// Ids of unique indexes.
     indexes: Vec<u32>,
-    /// A deferrable constraint follows these.
+    /// Whether a deferrable constraint matches too. Only the indexes before it are in `indexes`.
     has_deferrable: bool,
 }
 
 impl Arbiters {
-    /// The constraints of `table` that match those with these `names` in `named`, which is `table` or a partitioned table above
-    /// it. `None` stands for all unique constraints.
+    /// Selects the constraints of `table` that correspond to the constraints `names` of `named`, which is `table` or
+    /// one of its partitioned ancestors. `None` selects all unique constraints.
     pub fn new(named: &TableDescriptor, names: Option<&[String]>, table: &TableDescriptor) -> Self {
         let is_named = |name: &String| names.is_none_or(|names| names.contains(name));
         let columns = |table: &TableDescriptor, positions: &mut dyn Iterator<Item = usize>| {
@@ -66,7 +67,8 @@ impl Arbiters {
         }
     }
 
-    /// The keys under which a row can meet another. A partial index may have none for it, and NULLs may be distinct.
+    /// Returns the unique keys on which a row can conflict. A row has none in a partial index that excludes it, or if
+    /// it has a NULL and NULLs are distinct.
     pub fn keys(&self, target: &Target, row: &[Datum], evaluator: &dyn Evaluator) -> SqlResult<Vec<Bytes>> {
         let has_key = self.key && !target.table.key.iter().any(|at| row[*at].is_null());
         let mut keys = Vec::from_iter(has_key.then(|| target.codec.key(row)).transpose()?);
@@ -76,7 +78,7 @@ impl Arbiters {
         Ok(keys)
     }
 
-    /// For a row without a conflict: 55000 if a deferrable constraint would have to be asked too.
+    /// Called for a row without a conflict. Fails with 55000 if a deferrable constraint would have to be checked too.
     pub fn check_immediate(&self) -> SqlResult<()> {
         let message = "ON CONFLICT does not support deferrable unique constraints/exclusion constraints as arbiters";
         if self.has_deferrable {
@@ -87,21 +89,22 @@ impl Arbiters {
     }
 }
 
-/// A row that has one of the wanted keys.
+/// An existing row that has one of a new row's unique keys.
 pub struct ConflictingRow {
     /// The row's key.
     pub key: Bytes,
-    /// Its stored value.
+    /// The row's stored value.
     pub value: Bytes,
-    /// The running statement, or a function that it has called, has written it.
+    /// Whether the running statement, or a function that it called, wrote the row.
     pub is_own: bool,
 }
 
-/// What the stores have answered about the keys of the next rows. A key without a value is locked.
+/// Prefetched lock results for the keys of the next rows. A key without a value is locked, and so reserved.
 #[derive(Default)]
 pub struct ConflictCache {
     answers: BTreeMap<Bytes, LockedRow>,
-    /// [`Txn::spill_count`] at that time. A later spill takes writes out of the buffer that the answers do not show.
+    /// [`Txn::spill_count`] at the prefetch. A later spill invalidates the results, because it removes writes from the
+    /// buffer that they do not reflect.
     spills: u64,
 }
 
@@ -109,14 +112,15 @@ pub struct ConflictCache {
 pub struct ConflictSearch<'a> {
     /// A handle of the statement that reads the transaction's newest writes.
     pub txn: &'a Txn,
-    /// Of the transaction.
+    /// The transaction's isolation level and lock settings.
     pub locking: &'a RowLocking,
-    /// The lock of a conflicting row. [`RowLockMode::Probe`] for DO NOTHING, which only waits for the row's writers.
+    /// The lock mode for a conflicting row. DO NOTHING uses [`RowLockMode::Probe`], which only waits for the row's
+    /// writers.
     pub mode: RowLockMode,
 }
 
 impl ConflictSearch<'_> {
-    /// Asks at once about the arbiter keys of many rows, as far as no other transaction is in the way.
+    /// Probes and locks the arbiter keys of many rows in batches, up to the first key that another transaction holds.
     pub async fn prefetch(&self, rows: &[(&Target, Vec<Bytes>)]) -> SqlResult<ConflictCache> {
         let mut cache = ConflictCache { answers: BTreeMap::new(), spills: self.txn.spill_count() };
         let indirect = rows.iter().filter(|(target, keys)| !self.is_direct(target, keys));
@@ -148,7 +152,7 @@ impl ConflictSearch<'_> {
         Ok(cache)
     }
 
-    /// [`ConflictSearch::find`] without a request; the outer `None` if that is not possible.
+    /// Like [`ConflictSearch::find`], but only from the cache. The outer `None` means that a request is needed.
     pub fn find_cached(
         &self,
         target: &Target,
@@ -178,8 +182,9 @@ impl ConflictSearch<'_> {
         Ok(are_reserved.then_some(None))
     }
 
-    /// The row that had one of `keys` a moment ago; the caller checks that it still has it. `None`: the keys are free and locked.
-    /// Waits for other writers. 40001 for a row that the transaction's one snapshot lacks.
+    /// Returns a row that had one of `keys` a moment ago; the caller must check that it still has it. `None` means that
+    /// the keys are free and now locked. Waits for other writers. At REPEATABLE READ and above, fails with 40001 for a
+    /// row that is newer than the snapshot.
     pub async fn find(&self, target: &Target, keys: &[Bytes]) -> SqlResult<Option<ConflictingRow>> {
         let (txn, is_direct) = (self.txn, self.is_direct(target, keys));
         let mut vanished = None;
@@ -228,7 +233,8 @@ impl ConflictSearch<'_> {
         Ok(ConflictingRow { key, value: row.value.unwrap_or_default(), is_own: row.own_change != OwnChange::None })
     }
 
-    /// DO UPDATE by the primary key alone: one lock serves the insert and the update.
+    /// Whether this is DO UPDATE with the primary key as its only arbiter. One lock then serves both the insert and the
+    /// update.
     fn is_direct(&self, target: &Target, keys: &[Bytes]) -> bool {
         self.mode != RowLockMode::Probe && matches!(keys, [key] if target.index_of(key).is_none())
     }
@@ -242,7 +248,7 @@ impl ConflictSearch<'_> {
     }
 }
 
-/// The key of the row that a unique key with this value belongs to.
+/// Returns the row key for a unique key and its stored value: the key itself, or the row that an index entry points to.
 fn row_key(target: &Target, key: &Bytes, value: &Bytes) -> SqlResult<Bytes> {
     target.index_of(key).map_or_else(|| Ok(key.clone()), |index| index.row_key(key, value))
 }

@@ -1,11 +1,12 @@
-//! Loading the keys of one table or index, which may come in any order, as files that do not overlap.
+//! Loads the keys of one table or index, which may arrive in any order, as non-overlapping files.
 //!
 //! ```text
 //!   keys ascend       chunk ─► ingested, while the next chunk is gathered
 //!   any other order   chunk ─► sorted run in a temporary file;  at the end: merged ─► chunks ─► ingested
 //! ```
 //!
-//! Every replica would compact overlapping files again and again. So the gateway sorts once, by an external merge sort.
+//! Every replica would have to compact overlapping files repeatedly, so the gateway sorts once, by an external merge
+//! sort.
 //! The merge reads the runs in pieces, in the order of the pieces' first keys (Knuth, vol. 3, 5.4.6: forecasting).
 
 use std::sync::Arc;
@@ -18,12 +19,13 @@ use kv::{Client, Rows, Run};
 use super::Target;
 use crate::spill::{SpillFile, SpillSpace};
 
-/// Bytes of a chunk at most. A cancel waits while a chunk is sorted.
+/// Maximum size of a chunk, in bytes. A cancellation has to wait while a chunk is sorted.
 pub const CHUNK_BYTES: usize = 12 << 20;
-/// Pieces of a run. The merge holds one piece of each run beside a chunk, so it takes about this many runs at a time.
+/// Number of pieces per run. The merge holds one piece of each run in addition to a chunk, so it merges about this many
+/// runs at a time.
 const PIECES: usize = 256;
 
-/// Writes to keys that no other transaction reads yet. After a failure the written keys stay.
+/// Loads keys into a range that no other transaction reads yet. After a failure the loaded keys remain.
 pub struct Loader {
     client: Client,
     target: Arc<Target>,
@@ -31,14 +33,14 @@ pub struct Loader {
     distinct: bool,
     chunk_bytes: usize,
     chunk: Rows,
-    /// The last key, while all keys have ascended.
+    /// The last key pushed, or `None` once a key has arrived out of order.
     last_key: Option<Vec<u8>>,
     runs: Option<Runs>,
-    /// One load at a time, so that each load finds the keys of all earlier ones.
+    /// The running load. There is only one at a time, so that each load can detect duplicates of all earlier keys.
     loading: Option<BoxFuture<'static, Result<(), kv::Error>>>,
 }
 
-/// A key that came twice is 23505.
+/// Converts a load error. A duplicate key becomes 23505.
 fn refusal(target: &Target, error: kv::Error) -> SqlError {
     match error {
         kv::Error::AlreadyExists { key } => target.duplicate_key(&key),
@@ -47,18 +49,19 @@ fn refusal(target: &Target, error: kv::Error) -> SqlError {
 }
 
 impl Loader {
-    /// `distinct`: a key must not have a value from an earlier load either. The loader holds up to four times `chunk_bytes` in memory.
+    /// Creates a loader. With `distinct`, a key must also not exist from an earlier load. The loader holds up to four
+    /// times `chunk_bytes` in memory.
     pub fn new(client: Client, target: Arc<Target>, space: SpillSpace, distinct: bool, chunk_bytes: usize) -> Self {
         let (chunk, last_key) = (Rows::default(), Some(Vec::new()));
         Loader { client, target, space, distinct, chunk_bytes, chunk, last_key, runs: None, loading: None }
     }
 
-    /// The last key, while all keys have ascended.
+    /// Returns the last key pushed, or `None` once a key has arrived out of order.
     pub fn last_key(&self) -> Option<&[u8]> {
         self.last_key.as_deref()
     }
 
-    /// Adds a key and its value. `true`: the chunk is full, and [`Loader::advance`] is due.
+    /// Adds a key and its value. Returns true if the chunk is full, and the caller must call [`Loader::advance`].
     pub fn push(&mut self, key: &[u8], value: &[u8]) -> bool {
         match &mut self.last_key {
             Some(last) if **last < *key => key.clone_into(last),
@@ -68,7 +71,8 @@ impl Loader {
         self.chunk.bytes() >= self.chunk_bytes
     }
 
-    /// Starts to load the chunk, or adds it to the runs. 23505 for a key that came twice; 53100 when the temporary file can't grow.
+    /// Starts loading the chunk, or adds it to the sorted runs. Fails with 23505 for a duplicate key, and with 53100 if
+    /// the temporary file cannot grow.
     pub async fn advance(&mut self) -> SqlResult<()> {
         let chunk = std::mem::take(&mut self.chunk);
         if self.last_key.is_some() {
@@ -80,11 +84,11 @@ impl Loader {
             none => none.insert(Runs::new(&self.space)?),
         };
         runs.add(run, self.chunk_bytes / PIECES)?;
-        // This bounds the temporary file too.
+        // Merge before the merge would need more memory than a chunk. This also bounds the temporary file.
         if runs.merge_bytes >= self.chunk_bytes { self.load_runs().await } else { Ok(()) }
     }
 
-    /// Loads what is left, and waits for all loads. Errors as of [`Loader::advance`].
+    /// Loads the remaining keys, and waits for all loads. Fails as [`Loader::advance`] does.
     pub async fn finish(&mut self) -> SqlResult<()> {
         if self.runs.is_some() {
             self.advance().await?;
@@ -125,7 +129,7 @@ struct Piece {
 struct Runs {
     file: SpillFile,
     pieces: Vec<Piece>,
-    /// The sum of each run's largest piece: the most that a merge holds back.
+    /// The sum of each run's largest piece: an upper bound for the bytes that a merge holds between chunks.
     merge_bytes: usize,
 }
 
@@ -156,9 +160,9 @@ impl Runs {
 /// The rows of all runs, in key order.
 struct Merge {
     file: SpillFile,
-    /// The piece with the least first key is the last one.
+    /// The unread pieces, sorted by descending first key.
     unread: Vec<Piece>,
-    /// Rows that were read, but lie behind the first key of an unread piece.
+    /// Rows that were read but must wait, because an unread piece may have smaller keys.
     held: Rows,
 }
 

@@ -1,11 +1,11 @@
-//! The rows a statement changes are locked before it changes them.
+//! Row locks: a statement locks rows before it changes them.
 //!
 //! ```text
 //!   READ COMMITTED    find rows at the statement's snapshot ─► lock them ─► changed since? test the newest version again
 //!   REPEATABLE READ   find rows at the transaction's snapshot ─► lock them ─► changed since? 40001
-//!   SERIALIZABLE      the same, and what was read must fit into a serial order (`kv` sees to that)
-//!   on its own        find and change; the commit that follows sees whether one has changed, and then the statement is
-//!                     run again, with locks
+//!   SERIALIZABLE      the same, and `kv` checks that the reads fit into a serial order
+//!   autocommit        find and change rows without locks; if the commit detects a conflict, the statement
+//!                     is run again with locks
 //! ```
 
 use std::{collections::BTreeSet, time::Duration};
@@ -21,26 +21,26 @@ use proto::Timestamp;
 
 use crate::codec::TableCodec;
 
-/// How often a look-up is repeated because the row that it found had changed before it was locked.
+/// Maximum number of retries of a lookup whose row changed before it could be locked.
 pub const MAX_ROUNDS: usize = 100;
-/// Bytes of the statement that others see who wait for it.
+/// Maximum length, in bytes, of the statement text that is stored with a lock for waiters to see.
 const LABEL_BYTES: usize = 200;
 
-/// What a transaction sees of others.
+/// A transaction's isolation level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Isolation {
-    /// The same as READ COMMITTED, as in PostgreSQL, under its own name.
+    /// Behaves like READ COMMITTED, as in PostgreSQL.
     ReadUncommitted,
-    /// Each statement what was committed before it.
+    /// Each statement sees the data committed before it began.
     ReadCommitted,
-    /// What was committed before the transaction's first statement.
+    /// All statements see the data committed before the transaction's first statement.
     RepeatableRead,
-    /// The same; and it commits only if nothing of what it has read has changed until then.
+    /// Like REPEATABLE READ, and the transaction commits only if its reads fit into a serial order.
     Serializable,
 }
 
 impl Isolation {
-    /// As settings say it.
+    /// Returns the level's name as a value of `transaction_isolation`.
     pub fn name(self) -> &'static str {
         match self {
             Isolation::ReadUncommitted => "read uncommitted",
@@ -50,12 +50,12 @@ impl Isolation {
         }
     }
 
-    /// All its statements see the same.
+    /// Whether all statements of the transaction read the same snapshot.
     pub fn keeps_snapshot(self) -> bool {
         matches!(self, Isolation::RepeatableRead | Isolation::Serializable)
     }
 
-    /// What settings say. 22023 for what is no level.
+    /// Parses a value of `transaction_isolation`. Fails with 22023 if it names no level.
     pub fn named(name: &str) -> SqlResult<Self> {
         match name {
             "read uncommitted" => Ok(Isolation::ReadUncommitted),
@@ -73,26 +73,26 @@ impl Isolation {
 /// How a statement locks rows.
 #[derive(Clone, Debug)]
 pub struct RowLocking {
-    /// Of the transaction.
+    /// The transaction's isolation level.
     pub isolation: Isolation,
-    /// `lock_timeout`.
+    /// The session's `lock_timeout`.
     pub timeout: Option<Duration>,
-    /// For those who wait: the statement.
+    /// The statement's text, which is shown to transactions that wait for its locks.
     pub label: Bytes,
 }
 
-/// How a statement makes sure of the rows it writes.
+/// How a statement detects duplicate keys and write conflicts.
 #[derive(Clone, Copy, Debug)]
 pub enum Certainty<'a> {
-    /// The commit that follows says whether they exist, or have changed.
+    /// The commit, which follows immediately, checks whether the keys exist or have changed.
     AtCommit,
-    /// They are looked up: nobody else writes there.
+    /// The keys are read without locks, because no other transaction writes to the table.
     Read,
-    /// They are locked.
+    /// The keys are locked.
     Locked(&'a RowLocking),
 }
 
-/// The statement, as those see it who wait for its rows.
+/// Truncates a statement's text to the label that is shown to waiters for its row locks.
 pub fn label(sql: &str) -> Bytes {
     let mut end = sql.len().min(LABEL_BYTES);
     while !sql.is_char_boundary(end) {
@@ -101,21 +101,21 @@ pub fn label(sql: &str) -> Bytes {
     Bytes::copy_from_slice(&sql.as_bytes()[..end])
 }
 
-/// What has become of a row that a statement has read, as it learns under the row's lock.
+/// The state of a row that a statement has read, as found after locking it.
 #[derive(Debug)]
 pub enum RowVersion {
-    /// It is as it was read.
+    /// The row is unchanged since it was read.
     Unchanged,
-    /// Another transaction has updated it: its key and its stored value now.
+    /// Another transaction has updated the row. Holds its current key and stored value.
     Updated(Bytes, Bytes),
-    /// Another transaction has deleted it, or SKIP LOCKED leaves it out.
+    /// Another transaction has deleted the row, or SKIP LOCKED skips it.
     Absent,
-    /// This transaction has changed it since the statement began.
+    /// This transaction has changed the row since the statement began.
     SelfModified(OwnChange),
 }
 
 impl RowLocking {
-    /// A request for existing rows. A wait ends after `lock_timeout`.
+    /// Builds a lock request for existing rows. A wait ends after `lock_timeout`.
     pub fn request(&self, mode: RowLockMode, on_locked: OnLocked) -> RowLock {
         let on_locked = match (on_locked, self.timeout) {
             (OnLocked::Wait, Some(timeout)) => OnLocked::WaitFor(timeout),
@@ -124,8 +124,8 @@ impl RowLocking {
         RowLock { mode, on_locked, absent: false, label: self.label.clone() }
     }
 
-    /// Locks rows without waiting, up to the first that another transaction holds. The later rows stay free: to hold them while
-    /// waiting for an earlier one could be a deadlock that locking row by row does not have.
+    /// Locks rows without waiting, up to the first that another transaction holds. Later rows stay unlocked: holding
+    /// them while waiting for an earlier row could cause a deadlock that locking row by row would not.
     pub async fn lock_free_prefix(
         &self,
         txn: &Txn,
@@ -150,8 +150,8 @@ impl RowLocking {
         }
     }
 
-    /// Locks a row without waiting, and returns its value if the statement's view has that value too. A snapshot that is taken later
-    /// has it. Otherwise nothing stays locked.
+    /// Locks a row without waiting, and returns its value if that is also the version in the statement's snapshot, or
+    /// if no snapshot has been taken yet. Otherwise returns `None` and keeps no new lock.
     pub async fn lock_and_read(&self, txn: &Txn, key: &Bytes, mode: RowLockMode) -> SqlResult<Option<Bytes>> {
         if txn.has_spilled()
             || txn.holds_row(key, RowLockMode::KeyShare)
@@ -168,8 +168,8 @@ impl RowLocking {
         Ok(None)
     }
 
-    /// Compares a locked row with the snapshot of `txn`, and follows it if its key has changed. 40001 for a changed row in a transaction
-    /// with one snapshot, and for a row that has moved to another partition.
+    /// Compares a locked row with the snapshot of `txn`, and follows the row if its key has changed. Fails with 40001
+    /// for a changed row at REPEATABLE READ and above, and for a row that has moved to another partition.
     pub async fn version(
         &self,
         txn: &Txn,
@@ -190,7 +190,7 @@ impl RowLocking {
         self.newer_version(txn, table, key, row, lock).await
     }
 
-    /// [`Self::version`] of a row whose change since the snapshot conflicts with the lock.
+    /// Like [`Self::version`], for a row whose change since the snapshot is known to conflict with the lock.
     pub async fn newer_version(
         &self,
         txn: &Txn,
@@ -211,8 +211,8 @@ impl RowLocking {
         })
     }
 
-    /// Locks rows of a table and reads them as they are now. `absent`: keys without a row, too. 40001 when the transaction keeps to one
-    /// snapshot and a row has changed since; 55P03 after `lock_timeout`.
+    /// Locks rows and returns their latest versions. With `absent`, also locks keys that have no row. Fails with 55P03
+    /// after `lock_timeout`, and at REPEATABLE READ and above with 40001 if a row has changed since the snapshot.
     pub async fn lock(&self, txn: &Txn, keys: &[Bytes], mode: RowLockMode, absent: bool) -> SqlResult<Vec<LockedRow>> {
         let lock = RowLock { absent, ..self.request(mode, OnLocked::Wait) };
         let rows = txn.lock_rows(keys, &lock).await?;
@@ -220,8 +220,9 @@ impl RowLocking {
         Ok(rows)
     }
 
-    /// [`Self::lock`] for rows that are free. `Err` has the key of the first row that another transaction holds, or has changed since the
-    /// transaction's one snapshot. PostgreSQL checks the new values of that row before it waits or fails.
+    /// Like [`Self::lock`], but never waits. The inner `Err` has the key of the first row that another transaction
+    /// holds, or has changed since a REPEATABLE READ snapshot. The caller can then check that row's new values before
+    /// it waits or fails, as PostgreSQL does.
     pub async fn try_lock(
         &self,
         txn: &Txn,
@@ -239,7 +240,7 @@ impl RowLocking {
         })
     }
 
-    /// Locks rows as a locking clause says, and reads them as they are now.
+    /// Locks rows for a locking clause such as FOR UPDATE, and returns their latest versions.
     pub async fn lock_as(
         &self,
         txn: &Txn,
@@ -251,7 +252,7 @@ impl RowLocking {
         let mut rows =
             txn.lock_rows(keys, &self.request(mode, on_locked)).await.map_err(|error| lock_error(table, error))?;
         if mode == RowLockMode::KeyShare && self.isolation.keeps_snapshot() {
-            // This lock lets others update the rows.
+            // FOR KEY SHARE lets others update the rows, so SERIALIZABLE must track them as reads.
             txn.track_reads(keys)?;
             Box::pin(ignore_non_key_updates(txn, table, keys, &mut rows)).await?;
         }
@@ -263,7 +264,7 @@ impl RowLocking {
         self.isolation.keeps_snapshot() && !row.skipped && row.commit_ts > txn.first_snapshot()
     }
 
-    /// 40001 when the transaction keeps to one snapshot and one of these rows has changed since.
+    /// At REPEATABLE READ and above, fails with 40001 if one of these rows has changed since the snapshot.
     pub(crate) fn check(&self, txn: &Txn, rows: &[LockedRow]) -> SqlResult<()> {
         match rows.iter().any(|row| self.is_changed(txn, row)) {
             true => Err(concurrent_change()),
@@ -272,7 +273,8 @@ impl RowLocking {
     }
 }
 
-/// [`RowLocking::version`] of a row that no other transaction has changed since `snapshot`; `None` for any other row.
+/// Returns the [`RowLocking::version`] of a row that no other transaction has changed since `snapshot`, and `None` for
+/// any other row.
 pub fn known_version(snapshot: Timestamp, row: &LockedRow) -> Option<RowVersion> {
     match row {
         LockedRow { skipped: true, .. } => Some(RowVersion::Absent),
@@ -284,19 +286,19 @@ pub fn known_version(snapshot: Timestamp, row: &LockedRow) -> Option<RowVersion>
     }
 }
 
-/// The error of a request for rows of `table`: 55P03 for NOWAIT.
+/// Converts the error of a lock request on `table`. A locked row under NOWAIT becomes 55P03.
 pub fn lock_error(table: &TableDescriptor, error: kv::Error) -> SqlError {
     let kv::Error::RowLocked { .. } = error else { return error.into() };
     SqlError::new(SqlState::LOCK_NOT_AVAILABLE, format!("could not obtain lock on row in relation \"{}\"", table.name))
 }
 
-/// 40001 for a row that is [`RowFate::Untraceable`].
+/// Returns error 40001 for a row that is [`RowFate::Untraceable`]: it has moved to another partition.
 pub fn moved_away() -> SqlError {
     let message = "tuple to be locked was already moved to another partition due to concurrent update";
     SqlError::new(SqlState::SERIALIZATION_FAILURE, message)
 }
 
-/// 40001 for a row that has changed since the transaction's one snapshot.
+/// Returns error 40001 for a row that has changed since the transaction's snapshot.
 pub fn concurrent_change() -> SqlError {
     SqlError::serialization("Another transaction changed a row since this one began.")
 }
@@ -306,7 +308,8 @@ pub(crate) fn read_as_absent() -> SqlError {
     SqlError::serialization("Another transaction inserted a key that this one has read as absent.")
 }
 
-/// 40001 for a duplicate that another transaction has committed where this serializable transaction has read (manual, 13.2.3).
+/// Fails with 40001 if this serializable transaction has read `key` and another transaction has since committed a row
+/// there (PostgreSQL manual, 13.2.3).
 pub fn check_duplicate(txn: &Txn, key: &Bytes, found: &LockedRow) -> SqlResult<()> {
     match found.value.is_some() && found.commit_ts > txn.first_snapshot() && txn.has_read(key) {
         true => Err(read_as_absent()),
@@ -314,7 +317,8 @@ pub fn check_duplicate(txn: &Txn, key: &Bytes, found: &LockedRow) -> SqlResult<(
     }
 }
 
-/// FOR KEY SHARE does not conflict with an update that keeps the row's keys. Such rows are put back as the snapshot has them.
+/// Resets rows to their snapshot version if they were updated without a key change, because FOR KEY SHARE does not
+/// conflict with such updates.
 async fn ignore_non_key_updates(
     txn: &Txn,
     table: &TableDescriptor,
@@ -344,8 +348,8 @@ pub fn unique_values_differ(table: &TableDescriptor, old: &[Datum], new: &[Datum
     unique_columns(table).any(|at| old.get(at) != new.get(at))
 }
 
-/// For a statement that runs without locks: 40001 if another transaction holds one of these rows or has changed it. The session then
-/// repeats the statement with locks.
+/// For a statement that runs without locks, fails with 40001 if another transaction has locked or changed one of these
+/// rows. The session then retries the statement with locks.
 pub async fn check_uncontended(txn: &Txn, keys: &[Bytes]) -> SqlResult<()> {
     let lock =
         RowLock { mode: RowLockMode::NoKeyUpdate, on_locked: OnLocked::Skip, absent: false, label: Bytes::new() };
@@ -356,7 +360,7 @@ pub async fn check_uncontended(txn: &Txn, keys: &[Bytes]) -> SqlResult<()> {
     Ok(())
 }
 
-/// 40001 when [`MAX_ROUNDS`] were not enough.
+/// Returns error 40001 for rows that kept changing, for example through [`MAX_ROUNDS`] retries.
 pub fn restless() -> SqlError {
     SqlError::serialization("The rows that the statement changes went on changing.")
 }

@@ -1,6 +1,6 @@
 //! Writing rows: the sinks of INSERT, UPDATE, DELETE, MERGE and COPY.
 //!
-//! A sink takes rows of datums in the descriptor's column order. Where the rows come from is not its affair:
+//! A sink takes rows of datums in the descriptor's column order, from any of these sources:
 //!
 //! ```text
 //!   key plans, COPY, foreign-key actions ─► Target::{insert, update, delete} ─┬─► RowWriter ─► PendingKeys::verify
@@ -8,7 +8,7 @@
 //!   bulk loads, table rewrites ───────────► BulkWriter::push
 //! ```
 //!
-//! Foreign keys and deferrable constraints follow at the end of the statement: [`crate::constraint`].
+//! Foreign keys and deferrable constraints are checked at the end of the statement, by [`crate::constraint`].
 
 mod batch;
 pub mod bulk;

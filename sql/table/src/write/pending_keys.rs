@@ -1,4 +1,5 @@
-//! Keys that stand in a transaction's buffer, and that no store has been asked about yet. One request serves many rows.
+//! Keys in a transaction's write buffer that have not yet been locked or checked for duplicates. One request verifies
+//! many rows.
 
 use bytes::Bytes;
 use catalog::error::{SqlError, SqlResult};
@@ -6,36 +7,37 @@ use kv::{OnLocked, RowLock, RowLockMode, Txn};
 
 use super::{Certainty, RowLocking, Target, locking::check_duplicate, row_writer::duplicate_of};
 
-/// Index entries after which a transaction must get the chance to spill. An inverted index can have thousands for one row.
+/// After this many index entries, the transaction must get a chance to spill. An inverted index can have thousands for
+/// one row.
 const MAX_ENTRIES: usize = 200_000;
 
 /// The unverified keys of one table.
 #[derive(Default)]
 pub struct PendingKeys {
-    /// Unique keys that must have been free, in the order of their writes, each with the key of its row.
+    /// New unique keys that must not exist in the stores, in write order, each with the key of its row.
     new: Vec<(Bytes, Bytes)>,
     /// Index entries that only need a lock.
     locks: Vec<Bytes>,
-    /// The keys are verified by [`Certainty::Read`].
+    /// Whether the keys will be verified by [`Certainty::Read`].
     is_read: bool,
-    /// For that read: the transaction before the first of `new`.
+    /// For `Certainty::Read`, a view of the transaction before it wrote the first key of `new`.
     before: Option<Txn>,
-    /// Index entries that were written or removed, also those that need no check.
+    /// The number of index entries written or removed, including those that need no check.
     pub(super) entries: usize,
 }
 
 impl PendingKeys {
-    /// `is_read`: [`PendingKeys::verify`] will get [`Certainty::Read`].
+    /// Creates an empty list. `is_read` must be true if [`PendingKeys::verify`] will get [`Certainty::Read`].
     pub fn new(is_read: bool) -> Self {
         PendingKeys { is_read, ..PendingKeys::default() }
     }
 
-    /// Nothing is to be verified.
+    /// Whether no key is waiting to be verified.
     pub fn is_empty(&self) -> bool {
         self.new.is_empty() && self.locks.is_empty()
     }
 
-    /// So many entries were written that it is time to verify and to make room.
+    /// Whether so many entries were written that the caller must verify the keys and let the transaction spill.
     pub fn is_full(&self) -> bool {
         self.entries >= MAX_ENTRIES
     }
@@ -47,7 +49,8 @@ impl PendingKeys {
         self.entries += later.entries;
     }
 
-    /// Notes a unique key right before it is written. The buffer alone decides about a key that the transaction has written before.
+    /// Records a unique key just before it is written. A key that the transaction has written before needs no check in
+    /// the stores.
     pub(super) fn add_new(&mut self, txn: &Txn, key: &Bytes, row_key: &Bytes) {
         if self.is_read && self.before.is_none() {
             self.before = Some(txn.as_statement());
@@ -61,7 +64,8 @@ impl PendingKeys {
         self.locks.push(key.clone());
     }
 
-    /// Locks or reads the keys, and forgets them. 23505 for the first new key that another row has; 40001 as [`check_duplicate`] says.
+    /// Locks or reads the pending keys, and clears the list. Fails with 23505 for the first new key that already
+    /// exists, and with 40001 as [`check_duplicate`] does.
     pub async fn verify(&mut self, target: &Target, txn: &Txn, certainty: Certainty<'_>) -> SqlResult<()> {
         self.entries = 0;
         if self.is_empty() {
@@ -80,7 +84,8 @@ impl PendingKeys {
     }
 }
 
-/// Returns the position of the first of `keys` that the stores have, even if the transaction's snapshot lacks it.
+/// Locks `keys` and `others`. Returns the position of the first of `keys` that exists in the stores, even if the
+/// transaction's snapshot does not see it.
 async fn lock(
     target: &Target,
     txn: &Txn,

@@ -5,7 +5,8 @@ use std::{ops::Range, sync::Arc};
 use catalog::error::SqlResult;
 use parking_lot::Mutex;
 
-/// Row ids a gateway takes from PD at a time: one call for many rows, and few lost when it stops.
+/// Number of row ids that a gateway takes from PD at a time. One call serves many rows, and few ids are lost when the
+/// gateway stops.
 const ROW_ID_BLOCK: u32 = 10_000;
 
 /// Hands out hidden row ids, unique in the cluster.
@@ -16,15 +17,15 @@ pub struct RowIds {
 }
 
 impl RowIds {
-    /// From PD's ids.
+    /// Creates an allocator that takes its ids from PD.
     pub fn new(pd: Arc<dyn kv::Pd>) -> Self {
         RowIds { pd, block: Mutex::new(0..0), refill: tokio::sync::Mutex::new(()) }
     }
-    /// The next id, if the gateway has one at hand.
+    /// Returns the next id of the cached block, or `None` if the block is used up.
     pub fn take(&self) -> Option<i64> {
         self.block.lock().next()
     }
-    /// The next id.
+    /// Returns the next id, and fetches a new block from PD if necessary.
     pub async fn next(&self) -> SqlResult<i64> {
         loop {
             if let Some(id) = self.take() {

@@ -1,10 +1,12 @@
 //! Puts one row and its index entries into a transaction's buffer, without a request to any store.
 //!
-//! The caller has locked an old row, or leaves its conflicts to the commit. That also protects the entries that end with the row's key.
-//! Other rows may want a unique key, so those go to [`PendingKeys`], which locks and checks many at once.
+//! The caller has locked the old row, or leaves conflict detection to the commit. That also protects non-unique index
+//! entries, whose keys end with the row's key. Other rows may compete for a unique key, so unique keys go to
+//! [`PendingKeys`], which locks and checks many at once.
 //!
-//! An index that is not public yet is written like the others, and its entries are locked against its backfill. An index that is
-//! only pruned gets no new entries: a gateway that does not know it may change the row next, and would leave them behind.
+//! An index that is not public yet is maintained like the others, and its entries are locked against the backfill. A
+//! delete-only index (`only_pruned`) gets no new entries: a gateway that does not know the index yet may change the row
+//! next, and would leave them dangling.
 
 use std::collections::BTreeMap;
 
@@ -36,20 +38,20 @@ pub struct RowWriter<'a> {
     pub plant: Plant,
 }
 
-/// The second half of an update: what is still to be written after the old keys have gone.
+/// The second half of an update: the keys to write after the old ones have been removed.
 pub struct NewVersion {
     /// The row's key.
     pub key: Bytes,
     /// The row's value, if its key is new.
     value: Option<Bytes>,
-    /// Each entry with the position of its index in [`Target::indexes`].
+    /// The new index entries, each with the position of its index in [`Target::indexes`].
     entries: Vec<(usize, Entry)>,
     /// The unique keys that the old version has given up.
     freed: Vec<Bytes>,
 }
 
 impl NewVersion {
-    /// The keys that it takes, and that no other row may have.
+    /// Returns the unique keys that the new version takes.
     pub fn unique_keys(&self) -> impl Iterator<Item = &Bytes> {
         let entries = self.entries.iter().filter(|(_, entry)| entry.unique).map(|(_, entry)| &entry.key);
         self.value.iter().map(|_| &self.key).chain(entries)
@@ -57,11 +59,12 @@ impl NewVersion {
 }
 
 impl RowWriter<'_> {
-    /// Adds a row and returns its key. The keys in `reserved` are locked and known to be free. 23505 for a key in the buffer.
+    /// Inserts a row and returns its key. The keys in `reserved` are locked and known to be free. Fails with 23505 for
+    /// a duplicate in the transaction's buffer.
     pub fn insert(&mut self, row: &[Datum], reserved: &[Bytes]) -> SqlResult<Bytes> {
         let target = self.target;
         let (key, value) = (target.codec.key(row)?, target.codec.value(row)?);
-        // A row id is nobody else's.
+        // A hidden row id is always unique, so it needs no check.
         if target.table.primary_key.is_some() && !reserved.contains(&key) {
             self.pending.add_new(self.txn, &key, &key);
         }
@@ -77,7 +80,7 @@ impl RowWriter<'_> {
         Ok(key)
     }
 
-    /// Removes a row. `moves`: it goes to another partition.
+    /// Deletes a row and its index entries. `moves` is true if an update moves the row to another partition.
     pub fn delete(&mut self, key: &Bytes, row: &[Datum], moves: bool) -> SqlResult<()> {
         match moves {
             true => self.txn.delete_moved(key.clone(), None)?,
@@ -91,7 +94,8 @@ impl RowWriter<'_> {
         Ok(())
     }
 
-    /// Removes the keys that a row does not keep. Rows can take each other's keys if all of them begin before one finishes.
+    /// Starts an update by removing the keys that the row gives up. Rows can take over each other's keys if all of them
+    /// begin before any finishes.
     pub fn begin_update(&mut self, change: &Change) -> SqlResult<NewVersion> {
         let (target, Change { old_key, old, row }) = (self.target, change);
         let (key, value) = (target.codec.key(row)?, target.codec.value(row)?);
@@ -127,7 +131,7 @@ impl RowWriter<'_> {
         Ok(new)
     }
 
-    /// Adds the new keys of an updated row. 23505 for a key in the buffer.
+    /// Writes the new keys of an updated row. Fails with 23505 for a duplicate in the transaction's buffer.
     pub fn finish_update(&mut self, new: NewVersion, row: &[Datum]) -> SqlResult<()> {
         if let Some(value) = new.value {
             self.pending.add_new(self.txn, &new.key, &new.key);
@@ -171,16 +175,17 @@ impl RowWriter<'_> {
     }
 }
 
-/// 23505 for one of the unique keys of a row, with the values as that row spells them.
+/// Returns error 23505 for one of a row's unique keys. The message shows the row's own values, not their canonical form
+/// in the key.
 pub(super) fn duplicate_of(target: &Target, key: &Bytes, row: &[Datum]) -> SqlError {
     target.index_of(key).map_or_else(|| target.duplicate(row), |index| target.duplicate_in(index, key, row))
 }
 
 /// The positions of `updates` in an order in which each row takes a key only after another has given it up.
 ///
-/// PostgreSQL accepts `SET id = id + 1` if the heap happens to have such an order. Rows here have no order but their keys', so the
-/// statement always succeeds, and foreign keys see the rows in this order. Rows that take each other's keys in a circle have no such
-/// order: 23505 if a foreign key references their table.
+/// PostgreSQL accepts `SET id = id + 1` only if the heap happens to have such an order. Here rows are ordered only by
+/// their keys, so the statement always succeeds, and foreign keys see the rows in the returned order. Rows that take
+/// each other's keys in a cycle have no such order: that fails with 23505 if a foreign key references their table.
 pub fn sequential_order(updates: &[(&Target, &NewVersion)]) -> SqlResult<Vec<usize>> {
     #[derive(Clone, Copy, PartialEq)]
     enum Visit {

@@ -1,4 +1,5 @@
-//! A table that rows are written to. Every new row passes [`Target::check_row`] on its way into a transaction or a bulk load.
+//! The target table of writes, with its row checks and their errors. Every new row passes [`Target::check_row`] before
+//! it enters a transaction or a bulk load.
 
 use std::sync::{Arc, LazyLock};
 
@@ -19,7 +20,7 @@ use crate::{
     expression::{Check, Evaluator},
 };
 
-/// Longest values a message shows, in characters.
+/// Maximum number of characters of a value in an error message.
 const SHOWN_ROW: usize = 64;
 
 /// A table and how its rows are stored.
@@ -27,19 +28,19 @@ const SHOWN_ROW: usize = 64;
 pub struct Target {
     /// The table.
     pub table: Table,
-    /// Its rows' form.
+    /// The codec of the table's rows.
     pub codec: TableCodec,
-    /// Its secondary indexes, those that are not public yet too.
+    /// The table's secondary indexes, including those that are not public yet.
     pub indexes: Vec<IndexCodec>,
-    /// Its CHECK constraints.
+    /// The table's CHECK constraints.
     pub checks: Vec<Check>,
-    /// What all rows of a partition are.
+    /// The partition constraint, if the table is a partition.
     partition: Option<Check>,
-    /// The rows are stored rows in a new form. Errors are worded as those of ALTER TABLE.
+    /// Whether the rows are existing rows that a table rewrite copies. Errors are then worded as for ALTER TABLE.
     is_rewrite: bool,
 }
 
-/// A constraint on single rows that a row does not meet.
+/// A row-level constraint that a row violates.
 #[derive(Clone, Copy, Debug)]
 pub enum Violation<'a> {
     /// NOT NULL of the column at this position.
@@ -53,16 +54,16 @@ pub enum Violation<'a> {
 /// A row that UPDATE changes.
 #[derive(Clone, Debug)]
 pub struct Change {
-    /// The key it had.
+    /// The row's key before the update.
     pub old_key: Bytes,
-    /// What it was; empty where the table has no secondary index and no part in a foreign key.
+    /// The old row. Empty if the table has no secondary index and takes part in no foreign key.
     pub old: Vec<Datum>,
-    /// What it becomes.
+    /// The new row.
     pub row: Vec<Datum>,
 }
 
 impl Target {
-    /// For a table.
+    /// Compiles the codecs and checks of a table.
     pub fn new(table: Table) -> Self {
         let special = special_indexes::of(&table).into_iter().map(Arc::unwrap_or_clone);
         let indexes = table.indexes.iter().map(|index| IndexCodec::new(&table, index)).chain(special).collect();
@@ -70,19 +71,20 @@ impl Target {
         Target { codec: TableCodec::new(&table), indexes, checks, partition, is_rewrite: false, table }
     }
 
-    /// [`Target::new`], made once for each descriptor.
+    /// Like [`Target::new`], but cached for each descriptor.
     pub fn of(table: &Table) -> Arc<Self> {
         static TARGETS: LazyLock<DescriptorCache<Target>> = LazyLock::new(DescriptorCache::default);
         TARGETS.get(table, || Target::new(Arc::clone(table)))
     }
 
-    /// For the copy of a table's rows that a schema change makes. Of the conditions on rows, only `checks` may have become false.
+    /// Creates the target of a table rewrite. It checks only NOT NULL and `checks`, because no other row condition can
+    /// have become false.
     pub fn for_rewrite(table: Table, checks: Vec<Check>) -> Self {
         tracing::trace!(write_path = "rewrite");
         Target { checks, partition: None, is_rewrite: true, ..Target::new(table) }
     }
 
-    /// Makes room in the transaction's memory, if that is needed; 23505 for a new key that turns out to exist.
+    /// Spills the transaction's write buffer if it is full. Fails with 23505 if a new key turns out to exist.
     pub async fn make_room(&self, txn: &Txn) -> SqlResult<()> {
         match txn.make_room().await {
             Err(kv::Error::AlreadyExists { key }) => Err(self.duplicate_key(&key)),
@@ -90,12 +92,12 @@ impl Target {
         }
     }
 
-    /// The row as it was, for [`Change::old`].
+    /// Returns a copy of the old row for [`Change::old`], or an empty row if no index or foreign key needs it.
     pub fn kept(&self, row: &[Datum]) -> Vec<Datum> {
         if self.indexes.is_empty() && !self.table.is_linked() { Vec::new() } else { row.to_vec() }
     }
 
-    /// The lock that an UPDATE takes: as in PostgreSQL a weaker one when the value of no key changes (manual, 13.3.2).
+    /// Returns the row lock mode of an UPDATE. As in PostgreSQL, it is weaker if no key value changes (manual, 13.3.2).
     pub fn update_lock(&self, changes: &[Change]) -> RowLockMode {
         match changes.iter().any(|change| self.changes_key(change)) {
             true => RowLockMode::KeyWrite,
@@ -115,7 +117,8 @@ impl Target {
         self.partition.as_ref().map_or(Ok(true), |bound| bound.holds(row, evaluator))
     }
 
-    /// The constraints that a row does not meet, in PostgreSQL's order. The error is that of a condition whose evaluation has failed.
+    /// Returns the constraints that a row violates, in PostgreSQL's order. Each comes with an error if evaluating its
+    /// condition failed.
     pub fn violations<'a>(
         &'a self,
         row: &'a [Datum],
@@ -132,7 +135,8 @@ impl Target {
         nulls.map(|(at, _)| (Violation::NotNull(at), None)).chain(failed)
     }
 
-    /// 23502 for a NULL where none may be, 23514 for a CHECK that is false and for a row outside of its partition.
+    /// Checks a row. Fails with 23502 for a NOT NULL violation, and with 23514 for a false CHECK or a row outside its
+    /// partition.
     pub fn check_row(&self, row: &[Datum], evaluator: &dyn Evaluator) -> SqlResult<()> {
         let (table, Some((violation, error))) = (&self.table, self.violations(row, evaluator).next()) else {
             return Ok(());
@@ -152,12 +156,12 @@ impl Target {
         }))
     }
 
-    /// 23505 for a row whose key exists.
+    /// Returns error 23505 for a row whose primary key already exists.
     pub fn duplicate(&self, row: &[Datum]) -> SqlError {
         duplicate(&self.table, row)
     }
 
-    /// 23505 for a row whose entry with this key another row has.
+    /// Returns error 23505 for a row whose entry `key` already exists in a unique index.
     pub fn duplicate_in(&self, index: &IndexCodec, key: &Bytes, row: &[Datum]) -> SqlError {
         if index.labels().is_some() {
             return self.duplicate_key(key);
@@ -173,7 +177,7 @@ impl Target {
         self.indexes.iter().find(|index| index.descriptor.id == id)
     }
 
-    /// What a commit says about a key of this table that exists.
+    /// Returns error 23505 for an existing row key or index key of this table, with the values decoded from the key.
     pub fn duplicate_key(&self, key: &Bytes) -> SqlError {
         if let Some(index) = self.index_of(key) {
             return match index.values(key) {
@@ -214,7 +218,7 @@ fn conditions(table: &Table) -> (Vec<Check>, Option<Check>) {
     }))
 }
 
-/// 23502.
+/// Returns error 23502 for a new row with a NULL in a NOT NULL column.
 pub fn not_null(table: &TableDescriptor, column: &str) -> SqlError {
     SqlError::new(
         SqlState::NOT_NULL_VIOLATION,
@@ -224,7 +228,7 @@ pub fn not_null(table: &TableDescriptor, column: &str) -> SqlError {
     .with_column(column)
 }
 
-/// 23514 for a row that belongs to another partition.
+/// Returns error 23514 for a row that violates the partition constraint.
 pub fn outside(table: &TableDescriptor, row: &[Datum]) -> SqlError {
     let message = format!("new row for relation \"{}\" violates partition constraint", table.name);
     SqlError::new(SqlState::CHECK_VIOLATION, message)
@@ -232,20 +236,20 @@ pub fn outside(table: &TableDescriptor, row: &[Datum]) -> SqlError {
         .with_table(&table.schema, &table.name)
 }
 
-/// 23502 for rows that have a NULL in a column that is to have none.
+/// Returns error 23502 for existing rows with a NULL in a column that is being made NOT NULL.
 pub fn contains_null(table: &TableDescriptor, at: usize) -> SqlError {
     let column = &table.columns[at].name;
     let message = format!("column \"{column}\" of relation \"{}\" contains null values", table.name);
     SqlError::new(SqlState::NOT_NULL_VIOLATION, message).with_table(&table.schema, &table.name).with_column(column)
 }
 
-/// 23514 for a stored row that violates a CHECK constraint.
+/// Returns error 23514 for an existing row that violates a CHECK constraint.
 pub fn violated_by_some_row(table: &TableDescriptor, name: &str) -> SqlError {
     let message = format!("check constraint \"{name}\" of relation \"{}\" is violated by some row", table.name);
     SqlError::new(SqlState::CHECK_VIOLATION, message).with_table(&table.schema, &table.name).with_constraint(name)
 }
 
-/// A value as messages show it.
+/// Formats a value for an error message, and truncates it if it is long.
 pub(crate) fn shown(datum: &Datum, column: &catalog::ColumnDescriptor) -> String {
     if datum.is_null() {
         return "null".into();
@@ -258,18 +262,18 @@ pub(crate) fn shown(datum: &Datum, column: &catalog::ColumnDescriptor) -> String
     out
 }
 
-/// The detail of an error about a row.
+/// Returns the DETAIL text "Failing row contains (…)" for a row.
 pub fn failing_row(table: &TableDescriptor, row: &[Datum]) -> String {
     failing_columns(table, row, table.visible().map(|(at, _)| at))
 }
 
-/// [`failing_row`] with the columns at these positions.
+/// Like [`failing_row`], with only the columns at these positions.
 pub fn failing_columns(table: &TableDescriptor, row: &[Datum], positions: impl Iterator<Item = usize>) -> String {
     let values: Vec<String> = positions.map(|at| shown(&row[at], &table.columns[at])).collect();
     format!("Failing row contains ({}).", values.join(", "))
 }
 
-/// 23505 for a row of `table` whose key exists.
+/// Returns error 23505 for a row of `table` whose primary key already exists.
 pub fn duplicate(table: &TableDescriptor, row: &[Datum]) -> SqlError {
     let values: Vec<(usize, &Datum)> = table.key.iter().map(|at| (*at, &row[*at])).collect();
     violated(table, table.primary_key.as_deref().unwrap_or_default(), &values)

@@ -1,4 +1,4 @@
-//! The replicas of regions, compared at marks in their logs while everything else happens.
+//! Compares the replicas of regions by their hashes at marks in the Raft log, concurrently with faults and load.
 
 use std::{collections::BTreeMap, pin::pin, time::Duration};
 
@@ -13,19 +13,19 @@ use rand::Rng;
 use super::{Changes, Led, PATIENCE};
 use crate::runtime::Owner;
 
-/// Between two marks: long enough for regions to fall asleep in between.
+/// The maximum pause between two marks: long enough for regions to hibernate in between.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
-/// Between looks for the trees of a mark.
+/// The interval between polls for the hash trees of a mark.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
-/// How long they are looked for; replicas that are down or behind have none.
+/// How long to poll for hash trees. Replicas that are down or lagging never deliver one.
 const LOOK_FOR: Duration = Duration::from_secs(1);
 
-/// What came of comparing regions.
+/// The result of comparing the replicas of all regions.
 #[derive(Debug, Default)]
 pub struct Comparison {
-    /// Regions of which every replica has answered.
+    /// The number of regions for which every replica answered.
     pub compared: usize,
-    /// Where replicas differ.
+    /// A description of each difference between replicas.
     pub found: Vec<String>,
 }
 
@@ -50,11 +50,11 @@ impl Changes {
         }
     }
 
-    /// Every region that is led, once.
+    /// Compares the replicas of every region that has a leader, once.
     pub async fn verify_all(&self) -> Comparison {
         let mut comparison = Comparison::default();
         for (n, led) in self.led().iter().enumerate() {
-            // Other ids than those of the last call.
+            // Derive the mark ids from the time, so that they differ from those of the previous call.
             let said = self.verify_one(led, self.world.now().as_micros() as u64 + n as u64).await;
             comparison.compared += usize::from(said.len() == led.region.peers.len());
             comparison.found.extend(compare(&said));
@@ -62,11 +62,11 @@ impl Changes {
         comparison
     }
 
-    /// What the stores have to say to a mark in a region's log.
+    /// Proposes a mark in a region's log, and collects each store's hash tree for it.
     async fn verify_one(&self, led: &Led, id: u64) -> BTreeMap<StoreId, Verified> {
         let (store, target): (StoreHandle, _) = (led.store.clone(), led.target());
         let marking = async move { drop(store.mark(&target, id).await) };
-        // Whatever came of it: replicas may have seen it.
+        // Ignore the proposal's outcome: replicas may have applied the mark even after an error.
         let _ = select(pin!(marking), pin!(self.world.sleep(Owner::Harness, PATIENCE))).await;
         let end = self.world.now() + LOOK_FOR;
         let mut said = BTreeMap::new();
@@ -81,7 +81,7 @@ impl Changes {
     }
 }
 
-/// What is wrong, if anything is.
+/// Describes the first difference between the replicas' results, if there is one.
 fn compare(said: &BTreeMap<StoreId, Verified>) -> Option<String> {
     let (first_store, first) = said.first_key_value()?;
     for (store, other) in said {

@@ -1,52 +1,53 @@
-//! A set that is filled by some and emptied by others: does everybody see the old one or the new one?
+//! The checker for a set that some clients add to while others clear it. Each read must see the old set or the new one.
 //!
-//! Only what is certain is asked for, since an emptying takes time and others may see either side until it is answered:
+//! Clearing takes time, and reads may see either state until it is acknowledged. So only these rules are checked:
 //!
-//! - An element that was added before a look began is in it, unless an emptying may have come in between.
-//! - An element that was added before an emptying began is in no look that began after the emptying was answered.
-//! - No look has an element whose adding had not begun, or was refused.
+//! - An element that was added before a read began is in that read, unless a clear may have come in between.
+//! - An element that was added before a clear began is in no read that began after the clear was acknowledged.
+//! - No read contains an element whose insert had not begun, or was refused.
 //!
-//! Whatever is added goes into a journal as well, in the same transaction, which nobody empties. It tells when an
-//! element came whose adding took long: after every look whose journal lacks it. What was emptied before such a look
-//! is no reason for it to be missing once the journal has it.
+//! Each insert also writes to a journal in the same transaction, and the journal is never cleared. It dates a slow
+//! insert: the insert came after every read whose journal lacks the element. Once the journal has the element, a clear
+//! before such a read does not excuse its absence from the set.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 
-/// From a call to its answer; no answer: it may take effect at any time after the call, or never.
+/// The interval from a call to its answer. An unanswered operation may take effect at any time after its call, or
+/// never.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
-    /// When it was called.
+    /// When the operation was called.
     pub called: Duration,
-    /// When it was answered.
+    /// When the operation was answered; `None` if it never was.
     pub answered: Option<Duration>,
 }
 
-/// What the clients saw.
+/// The inserts, clears and reads that clients performed.
 #[derive(Debug, Default)]
 pub struct History {
-    /// By element.
+    /// The interval of each element's insert.
     pub added: BTreeMap<u64, Span>,
     /// Elements that certainly were not added.
     pub refused: BTreeSet<u64>,
-    /// Emptyings, refused ones left out; an element that came with one.
+    /// The clears that were not refused, each with the element that was inserted together with it, if any.
     pub cleared: Vec<(Span, Option<u64>)>,
-    /// What was seen.
+    /// All reads.
     pub looks: Vec<Look>,
 }
 
-/// One snapshot.
+/// One read of the set and the journal, from one snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Look {
-    /// When.
+    /// When the read was called and answered.
     pub span: Span,
-    /// The set.
+    /// The elements found in the set.
     pub seen: BTreeSet<u64>,
-    /// The journal, as far as it was read.
+    /// The elements found in the journal, from `journal_from` on.
     pub journal: BTreeSet<u64>,
-    /// It was read from this element on.
+    /// The lowest element from which the journal was read.
     pub journal_from: u64,
 }
 
@@ -54,28 +55,28 @@ impl Look {
     fn answered(&self) -> Duration {
         self.span.answered.unwrap_or(Duration::MAX)
     }
-    /// Its journal says that the element was not there yet.
+    /// Returns whether this read's journal proves that `element` had not been inserted yet.
     fn was_before(&self, element: u64) -> bool {
         element >= self.journal_from && !self.journal.contains(&element)
     }
 }
 
-/// When an element must be there, and when not.
+/// The time bounds within which an element must be present or absent.
 struct Life {
-    /// It came with an emptying: the journal shows it as soon as that is committed, the emptied set only when every
-    /// gateway has taken the new schema. (Once a schema change waits for table locks before it commits, this goes.)
+    /// Whether the element was inserted together with a clear. The journal then shows it at commit, but the cleared set
+    /// only once every gateway has the new schema.
     with_emptying: bool,
-    /// It came after this.
+    /// The element was inserted after this time.
     after: Duration,
-    /// From here on it was there: its adding was answered.
+    /// The element is certainly present from this time on, when its insert was acknowledged.
     from: Duration,
-    /// From here on an emptying may have come.
+    /// From this time on, a clear may have removed the element.
     shaky: Duration,
-    /// From here on one has.
+    /// From this time on, a clear has certainly removed the element.
     gone: Duration,
 }
 
-/// `Err` names the first look that cannot be.
+/// Checks all reads. The error describes the first impossible one.
 pub fn check(history: &History) -> Result<(), String> {
     let lives: BTreeMap<u64, Life> =
         history.added.iter().map(|(element, span)| (*element, life(history, *element, *span))).collect();
@@ -109,12 +110,12 @@ pub fn check(history: &History) -> Result<(), String> {
 
 fn life(history: &History, element: u64, span: Span) -> Life {
     let before = history.looks.iter().filter(|look| look.was_before(element)).map(|look| look.span.called);
-    // What nobody answered need never be there, and may come after any emptying.
+    // An unanswered insert may never take effect, or may do so after any clear.
     let from = span.answered.filter(|_| !history.refused.contains(&element)).unwrap_or(Duration::MAX);
     let after = before.chain([span.called]).max().unwrap_or_default();
     let with_emptying = history.cleared.iter().any(|(_, with)| *with == Some(element));
     let mut life = Life { with_emptying, after, from, shaky: Duration::MAX, gone: Duration::MAX };
-    // The element of an emptying comes right behind it.
+    // An element that is inserted together with a clear survives that clear.
     for (clear, _) in history.cleared.iter().filter(|(_, with)| *with != Some(element)) {
         let answered = clear.answered.unwrap_or(Duration::MAX);
         if answered >= life.after {
@@ -157,7 +158,7 @@ mod tests {
         {
             check(&history(&added, &cleared, &[(span(at, at + 1), seen)])).unwrap();
         }
-        // An emptying without an answer may come at any time, or never.
+        // An unanswered clear may take effect at any time, or never.
         check(&history(&added, &[span(10, 0)], &[(span(40, 41), &[1, 2]), (span(42, 43), &[])])).unwrap();
     }
 
@@ -192,16 +193,16 @@ mod tests {
 
     #[test]
     fn a_commit_by_a_schema_that_is_gone_is_found() {
-        // Added for a long time, while an emptying began and was done: either order is fine.
+        // A slow insert overlaps a whole clear, so either order is valid.
         let slow = history(&[(1, span(1, 30))], &[span(10, 15)], &[]);
         let with = |looks: &[Look]| check(&History { looks: looks.to_vec(), ..clone(&slow) });
         let gone = look(span(31, 32), &[], &[1], 0);
         with(std::slice::from_ref(&gone)).unwrap();
         with(&[look(span(12, 13), &[], &[], 0), gone.clone()]).unwrap();
-        // A look after the emptying says that it had not come yet.
+        // A read after the clear proves that the insert had not happened yet, so the element must survive.
         with(&[look(span(20, 21), &[], &[], 0), gone.clone()]).unwrap_err();
         with(&[look(span(20, 21), &[], &[], 0), look(span(31, 32), &[1], &[1], 0)]).unwrap();
-        // That part of the journal was not read.
+        // This read did not cover that part of the journal, so it proves nothing.
         with(&[look(span(20, 21), &[], &[], 2), gone]).unwrap();
     }
 

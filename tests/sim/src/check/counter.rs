@@ -1,20 +1,21 @@
-//! Is every increment counted once?
+//! The counter checker: every increment must be counted exactly once.
 //!
-//! Each increment saw the counter's value right after itself. No two saw the same; one that began after another had
-//! answered saw more; and the end is what the answered ones and some of the unknown ones make.
+//! Each increment returns the counter's new value. No two return the same value. One that began after another was
+//! answered returns a greater value. The final value counts all acknowledged increments and some of unknown outcome.
 
 use std::{collections::BTreeSet, time::Duration};
 
 /// One increment as its client saw it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Increment {
-    /// When it was called.
+    /// When the increment was called.
     pub called: Duration,
-    /// When it was answered, and with which value; `Some(Err)`: it certainly did not happen; `None`: nobody knows.
+    /// The time of the answer and the returned value; `Some(Err)` if it certainly failed; `None` if the outcome is
+    /// unknown.
     pub answered: Option<Result<(Duration, u64), ()>>,
 }
 
-/// `end`: the counter's value when all was over.
+/// Checks the increments against each other and against `end`, the counter's final value.
 pub fn check(increments: &[Increment], end: u64) -> Result<(), String> {
     let done = |one: &Increment| match one.answered {
         Some(Ok((at, value))) => Some((one.called, at, value)),
@@ -35,7 +36,7 @@ pub fn check(increments: &[Increment], end: u64) -> Result<(), String> {
             answered.len()
         ));
     }
-    // By call; what had answered before must have seen less.
+    // In call order, each increment must return more than all those that were answered before its call.
     answered.sort_unstable();
     let mut ends: Vec<(Duration, u64)> = answered.iter().map(|(_, at, value)| (*at, *value)).collect();
     ends.sort_unstable();
@@ -69,7 +70,7 @@ mod tests {
     fn good_counters_pass() {
         check(&[], 0).unwrap();
         check(&[done(1, 5, 2), done(2, 6, 1), done(7, 8, 3), REFUSED], 3).unwrap();
-        // The unknown one happened, or not.
+        // An increment of unknown outcome may or may not have happened.
         check(&[done(1, 5, 1), UNKNOWN, done(7, 8, 3)], 3).unwrap();
         check(&[done(1, 5, 1), UNKNOWN, done(7, 8, 2)], 2).unwrap();
     }

@@ -1,35 +1,34 @@
-//! Is money made or lost?
+//! The bank checker: money must be neither created nor lost.
 //!
-//! Every transfer leaves a record in its own transaction: (id, from, to, amount). Three things must hold:
-//! at every snapshot the balances add up to what was there at the start; at the end the balances are what the
-//! records say; and the records are those of every acknowledged transfer, of no refused one, and of any of
-//! those whose outcome was unknown.
+//! Every transfer writes a record (id, from, to, amount) in the same transaction. Three things must hold. In every
+//! snapshot, the balances add up to the initial total. At the end, the balances match the records. And the records
+//! include every acknowledged transfer and no refused one; transfers of unknown outcome are optional.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Moves `amount` from one account to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Transfer {
-    /// From.
+    /// The account that is debited.
     pub from: u64,
-    /// To.
+    /// The account that is credited.
     pub to: u64,
-    /// How much.
+    /// The amount of money moved.
     pub amount: u64,
 }
 
-/// What the clients of the bank saw.
+/// The outcome of each transfer, as its client saw it.
 #[derive(Debug, Default)]
 pub struct Ledger {
-    /// Commit was acknowledged.
+    /// The ids of the transfers whose commit was acknowledged.
     pub acknowledged: BTreeSet<u64>,
-    /// Certainly not committed.
+    /// The ids of the transfers that certainly did not commit.
     pub refused: BTreeSet<u64>,
-    /// Commit's answer was lost.
+    /// The ids of the transfers whose commit response was lost.
     pub unknown: BTreeSet<u64>,
 }
 
-/// One snapshot of all accounts.
+/// Checks that one snapshot has all accounts, and that their balances add up to the initial total.
 pub fn check_snapshot(balances: &BTreeMap<u64, u64>, accounts: u64, initial: u64) -> Result<(), String> {
     let total: u64 = balances.values().sum();
     if balances.len() as u64 != accounts || total != accounts * initial {
@@ -42,7 +41,7 @@ pub fn check_snapshot(balances: &BTreeMap<u64, u64>, accounts: u64, initial: u64
     Ok(())
 }
 
-/// The end: `records` and `balances` of one snapshot after the last transfer.
+/// Checks the final state. `records` and `balances` must come from one snapshot taken after the last transfer.
 pub fn check_end(
     ledger: &Ledger,
     records: &BTreeMap<u64, Transfer>,
@@ -113,9 +112,9 @@ mod tests {
 
     #[test]
     fn a_lost_update_is_found() {
-        // Both took 10 from account 0; one overwrote the other, and account 1 and 2 got theirs: the sum is off.
+        // Two transfers each took 10 from account 0, but one debit overwrote the other, so the sum is too high.
         assert!(check_snapshot(&balances(&[90, 110, 110]), 3, 100).is_err());
-        // A dropped record hides nothing: the balances know.
+        // A transfer whose record is missing is still detected, because the balances do not match the records.
         let one = records(&[(1, 0, 1, 10)]);
         assert!(check_end(&ledger(&[1], &[], &[2]), &one, &balances(&[80, 110, 110]), 100).is_err());
     }

@@ -1,4 +1,5 @@
-//! Judges of what clients saw, besides those of the crate `history`. Each is shown to fail on histories made wrong by hand.
+//! The simulator's own checkers, in addition to those of the crate `history`. Their tests feed them hand-made faulty
+//! histories.
 
 pub mod cleared;
 pub mod counter;

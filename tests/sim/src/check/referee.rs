@@ -1,13 +1,14 @@
-//! What no client has to see: rules that hold between replicas at every instant.
+//! The referee checks invariants that must hold between replicas at every instant, whether or not a client could
+//! notice.
 //!
 //! - Election safety: a term of a region has one leader.
 //! - Log matching: replicas apply the same entry at the same index.
-//! - One lease: no two stores hold a lease that covers one key at one instant of true time, whatever the regions are
-//!   called: a region that was split off and its parent on another store must not both serve.
+//! - One lease: no two stores hold a lease on the same key at the same instant of true time, even for different
+//!   regions. A region that was split off and its parent on another store must not both serve.
 //!
-//! - Living voters: no leader proposes voters of which too few are alive to decide anything.
+//! - Live voters: no leader proposes a set of voters without a live quorum.
 //!
-//! Clients see the harm of a broken rule only by luck and later; the referee names it when it happens.
+//! Clients notice a violation only by chance and later. The referee reports it at the moment it happens.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,25 +29,25 @@ struct Seen {
     leaders: BTreeMap<(RegionId, Term), StoreId>,
     applied: BTreeMap<(RegionId, LogIndex), (Term, u64)>,
     leases: BTreeMap<(RegionId, StoreId), Lease>,
-    /// When each store last did something.
+    /// The time of each store's last activity.
     stirred: BTreeMap<StoreId, Duration>,
-    /// Changes of voters that were proposed.
+    /// The membership changes that were already checked.
     memberships: BTreeSet<(RegionId, LogIndex, Term)>,
     curious: Vec<oneshot::Sender<StoreId>>,
     hungry: Vec<oneshot::Sender<StoreId>>,
     greedy: Vec<oneshot::Sender<StoreId>>,
 }
 
-/// Sees all stores at once.
+/// Observes all stores at once, and checks the invariants between them.
 #[derive(Default)]
 pub struct Referee(Mutex<Seen>);
 
 impl Referee {
-    /// A store leads a region in a term.
+    /// Records that `store` leads `region` in `term`. Fails if another store has led it in that term.
     pub fn leads(&self, region: RegionId, term: Term, store: StoreId) -> Result<(), String> {
         let mut seen = self.0.lock();
         if !seen.leaders.contains_key(&(region, term)) {
-            // Whoever asked may have gone.
+            // Ignore send errors: the receiver may have been dropped.
             seen.curious.drain(..).for_each(|asker| asker.send(store).unwrap_or_default());
         }
         let first = *seen.leaders.entry((region, term)).or_insert(store);
@@ -56,40 +57,41 @@ impl Referee {
         }
     }
 
-    /// Tells who wins the next election, of any region.
+    /// Returns a receiver for the store that wins the next election, in any region.
     pub fn next_election(&self) -> oneshot::Receiver<StoreId> {
         let (asker, answer) = oneshot::channel();
         self.0.lock().curious.push(asker);
         answer
     }
 
-    /// Tells who takes the next snapshot, of any region.
+    /// Returns a receiver for the store that next starts to apply a snapshot, in any region.
     pub fn next_snapshot(&self) -> oneshot::Receiver<StoreId> {
         let (asker, answer) = oneshot::channel();
         self.0.lock().hungry.push(asker);
         answer
     }
 
-    /// Tells where a region is taken over next.
+    /// Returns a receiver for the store that next applies a region merge.
     pub fn next_merge(&self) -> oneshot::Receiver<StoreId> {
         let (asker, answer) = oneshot::channel();
         self.0.lock().greedy.push(asker);
         answer
     }
 
-    /// A region has taken over another one on a store.
+    /// Records that `store` has applied a region merge.
     pub fn merged(&self, store: StoreId) {
-        // Whoever asked may have gone.
+        // Ignore send errors: the receiver may have been dropped.
         self.0.lock().greedy.drain(..).for_each(|asker| asker.send(store).unwrap_or_default());
     }
 
-    /// A store begins to take a snapshot.
+    /// Records that `store` has started to apply a snapshot.
     pub fn takes_snapshot(&self, store: StoreId) {
-        // Whoever asked may have gone.
+        // Ignore send errors: the receiver may have been dropped.
         self.0.lock().hungry.drain(..).for_each(|asker| asker.send(store).unwrap_or_default());
     }
 
-    /// A store applies an entry; `hash` is of its bytes.
+    /// Records that `store` applies an entry whose bytes have this `hash`. Fails if another store applied a different
+    /// one.
     pub fn applies(
         &self,
         region: RegionId,
@@ -108,7 +110,8 @@ impl Referee {
         }
     }
 
-    /// At `now` a store's lease of a region ends at `until`, both in true time; `None`: it has none.
+    /// Records that `store` holds a region's lease until `until` (`None`: no lease). Both times are true time. Fails if
+    /// another store's lease overlaps.
     pub fn lease(&self, region: &Region, store: StoreId, now: Duration, until: Option<Duration>) -> Result<(), String> {
         let mut seen = self.0.lock();
         let key = (region.id, store);
@@ -128,13 +131,13 @@ impl Referee {
         }
     }
 
-    /// A store is alive.
+    /// Records that `store` is alive at `now`.
     pub fn stirs(&self, store: StoreId, now: Duration) {
         self.0.lock().stirred.insert(store, now);
     }
 
-    /// A leader has proposed that the region gets these peers, by way of a joint state. Voters that have not stirred for
-    /// `silence` are dead, and a leader knows it by then.
+    /// Checks a proposed membership change: a quorum of the new voters must be alive. A voter that has been inactive
+    /// for `silence` counts as dead, and the leader must know that by then.
     pub fn proposes_voters(
         &self,
         (region, index, term): (RegionId, LogIndex, Term),
@@ -156,7 +159,7 @@ impl Referee {
         }
     }
 
-    /// A dead store serves nobody.
+    /// Records that `store` has crashed, which ends its leases.
     pub fn died(&self, store: StoreId) {
         self.0.lock().leases.retain(|(_, at), _| *at != store);
     }

@@ -1,6 +1,7 @@
-//! What PD may tell stores to do: never to leave fewer live voters than a quorum.
+//! Checks that PD never orders a membership change that would leave fewer live voters than a quorum.
 //!
-//! Judged by what that PD can know: which stores it has heard of lately, and the region as its leader reported it.
+//! The check uses only what that PD can know: which stores it has heard from recently, and the region as its leader
+//! reported it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,23 +16,24 @@ use proto::{
 
 use crate::runtime::World;
 
-/// PD calls a store disconnected after 5 s of silence; what was under way meanwhile is forgiven.
+/// PD considers a store disconnected after 5 s of silence. The extra 500 ms allow for steps already in flight.
 const HEARD_WITHIN: Duration = Duration::from_millis(5_500);
 
 #[derive(Default)]
 struct Seen {
     /// By (PD's store, store): when PD last got its heartbeat, in true time.
     heard: BTreeMap<(StoreId, StoreId), Duration>,
-    /// As last reported to anybody.
+    /// Each region as it was last reported to any PD.
     regions: BTreeMap<RegionId, Region>,
 }
 
-/// Sees the heartbeats between nodes, and counts what comes of them. Those of PD's own store it does not see.
+/// Observes the heartbeats between nodes, and checks and counts the steps that PD orders. It cannot see the heartbeats
+/// of PD's own store.
 #[derive(Default)]
 pub struct Supervisor(Mutex<Seen>);
 
 impl Supervisor {
-    /// The node of store `pd` answers a heartbeat.
+    /// Records a heartbeat that the PD on store `pd` answered, and checks the steps in its answer.
     pub fn exchange(
         &self,
         world: &World,

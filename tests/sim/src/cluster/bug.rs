@@ -1,21 +1,21 @@
-//! Bugs to plant, and how a cluster is built.
+//! The bugs that can be planted (deliberately injected), and the settings of a simulated cluster.
 
 /// A bug to plant. Those of `kv`, `pd` and `sql` exist only with the feature `planted-bugs`; those of `raftstore` have no
 /// effect without it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Bug {
-    /// None.
+    /// No bug.
     #[default]
     None,
-    /// Of a store.
+    /// A bug in `raftstore`.
     Store(raftstore::Planted),
-    /// Of transactions.
+    /// A bug in the transaction layer, `kv`.
     #[cfg(feature = "planted-bugs")]
     Kv(kv::planted::Planted),
-    /// Of PD.
+    /// A bug in PD.
     #[cfg(feature = "planted-bugs")]
     Pd(pd::Planted),
-    /// Of gateways.
+    /// A bug in the SQL gateways.
     #[cfg(all(feature = "planted-bugs", feature = "sql"))]
     Sql(session::planted::Planted),
 }
@@ -41,8 +41,8 @@ impl Bug {
             _ => None,
         }
     }
-    /// The rules of a cluster with the bug. A PD that goes back in time is hidden by a safe point which has gone on: its
-    /// timestamps are refused. There is none for an hour, then.
+    /// Adjusts a cluster's rules so that the bug can show. For the TSO bug, GC retention is raised to an hour, because
+    /// an advancing safe point would refuse the old timestamps and so hide the bug.
     pub(super) fn rules(self, rules: node::Rules) -> node::Rules {
         match self {
             #[cfg(feature = "planted-bugs")]
@@ -196,7 +196,7 @@ pub const BUGS: &[Bug] = &[
     Bug::Sql(session::planted::Planted::UpdateTwice),
 ];
 
-/// How a cluster is built.
+/// The settings of a simulated cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
     /// A bug to plant.

@@ -1,10 +1,10 @@
-//! Machines with software on them, and the lives of it.
+//! Simulated machines and the software on them. A "life" is one incarnation of a node, from a boot to a crash.
 //!
 //! ```text
 //!   Cluster       boots, crashes, clients, calls and Raft traffic from machine to machine: the same for all
 //!      │ Software
-//!      ├─ stores  stores only, without PD or transactions: fewest events, for what `raftstore` promises
-//!      └─ nodes   whole nodes, for what `kv`, `pd` and `node` promise
+//!      ├─ stores  stores only, without PD or transactions: the fewest events, to test `raftstore`
+//!      └─ nodes   whole nodes, to test `kv`, `pd` and `node`
 //! ```
 
 mod bug;
@@ -37,42 +37,42 @@ use crate::{
     transfer::Transfer,
 };
 
-/// What a life of a node is called with when it begins to serve: (node, life, a client that lives on it).
+/// A callback for when a node starts to serve. It receives the node, its incarnation, and a client on it.
 pub type BootHook<C> = Box<dyn Fn(NodeIndex, Owner, C) + Send + Sync>;
 
-/// What runs on the machines of a cluster.
+/// The software that runs on the machines of a cluster.
 pub trait Software: Send + Sync + Sized + 'static {
-    /// One life of it.
+    /// One incarnation of the software on a node, from boot to crash.
     type Life: Clone + Send + Sync + 'static;
-    /// How sessions talk to it.
+    /// The client through which workload sessions talk to the software.
     type Client: Clone + Send + 'static;
-    /// Begins a life on what the machine's disk holds.
+    /// Starts a new incarnation from the contents of the machine's disk.
     fn boot(cluster: &Arc<Cluster<Self>>, machine: Machine) -> Self::Life;
-    /// Ends when the life serves, with a client on it; the reason when it never will.
+    /// Waits until the incarnation serves, and returns a client on it, or the reason why it never will.
     fn serve(
         cluster: Arc<Cluster<Self>>,
         life: Self::Life,
         node: NodeIndex,
         owner: Owner,
     ) -> BoxFuture<'static, Result<Self::Client, String>>;
-    /// Its store, once it has one.
+    /// Returns the incarnation's store, once it has one.
     fn store(life: &Self::Life) -> Option<StoreHandle>;
 }
 
 struct Life<S: Software> {
     life: S::Life,
-    /// Once it serves.
+    /// The node's client; `None` until the node serves.
     client: Option<S::Client>,
 }
 
-/// A cluster that workloads can talk to and faults can hit.
+/// A simulated cluster, the target of workloads and faults.
 pub struct Cluster<S: Software> {
     world: World,
     machines: Machines,
     settings: Settings,
     referee: Arc<Referee>,
     software: S,
-    /// The present life of each node.
+    /// The current incarnation of each node; `None` while it is down.
     lives: Mutex<Vec<Option<Life<S>>>>,
     hook: Mutex<Option<BootHook<S::Client>>>,
 }
@@ -91,7 +91,7 @@ impl<S: Software> Cluster<S> {
         })
     }
 
-    /// Whether every region that somebody leads keeps a majority of its voters without this node.
+    /// Returns whether every region with a leader would keep a majority of its voters without this node.
     pub fn can_spare(&self, node: NodeIndex) -> bool {
         let stores = (0..self.machines.len()).filter_map(|node| self.life(node)).filter_map(|life| S::store(&life));
         let led = stores.flat_map(|store| store.statuses()).filter(|status| status.view.role == Role::Leader);
@@ -103,7 +103,7 @@ impl<S: Software> Cluster<S> {
         })
     }
 
-    /// The life that a node has now.
+    /// Returns a node's current incarnation; `None` while it is down.
     fn life(&self, node: NodeIndex) -> Option<S::Life> {
         self.lives.lock()[node].as_ref().map(|life| life.life.clone())
     }
@@ -113,7 +113,7 @@ impl<S: Software> Cluster<S> {
         self.lives.lock()[node].as_ref().and_then(|life| life.client.clone())
     }
 
-    /// Calls `hook` for every node that serves now, and whenever one begins to later.
+    /// Calls `hook` for every node that serves now, and again whenever a node starts to serve.
     pub fn on_ready(&self, hook: BootHook<S::Client>) {
         for node in 0..self.machines.len() {
             if let (Some(client), Some(owner)) = (self.client(node), self.world.owner(node)) {
@@ -123,7 +123,7 @@ impl<S: Software> Cluster<S> {
         *self.hook.lock() = Some(hook);
     }
 
-    /// How many nodes.
+    /// Returns the number of nodes.
     pub fn nodes(&self) -> usize {
         self.machines.len()
     }
@@ -133,12 +133,12 @@ impl<S: Software> Cluster<S> {
         self.life(node).and_then(|life| S::store(&life))
     }
 
-    /// What a node's state engine holds.
+    /// Returns a node's state engine.
     pub fn engine(&self, node: NodeIndex) -> MemoryEngine {
         self.machines.engine(node)
     }
 
-    /// The links.
+    /// Returns the simulated network.
     pub fn network(&self) -> &Network {
         self.machines.network()
     }
@@ -150,7 +150,7 @@ impl<S: Software> Cluster<S> {
         drop(lives);
     }
 
-    /// This life of `node` serves.
+    /// Records that this incarnation of `node` now serves, and calls the boot hook.
     fn ready(&self, node: NodeIndex, owner: Owner, client: S::Client) {
         if let Some(life) = &mut self.lives.lock()[node] {
             life.client = Some(client.clone());
@@ -161,7 +161,7 @@ impl<S: Software> Cluster<S> {
         }
     }
 
-    /// Sends Raft messages; `deliver` gets whichever life is there when they arrive.
+    /// Sends Raft messages. `deliver` runs on the receiver's incarnation at the time of arrival.
     fn send_raft(
         self: &Arc<Self>,
         (from, to): (NodeIndex, NodeIndex),
@@ -178,7 +178,7 @@ impl<S: Software> Cluster<S> {
         });
     }
 
-    /// Carries a snapshot; `begin` gets whichever life is there when it begins.
+    /// Transfers a snapshot. `begin` runs on the receiver's incarnation at the time the transfer starts.
     fn send_snapshot(
         self: &Arc<Self>,
         (from, to): (NodeIndex, NodeIndex),
@@ -192,8 +192,8 @@ impl<S: Software> Cluster<S> {
         });
     }
 
-    /// Calls whichever life is there when the call arrives, for the life `owner` of `from`. A node that stands still
-    /// breaks no connection: after `limit` the answer counts as lost.
+    /// Makes an RPC from the incarnation `owner` of `from`. `serve` runs on the callee's incarnation at the time of
+    /// arrival. A paused node does not break connections, so the answer counts as lost after `limit`.
     async fn call<Answer, Serving>(
         self: &Arc<Self>,
         (from, owner): (NodeIndex, Owner),
@@ -230,7 +230,7 @@ impl<S: Software> Victim for Arc<Cluster<S>> {
             self.referee.died(store.store());
         }
         self.machines.crash(node);
-        // Behind the crash: what its destructors would still start is not started.
+        // Drop the software only after the crash, so that its destructors cannot start new tasks.
         drop(ended);
     }
 

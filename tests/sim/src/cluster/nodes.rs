@@ -1,4 +1,4 @@
-//! Whole nodes: founding, PD, kv service and client, everything but sockets; and what is built on a node's client.
+//! Clusters of whole nodes (founding, PD, kv service and client; everything but sockets), and the layers above them.
 
 use std::{
     sync::{Arc, Weak, atomic::Ordering},
@@ -33,9 +33,9 @@ use crate::{
     workload::blocks,
 };
 
-/// User regions of the cluster: the tables of the workloads lie in regions of their own.
+/// The initial number of user regions, so that the workloads' tables lie in separate regions.
 const USER_REGIONS: u32 = 3;
-/// Old versions go within a second or two, so that readers meet it.
+/// GC rules that collect old versions within a second or two, so that readers race with GC.
 pub const HASTY_GC: node::GcRules = node::GcRules {
     retention_ms: 200,
     every_ms: 500,
@@ -43,14 +43,14 @@ pub const HASTY_GC: node::GcRules = node::GcRules {
     lease_ms: 1_500,
     hold_max_ms: 60_000,
 };
-/// A call without a deadline of its own ends after this.
+/// The timeout of a call that has no deadline of its own.
 const CALL_LIMIT: Duration = Duration::from_secs(3);
 
-/// What is built on a node's client; the node comes and goes with it.
+/// A layer on top of a node's kv client, such as a SQL gateway. It starts and crashes with the node.
 pub trait Tenant: Send + Sync + 'static {
-    /// How sessions talk to it.
+    /// The client through which workload sessions talk to this layer.
     type Client: Clone + Send + 'static;
-    /// How the kv client of a life behaves; seed and bug are filled in.
+    /// Returns the kv client's configuration for one boot. The caller fills in the seed and the planted bug.
     fn client_config(&self, _: &mut dyn rand::RngCore) -> kv::ClientConfig {
         kv::ClientConfig::default()
     }
@@ -58,25 +58,25 @@ pub trait Tenant: Send + Sync + 'static {
     fn zone(&self, _: NodeIndex) -> Option<&'static str> {
         None
     }
-    /// Ends when it serves on a node that has started.
+    /// Starts the layer on a started node, and returns its client once it serves.
     fn move_in(&self, floor: Floor) -> BoxFuture<'static, Result<Self::Client, String>>;
 }
 
-/// A node that has started, as its tenant sees it.
+/// A started node with its simulation context, as passed to a `Tenant`.
 pub struct Floor {
     /// The node.
     pub node: Arc<Node>,
-    /// The run.
+    /// The simulation.
     pub world: World,
-    /// The node's life.
+    /// The node's current incarnation.
     pub owner: Owner,
     /// The node's clock.
     pub clock: NodeClock,
-    /// The bug of the run.
+    /// The bug planted in this run.
     pub bug: Bug,
 }
 
-/// Nothing is built on the client: sessions run transactions of `kv`.
+/// A `Tenant` that adds no layer: sessions run `kv` transactions directly.
 pub struct Bare;
 
 impl Tenant for Bare {
@@ -87,16 +87,16 @@ impl Tenant for Bare {
     }
 }
 
-/// Nodes, each with a tenant.
+/// The software of a cluster of whole nodes, each with a `Tenant` on top.
 pub struct Nodes<T: Tenant> {
     tenant: T,
-    /// What their PD strives for.
+    /// The scheduling and GC rules of the cluster's PD.
     rules: node::Rules,
-    /// Sees what PD tells stores to do.
+    /// Checks the steps that PD sends to stores.
     supervisor: Supervisor,
 }
 
-/// One life of a node.
+/// One incarnation of a node, from boot to crash.
 #[derive(Clone)]
 pub struct NodeLife {
     node: Arc<Node>,
@@ -108,15 +108,15 @@ fn address(node: NodeIndex) -> String {
 }
 
 impl<T: Tenant> Nodes<T> {
-    /// A cluster of `nodes` nodes, all down. Its PD plans nothing by itself: the harness changes regions, with ids of its
-    /// own, and a store takes no peer with a lower id than one it has buried.
+    /// Creates a cluster of `nodes` nodes, all down, with PD's scheduling disabled. The harness changes regions with
+    /// its own ids, and a store rejects a peer whose id is lower than that of one it has destroyed.
     pub fn cluster(world: World, nodes: usize, settings: Settings, tenant: T) -> Arc<Cluster<Self>> {
         let mut rules = node::Rules { gc: HASTY_GC, ..node::Rules::default() };
         rules.limits.operators = 0;
         Self::cluster_with(world, nodes, settings, tenant, rules)
     }
 
-    /// The same, whose PD strives for something else.
+    /// Like `cluster`, with the given rules for PD.
     pub fn cluster_with(
         world: World,
         nodes: usize,
@@ -199,7 +199,7 @@ impl<T: Tenant> Software for Nodes<T> {
     }
 }
 
-/// Runs a node's store by events.
+/// Runs a node's store on simulation events instead of threads.
 struct Runner {
     world: World,
     referee: Arc<Referee>,
@@ -216,13 +216,13 @@ impl StoreRunner for Runner {
             referee: self.referee.clone(),
             rng: rand::SeedableRng::seed_from_u64(self.seed),
         };
-        // It lives in its own tick task.
+        // The result can be dropped: the host's own tick task keeps it alive.
         StoreHost::start(core, handle, drivers);
         Ok(())
     }
 }
 
-/// Raft frames to other nodes.
+/// Sends Raft frames to other nodes over the simulated network.
 struct Frames<T: Tenant> {
     from: NodeIndex,
     cluster: Weak<Cluster<Nodes<T>>>,
@@ -237,7 +237,7 @@ impl<T: Tenant> FrameSender for Frames<T> {
         let (Some(cluster), Some(to)) = (self.cluster.upgrade(), index_of(address)) else { return };
         let messages = frame.messages.clone();
         cluster.send_raft((self.from, to), &messages, move |life| {
-            // A refused frame is logged there.
+            // The receiving node logs a refused frame itself.
             let _ = life.node.raft(frame.clone());
         });
     }
@@ -248,7 +248,7 @@ impl<T: Tenant> FrameSender for Frames<T> {
     }
 }
 
-/// Calls to other nodes.
+/// Makes RPCs to other nodes over the simulated network.
 struct Calls<T: Tenant> {
     from: NodeIndex,
     owner: Owner,
@@ -325,10 +325,10 @@ impl<T: Tenant> NodeRpc for Calls<T> {
     }
 }
 
-/// How often what a life has collected is looked at.
+/// How often a node's GC and past-read counters are sampled.
 const COUNT_EVERY: Duration = Duration::from_secs(1);
 
-/// Counts what this life of a node collects of old versions, and what is read from replicas that need not lead.
+/// Spawns a task that adds the node's GC counts and its reads of past timestamps to the coverage report.
 fn count_collected(world: &World, node: &Arc<Node>, owner: Owner) {
     let Some(counts) = node.gc_counts() else { return };
     let (world, counted, node) = (world.clone(), world.clone(), Arc::downgrade(node));
@@ -346,7 +346,7 @@ fn count_collected(world: &World, node: &Arc<Node>, owner: Owner) {
     });
 }
 
-/// What transactions did, as far as it crossed the network.
+/// Counts a kv request that crossed the network for the coverage report.
 fn count(world: &World, asked: &Asked, answered: &Answered) {
     match (asked, answered) {
         (Asked::Prewrite(_), Answered::Prewrite(p)) if p.one_pc_commit_ts != 0 => {

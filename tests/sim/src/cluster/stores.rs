@@ -1,4 +1,4 @@
-//! Three stores with a few regions each, and sessions that propose to them and read them directly.
+//! A cluster of bare stores with a few regions each. Sessions propose to them and read from them directly.
 
 use std::{
     collections::BTreeMap,
@@ -27,15 +27,15 @@ use crate::{
     workload::register::{ReadWay, Registers, WriteOutcome},
 };
 
-/// So little that a store that misses some seconds needs a snapshot.
+/// Log limits so small that a store needs a snapshot after missing a few seconds.
 pub(super) const SHORT_LOG: LogBounds = LogBounds { entries: 6, bytes: 1 << 20, cut_entries: 2 };
-/// So often that logs get cut within a run.
+/// The state sync interval, short enough for logs to be truncated within a run.
 pub(super) const SYNC_EVERY: Duration = Duration::from_millis(300);
 
-/// Regions 1 to this, each with a register of the workload.
+/// The number of initial regions, numbered from 1. Each holds a register of the workload.
 const REGIONS: u64 = 4;
 
-/// Three stores and their first regions.
+/// The software of a cluster of bare stores, with its initial regions.
 pub struct Stores {
     regions: Vec<Region>,
 }
@@ -47,7 +47,7 @@ impl Stores {
     }
 }
 
-/// Three times as fast as the defaults: more elections in the same time, and about the same proportions.
+/// Returns a store configuration three times as fast as the default, for more elections at similar proportions.
 fn config(node: NodeIndex, bug: Bug, seed: u64) -> StoreConfig {
     let defaults = StoreConfig::new(store_of(node), seed);
     StoreConfig {
@@ -73,7 +73,7 @@ fn regions(nodes: usize) -> Vec<Region> {
             id: RegionId(n),
             range: KeyRange::new(vec![n as u8], vec![n as u8 + 1]),
             epoch: Epoch { conf_ver: 1, version: 1 },
-            // Each region prefers another store at first.
+            // Rotate the peers, so that each region initially prefers a different store.
             peers: (0..nodes).map(|i| peer(n, (i + n as usize) % nodes)).collect(),
         })
         .collect()
@@ -112,7 +112,7 @@ impl Software for Stores {
     }
 }
 
-/// One store's way to the others.
+/// One store's Raft transport over the simulated network.
 struct Wire {
     from: NodeIndex,
     cluster: Weak<Cluster<Stores>>,
@@ -135,24 +135,24 @@ impl Transport for Wire {
     }
 }
 
-/// A session's way to the regions: asks one store after the other for the leader.
+/// A session's client for bare stores. It tries one store after the other until it finds the leader.
 #[derive(Clone)]
 pub struct StoresClient {
     node: NodeIndex,
     owner: Owner,
     cluster: Arc<Cluster<Stores>>,
-    /// Where each register was found last; what has changed since is found out by asking there.
+    /// The cached region of each register. A stale entry is detected when a request to it fails.
     known: BTreeMap<usize, Target>,
 }
 
 /// How often a session looks for a leader before it gives up.
 const ATTEMPTS: usize = 12;
-/// How long an answer is waited for.
+/// How long a session waits for an answer.
 const CALL_PATIENCE: std::time::Duration = std::time::Duration::from_millis(300);
-/// Between two looks.
+/// The pause between two attempts to find a leader.
 const RETRY_PAUSE: std::time::Duration = std::time::Duration::from_millis(60);
 
-/// Register `n` lies in what was region n + 1 at first.
+/// Returns the key of a register. Register `n` lies in the initial region n + 1.
 fn register_key(register: usize) -> Bytes {
     Bytes::from(vec![(register as u64 % REGIONS) as u8 + 1, b'r'])
 }
@@ -165,7 +165,7 @@ fn target_here(handle: &StoreHandle, key: &[u8]) -> Option<Target> {
 }
 
 impl StoresClient {
-    /// Runs `serve` with the handle of `node`, which may be another one. `None`: no answer, though it may have run.
+    /// Runs `serve` with the store of `node`, local or remote. `None` means no answer, although it may have run.
     async fn on<Answer, Serving>(
         &self,
         node: NodeIndex,
@@ -182,7 +182,7 @@ impl StoresClient {
         self.cluster.call((self.node, self.owner), node, "call", CALL_PATIENCE, serve).await.ok()
     }
 
-    /// Where a register is, as this session remembers or `node` says.
+    /// Returns the region of a register, from the cache or else from `node`.
     async fn target(&mut self, node: NodeIndex, register: usize) -> Option<Target> {
         if let Some(known) = self.known.get(&register) {
             return Some(*known);
@@ -196,7 +196,7 @@ impl StoresClient {
         found
     }
 
-    /// It was not there: somebody else is asked after a while.
+    /// Forgets a register's cached region after a miss, and pauses before the next attempt.
     async fn look_again(&mut self, register: usize) {
         self.known.remove(&register);
         self.cluster.world.sleep(self.owner, RETRY_PAUSE).await;

@@ -21,14 +21,14 @@ const EPOCH_MS: u64 = 1_767_225_600_000;
 pub struct NodeClock {
     world: World,
     owner: Owner,
-    /// Parts per million this clock is fast; negative: slow. The same over a node's lives.
+    /// The clock's drift in parts per million; negative if it is slow. It stays the same across restarts.
     drift_ppm: i64,
-    /// What the wall clock is off by, in milliseconds.
+    /// The wall clock's offset from true time, in milliseconds.
     wall_offset_ms: Arc<AtomicI64>,
 }
 
 impl NodeClock {
-    /// A clock for one life of a node.
+    /// Creates the clock for one incarnation of a node.
     pub fn new(world: World, owner: Owner, drift_ppm: i64, wall_offset_ms: Arc<AtomicI64>) -> NodeClock {
         NodeClock { world, owner, drift_ppm, wall_offset_ms }
     }
@@ -39,7 +39,7 @@ fn scale(time: Duration, ppm: i64) -> Duration {
     Duration::from_nanos((nanos + nanos * i128::from(ppm) / 1_000_000) as u64)
 }
 
-/// An hour of uptime before the run: nothing may rely on a clock that starts at zero.
+/// The monotonic clock's initial value, so that nothing can rely on a clock that starts at zero.
 const UPTIME: Duration = Duration::from_secs(3600);
 
 impl NodeClock {
@@ -65,12 +65,12 @@ impl kv::Clock for NodeClock {
     }
 }
 
-/// Starts tasks that end with one life of a node (or run as long as the harness).
+/// Spawns tasks that end when their node crashes. Tasks of the harness never end early.
 #[derive(Clone)]
 pub struct NodeSpawn {
-    /// Where they run.
+    /// The simulation in which the tasks run.
     pub world: World,
-    /// Whose they are.
+    /// The node incarnation, or the harness, that owns the tasks.
     pub owner: Owner,
 }
 

@@ -13,13 +13,13 @@ use rand::Rng;
 
 use super::world::Owner;
 
-/// Polls between two events; more is a task that wakes itself for ever.
+/// The maximum number of polls between two events. Exceeding it means that a task keeps waking itself.
 const POLLS_MAX: u64 = 5_000_000;
 
 type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Ids of tasks that want to be polled. A set, because the order in which they were woken does not repeat:
-/// `tokio::sync::watch` wakes its receivers in an order that depends on a random number of the thread.
+/// The ids of the tasks that are ready to be polled. This is a set because the wake order is not deterministic:
+/// `tokio::sync::watch` wakes its receivers in an order that depends on a thread-local random number.
 #[derive(Default)]
 struct Ready(Mutex<BTreeSet<u64>>);
 
@@ -38,14 +38,14 @@ impl Wake for TaskWaker {
 struct Slot {
     owner: Owner,
     waker: Arc<TaskWaker>,
-    /// Taken out while it is polled.
+    /// The task; `None` while it is being polled.
     task: Option<Task>,
 }
 
 #[derive(Default)]
 struct Slots {
     next: u64,
-    // A BTreeMap: dropping a node's tasks in id order repeats.
+    // A BTreeMap, so that a node's tasks are dropped in a deterministic order.
     slots: BTreeMap<u64, Slot>,
 }
 
@@ -67,18 +67,18 @@ impl Executor {
         self.ready.0.lock().insert(id);
     }
 
-    /// Drops every task that `dead` names. A task that is being polled right now goes when its poll returns.
+    /// Drops every task whose owner `dead` accepts. A task that is being polled is dropped when its poll returns.
     pub(super) fn drop_tasks(&self, dead: impl Fn(&Owner) -> bool) {
         let doomed: Vec<Slot> = {
             let mut slots = self.slots.lock();
             let ids: Vec<u64> = slots.slots.iter().filter(|(_, s)| dead(&s.owner)).map(|(&id, _)| id).collect();
             ids.iter().filter_map(|id| slots.slots.remove(id)).collect()
         };
-        // Destructors may wake or spawn: not under the lock.
+        // Drop outside the lock, because destructors may wake or spawn tasks.
         drop(doomed);
     }
 
-    /// Polls until no task is ready; a task's panic ends it early, and so does one that spins.
+    /// Polls until no task is ready. Fails if a task panics or spins.
     pub(super) fn run_until_idle(&self, rng: &mut impl Rng) -> Result<(), String> {
         for _ in 0..POLLS_MAX {
             let id = {
@@ -113,7 +113,7 @@ impl Executor {
         let mut slots = self.slots.lock();
         match slots.slots.get_mut(&id) {
             Some(slot) => slot.task = Some(task),
-            // Its node crashed during the poll.
+            // The task's node crashed during the poll.
             None => {
                 drop(slots);
                 drop(task);
@@ -122,7 +122,7 @@ impl Executor {
     }
 }
 
-/// What a panic said.
+/// Returns the message of a caught panic.
 pub(super) fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
     panic
         .downcast_ref::<&str>()

@@ -1,4 +1,4 @@
-//! One thread, one seed, one clock: everything that happens, happens because an event was popped here.
+//! The deterministic runtime: one thread, one seed, one virtual clock. Everything is driven by its event queue.
 //!
 //! ```text
 //!            ┌────────────── World::run ───────────────┐
@@ -15,7 +15,7 @@
 //! stays out of the binaries of a workspace build. Code that runs here may use `tokio::sync` and futures, and
 //! nothing of tokio that needs a runtime (tidy bans it there).
 //!
-//! What is fired is hashed into a trace; a seed that runs twice must give one hash.
+//! All fired events are hashed into a trace. Two runs of one seed must give the same hash.
 
 mod clock;
 mod executor;

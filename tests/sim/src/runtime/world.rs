@@ -1,4 +1,4 @@
-//! Virtual time, the event queue, and what befell the nodes.
+//! Virtual time, the event queue, and the state of each node: up, crashed or paused.
 
 use std::{
     collections::BTreeMap,
@@ -18,16 +18,16 @@ use crate::{coverage::Coverage, trace::Trace};
 /// A node of the simulated cluster, from 0.
 pub type NodeIndex = usize;
 
-/// Whose event or task this is; it ends with that life of the node.
+/// The owner of an event or task. A node's events and tasks end when that node crashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Owner {
     /// The test itself: clients, faults, checkers. Never crashes.
     Harness,
-    /// One life of a node: index, how many crashes it has behind it.
+    /// One incarnation of a node: its index, and the number of its earlier crashes.
     Node(NodeIndex, u64),
 }
 
-/// Runaway runs end here: some hundred times what a seed needs.
+/// The event limit that stops a runaway run: a few hundred times what a seed needs.
 const EVENTS_MAX: u64 = 20_000_000;
 
 type Fire = Box<dyn FnOnce() + Send>;
@@ -85,7 +85,7 @@ impl World {
         World(Arc::new(Inner { seed, state: Mutex::new(state), executor: Executor::default() }))
     }
 
-    /// A stream of randomness of its own, so that one part's draws do not shift another's.
+    /// Returns an independent random stream for `name`, so that one component's draws do not shift another's.
     pub fn rng(&self, name: &str) -> ChaCha8Rng {
         stream(self.0.seed, name)
     }
@@ -95,8 +95,8 @@ impl World {
         self.0.state.lock().now
     }
 
-    /// Runs `fire` `after` from now, unless its owner's life ends before; a paused owner gets it when it goes on.
-    /// `label` and `detail` go into the trace.
+    /// Schedules `fire` to run `after` from now. It is dropped if its owner crashes first, and delayed while its owner
+    /// is paused. `label` and `detail` go into the trace.
     pub fn schedule(
         &self,
         owner: Owner,
@@ -110,7 +110,7 @@ impl World {
         state.push(at, Event { owner, label, detail, fire: Box::new(fire) });
     }
 
-    /// Starts a task that ends with its owner's life.
+    /// Spawns a task that is dropped when its owner crashes.
     pub fn spawn(&self, owner: Owner, task: impl Future<Output = ()> + Send + 'static) {
         if self.alive(owner) {
             self.0.executor.spawn(owner, Box::pin(task));
@@ -124,26 +124,26 @@ impl World {
             let _ = done.send(());
         });
         async move {
-            // The sender is dropped only with the owner's life; then nobody polls this again.
+            // The sender is only dropped when the owner crashes, and this future must then never complete.
             if woken.await.is_err() {
                 std::future::pending::<()>().await;
             }
         }
     }
 
-    /// Whether that life still lasts.
+    /// Returns whether `owner` is still running, that is, has not crashed.
     pub fn alive(&self, owner: Owner) -> bool {
         self.0.state.lock().alive(owner)
     }
 
-    /// The present life of a node, when it is up.
+    /// Returns a node's current incarnation; `None` if it is down.
     pub fn owner(&self, node: NodeIndex) -> Option<Owner> {
         let state = self.0.state.lock();
         let n = &state.nodes[node];
         n.up.then_some(Owner::Node(node, n.life))
     }
 
-    /// Begins a life.
+    /// Marks a node as up, and returns its new incarnation.
     pub fn boot(&self, node: NodeIndex) -> Owner {
         let mut state = self.0.state.lock();
         let n = &mut state.nodes[node];
@@ -155,7 +155,7 @@ impl World {
         owner
     }
 
-    /// Ends a life: its tasks are dropped where they stand, its events never fire.
+    /// Crashes a node: its tasks are dropped, and its events never fire.
     pub fn crash(&self, node: NodeIndex) {
         {
             let mut state = self.0.state.lock();
@@ -226,14 +226,14 @@ impl World {
         }
     }
 
-    /// Ends everything: tasks and events hold handles to this world, and would keep each other alive.
+    /// Drops all tasks and events. They hold handles to this world, and would otherwise keep it alive.
     pub fn shut_down(&self) {
         self.0.executor.drop_tasks(|_| true);
         let events = std::mem::take(&mut self.0.state.lock().events);
         drop(events);
     }
 
-    /// The next event to fire; `None` when it was put off or its owner is gone.
+    /// Pops the next event. Returns `None` if it was postponed for a paused owner, or dropped for a crashed one.
     fn next(&self, limit: Duration) -> Result<Option<Fire>, String> {
         let mut state = self.0.state.lock();
         let Some(((at, _, _), event)) = state.events.pop_first() else {

@@ -3,7 +3,7 @@
 //! ```text
 //!   bank_0, bank_1, bank_2 (kind, id, value, payer, payee), key (kind, id)
 //!     kind 1  account   value: its balance
-//!     kind 2  record    value: the amount; beside the account that paid
+//!     kind 2  record    value: the amount; in the same table as the account that paid
 //!     kind 3  counter   value: how often it was increased
 //! ```
 
@@ -60,7 +60,7 @@ fn of(id: u64) -> &'static Statements {
     &BANK[(id % TABLES) as usize]
 }
 
-/// `Ok(None)`: not enough money.
+/// The result of a transfer. `Ok(None)` means that the payer lacked the money.
 type Moved = Result<Option<()>, SqlError>;
 
 impl Connection {
@@ -71,7 +71,7 @@ impl Connection {
         let accounts = (0..ACCOUNTS).map(|id| (ACCOUNT, id, INITIAL));
         for (kind, id, value) in accounts.chain((0..COUNTERS).map(|id| (COUNTER, id, 0))) {
             match self.run(of(id).open, &[kind, id as i64, value as i64]).await {
-                // An earlier attempt got so far.
+                // An earlier attempt has already inserted this row.
                 Err(error) if error.sqlstate == SqlState::UNIQUE_VIOLATION => {}
                 other => drop(other?),
             }
@@ -86,7 +86,7 @@ impl Connection {
         if paid.rows.is_empty() {
             return Ok(None);
         }
-        // Every other one as text with its values in it.
+        // Alternate between a prepared statement and plain text with the values inlined.
         match id % 2 {
             0 => self.run(of(to).earn, &[amount as i64, to as i64]).await?,
             _ => {
@@ -109,7 +109,7 @@ impl Connection {
         }
     }
 
-    /// Rows of all tables in one snapshot, beginning with table `first`.
+    /// Runs the `wanted` queries on all tables in one snapshot, beginning with table `first`.
     async fn snapshot(&mut self, first: u64, wanted: &[fn(&Statements) -> &'static str]) -> Result<Tables, SqlError> {
         self.query("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await?;
         let rows = self.read_tables(first, wanted).await;
@@ -134,7 +134,7 @@ impl Connection {
     }
 }
 
-/// Rows of all tables, for each statement that was asked.
+/// For each query, its rows from all tables.
 type Tables = Vec<Vec<Vec<i64>>>;
 
 fn pairs(rows: &[Vec<i64>]) -> BTreeMap<u64, u64> {

@@ -1,7 +1,7 @@
-//! Advisory locks of sessions on all nodes: who has one is alone with it, or with those who share it, until it gives it up, its
-//! session is gone, or it has to know that it lost it.
+//! The advisory lock workload, with sessions on all nodes. A holder must exclude all conflicting holders until it
+//! unlocks, its session ends, or it can know that it has lost the lock.
 //!
-//! The rows that SQL has for them go through DataFusion and stay out (see the module's essay); what the functions call is called.
+//! The workload calls the session's `Advisory` directly instead of through the SQL functions.
 
 use std::{
     sync::{Arc, Weak},
@@ -24,39 +24,39 @@ use crate::{
     workload::Seat,
 };
 
-/// Few, so that they are contended.
+/// The number of lock names; small, so that they are contended.
 const NAMES: i64 = 2;
-/// How long a lock is held: long enough for a leader to go.
+/// The maximum of a short hold: long enough for a leader change.
 const HELD_MAX: Duration = Duration::from_secs(3);
-/// Some are held longer than a lease runs: who has one is cut off, and has to notice.
+/// A hold that outlasts a lease, so that a holder that is cut off has to notice the loss.
 const HELD_LONG: Duration = Duration::from_secs(20);
-/// How long somebody waits for a lock before it does something else.
+/// How long a session waits for a lock before it gives up.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// The workload's.
+/// The advisory lock workload, with the sessions that currently hold a lock.
 #[derive(Default)]
 pub struct AdvisoryLocks {
     inside: Mutex<Vec<Inside>>,
 }
 
-/// A session that has a lock, as far as it knows.
+/// A session that believes it holds a lock.
 struct Inside {
     name: i64,
     shared: bool,
     locks: Arc<Advisory>,
-    /// Gone with the session's task: its node has crashed.
+    /// A liveness token that is dropped with the session's task when its node crashes.
     life: Weak<()>,
 }
 
 impl Inside {
-    /// It may go on as if the lock were its own.
+    /// Returns whether the session may still act as the lock's holder.
     fn believes(&self) -> bool {
         self.life.strong_count() > 0 && !self.locks.are_lost()
     }
 }
 
 impl AdvisoryLocks {
-    /// A session has got a lock: nobody else may believe to have it.
+    /// Records that a session has acquired a lock. Fails the run if another believes it holds a conflicting one.
     fn enter(&self, world: &World, life: &Arc<()>, ask: &Ask, name: i64, locks: &Arc<Advisory>) {
         let mut inside = self.inside.lock();
         inside.retain(|other| other.life.strong_count() > 0);
@@ -101,7 +101,7 @@ impl AdvisoryLocks {
 }
 
 impl Deeds for AdvisoryLocks {
-    // Whoever is refused at once comes back a little later.
+    // A short pause, so that a session that is refused at once does not spin.
     const PAUSE_MAX: Duration = Duration::from_millis(100);
 
     async fn prepare(&self, client: &mut SqlClient) -> Result<(), SqlError> {
@@ -133,11 +133,11 @@ impl Deeds for AdvisoryLocks {
     }
 
     async fn judge(&self, client: &mut SqlClient, world: &World) -> Result<Result<(), String>, SqlError> {
-        // The last ones give up what they have.
+        // Wait until the last sessions have released their locks.
         world.sleep(Owner::Harness, PATIENCE + HELD_LONG).await;
         let connection = client.connection()?;
         let locks = Arc::clone(connection.session().backend().advisory());
-        // Whatever became of its holders, every lock can be had again.
+        // Whatever happened to its holders, every lock must be available again.
         for name in 0..NAMES {
             let (name, scope) = (Name::One(name), Scope::Session);
             locks.take(Ask { name, shared: false, scope, wait: true, label: Bytes::new() }).await?;

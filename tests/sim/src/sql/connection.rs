@@ -1,4 +1,4 @@
-//! What a driver is to a server: statements as text and as prepared ones, answers as numbers.
+//! A minimal SQL driver for the simulator. It runs simple and prepared statements, and returns rows of integers.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -8,10 +8,10 @@ use session::{Gateway, LocalSession, Session, SqlError, SqlState, Startup, Step,
 
 use crate::runtime::World;
 
-/// What a statement gave.
+/// The result of a statement.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Answer {
-    /// CommandComplete's.
+    /// The command tag from CommandComplete.
     pub tag: String,
     /// The rows; workloads use columns of numbers only.
     pub rows: Vec<Vec<i64>>,
@@ -44,27 +44,27 @@ impl SqlClient {
         SqlClient { gateway, client, world, connection: None }
     }
 
-    /// The run.
+    /// The simulation.
     pub fn world(&self) -> &World {
         &self.world
     }
 
-    /// The gateway that it connects to.
+    /// The gateway that this client connects to.
     pub fn gateway(&self) -> &Arc<Gateway> {
         &self.gateway
     }
 
-    /// Its transactions.
+    /// The kv client of the gateway's node.
     pub fn kv(&self) -> &kv::Client {
         &self.client
     }
 
-    /// The session ends; the next use connects again.
+    /// Closes the session. The next use reconnects.
     pub fn hang_up(&mut self) {
         self.connection = None;
     }
 
-    /// The connection, made when there is none.
+    /// Returns the connection, and connects first if there is none.
     pub fn connection(&mut self) -> Result<&mut Connection, SqlError> {
         if self.connection.is_none() {
             let startup = Startup { user: "postgres".into(), database: "postgres".into(), ..Startup::default() };
@@ -77,14 +77,14 @@ impl SqlClient {
     }
 }
 
-/// A session and what a driver knows of it.
+/// A session with the driver's state for it.
 pub struct Connection {
     session: LocalSession,
     client: kv::Client,
     world: World,
     /// Names of prepared statements by their text.
     prepared: BTreeMap<&'static str, String>,
-    /// The last statement came with a warning.
+    /// Whether the last statement returned a warning or a notice.
     warned: bool,
 }
 
@@ -94,7 +94,7 @@ impl Connection {
         &self.session
     }
 
-    /// Keys with a value in a range, now.
+    /// Returns the number of keys that currently exist in `range`.
     pub async fn left_in(&mut self, range: KeyRange) -> Result<usize, kv::Error> {
         let txn = self.client.begin().await?;
         let mut scan = txn.scan(kv::ScanOptions { range, ..Default::default() });
@@ -105,18 +105,18 @@ impl Connection {
         Ok(left)
     }
 
-    /// A Query message.
+    /// Runs `sql` with the simple query protocol.
     pub async fn query(&mut self, sql: &str) -> Result<Answer, SqlError> {
         self.warned = false;
         self.session.simple(sql).await?;
         self.drain().await
     }
 
-    /// Bind, Execute and Sync of a statement, which is prepared when it is run for the first time.
+    /// Runs a statement with Bind, Execute and Sync. It is prepared on first use.
     pub async fn run(&mut self, sql: &'static str, params: &[i64]) -> Result<Answer, SqlError> {
         self.warned = false;
         let answer = self.execute(sql, params).await;
-        // Sync comes whatever happened; after an error outside of a block it rolls back.
+        // Always send Sync. After an error outside a transaction block, it rolls back.
         let synced = self.session.sync().await;
         let answer = answer?;
         synced.map(|()| answer)
@@ -159,12 +159,12 @@ impl Connection {
         Ok(answer)
     }
 
-    /// The last statement's answer came with a warning or a notice.
+    /// Returns whether the last statement returned a warning or a notice.
     pub fn was_warned(&self) -> bool {
         self.warned
     }
 
-    /// COMMIT; what was meant to be committed and was rolled back instead is an error.
+    /// Runs COMMIT. Fails with 40001 if the server rolled the transaction back instead.
     pub async fn commit(&mut self) -> Result<(), SqlError> {
         let answer = self.query("COMMIT").await?;
         match answer.tag.as_str() {
@@ -181,7 +181,7 @@ impl Connection {
     }
 }
 
-/// The outcome of the statement's commit is not known.
+/// Returns whether `error` means that the outcome of the commit is unknown.
 pub(super) fn is_unknown(error: &SqlError) -> bool {
     error.sqlstate == SqlState::STATEMENT_COMPLETION_UNKNOWN || error.sqlstate.0 == "08007"
 }

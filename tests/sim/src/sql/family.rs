@@ -1,4 +1,5 @@
-//! Parents that go while children come, in tables with foreign keys: nobody ever sees a child without its parent.
+//! The foreign key workload: parents are deleted while children are inserted. No snapshot may have a child without its
+//! parent.
 //!
 //! ```text
 //!   parent (id, v) ◄── kid (id, parent)       found by reading all kids
@@ -14,11 +15,11 @@ use session::{SqlError, SqlState};
 use super::{Connection, Deeds, SqlClient, connection::is_unknown};
 use crate::{runtime::World, workload::Seat};
 
-/// Few, so that they are contended.
+/// The number of parent keys; small, so that they are contended.
 const PARENTS: i64 = 6;
-/// Children of each table.
+/// The number of child keys in each table.
 const CHILDREN: i64 = 16;
-/// How long a transaction thinks before it commits: long enough for a leader to go in between.
+/// The maximum think time before a commit: long enough for a leader change.
 const THOUGHT_MAX: Duration = Duration::from_millis(1500);
 
 const CREATE: [&str; 5] = [
@@ -60,26 +61,26 @@ const CHILD: [Statements; 3] = statements!("kid", "heir", "late");
 const HEIR: usize = 1;
 const LATE: usize = 2;
 
-/// The workload's.
+/// The foreign key workload.
 #[derive(Default)]
 pub struct Family;
 
-/// What a session does next.
+/// The next action of a session.
 #[derive(Clone, Copy)]
 enum Deed {
-    /// A statement of its own, with its parameters.
+    /// One autocommit statement: its coverage label, its text, its parameters and their count.
     One(&'static str, &'static str, [i64; 2], usize),
-    /// Several in a transaction.
+    /// Two statements in one transaction, with a coverage label.
     Many(&'static str, [(&'static str, [i64; 2], usize); 2]),
-    /// All kids go at once.
+    /// Truncates the table `kid`.
     Truncate,
-    /// Everything is looked at.
+    /// Reads all tables and checks for orphans.
     Look,
 }
 
 fn next(rng: &mut impl Rng) -> Deed {
     let (parent, other) = (rng.random_range(0..PARENTS), rng.random_range(0..PARENTS));
-    // Half of the parents have mostly heirs. Deleting them succeeds, and so races with new children.
+    // Half of the parents have mostly cascading children, so deleting them succeeds and races with new children.
     let prefers_heirs = parent >= PARENTS / 2 && rng.random_bool(0.9);
     let table = &CHILD[if prefers_heirs { HEIR } else { rng.random_range(0..CHILD.len()) }];
     let child = rng.random_range(0..CHILDREN);
@@ -113,7 +114,7 @@ impl Connection {
         }
         for parent in 0..PARENTS {
             match self.run(ADD_PARENT, &[parent]).await {
-                // An earlier attempt got so far.
+                // An earlier attempt has already inserted this row.
                 Err(error) if error.sqlstate == SqlState::UNIQUE_VIOLATION => {}
                 other => drop(other?),
             }
@@ -143,7 +144,7 @@ impl Connection {
         Ok(())
     }
 
-    /// A child without its parent, in one snapshot.
+    /// Reads all tables in one snapshot, and describes a child without its parent, if there is one.
     async fn orphan(&mut self) -> Result<Option<String>, SqlError> {
         self.query("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await?;
         let found = self.orphan_open().await;
@@ -219,7 +220,7 @@ impl Deeds for Family {
 
     async fn judge(&self, client: &mut SqlClient, world: &World) -> Result<Result<(), String>, SqlError> {
         look(client, world).await?;
-        // Whatever became of their owners, all rows can be locked again.
+        // Whatever happened to earlier lock holders, all rows must be lockable again.
         client.connection()?.lock_parents().await.map(Ok)
     }
 }

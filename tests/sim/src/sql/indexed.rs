@@ -1,14 +1,15 @@
-//! Rows that are found by an index, which goes and is built anew while others write: by whatever schema a transaction writes, what it
-//! commits is found by key and by index.
+//! The index rebuild workload: an index is dropped and rebuilt while other sessions write. Every committed row must be
+//! found both by key and by index, whichever schema version its transaction used.
 //!
 //! ```text
 //!   item (id, shelf, v) ◄── item_shelf (shelf)     always there, so that statements have key plans
 //!                       ◄── item_v (shelf, v)      built in a transaction that drops the one before, alone, or CONCURRENTLY
 //! ```
 //!
-//! A builder waits for whoever uses the table, and not for a gateway that was silent past its lease: what such a gateway's transactions
-//! have written they wrote by the old schema, and it must not be committed. So some transactions are open for longer than a
-//! lease, and nodes are away for as long. Under CONCURRENTLY writers go on, and the builder waits for the end of those that were there before the index.
+//! An index build waits for the table's users, but not for a gateway that has been silent past its lease. That
+//! gateway's transactions wrote with the old schema, and must not commit. To test this, some transactions stay open for
+//! longer than a lease, and nodes are absent for as long. With CONCURRENTLY, writers continue, and the build waits for
+//! those that began before the index existed.
 
 use std::{
     collections::BTreeSet,
@@ -28,16 +29,16 @@ use crate::{
     workload::Seat,
 };
 
-/// Enough that writers seldom meet.
+/// The number of item keys; large enough that writers seldom conflict.
 const ITEMS: i64 = 40;
-/// How long programs think in a transaction.
+/// The maximum think time of an ordinary transaction.
 const THOUGHT_MAX: Duration = Duration::from_millis(1_200);
-/// How long people do: longer than a catalog lease, and than a node is away.
+/// The think time of a slow transaction: longer than a catalog lease, and than a node's absence.
 const LONG_THOUGHT: std::ops::Range<Duration> = Duration::from_secs(12)..Duration::from_secs(20);
-/// Between two builds; one that takes longer than the second is not waited for.
+/// The pause between two index builds. After `BUILD_MAX`, the next build starts even if the last has not finished.
 const BUILD_PAUSE: std::ops::Range<Duration> = Duration::from_secs(2)..Duration::from_secs(5);
 const BUILD_MAX: Duration = Duration::from_secs(6);
-/// Values stay below it.
+/// The exclusive upper bound of the column `v`.
 const VALUES_MAX: i64 = 1 << 40;
 
 const CREATE: [&str; 3] = [
@@ -54,10 +55,11 @@ const REMOVE: &str = "DELETE FROM item WHERE id = $1";
 const BY_KEY: &str = "SELECT id, v FROM item WHERE id >= $1 AND id < $2";
 const BY_INDEX: &str = "SELECT id, v FROM item WHERE shelf = 0 AND v >= $1 AND v < $2";
 
-/// Old versions are kept for longer than transactions of a node that is away are open: their writes would be refused because of their age.
+/// The GC retention. It outlasts the transactions of an absent node, which would otherwise be refused just for their
+/// age.
 const RETENTION_MS: u64 = 60_000;
 
-/// What PD strives for: transactions may take their time. It moves nothing by itself.
+/// Returns PD rules with a long GC retention and without scheduling.
 pub fn long_memory() -> node::Rules {
     let mut rules =
         node::Rules { gc: node::GcRules { retention_ms: RETENTION_MS, ..HASTY_GC }, ..node::Rules::default() };
@@ -65,14 +67,14 @@ pub fn long_memory() -> node::Rules {
     rules
 }
 
-/// How the index is built anew.
+/// How the index is rebuilt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Way {
-    /// With the end of the old one in one transaction.
+    /// DROP INDEX and CREATE INDEX in one transaction.
     Together,
-    /// Behind it.
+    /// DROP INDEX, then CREATE INDEX in a separate transaction.
     Apart,
-    /// Behind it, while others write.
+    /// DROP INDEX, then CREATE INDEX CONCURRENTLY.
     Concurrently,
 }
 
@@ -84,11 +86,11 @@ type Write = (&'static str, [i64; 2], usize);
 /// Rows as (id, v).
 type Items = BTreeSet<Vec<i64>>;
 
-/// The workload's.
+/// The index rebuild workload.
 #[derive(Default)]
 pub struct Indexed {
     last_value: AtomicI64,
-    /// When somebody builds next: mostly one at a time, since all others wait for it.
+    /// When the next build is due. Builds mostly run one at a time, since all other sessions wait for them.
     next_build: Mutex<Duration>,
 }
 
@@ -131,7 +133,7 @@ impl Connection {
         Ok(())
     }
 
-    /// What is found by key, and what by index, in one snapshot.
+    /// Returns the items found by key and those found by index, in one snapshot.
     async fn items(&mut self) -> Result<[Items; 2], SqlError> {
         self.query("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await?;
         let seen = async {
@@ -221,7 +223,7 @@ impl Deeds for Indexed {
             _ => {
                 let mut writes: Vec<Write> =
                     (0..seat.rng.random_range(1..=3)).map(|_| self.write(&mut seat.rng)).collect();
-                // One is replaced, whether it is there or not.
+                // Replace one item by a delete and an insert, which works whether or not it exists.
                 let (_, new, _) = self.add(&mut seat.rng);
                 writes.extend([(REMOVE, [new[0], 0], 1), (ADD, new, 2)]);
                 let long = seat.rng.random_bool(0.015);
@@ -244,7 +246,7 @@ impl Deeds for Indexed {
     }
 
     async fn judge(&self, client: &mut SqlClient, world: &World) -> Result<Result<(), String>, SqlError> {
-        // The last ones end.
+        // Wait until the last long transactions have ended.
         world.sleep(Owner::Harness, LONG_THOUGHT.end).await;
         look(client, world).await.map(Ok)
     }

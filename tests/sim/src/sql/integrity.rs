@@ -13,7 +13,7 @@ use crate::{
     workload::{Seat, Workload},
 };
 
-/// A workload whose own verdict is followed by the check.
+/// A workload that runs the integrity check of all tables after its own checks.
 struct CheckedWorkload<W>(Arc<W>);
 
 /// The workload `W`, which also fails for any fault that `flaredb.check_table` finds at its end.

@@ -1,12 +1,12 @@
 //! A table in use while migrations run: ADD COLUMN, ALTER COLUMN TYPE, a trigger with a backfill, GRANT and REVOKE, new partitions.
 //!
 //! ```text
-//!   ledger   rows come, change and go        every acknowledged write outlives every migration
+//!   ledger   inserts, updates and deletes    every acknowledged write survives every migration
 //!   parts    the same keys, partitioned      equal to the ledger in every snapshot
 //!   mirror   the same keys, by a trigger     equal to the ledger in every snapshot in which the switch is on
 //! ```
 //!
-//! An acknowledged column, GRANT or REVOKE holds on every gateway at once.
+//! An acknowledged ADD COLUMN, GRANT or REVOKE must be in effect on every gateway at once.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,11 +20,11 @@ use session::{SqlError, SqlState};
 use super::{Connection, Deeds, SqlClient, connection::is_unknown};
 use crate::{runtime::World, workload::Seat};
 
-/// A writer's transaction stays open for up to this.
+/// The maximum time that a writer's transaction stays open.
 const THINK_MAX: Duration = Duration::from_millis(200);
-/// Keys of one partition.
+/// The number of keys in one partition.
 const PARTITION_KEYS: i64 = 16;
-/// A predefined role. The first CREATE ROLE draws a secret from the system, so its seed would not repeat.
+/// A predefined role. CREATE ROLE cannot be used: the first one draws a secret from the OS, which breaks determinism.
 const READER: &str = "pg_signal_backend";
 
 const CREATE: [&str; 7] = [
@@ -46,18 +46,18 @@ const MIRROR_OFF: &str = "DROP TRIGGER reflect ON ledger; DELETE FROM mirror; UP
 
 #[derive(Default)]
 struct Notes {
-    /// Makes keys and names unique.
+    /// A counter for unique keys and names.
     next: i64,
-    /// The amounts that a row may have; `None`: the row is not there. A row with two possibilities is not written again.
+    /// The amounts that each row may have (`None`: absent). A row with two possibilities is never written again.
     rows: BTreeMap<i64, Vec<Option<i64>>>,
-    /// The columns that every gateway must know, by their default.
+    /// The added columns that every gateway must know, identified by their default value.
     columns: BTreeSet<i64>,
-    /// Whether [`READER`] may read the table `g<number>`. A table is missing while that is not sure.
+    /// Whether [`READER`] may read the table `g<number>`. A table has no entry while that is uncertain.
     readers: BTreeMap<i64, bool>,
     partitions: i64,
 }
 
-/// The workload.
+/// The migration workload.
 #[derive(Default)]
 pub struct Migrations(Mutex<Notes>);
 
@@ -72,7 +72,7 @@ impl Connection {
         self.commit().await
     }
 
-    /// Runs a migration. `false`: it is committed, but some gateway may not know yet.
+    /// Runs a migration. Returns `false` if it committed with a warning that some gateway may not know of it yet.
     async fn migrate(&mut self, statements: &str) -> Result<bool, SqlError> {
         self.block(statements, async {}).await.map(|()| !self.was_warned())
     }
@@ -236,7 +236,7 @@ impl Deeds for Migrations {
             5..7 => self.read_as_role(connection, &seat.world).await,
             _ => self.write(connection, seat).await,
         };
-        // No key and no tag is used twice.
+        // No key or tag is used twice, so even a constraint violation is a bug.
         if let Some(error) = done.as_ref().err().filter(|error| matches!(&error.sqlstate.0[..2], "0A" | "23" | "XX")) {
             seat.world.fail(format!("{error}: {:?}", error.detail));
         }

@@ -1,15 +1,15 @@
-//! SQL above the simulated nodes: a gateway in each life of a node, and sessions that speak to it in SQL.
+//! SQL on the simulated nodes: a gateway on each node, and workload sessions that send it SQL.
 //!
 //! ```text
 //!   workloads ── SQL text, prepared statements ──► Connection ──► session::Session ──► key plan ──► kv::Client of the node
 //!                                                                    │
-//!                               Gateways: one session::Gateway a life, on the node's clock and tasks, gone with a crash
+//!                               Gateways: one session::Gateway per boot, on the node's clock and tasks
 //! ```
 //!
-//! What runs here are key plans, the planner and the executor, transactions around them, the catalog, its leases and fences, and
-//! schema changes. A session's thread runs in lockstep with its task. The columnar engine is left out: its operators start tasks on
-//! tokio's runtime and hash with random keys, so a run would not repeat. The wire is not here either
-//! (`server`'s tests have it): a [`Connection`] calls the session as `server` does after it has taken a message apart.
+//! The simulation covers key plans, the planner and executor, transactions, the catalog with its leases and fences, and
+//! schema changes. A session's thread runs in lockstep with its task. The columnar engine is left out: its operators
+//! start tasks on tokio's runtime and hash with random keys, so a run would not be deterministic. The wire protocol is
+//! left to `server`'s tests: a [`Connection`] calls the session as `server` does after decoding a message.
 
 mod accounts;
 mod advisory;
@@ -56,34 +56,34 @@ use crate::{
 
 /// Pause between two attempts of a gateway to start.
 const START_AGAIN: Duration = Duration::from_millis(200);
-/// Half of the lives have a client that gives up this soon: then faults outlast commits, whose outcome nobody knows.
+/// A short operation timeout, used for half of the boots. Faults then outlast commits, leaving their outcome unknown.
 const IMPATIENT: Duration = Duration::from_millis(800);
-/// And then asks no longer than this.
+/// How long such a client then keeps trying to learn a commit's outcome.
 const IMPATIENT_GRACE: Duration = Duration::from_millis(300);
 
-/// The memory of a gateway's operators: so little that a few hundred rows spill.
+/// The memory of a gateway's operators, small enough that a few hundred rows spill.
 const WORKING_MEMORY_BYTES: usize = 32 << 10;
-/// Tables that a run makes one after the other, and a few more: their ids are the catalog's to give.
+/// The table ids that the catalog is likely to assign during a run, for drawing split keys.
 const TABLE_IDS: std::ops::Range<u32> = FIRST_USER_TABLE..FIRST_USER_TABLE + 24;
-/// Rows around which regions are cut.
+/// The primary key values at which regions may be split.
 const ROWS: std::ops::Range<i64> = 0..64;
 
-/// Where a region may be cut: at a row of some table whose key is a bigint.
+/// Draws a split key: a row of some table whose key is a bigint.
 fn border(rng: &mut ChaCha8Rng) -> Bytes {
     let mut key = BytesMut::from(&keyspace::index_prefix(SQL_KEYSPACE, rng.random_range(TABLE_IDS), 0)[..]);
-    // As table::codec orders integers: the sign's bit turned over.
+    // Flip the sign bit, as `table::codec` does to order integers.
     key.put_i64(rng.random_range(ROWS) ^ i64::MIN);
     key.freeze()
 }
 
-/// A gateway in every life of a node.
+/// A `Tenant` that starts a SQL gateway at every boot of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gateways {
-    /// Half of the lives have a client that gives up soon.
+    /// Half of the boots get a kv client with a short timeout.
     Mixed,
-    /// All wait as long as they do by default.
+    /// All kv clients have the default timeouts.
     Patient,
-    /// The same on nodes in [`ZONES`].
+    /// Like `Patient`, on nodes labelled with [`ZONES`].
     Zoned,
 }
 

@@ -1,4 +1,5 @@
-//! Tables and a cluster whose placement policies change under writes. At the end every region is where its policy says.
+//! The placement workload: table and cluster placement policies change during writes. In the end, every region must be
+//! placed as its policy says.
 //!
 //! ```text
 //!   placed0, placed1 (id)     rows are only added; placed2 is also truncated
@@ -29,17 +30,18 @@ use crate::{
 
 /// The zone of each node.
 pub const ZONES: [&str; 6] = ["a", "a", "b", "b", "c", "c"];
-/// The subjects of `intent` are the tables, and then the cluster.
+/// The number of tables. The subjects in `intent` are the tables by number, followed by the cluster.
 const TABLES: usize = 3;
 const CLUSTER: usize = TABLES;
-/// PD leaves a region alone for a minute after a failed transfer, and gateways send unpublished rules once a minute.
+/// The time limit for placement to converge. PD leaves a region alone for a minute after a failed transfer, and
+/// gateways resend unpublished rules once a minute.
 const CONVERGE: Duration = Duration::from_secs(150);
 
 /// A policy: replicas, allowed zones (none: all) and the leaders' zone.
 #[derive(Clone, Copy, Debug)]
 struct Policy(usize, &'static [&'static str], Option<&'static str>);
 
-/// The first stands for RESET.
+/// The policies to choose from. The first is the default, and stands for RESET.
 const POLICIES: [Policy; 6] = [
     Policy(3, &[], None),
     Policy(5, &[], None),
@@ -48,7 +50,8 @@ const POLICIES: [Policy; 6] = [
     Policy(3, &["a", "b"], Some("b")),
     Policy(3, &["b", "c"], None),
 ];
-/// So many of [`POLICIES`] allow all zones. As the cluster's, they leave the system tables stores enough for five replicas.
+/// The number of leading [`POLICIES`] that allow all zones. Only these are used for the cluster, so that the system
+/// tables have enough stores for five replicas.
 const CLUSTER_POLICIES: usize = 4;
 
 impl Policy {
@@ -61,7 +64,7 @@ impl Policy {
         ]
     }
 
-    /// Whether a region is placed so. `zones` are by store id.
+    /// Returns whether a region's placement satisfies this policy. `zones` maps store ids to zones.
     fn holds(self, status: &RegionStatus, zones: &BTreeMap<u64, String>) -> bool {
         let Policy(replicas, allowed, preferred) = self;
         let peers = status.region.as_ref().map(|region| &region.peers[..]).unwrap_or_default();
@@ -72,12 +75,12 @@ impl Policy {
     }
 }
 
-/// The workload's.
+/// The placement workload.
 #[derive(Default)]
 pub struct Placement {
     /// The acknowledged rows of the tables that are never truncated.
     acknowledged: Mutex<BTreeSet<(usize, i64)>>,
-    /// Each running deed holds a clone.
+    /// Each running action holds a clone, so the reference count shows when all have ended.
     running: Arc<()>,
 }
 
@@ -90,7 +93,7 @@ fn statements(subject: usize, policy: usize) -> Vec<String> {
         _ => format!("ALTER TABLE placed{subject} SET ({name} = '{value}')"),
     };
     let intent = format!("UPDATE intent SET policy = {policy} WHERE subject = {subject}");
-    // The preference goes first and comes last, so that no statement leaves it outside the constraints.
+    // Clear the leader preference first and set it last, so that it never lies outside the constraints.
     let no_preference = alter(("leader_preference", String::new()));
     ["BEGIN".to_owned(), intent, no_preference].into_iter().chain(POLICIES[policy].parameters().map(alter)).collect()
 }
@@ -112,7 +115,7 @@ impl Connection {
     }
 }
 
-/// The first region that breaks its intended policy. `cluster` takes the place of the cluster's intent.
+/// Describes the first range whose regions violate their intended policy. `cluster` overrides the cluster's intent.
 async fn misplaced(client: &mut SqlClient, cluster: Option<usize>) -> Result<Option<String>, SqlError> {
     let intents = client.connection()?.query("SELECT policy FROM intent ORDER BY subject").await?.rows;
     let intents = Vec::from_iter(intents.iter().map(|row| row[0] as usize));
@@ -140,7 +143,7 @@ async fn misplaced(client: &mut SqlClient, cluster: Option<usize>) -> Result<Opt
     Ok(None)
 }
 
-/// Commits a policy of the cluster and does not publish it, as a gateway does that dies right after COMMIT.
+/// Commits a cluster policy without publishing it to PD, like a gateway that crashes right after COMMIT.
 async fn commit_unpublished(client: &mut SqlClient, policy: Policy) -> Result<(), SqlError> {
     let txn = client.kv().begin().await?;
     let catalog = store::load(&txn).await?;
@@ -154,7 +157,7 @@ async fn commit_unpublished(client: &mut SqlClient, policy: Policy) -> Result<()
 }
 
 impl Placement {
-    /// Waits until no deed runs and all regions are in place.
+    /// Waits until no action is running and all regions are placed correctly.
     async fn converge(&self, client: &mut SqlClient, world: &World, cluster: Option<usize>) -> Result<(), String> {
         let deadline = world.now() + CONVERGE;
         loop {

@@ -1,4 +1,5 @@
-//! Registers as rows, each in a table of its own, written in every way SQL has. Half of them are read by a secondary index too.
+//! The register workload in SQL. Each register is a row in its own table, and is written in several ways. Half of them
+//! are also read through a secondary index.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -8,7 +9,7 @@ use session::SqlError;
 use super::{Connection, SqlClient, connection::is_unknown};
 use crate::workload::register::{KEYS, ReadWay, Registers, WriteOutcome};
 
-/// The row of every register's table.
+/// The primary key of the row in every register's table.
 const ROW: i64 = 1;
 
 /// The statements of one register's table.
@@ -21,7 +22,8 @@ struct Statements {
     range: &'static str,
 }
 
-/// For each register its table, whether its value is unique, and what a range that is read says: of the key, or of the index.
+/// Builds each register's statements from its table name, its optional UNIQUE clause, and the condition of its range
+/// read (by key or by index).
 macro_rules! statements {
     ($(($table:literal, $unique:literal, $range:literal)),*) => {
         [$(Statements {
@@ -45,17 +47,17 @@ const TABLES: [Statements; KEYS] = statements!(
 );
 
 impl Connection {
-    /// Writes in one of four ways; `false`: there was no row to update.
+    /// Writes a register in a way chosen by `value`. Returns `false` if there was no row to update.
     async fn write_register(&mut self, register: usize, value: i64) -> Result<bool, SqlError> {
         let statements = &TABLES[register];
         match value % 4 {
-            // A statement of its own, prepared and not.
+            // An autocommit UPDATE, as a prepared statement (0, 1) or as text (2).
             0 | 1 => Ok(self.run(statements.update, &[ROW, value]).await?.changed() > 0),
             2 => {
                 let text = statements.update.replace("$2", &value.to_string()).replace("$1", &ROW.to_string());
                 Ok(self.query(&text).await?.changed() > 0)
             }
-            // A transaction.
+            // A transaction that deletes and reinserts the row.
             _ => {
                 let replaced = self.replace(statements, value).await;
                 if replaced.is_err() {
@@ -78,7 +80,7 @@ impl Connection {
     async fn read_register(&mut self, register: usize, way: ReadWay) -> Result<u64, SqlError> {
         let statements = &TABLES[register];
         let answer = match way {
-            // One key, one statement: the newest value, without a snapshot.
+            // An autocommit read of one key returns the newest value, without taking a snapshot.
             ReadWay::Latest => self.run(statements.select, &[ROW]).await?,
             ReadWay::Snapshot => {
                 self.query("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await?;
@@ -102,7 +104,7 @@ impl Registers for SqlClient {
             let connection = self.connection()?;
             match connection.write_register(register, value as i64).await? {
                 true => Ok(()),
-                // The first write of all; somebody else's may come in between and refuse it.
+                // The row does not exist yet, so insert it. A concurrent insert may make this fail.
                 false => connection.run(TABLES[register].insert, &[ROW, value as i64]).await.map(|_| ()),
             }
         };

@@ -1,10 +1,10 @@
-//! Two tables that hold the same, filled by some sessions and emptied by others: TRUNCATE, or dropped and made anew; and
-//! a journal of all that was added. Some lock both tables against writers and look at them twice.
+//! The schema change workload. Some sessions insert the same elements into two tables and a journal. Others clear both
+//! tables, by TRUNCATE or by dropping and recreating them. Others lock both against writers and read them twice.
 //!
-//! A transaction that looks at both must find the same in both, whatever schema change is under way: nobody writes or
-//! reads one of them by the old catalog and the other by the new one. While they are locked nothing is committed in either. And
-//! what every gateway is told is done, is done (`check::cleared`): nobody adds to a table that was emptied meanwhile, nobody
-//! sees what was cleared away. Who reads from the nearest replica sees the same in both as well, of some seconds ago.
+//! A transaction must find the same rows in both tables, whatever schema change is in progress: it must never use the
+//! old catalog for one table and the new one for the other. That also holds for slightly stale reads from the nearest
+//! replica. Nothing may commit in either table while they are locked. A change that all gateways have acknowledged is
+//! final (`check::cleared`): no insert goes into a table that was cleared meanwhile, and no read sees cleared rows.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -24,17 +24,17 @@ use crate::{
     workload::{Seat, Workload},
 };
 
-/// Between two operations of a session.
+/// The maximum pause between two operations of a session.
 const PAUSE_MAX: Duration = Duration::from_millis(150);
-/// A transaction that adds stays open for up to this, and longer when its statements take longer.
+/// The maximum think time of an inserting transaction.
 const THINK_MAX: Duration = Duration::from_millis(400);
-/// Entries of the journal that a look reads: as many as are added in the longest exile.
+/// The number of recent journal entries that a read covers: as many as are added during the longest `Fault::Exile`.
 const JOURNAL_READ: u64 = 600;
-/// Within this, with room, garbage is deleted whose gateway is gone.
+/// A generous time limit for deleting the garbage that a dead gateway has left.
 const GARBAGE_GOES: Duration = Duration::from_secs(300);
-/// Between two looks for it.
+/// The pause between two checks for leftover garbage.
 const LOOK_PAUSE: Duration = Duration::from_secs(5);
-/// Elements stay below it.
+/// The exclusive upper bound of the elements.
 const ELEMENTS_MAX: i64 = 1 << 40;
 
 const CREATE: [&str; 2] = [
@@ -60,13 +60,13 @@ const LOOK: [&str; 3] = [
 /// How the tables are emptied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Way {
-    /// One statement.
+    /// One TRUNCATE statement for both tables.
     Truncate,
-    /// A transaction of two.
+    /// A transaction with one TRUNCATE per table.
     TruncateEach,
-    /// Other tables of the same names.
+    /// A transaction that drops both tables and creates new ones with the same names.
     MakeAnew,
-    /// Emptied and filled in one transaction.
+    /// A transaction that truncates both tables and inserts one element.
     Refill,
 }
 
@@ -79,7 +79,7 @@ struct Notes {
     history: History,
 }
 
-/// The workload.
+/// The schema change workload.
 #[derive(Default)]
 pub struct Schema(Mutex<Notes>);
 
@@ -102,7 +102,8 @@ impl Connection {
         Ok(())
     }
 
-    /// What both tables hold, and the journal from an element on; `near`: or held some seconds ago.
+    /// Reads both tables, and the journal from `journal_from` on. With `near`, reads slightly stale data from the
+    /// nearest replica.
     async fn look(&mut self, journal_from: u64, near: bool) -> Result<[BTreeSet<u64>; 3], SqlError> {
         self.query("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await?;
         if near {
@@ -122,7 +123,7 @@ impl Connection {
         Ok(all)
     }
 
-    /// What each table holds while both are locked, one statement after the other, and again after a while.
+    /// Locks both tables, then reads the left one, thinks, and reads the right one and the left one again.
     async fn locked_look(&mut self, think: impl Future<Output = ()>) -> Result<[BTreeSet<u64>; 3], SqlError> {
         self.query("BEGIN").await?;
         let seen = async {
@@ -185,10 +186,10 @@ impl Schema {
 
     async fn add(&self, connection: &mut Connection, seat: &mut Seat) {
         let (element, world) = (self.element(), &seat.world);
-        // Half of them are programs, half people.
+        // Half of the transactions commit almost at once, and half think first.
         let think = if seat.rng.random_bool(0.5) { THINK_MAX } else { Duration::from_millis(1) };
         let think = world.sleep(seat.owner, seat.rng.random_range(Duration::ZERO..think));
-        // Until it is known better: the session may die at any point from here on.
+        // Record the outcome as unknown first, because the session may crash at any point from here on.
         let span = Span { called: world.now(), answered: None };
         self.0.lock().history.added.insert(element, span);
         let added = connection.add(element as i64, think).await;
@@ -216,7 +217,7 @@ impl Schema {
             world.fail(format!("a snapshot holds {left:?} on the left and {right:?} on the right"));
         }
         if near {
-            // What was done lately need not be in it.
+            // A stale read may miss recent changes, so it is not added to the history.
             world.count("looks at both tables nearby", 1);
             return Some(());
         }
@@ -248,7 +249,7 @@ impl Schema {
             notes.history.cleared.len() - 1
         };
         let cleared = connection.clear(way, element.unwrap_or_default() as i64).await;
-        // Committed, and not every gateway has confirmed it: it may be seen late.
+        // A warning means that not every gateway has confirmed the commit, so it may become visible late.
         let late = connection.was_warned();
         let mut notes = self.0.lock();
         match cleared {
@@ -264,7 +265,7 @@ impl Schema {
             Err(error) => {
                 refused(world, &error, &format!("{way:?} with {element:?}"));
                 notes.history.refused.extend(element);
-                // Its span is kept, with nothing in it.
+                // Keep the entry so that indexes stay valid, but move it to a time at which it affects nothing.
                 notes.history.cleared[at].0.called = Duration::MAX;
             }
         }
@@ -285,7 +286,7 @@ impl Schema {
     }
 }
 
-/// Waits until nothing is left of what gateways that are gone were to delete; what it is, when it stays.
+/// Waits until all garbage of dead gateways is deleted. After the time limit, describes what is left.
 async fn garbage_left(client: &kv::Client, world: &World) -> Result<Option<String>, String> {
     let give_up = world.now() + GARBAGE_GOES;
     loop {
@@ -305,7 +306,7 @@ async fn garbage_left(client: &kv::Client, world: &World) -> Result<Option<Strin
     }
 }
 
-/// The tables are always there: whoever misses one sees half a change.
+/// Counts a refused operation. A missing table fails the run, because it shows a half-applied schema change.
 fn refused(world: &World, error: &SqlError, what: &str) {
     tracing::debug!(now = ?world.now(), %error, detail = error.detail, what, "refused");
     if error.sqlstate == SqlState::UNDEFINED_TABLE {

@@ -1,4 +1,5 @@
-//! Rows whose values must not be shared, by constraints that are checked late: nobody ever sees two with one value.
+//! The deferred uniqueness workload: no snapshot may contain two rows with the same value in a deferrable unique
+//! column.
 //!
 //! ```text
 //!   seat (id, v, w)     v UNIQUE DEFERRABLE                         checked when a statement ends, or put off by SET CONSTRAINTS
@@ -13,10 +14,10 @@ use session::SqlError;
 use super::{Connection, Deeds, SqlClient, connection::is_unknown};
 use crate::{runtime::World, workload::Seat};
 
-/// Rows, and more values than they have: many are free, and each is wanted often.
+/// The numbers of rows and values. There are more values than rows, so many are free but each is often requested.
 const ROWS: i64 = 10;
 const VALUES: i64 = 14;
-/// How long a transaction thinks before it commits: long enough for a leader to go in between.
+/// The maximum think time before a commit: long enough for a leader change.
 const THOUGHT_MAX: Duration = Duration::from_millis(1500);
 
 const CREATE: &str = "CREATE TABLE IF NOT EXISTS seat (id bigint PRIMARY KEY, v bigint NOT NULL UNIQUE DEFERRABLE,
@@ -27,20 +28,20 @@ const MOVE: [&str; 2] = ["UPDATE seat SET v = $2 WHERE id = $1", "UPDATE seat SE
 const SEEN: &str = "SELECT id, v, w FROM seat WHERE id >= $1 AND id < $2";
 const LOCK: &str = "SELECT v FROM seat WHERE id = $1 FOR UPDATE";
 
-/// The workload's.
+/// The deferred uniqueness workload.
 #[derive(Default)]
 pub struct Seats;
 
 /// A statement with its parameters.
 type Step = (&'static str, Vec<i64>);
 
-/// What a session does next.
+/// The next action of a session.
 enum Deed {
-    /// A statement of its own.
+    /// One autocommit statement, with its coverage label.
     One(&'static str, Step),
-    /// Several in a transaction, in this mode.
+    /// Several statements in one transaction: the coverage label, the BEGIN statement, and the steps.
     Many(&'static str, &'static str, Vec<Step>),
-    /// Everything is looked at.
+    /// Reads all rows and checks for duplicates.
     Look,
 }
 
@@ -60,7 +61,7 @@ fn next(rng: &mut impl Rng) -> Deed {
         14..18 => {
             Deed::Many("seats added in transactions", mode, vec![(ADD, vec![a, x, y]), (MOVE[column], vec![b, z])])
         }
-        // Where they share a value for a while.
+        // Two rows temporarily share a value within the transaction.
         18..23 => Deed::Many(
             "seats that trade",
             mode,
@@ -83,7 +84,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Two rows that share a value, in one snapshot.
+    /// Reads all rows in one snapshot, and describes a duplicate value, if there is one.
     async fn shared_seat(&mut self) -> Result<Option<String>, SqlError> {
         self.query("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await?;
         let rows = self.run(SEEN, &[0, ROWS]).await;
@@ -150,7 +151,7 @@ impl Deeds for Seats {
 
     async fn judge(&self, client: &mut SqlClient, world: &World) -> Result<Result<(), String>, SqlError> {
         look(client, world).await?;
-        // Whatever became of their owners, all rows can be locked again.
+        // Whatever happened to earlier lock holders, all rows must be lockable again.
         for id in 0..ROWS {
             client.connection()?.run(LOCK, &[id]).await?;
         }

@@ -1,5 +1,5 @@
-//! Workloads of sessions that do one thing after the other. What is refused, or of unknown outcome, does not matter to them:
-//! they are judged by what is there.
+//! A generic workload whose sessions perform one action ("deed") after the other. Failed actions and unknown outcomes
+//! are only counted: the workload is checked by the data that it finds.
 
 use std::{
     sync::{
@@ -21,30 +21,30 @@ use crate::{
     workload::{Seat, Workload},
 };
 
-/// What the sessions of a workload do.
+/// The actions that the sessions of a workload perform.
 pub trait Deeds: Default + Send + Sync + 'static {
-    /// Between two of a session.
+    /// The maximum pause between two actions of a session.
     const PAUSE_MAX: Duration;
 
-    /// Makes what they need; an earlier attempt may have got so far.
+    /// Creates what the workload needs. Must be idempotent, because an earlier attempt may have partly succeeded.
     fn prepare(&self, client: &mut SqlClient) -> impl Future<Output = Result<(), SqlError>> + Send;
 
-    /// Does one; what it is called when they are counted.
+    /// Performs one action, and returns its label for the coverage report.
     fn perform(
         &self,
         client: &mut SqlClient,
         seat: &mut Seat,
     ) -> impl Future<Output = Result<&'static str, SqlError>> + Send;
 
-    /// What one that was refused is called.
+    /// Returns the coverage label for an action that failed with `error`.
     fn refusal(error: &SqlError) -> &'static str;
 
-    /// Where a region may be cut.
+    /// Draws a key at which a region may be split.
     fn border(rng: &mut ChaCha8Rng) -> Bytes {
         super::border(rng)
     }
 
-    /// When nobody begins any more: whether what is there is right. An error: it can't be said yet.
+    /// Checks the final state after the sessions have stopped. The outer error means that the check must be retried.
     fn judge(
         &self,
         client: &mut SqlClient,
@@ -52,7 +52,7 @@ pub trait Deeds: Default + Send + Sync + 'static {
     ) -> impl Future<Output = Result<Result<(), String>, SqlError>> + Send;
 }
 
-/// The workload.
+/// A `Workload` whose sessions repeat the actions of `D`.
 #[derive(Default)]
 pub struct Sessions<D> {
     deeds: D,

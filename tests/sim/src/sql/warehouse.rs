@@ -1,4 +1,4 @@
-//! Stock that moves between bins by statements of the executor: joins, WITH, MERGE, triggers, and re-checks after waits.
+//! The executor workload: stock moves between bins by joins, WITH, MERGE and triggers, with rechecks after lock waits.
 //!
 //! ```text
 //!   bin (id, label, amount)     the label stays and the key changes; all amounts together stay the same
@@ -40,7 +40,7 @@ const CREATE: [&str; 6] = [
     "INSERT INTO bin SELECT n * 8, n, 10 FROM generate_series(0, 7) n ON CONFLICT DO NOTHING",
 ];
 
-/// Each statement with its name in the coverage. `$1` and `$2` are different labels, and `$3` is a small number.
+/// Each statement with its coverage label. `$1` and `$2` are different bin labels, and `$3` is a small number.
 const WRITES: [(&str, &str); 5] = [
     (
         "stock moved by WITH",
@@ -79,12 +79,12 @@ const INVARIANTS: [(&str, [i64; 3]); 2] = [
     ),
 ];
 
-/// The workload.
+/// The executor workload.
 #[derive(Default)]
 pub struct Warehouse;
 
 impl Connection {
-    /// Says what is wrong with the stock, if anything is.
+    /// Runs one invariant's query. The inner error describes a violation.
     async fn check_stock(
         &mut self,
         (query, expected): (&'static str, [i64; 3]),
@@ -124,7 +124,7 @@ impl Deeds for Warehouse {
 
     async fn perform(&self, client: &mut SqlClient, seat: &mut Seat) -> Result<&'static str, SqlError> {
         if seat.rng.random_bool(0.8) {
-            // Faults of the cluster cause no error of data or of a constraint.
+            // Cluster faults must never cause data or constraint errors.
             return write(client.connection()?, seat).await.inspect_err(|error| {
                 if ["0A", "21", "22", "23", "27"].iter().any(|class| error.sqlstate.0.starts_with(class)) {
                     seat.world.fail(format!("a move of stock failed: {error}"));
@@ -148,7 +148,7 @@ impl Deeds for Warehouse {
 
     async fn judge(&self, client: &mut SqlClient, _: &World) -> Result<Result<(), String>, SqlError> {
         let connection = client.connection()?;
-        // Whatever became of their owners, all rows can be locked again.
+        // Whatever happened to earlier lock holders, all rows must be lockable again.
         connection.query("SELECT 1 FROM bin JOIN tally USING (label) FOR UPDATE").await?;
         Ok(connection.check_stock(INVARIANTS[0]).await?.and(connection.check_stock(INVARIANTS[1]).await?))
     }

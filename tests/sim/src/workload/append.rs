@@ -1,15 +1,17 @@
-//! Lists to which transactions append while they read others; judged by the cycles that their reads show.
+//! The list-append workload: transactions read lists and append to them. The history is checked for dependency cycles.
 //!
-//! A transaction does two to four things with a few lists in several regions, with pauses in between: it reads one, alone or by a
-//! scan, or reads it and puts a value at its end. Values are unique, so each read tells which appends it has seen. A list that has
-//! become long is left behind for a new one, which is read before it is there.
+//! A transaction performs two to four operations on a few lists in several regions, with pauses in between. It reads a
+//! list, by key or by a scan, or reads it and appends a value. Values are unique, so each read shows which appends it
+//! has seen. A list that has grown long is replaced by a new one, which may be read before it exists.
 //!
-//! At SERIALIZABLE all of it must be as if each transaction had happened at one instant between its beginning and its end, and one that only
-//! reads must never be refused at its commit. At REPEATABLE READ write skew is allowed. At READ COMMITTED, where every read has a snapshot of its own and
-//! rows are locked before they are changed, so is everything but circles of writes and of what was seen.
+//! At SERIALIZABLE, each transaction must appear to happen at one instant between its start and its end, and a
+//! read-only one must never fail at commit. At REPEATABLE READ, write skew is allowed. At READ COMMITTED, every read
+//! has its own snapshot and rows are locked before they are changed; only cycles of write-write and write-read
+//! dependencies are forbidden.
 //!
-//! **In haste** sessions work in common bursts without pauses, and many of their transactions are one read of the newest version of a
-//! list, as an autocommit SELECT by key is. That one asks PD for nothing, and must have its place in the order all the same.
+//! **In haste**, sessions work in synchronised bursts without pauses. Many of their transactions are a single read of a
+//! list's newest version, like an autocommit SELECT by key. Such a read takes no timestamp from PD, but must still fit
+//! into the serial order.
 
 use std::{sync::Arc, time::Duration};
 
@@ -29,22 +31,22 @@ use crate::runtime::World;
 const LISTS: usize = 5;
 /// Lists lie in this many tables: with the usual borders, in regions of their own.
 const TABLES: u64 = 3;
-/// Appends that are tried on a list before it is left behind: the checker keeps every read of it.
+/// The number of appends tried on a list before it is replaced. The checker keeps every read, so lists must stay short.
 const LONG: u64 = 40;
-/// Things a transaction does.
+/// The number of operations in a transaction.
 const OPERATIONS: std::ops::RangeInclusive<usize> = 2..=4;
-/// Between two of them, so that transactions overlap.
+/// The maximum pause between two operations, so that transactions overlap.
 const THOUGHT_MAX: Duration = Duration::from_millis(40);
-/// Between two transactions of a session.
+/// The maximum pause between two transactions of a session.
 const PAUSE_MAX: Duration = Duration::from_millis(60);
-/// In haste all sessions work at the beginning of each of these, so that whatever can overlap does.
+/// In haste, all sessions start a burst at this interval, so that their transactions overlap as much as possible.
 const BURST_EVERY: Duration = Duration::from_millis(400);
-/// For so long: the checker keeps all that is done.
+/// The length of a burst. It is short because the checker keeps every operation.
 const BURST: Duration = Duration::from_millis(40);
 /// How long a row lock is waited for.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// The workload.
+/// The list-append workload.
 pub struct Append {
     level: Level,
     in_haste: bool,
@@ -56,7 +58,7 @@ struct Notes {
     stopped: bool,
     sessions: u64,
     next_value: u64,
-    /// Which list is in use at each place, and how many appends were tried.
+    /// For each slot: the generation of its current list, and the number of appends tried on that list.
     lists: [(u64, u64); LISTS],
     transactions: Vec<Transaction>,
     /// The highest timestamp of the commits that were acknowledged.
@@ -64,12 +66,12 @@ struct Notes {
 }
 
 impl Append {
-    /// With transactions at this level; [`Level::Strict`] is SERIALIZABLE.
+    /// Creates the workload for an isolation level; [`Level::Strict`] is SERIALIZABLE.
     pub fn new(level: Level) -> Self {
         Append { level, in_haste: false, notes: Mutex::default() }
     }
 
-    /// SERIALIZABLE without time to think, beside reads of single newest versions.
+    /// Creates the workload at SERIALIZABLE without think time, mixed with single-key reads of the newest version.
     pub fn in_haste() -> Self {
         Append { in_haste: true, ..Append::new(Level::Strict) }
     }
@@ -80,12 +82,12 @@ impl Append {
         notes.sessions
     }
 
-    /// A list in use; if it is `for_append`, with a new value.
+    /// Picks a random current list. With `for_append`, also returns a new unique value.
     fn pick(&self, rng: &mut ChaCha8Rng, for_append: bool) -> (u64, u64) {
         self.pick_at(rng.random_range(0..LISTS), for_append)
     }
 
-    /// The same at one place.
+    /// Like `pick`, for the list in slot `at`.
     fn pick_at(&self, at: usize, for_append: bool) -> (u64, u64) {
         let mut notes = self.notes.lock();
         let list = notes.lists[at].0 * LISTS as u64 + at as u64;
@@ -154,12 +156,12 @@ impl Append {
     ) -> Result<(), Error> {
         let at = {
             let mut notes = self.notes.lock();
-            // Until it is known better: the session may die at any point from here on.
+            // Record the outcome as unknown first, because the session may crash at any point from here on.
             let outcome = Outcome::Unknown;
             notes.transactions.push(Transaction { session, invoked_ns, returned_ns: invoked_ns, outcome, operations });
             notes.transactions.len() - 1
         };
-        // A serializable transaction may take an earlier place.
+        // A serializable transaction may be reordered to an earlier timestamp, so it is exempt from this check.
         let follows = floor == Floor::Pd && txn.write_count() > 0 && !txn.is_serializable();
         let acknowledged = self.notes.lock().newest_commit;
         let result = txn.commit(CommitOptions { floor, ..CommitOptions::default() }).await;
@@ -179,8 +181,8 @@ impl Append {
         result
     }
 
-    /// One statement that is a transaction by itself: it reads a list, and appends to another one in the same region mostly. Then
-    /// its session looks at what it has done.
+    /// Simulates an autocommit statement that reads one list and appends to another, usually in the same region. A
+    /// second transaction then reads the appended list.
     async fn statement(&self, client: &Client, seat: &mut Seat, session: u64) -> Result<(), Error> {
         let at = seat.rng.random_range(0..LISTS - TABLES as usize);
         let (neighbour, _) = self.pick_at(at, false);
@@ -196,13 +198,13 @@ impl Append {
                 }
                 true => self.read(&txn, list, false, &mut operations).await?,
             }
-            // It knows no later timestamp than its own.
+            // An autocommit statement knows no timestamp later than its own start.
             self.end(&txn, seat, begun, operations, Floor::StartTs).await?;
         }
         Ok(())
     }
 
-    /// One list as it is now.
+    /// Reads the newest version of one list, without a timestamp.
     async fn look(&self, client: &Client, seat: &mut Seat, session: u64) -> Result<(), Error> {
         let invoked_ns = nanos(&seat.world);
         let (list, _) = self.pick(&mut seat.rng, false);
@@ -214,7 +216,7 @@ impl Append {
         Ok(())
     }
 
-    /// Between two transactions.
+    /// Pauses between two transactions.
     async fn rest(&self, seat: &mut Seat) {
         let pause = match self.in_haste {
             false => seat.rng.random_range(Duration::ZERO..PAUSE_MAX),
@@ -229,7 +231,7 @@ impl Append {
         }
     }
 
-    /// What the next thing of a transaction reads from.
+    /// Returns the view that the transaction's next operation reads: a fresh snapshot at READ COMMITTED.
     fn view(&self, txn: &Txn) -> Txn {
         if self.level == Level::ReadCommitted { txn.at_fresh_snapshot() } else { txn.clone() }
     }
@@ -261,7 +263,7 @@ impl Append {
         Ok(())
     }
 
-    /// Reads a row under a lock that it keeps.
+    /// Reads a list under a shared row lock, which the transaction keeps.
     async fn share(&self, txn: &Txn, list: u64, done: &mut Vec<Operation>) -> Result<(), Error> {
         let key = key(list);
         let on_locked = OnLocked::WaitFor(PATIENCE);
@@ -309,7 +311,7 @@ fn nanos(world: &World) -> u64 {
     world.now().as_nanos() as u64
 }
 
-/// Lists that were in use at one place lie side by side.
+/// Returns the key of a list. The successive lists of one slot have adjacent keys.
 fn key(list: u64) -> Bytes {
     let (place, life) = (list % LISTS as u64, list / LISTS as u64);
     let table = keyspace::FIRST_USER_TABLE + (place % TABLES) as u32;
@@ -356,7 +358,7 @@ impl Workload<Client> for Append {
                 };
                 seat.world.count(told(&result), 1);
                 if let Err(Error::CommitUnknown(_)) = result {
-                    // What it did may still happen, whenever.
+                    // The commit may still take effect at any time, so continue as a new session.
                     session = self.new_session();
                 }
                 self.rest(&mut seat).await;
@@ -374,7 +376,7 @@ impl Workload<Client> for Append {
 
     fn judge(self: Arc<Self>, client: Client, world: World) -> BoxFuture<'static, Result<Result<(), String>, String>> {
         Box::pin(async move {
-            // A last look: what was acknowledged must still be there.
+            // A final read of all lists: every acknowledged append must still be there.
             let lives = self.notes.lock().lists.iter().map(|(life, _)| life + 1).max().unwrap_or_default();
             let lists: Vec<u64> = (0..lives * LISTS as u64).collect();
             let invoked_ns = nanos(&world);

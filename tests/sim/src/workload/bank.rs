@@ -1,5 +1,5 @@
-//! Accounts in several regions; money moves in transactions; judged by the ledger. Beside it counters that single
-//! operations increase, judged by what those saw.
+//! The bank workload: transactions move money between accounts in several regions, checked by `check::ledger`. Other
+//! transactions increment counters, checked by `check::counter`.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -24,25 +24,25 @@ use crate::{
     runtime::World,
 };
 
-/// Accounts of the bank, from 0.
+/// The number of accounts, numbered from 0.
 pub const ACCOUNTS: u64 = 9;
-/// What each holds at the start.
+/// The initial balance of each account.
 pub const INITIAL: u64 = 100;
-/// Accounts and records of this many tables: with the usual borders, in regions of their own.
+/// The number of tables for accounts and records. With the default boundaries, each has its own region.
 pub const TABLES: u64 = 3;
-/// Counters, one in each table.
+/// The number of counters, one in each table.
 pub const COUNTERS: u64 = TABLES;
-/// Most that one transfer moves: a few of them empty an account.
+/// The maximum amount of one transfer, so that a few transfers can empty an account.
 const AMOUNT_MAX: u64 = INITIAL / 2;
-/// Part of the readers that take their time, and how long: old versions are collected meanwhile.
+/// The fraction of readers that pause midway, and their maximum pause. GC runs meanwhile.
 const SLOW_READERS: f64 = 0.04;
 const SLOW_MAX: Duration = Duration::from_secs(12);
-/// Between two operations of a session.
+/// The maximum pause between two operations of a session.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
-/// Records read in one page at the end.
+/// The page size in bytes for scans of records and counters.
 const PAGE_BYTES: u64 = 64 << 10;
 
-/// Something to wait for.
+/// A future that a reader awaits midway through its reads.
 pub type Pause = BoxFuture<'static, ()>;
 
 /// How a change ended.
@@ -50,32 +50,32 @@ pub type Pause = BoxFuture<'static, ()>;
 pub enum Outcome<T> {
     /// Acknowledged.
     Done(T),
-    /// Certainly not done, now or later; somebody else was faster.
+    /// Certainly not done, because of a conflict with another transaction.
     Conflict,
     /// Certainly not done, now or later.
     Refused,
-    /// Nobody knows.
+    /// The change may or may not have happened.
     Unknown,
 }
 
 /// Balances by account, records of transfers by id, and counters by number.
 pub type Books = (BTreeMap<u64, u64>, BTreeMap<u64, Transfer>, BTreeMap<u64, u64>);
 
-/// A bank's doors.
+/// The bank's operations, implemented for each kind of client.
 #[async_trait]
 pub trait Accounts: Clone + Send + 'static {
-    /// Makes all accounts with [`INITIAL`] each, and the counters with 0; may be repeated while nobody else is there.
+    /// Creates all accounts with [`INITIAL`] each, and the counters with 0. May be repeated before any session starts.
     async fn open(&mut self) -> Result<(), String>;
-    /// Moves money and leaves a record, in one transaction. Refused when the payer has not enough.
+    /// Moves money and writes a record, in one transaction. Refused if the payer lacks the money.
     async fn transfer(&mut self, id: u64, transfer: Transfer) -> Outcome<()>;
-    /// All balances of one snapshot, account `first` read first; in the midst, where there is one, it takes a `pause`. `None`: no
-    /// answer.
+    /// Reads all balances in one snapshot, starting with account `first`. It may await `pause` midway. Returns `None`
+    /// without an answer.
     async fn balances(&mut self, first: u64, pause: Pause) -> Option<BTreeMap<u64, u64>>;
-    /// Adds one to a counter; what it is afterwards.
+    /// Adds one to a counter, and returns its new value.
     async fn increment(&mut self, counter: u64) -> Outcome<u64>;
-    /// Everything, of one snapshot.
+    /// Reads all balances, records and counters in one snapshot.
     async fn books(&mut self) -> Result<Books, String>;
-    /// A key among accounts and records where a region may be cut; `None`: leave them whole.
+    /// Draws a split key among the accounts and records; `None` to leave the regions unsplit.
     fn border(_: &mut ChaCha8Rng) -> Option<Bytes> {
         None
     }
@@ -89,14 +89,14 @@ struct Notes {
     increments: BTreeMap<u64, Vec<Increment>>,
 }
 
-/// The workload.
+/// The bank workload.
 #[derive(Default)]
 pub struct Bank(Mutex<Notes>);
 
 impl Bank {
     async fn transfer(&self, client: &mut impl Accounts, seat: &mut Seat) {
         let from = seat.rng.random_range(0..ACCOUNTS);
-        // Half of the transfers stay in one table: those commit in one round.
+        // Half of the transfers stay within one table, so that they commit in one phase.
         let to = match seat.rng.random_bool(0.5) {
             true => (from + TABLES) % ACCOUNTS,
             false => (from + seat.rng.random_range(1..ACCOUNTS)) % ACCOUNTS,
@@ -106,7 +106,7 @@ impl Bank {
             let mut notes = self.0.lock();
             notes.next_transfer += 1;
             let id = notes.next_transfer;
-            // Until it is known better: the session may die at any point from here on.
+            // Record the outcome as unknown first, because the session may crash at any point from here on.
             notes.ledger.unknown.insert(id);
             id
         };
@@ -160,7 +160,7 @@ impl Bank {
         }
     }
 
-    /// `books` were read after `asked`.
+    /// Checks the final state. `books` were read after the time `asked`.
     fn verdict(&self, ledger: &Ledger, books: &Books, asked: Duration) -> Result<(), String> {
         let (balances, records, counters) = books;
         ledger::check_snapshot(balances, ACCOUNTS, INITIAL)?;
@@ -168,7 +168,7 @@ impl Bank {
         let notes = self.0.lock();
         for (number, end) in counters {
             let increments = notes.increments.get(number).into_iter().flatten();
-            // The last ones may have ended while this read: those need not be counted.
+            // Increments that were answered during the final read need not be included in it.
             let known = |one: &Increment| match one.answered {
                 Some(Ok((at, _))) if at >= asked => Increment { answered: None, ..*one },
                 _ => *one,
@@ -215,7 +215,7 @@ impl<C: Accounts> Workload<C> for Bank {
             let (asked, acknowledged) = (world.now(), self.0.lock().ledger.acknowledged.clone());
             let books = client.books().await?;
             world.count("operations judged", books.1.len() as u64);
-            // The last transfers may have ended while this read: those need not be in its snapshot.
+            // Transfers that were acknowledged during the final read need not be in its snapshot.
             let ledger = {
                 let end = &self.0.lock().ledger;
                 let unknown = end.unknown.union(&end.acknowledged).copied().collect();
@@ -337,9 +337,9 @@ pub(super) fn number(n: u64) -> Bytes {
     Bytes::copy_from_slice(&n.to_be_bytes())
 }
 
-/// A balance; 0 for none.
+/// Decodes a balance; a missing value counts as 0.
 pub(super) fn balance(value: Option<Bytes>) -> u64 {
-    // A missing account is found by the number of accounts.
+    // A missing account is detected later, by the number of accounts.
     value.map_or(0, |v| u64::from_be_bytes(v.as_ref().try_into().expect("a balance has eight bytes")))
 }
 
@@ -350,22 +350,22 @@ fn key(table: u64, index: u32, id: u64) -> Bytes {
     key.into()
 }
 
-/// Where an account stands.
+/// Returns the key of an account.
 pub(super) fn account_key(account: u64) -> Bytes {
     key(account, 1, account)
 }
 
-/// A transfer's record lies beside the account that paid.
+/// Returns the key of a transfer's record, in the table of the account that paid.
 pub(super) fn record_key(id: u64, from: u64) -> Bytes {
     key(from, 2, id)
 }
 
-/// A counter stands under another key each time, so that there is something to delete.
+/// Returns a counter's key. It changes with every increment, so that there are deletes for GC to collect.
 pub(super) fn counter_key(counter: u64, value: u64) -> Bytes {
     key(counter, 3, value)
 }
 
-/// A counter's value. Should an old one be seen beside the newest, it is the old one.
+/// Returns a counter's value. If a deleted old key reappears next to the newest, returns the old value.
 pub(super) async fn counted(txn: &kv::Txn, counter: u64) -> Result<Option<u64>, kv::Error> {
     let range = index_range(counter, 3);
     let mut scan = txn.scan(kv::ScanOptions { range, page_bytes: PAGE_BYTES, ..Default::default() });
@@ -377,7 +377,7 @@ pub(super) async fn counted(txn: &kv::Txn, counter: u64) -> Result<Option<u64>, 
     Ok(lowest)
 }
 
-/// An index of the table that `of` is in.
+/// Returns the key range of an index in the table of account or counter `of`.
 pub(super) fn index_range(of: u64, index: u32) -> KeyRange {
     keyspace::index_range(keyspace::SQL_KEYSPACE, keyspace::FIRST_USER_TABLE + (of % TABLES) as u32, index)
 }

@@ -1,9 +1,11 @@
-//! Column blocks and bulk loads. Sessions put, delete and load rows, and read each snapshot twice: from blocks, and through the row cache.
+//! The workload for column blocks and bulk loads. Sessions put, delete and load rows, and read each snapshot twice:
+//! from column blocks, and through the row cache.
 //!
-//! Some snapshots are follower reads. A third scan wants only the newest rows, so statistics skip blocks. Followers also build blocks ahead.
-//! A fourth has a fragment, by which other nodes' stores send only a count and a sum of each page.
+//! Some snapshots are follower reads, and followers also build blocks ahead. A third scan asks only for the newest
+//! rows, so that statistics skip blocks. A fourth has a fragment, by which remote stores send only a count and a sum
+//! per page.
 //!
-//! Judged by the two reads, which must be equal, and by the acknowledged loads, which must be whole.
+//! The two reads must be equal, and every acknowledged load must be complete.
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
@@ -27,23 +29,23 @@ use crate::runtime::World;
 const KEYS: u64 = 48;
 /// Rows of a load.
 const LOAD_ROWS: u64 = 5;
-/// Between two operations of a session.
+/// The maximum pause between two operations of a session.
 const PAUSE_MAX: Duration = Duration::from_millis(80);
 
 /// Age of a follower read's timestamp: more than the lag of the closed timestamp.
 const FOLLOWER_LAG_MS: u64 = 1_800;
 
-/// So small that blocks and segments are folded, dropped and refused all the time.
+/// Cache limits so small that blocks and row cache segments are constantly merged, evicted and rejected.
 pub const LIMITS: kv::CacheLimits = kv::CacheLimits {
     blocks: kv::BlockLimits { memory_bytes: 8 << 10, rows: 8 },
     rows: kv::RowCacheLimits { memory_bytes: 16 << 10, rows: 4 },
 };
-/// The push-down that wants keys alone.
+/// The scan spec that requests only keys.
 const ONLY_KEYS: Bytes = Bytes::from_static(b"keys");
-/// The push-down that wants values as well.
+/// The scan spec that requests keys and values.
 const WHOLE_ROWS: Bytes = Bytes::from_static(b"rows");
 
-/// The fragment that reduces a page to its [`Total`]. A store leaves a single row as it is, and so does the gateway's own.
+/// The fragment that reduces a page to its [`Total`]. It is not applied to single rows, nor by the gateway's own store.
 const TOTAL: Bytes = Bytes::from_static(b"total");
 
 /// A partial aggregate of rows. In a chunk it is a pair without a key.
@@ -54,7 +56,7 @@ struct Total {
 }
 
 impl Total {
-    /// Of rows and of other totals.
+    /// Aggregates a mix of rows and partial totals.
     fn of(pairs: &[KeyValue]) -> Total {
         pairs.iter().fold(Total::default(), |total, pair| {
             let (rows, sum) = match <[u8; 16]>::try_from(&pair.value[..]).map(u128::from_be_bytes) {
@@ -123,7 +125,7 @@ impl StoreScan for PairScan {
             rows if *fragment == TOTAL && rows.len() > 1 => vec![Total::of(rows).into_pair()],
             rows => rows.clone(),
         };
-        // Never empty, as an Arrow stream is not.
+        // The length prefix makes the encoding non-empty, like a real Arrow stream.
         Ok(GetResponse { pairs, ..Default::default() }.encode_length_delimited_to_vec().into())
     }
     fn decode(&self, bytes: Bytes) -> Result<ScanChunk, String> {
@@ -139,7 +141,7 @@ struct Notes {
     loaded: Vec<Range<u64>>,
 }
 
-/// The workload.
+/// The workload for column blocks and bulk loads.
 #[derive(Default)]
 pub struct Blocks(Mutex<Notes>);
 
@@ -173,7 +175,7 @@ async fn write(client: &kv::Client, seat: &mut Seat) -> Result<&'static str, Err
     txn.commit(CommitOptions::default()).await.map(|_| "rows changed")
 }
 
-/// Any replica builds blocks at the present time, as before a leadership transfer.
+/// Makes a random replica of each region build column blocks at the current time, as before a leadership transfer.
 async fn warm_up(client: &kv::Client, seat: &mut Seat) -> Result<&'static str, Error> {
     for route in client.regions(&KeyRange::new(key(0), key(KEYS))).await? {
         let store = route.region.peers[seat.rng.random_range(0..route.region.peers.len())].store;
@@ -187,7 +189,7 @@ async fn compare(client: &kv::Client, seat: &mut Seat) -> Result<&'static str, E
     if seat.rng.random_bool(0.25) {
         txn = client.begin_near(Timestamp::new(txn.start_ts().physical_ms().saturating_sub(FOLLOWER_LAG_MS), 0));
     }
-    // Others write meanwhile, and build blocks at later timestamps.
+    // Sometimes wait, so that other sessions write and build blocks at later timestamps.
     if seat.rng.random_bool(0.3) {
         seat.world.sleep(seat.owner, 3 * PAUSE_MAX).await;
     }
@@ -229,7 +231,7 @@ impl Blocks {
             notes.loads += 1;
             KEYS + notes.loads * LOAD_ROWS..KEYS + (notes.loads + 1) * LOAD_ROWS
         };
-        // Leaves an empty block that the load has to drop.
+        // Scan first, to create an empty column block that the load must invalidate.
         scan(&client.begin().await?, &numbers, Some(WHOLE_ROWS)).await?;
         let mut rows = Rows::default();
         numbers.clone().rev().for_each(|number| rows.push(&key(number), b"loaded"));

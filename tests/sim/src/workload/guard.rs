@@ -1,9 +1,9 @@
-//! Transactions that keep each other off by row locks, and by nothing else.
+//! The row lock workload: transactions exclude each other by row locks alone.
 //!
-//! Each pair of purses may together be taken down to nothing and no further. Who takes locks the pair's guard row, which is never
-//! written, and the purse that pays; the other purse is only read. Two that take from both purses of a pair at once
-//! have no write in common: a guard that two of them hold, or that one lost and still trusts, shows as a debt. And what was
-//! given and taken must be there at the end: a purse that is written under a lock that went shows in the sum.
+//! The two purses of a pair may together go down to zero, but no further. A withdrawal locks the pair's guard row,
+//! which is never written, and the paying purse; it only reads the other purse. Two concurrent withdrawals from
+//! different purses write no common row. So if both hold the guard, or one has lost it unknowingly, the pair goes into
+//! debt. The final sums must also match all deposits and withdrawals, which exposes a write under a lost lock.
 //!
 //! ```text
 //!   guard 1 ─ purse 1 left: 3 ─ purse 1 right: 2      take 4 from the left: −1 and 2 are together not below 0
@@ -28,40 +28,40 @@ use rand_chacha::ChaCha8Rng;
 use super::{Seat, Workload};
 use crate::runtime::{Owner, World};
 
-/// Few, so that they are contended.
+/// The number of pairs; small, so that they are contended.
 const PAIRS: u64 = 2;
-/// What is taken or given at once at most.
+/// The maximum amount of a random deposit or withdrawal.
 const AMOUNT_MAX: i64 = 9;
-/// How long a transaction thinks while it holds the guard: long enough for a leader to go in between.
+/// The maximum think time while holding the guard: long enough for a leader change.
 const THOUGHT_MAX: Duration = Duration::from_millis(500);
-/// How long a session waits for a guard before it does something else.
+/// How long a session waits for a row lock before it gives up.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// The workload.
+/// The row lock workload.
 #[derive(Default)]
 pub struct Guard {
     stopped: AtomicBool,
     accounts: Mutex<[Account; PAIRS as usize]>,
 }
 
-/// What a pair should hold.
+/// The expected total of a pair.
 #[derive(Clone, Copy, Debug, Default)]
 struct Account {
-    /// All that is known to have happened.
+    /// The sum of all changes that are known to have committed.
     sum: i64,
-    /// Taken, and given, without an answer so far.
+    /// The sums of the withdrawals and of the deposits whose outcome is unknown.
     unknown: (i64, i64),
 }
 
 impl Guard {
-    /// A change of a pair begins: until it is known better, nobody knows whether it happens.
+    /// Records a change of a pair as having an unknown outcome, before its commit starts.
     fn begin(&self, pair: u64, change: i64) {
         let account = &mut self.accounts.lock()[pair as usize];
         account.unknown.0 += change.min(0);
         account.unknown.1 += change.max(0);
     }
 
-    /// How it ended.
+    /// Records the outcome of a change that `begin` has recorded.
     fn end(&self, pair: u64, change: i64, result: &Result<(), Error>) {
         if let Err(Error::CommitUnknown(_)) = result {
             return;
@@ -86,7 +86,8 @@ enum Side {
     Right = 2,
 }
 
-/// Guards and the two sides lie in tables of their own: with the usual borders, in regions of their own.
+/// Returns a row's key. Guards (table 0) and the two sides are in separate tables, and so by default in separate
+/// regions.
 fn key(table: u32, pair: u64) -> Bytes {
     let mut key = keyspace::index_prefix(keyspace::SQL_KEYSPACE, keyspace::FIRST_USER_TABLE + table, 1).to_vec();
     key.extend(pair.to_be_bytes());
@@ -94,7 +95,7 @@ fn key(table: u32, pair: u64) -> Bytes {
 }
 
 fn amount(value: Option<Bytes>) -> i64 {
-    // A purse that is gone shows in the next sum.
+    // A missing purse gets a hugely negative amount, so that the next sum exposes it.
     value.and_then(|value| value[..].try_into().ok()).map_or(i64::MIN / 4, i64::from_be_bytes)
 }
 
@@ -111,14 +112,14 @@ async fn locked(txn: &Txn, key: Bytes, mode: RowLockMode) -> Result<i64, Error> 
     Ok(amount(rows.into_iter().next().and_then(|row| row.value)))
 }
 
-/// Whether there was enough.
+/// Withdraws from one purse of a pair. Returns whether the pair had enough.
 async fn take(guard: &Guard, client: &Client, seat: &mut Seat, pair: u64) -> Result<bool, Error> {
     let txn = client.begin().await?;
     let (own, other) = if seat.rng.random() { (Side::Left, Side::Right) } else { (Side::Right, Side::Left) };
     locked(&txn, key(0, pair), RowLockMode::Update).await?;
     let there = locked(&txn, key(own as u32, pair), RowLockMode::NoKeyUpdate).await?;
     let beside = amount(txn.at_fresh_snapshot().get(&key(other as u32, pair)).await?);
-    // Often all of it: then whoever else believes to have the guard makes a debt.
+    // Often withdraw everything, so that a second holder of the guard causes a debt.
     let wanted = match seat.rng.random_bool(0.6) {
         true => (there + beside).max(1),
         false => seat.rng.random_range(1..=AMOUNT_MAX),
@@ -136,7 +137,7 @@ async fn take(guard: &Guard, client: &Client, seat: &mut Seat, pair: u64) -> Res
 async fn give(guard: &Guard, client: &Client, seat: &mut Seat, pair: u64) -> Result<(), Error> {
     let txn = client.begin().await?;
     let side = if seat.rng.random() { Side::Left } else { Side::Right };
-    // Giving breaks nothing. Givers with the guard do not keep each other off, but takers.
+    // A deposit needs no guard. Some take it in KEY SHARE mode, which blocks withdrawals but not other deposits.
     if seat.rng.random_bool(0.3) {
         locked(&txn, key(0, pair), RowLockMode::KeyShare).await?;
     }
@@ -214,7 +215,7 @@ impl Workload<Client> for Guard {
 
     fn judge(self: Arc<Self>, client: Client, world: World) -> BoxFuture<'static, Result<Result<(), String>, String>> {
         Box::pin(async move {
-            // Nobody begins any more; the last ones end.
+            // Wait until the last transactions have ended.
             world.sleep(Owner::Harness, PATIENCE + THOUGHT_MAX * 4).await;
             for pair in 0..PAIRS {
                 let Account { sum: known, unknown } = self.accounts.lock()[pair as usize];
@@ -224,7 +225,7 @@ impl Workload<Client> for Guard {
                     return Ok(Err(format!("pair {pair} has {sum}, should have {known}, give or take {unknown:?}")));
                 }
             }
-            // Whatever became of its owners, every row can be locked again.
+            // Whatever happened to earlier lock holders, every guard must be lockable again.
             let txn = client.begin().await.map_err(|error| error.to_string())?;
             for pair in 0..PAIRS {
                 locked(&txn, key(0, pair), RowLockMode::Update).await.map_err(|error| error.to_string())?;

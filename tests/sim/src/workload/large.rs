@@ -1,5 +1,5 @@
-//! [`super::bank`] in transactions that keep nothing in memory: each step is left with the stores, some are taken back, and
-//! some transactions take their time meanwhile.
+//! [`super::bank`] with transactions that spill their writes to the stores after each step. Some steps are rolled back
+//! to a savepoint, and some transactions pause with spilled locks.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -19,19 +19,19 @@ use crate::{
     runtime::{Owner, World},
 };
 
-/// One of so many transfers takes its time, longer than a lock's TTL.
+/// One in this many transfers pauses for longer than a lock's TTL.
 const SLOW_ONE_IN: u64 = 8;
-/// How long.
+/// The length of that pause.
 const SLOW: Duration = Duration::from_secs(4);
 
-/// Nodes whose transactions spill whenever they make room.
+/// A `Tenant` whose transactions spill at every call of `make_room`.
 pub struct Large;
 
 impl Tenant for Large {
     type Client = LargeClient;
 
     fn client_config(&self, _: &mut dyn rand::RngCore) -> kv::ClientConfig {
-        // A single write leaves in the background; several are waited for.
+        // With these limits, a single write is flushed in the background, and several are flushed synchronously.
         kv::ClientConfig { spill_bytes: 250, flush_keys: 1, spill_rows: 0, ..kv::ClientConfig::default() }
     }
 
@@ -65,7 +65,7 @@ impl LargeClient {
         txn.put(account_key(from), number(source + 1))?;
         txn.make_room().await?;
         let place = txn.savepoint();
-        // A wrong turn: it takes everything from somebody who has no part in this.
+        // A step that is rolled back: it empties the payer's account and an unrelated one.
         let other = (0..ACCOUNTS).find(|account| ![from, to].contains(account)).unwrap_or_default();
         txn.put(account_key(other), number(0))?;
         txn.put(account_key(from), number(0))?;
@@ -82,7 +82,7 @@ impl LargeClient {
         txn.insert(record_key(id, from), record(&transfer))?;
         drop(place);
         txn.commit(CommitOptions::default()).await?;
-        // Who has lost its locks may read anything, but then it does not commit.
+        // A transaction that has lost its locks may read anything, but cannot commit. So check the reads only now.
         if !(back && ahead) {
             self.world.fail(format!("transfer {id} has not read what it had written"));
         }

@@ -1,7 +1,7 @@
-//! Clients that try to be confused, and write down what they saw.
+//! Workloads: client sessions that try to provoke anomalies, and record what they saw.
 //!
-//! A session lives on a node, like a gateway's: when the node crashes it is gone in the middle of whatever it
-//! did, leaving locks behind, and the outcome of its last operation is unknown.
+//! A session runs on a node, like a gateway's session. When the node crashes, the session ends in the middle of its
+//! operation: its locks stay behind, and the outcome of that operation is unknown.
 
 pub mod append;
 pub mod bank;
@@ -20,29 +20,29 @@ use rand_chacha::ChaCha8Rng;
 
 use crate::runtime::{Owner, World};
 
-/// Where a session sits.
+/// The context of one workload session.
 pub struct Seat {
-    /// The run.
+    /// The simulation.
     pub world: World,
-    /// The life of the node it belongs to.
+    /// The node incarnation that the session runs on.
     pub owner: Owner,
-    /// Its own randomness.
+    /// The session's own random stream.
     pub rng: ChaCha8Rng,
 }
 
-/// What clients do and what must hold, over clients of kind `C`. Faults are none of its business.
+/// A workload's actions and checks, over clients of type `C`. It knows nothing about faults.
 pub trait Workload<C>: Send + Sync + 'static {
-    /// Writes what must be there before the first session, and waits until everything answers; repeated until it
-    /// succeeds.
+    /// Writes the initial data, and waits until everything responds. It is retried until it succeeds.
     fn prepare(self: Arc<Self>, client: C) -> BoxFuture<'static, Result<(), String>>;
-    /// Works until [`Workload::stop`].
+    /// Runs one session until [`Workload::stop`].
     fn session(self: Arc<Self>, client: C, seat: Seat) -> BoxFuture<'static, ()>;
-    /// A user key where a region may be cut; `None`: leave them whole.
+    /// Draws a user key at which a region may be split; `None` to leave the regions unsplit.
     fn border(&self, _: &mut ChaCha8Rng) -> Option<Bytes> {
         None
     }
-    /// Sessions end after what they are doing.
+    /// Tells the sessions to end after their current operation.
     fn stop(&self);
-    /// The verdict, when all is quiet; `client` reads what is left. The outer error: ask again.
+    /// Checks the final state through `client`, once the cluster is quiet. The outer error means that it must be
+    /// retried.
     fn judge(self: Arc<Self>, client: C, world: World) -> BoxFuture<'static, Result<Result<(), String>, String>>;
 }

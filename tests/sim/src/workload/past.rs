@@ -1,7 +1,8 @@
-//! What was so at a timestamp is so whoever is asked, wherever and whenever: money moves, and sessions of all nodes look at
-//! the same moments of the past again and again, from the nearest replica or from leaders.
+//! The historical read workload: the state at a timestamp must be the same from any replica at any time. While money
+//! moves, sessions on all nodes repeatedly read the same past timestamps, from the nearest replica or from leaders.
 //!
-//! Judged by the sum, by what was acknowledged before a moment, and by every other look at it.
+//! Each read must have the right sum, contain the transfers acknowledged before its timestamp, and agree with all other
+//! reads at that timestamp.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -30,20 +31,20 @@ use crate::{
     runtime::World,
 };
 
-/// How long a moment is looked at: less than old versions are kept.
+/// The maximum age of a timestamp that is read: less than the GC retention.
 const AGE_MAX: Duration = Duration::from_secs(7);
-/// Most looks are at moments that are younger: there followers are just not as far.
+/// Half of the reads use timestamps younger than this, which followers may not have reached yet.
 const YOUNG: Duration = Duration::from_millis(2_000);
-/// Old versions are kept for so long, ms.
+/// The GC retention, in milliseconds.
 const RETENTION_MS: u64 = 10_000;
-/// Acknowledged transfers that a look looks for.
+/// The number of recently acknowledged transfers that each read must find.
 const SOUGHT: usize = 3;
-/// Between two operations of a session.
+/// The maximum pause between two operations of a session.
 const PAUSE_MAX: Duration = Duration::from_millis(60);
-/// So that a scan takes several pages.
+/// A page size in bytes so small that a scan takes several pages.
 const PAGE_BYTES: u64 = 60;
 
-/// What PD strives for: old versions go, but not while they are looked at. It moves nothing by itself.
+/// Returns PD rules without scheduling, and with a GC retention that outlasts the timestamps being read.
 pub fn rules() -> node::Rules {
     let mut rules =
         node::Rules { gc: node::GcRules { retention_ms: RETENTION_MS, ..HASTY_GC }, ..node::Rules::default() };
@@ -51,14 +52,14 @@ pub fn rules() -> node::Rules {
     rules
 }
 
-/// A moment of the past.
+/// A past timestamp that sessions read repeatedly.
 #[derive(Clone)]
 struct Moment {
     ts: Timestamp,
     taken: Duration,
-    /// So many transfers had been acknowledged before.
+    /// The number of transfers that were acknowledged before this timestamp.
     acknowledged: usize,
-    /// What the first look saw.
+    /// The balances that the first read at this timestamp saw.
     seen: Option<BTreeMap<u64, u64>>,
 }
 
@@ -66,16 +67,16 @@ struct Moment {
 struct Notes {
     stopped: bool,
     next_transfer: u64,
-    /// Id and payer.
+    /// The id and payer of each acknowledged transfer.
     acknowledged: Vec<(u64, u64)>,
     moments: VecDeque<Moment>,
 }
 
-/// The workload.
+/// The historical read workload.
 #[derive(Default)]
 pub struct Past(Mutex<Notes>);
 
-/// How the past is looked at.
+/// How the accounts are read.
 #[derive(Clone, Copy, Debug)]
 enum Way {
     OneByOne,
@@ -117,7 +118,7 @@ async fn look(txn: &kv::Txn, way: Way) -> Result<BTreeMap<u64, u64>, kv::Error> 
 impl Past {
     async fn transfer(&self, client: &mut kv::Client, seat: &mut Seat) {
         let from = seat.rng.random_range(0..ACCOUNTS);
-        // Half of them commit in one round.
+        // Half of the transfers stay within one table, so that they commit in one phase.
         let to = match seat.rng.random_bool(0.5) {
             true => (from + TABLES) % ACCOUNTS,
             false => (from + seat.rng.random_range(1..ACCOUNTS)) % ACCOUNTS,
@@ -134,7 +135,7 @@ impl Past {
         }
     }
 
-    /// Others shall look at this moment.
+    /// Takes a current timestamp and records it for later reads.
     async fn take_moment(&self, client: &kv::Client, seat: &Seat) {
         let (acknowledged, taken) = (self.0.lock().acknowledged.len(), seat.world.now());
         let Ok(ts) = client.timestamp().await else { return };
@@ -143,7 +144,7 @@ impl Past {
         notes.moments.push_back(Moment { ts, taken, acknowledged, seen: None });
     }
 
-    /// A moment, and the transfers that must be there.
+    /// Picks a recorded timestamp, and some transfers that must be visible at it.
     fn pick(&self, seat: &mut Seat) -> Option<(Moment, Vec<(u64, u64)>)> {
         let (now, young) = (seat.world.now(), seat.rng.random_bool(0.5));
         let age = if young { YOUNG } else { AGE_MAX };
@@ -180,7 +181,7 @@ impl Past {
         }
     }
 
-    /// Whether all that have looked at a moment saw the same.
+    /// Checks that `seen` equals what the first read at this timestamp saw.
     fn agrees(&self, moment: &Moment, seen: BTreeMap<u64, u64>, world: &World) -> Result<(), String> {
         let mut notes = self.0.lock();
         let Some(known) = notes.moments.iter_mut().find(|known| known.ts == moment.ts) else { return Ok(()) };

@@ -1,4 +1,4 @@
-//! Single keys, written and read in every way a client has; judged by linearizability.
+//! The register workload: single keys are written and read in every way a client can, and checked for linearizability.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -16,11 +16,11 @@ use rand_chacha::ChaCha8Rng;
 use super::{Seat, Workload};
 use crate::runtime::World;
 
-/// Few, so that they are contended.
+/// The number of registers; small, so that they are contended.
 pub const KEYS: usize = 4;
-/// How often an operation is on the last key: so seldom that its region sleeps in between.
+/// The fraction of operations on the last register: so low that its region hibernates in between.
 const SELDOM: f64 = 0.004;
-/// Between two operations of a session.
+/// The maximum pause between two operations of a session.
 const PAUSE_MAX: Duration = Duration::from_millis(60);
 
 /// How a register is read.
@@ -39,22 +39,22 @@ pub enum WriteOutcome {
     Done,
     /// Certainly not written, now or later.
     Refused,
-    /// Nobody knows.
+    /// The write may or may not have happened.
     Unknown,
 }
 
-/// Single keys, numbered from 0 to below [`KEYS`].
+/// A client's operations on the registers, which are numbered from 0 to below [`KEYS`].
 #[async_trait]
 pub trait Registers: Clone + Send + 'static {
     /// Writes a value.
     async fn write(&mut self, register: usize, value: u64) -> WriteOutcome;
-    /// Reads a value, 0 when there is none; `None`: no answer.
+    /// Reads a register: 0 if it was never written, `None` without an answer.
     async fn read(&mut self, register: usize, way: ReadWay) -> Option<u64>;
-    /// A key around the place of a register where a region may be cut; `None`: leave them whole.
+    /// Draws a split key near a register; `None` to leave the regions unsplit.
     fn border(_: usize, _: &mut ChaCha8Rng) -> Option<Bytes> {
         None
     }
-    /// Makes the registers, if they have to be made; whether all of them answer.
+    /// Creates the registers if necessary, and returns whether all of them respond.
     async fn ready(&mut self) -> bool;
 }
 
@@ -67,7 +67,7 @@ struct Notes {
     refused: BTreeSet<u64>,
 }
 
-/// The workload.
+/// The register workload.
 #[derive(Default)]
 pub struct Register(Mutex<Notes>);
 
@@ -77,7 +77,7 @@ impl Register {
             let mut notes = self.0.lock();
             notes.next_value += 1;
             let (value, history) = (notes.next_value, &mut notes.histories[register]);
-            // Until it is known better: the session may die at any point from here on.
+            // Record the outcome as unknown first, because the session may crash at any point from here on.
             history.push(Operation { called: world.now(), returned: None, action: Action::Write(value) });
             (value, history.len() - 1)
         };
@@ -96,7 +96,7 @@ impl Register {
 
     async fn read(&self, client: &mut impl Registers, world: &World, register: usize, way: ReadWay) -> bool {
         let called = world.now();
-        // A read without an answer says nothing.
+        // A read without an answer carries no information, so it is not recorded.
         let Some(value) = client.read(register, way).await else { return false };
         world.count("registers read", 1);
         let operation = Operation { called, returned: Some(world.now()), action: Action::Read(value) };
@@ -107,7 +107,7 @@ impl Register {
     fn verdict(&self, world: &World) -> Result<(), String> {
         let notes = self.0.lock();
         for (register, history) in notes.histories.iter().enumerate() {
-            // A refused write has no place in any order; a read of its value then has no explanation.
+            // Leave out refused writes, so that a read of their value is reported as impossible.
             let refused = |op: &&Operation| matches!(op.action, Action::Write(v) if notes.refused.contains(&v));
             let happened: Vec<_> = history.iter().filter(|op| !refused(op)).copied().collect();
             world.count("operations judged", happened.len() as u64);
@@ -155,7 +155,7 @@ impl<C: Registers> Workload<C> for Register {
 
     fn judge(self: Arc<Self>, mut client: C, world: World) -> BoxFuture<'static, Result<Result<(), String>, String>> {
         Box::pin(async move {
-            // A last look: what was acknowledged must still be there.
+            // A final read of each register: every acknowledged write must still be there.
             for register in 0..KEYS {
                 if !self.read(&mut client, &world, register, ReadWay::Latest).await {
                     return Err(format!("register {register} does not answer"));
@@ -193,7 +193,7 @@ impl Registers for kv::Client {
     fn border(register: usize, rng: &mut ChaCha8Rng) -> Option<Bytes> {
         let key = register_key(register);
         let mut border = key[..keyspace::PREFIX_LEN].to_vec();
-        // One letter: a key is never a prefix of a border.
+        // Use a single letter, so that a register's key is never a prefix of a split key.
         border.push(rng.random_range(b'a'..=b'z'));
         Some(border.into())
     }
@@ -209,11 +209,11 @@ impl Registers for kv::Client {
 }
 
 fn decode(value: &[u8]) -> u64 {
-    // A value of another length is one that nobody wrote: the judge finds it.
+    // Map a value of the wrong length to one that was never written, so that the checker reports it.
     value.try_into().map_or(u64::MAX, u64::from_be_bytes)
 }
 
-/// Register `n` lies in user table 100 + n: with the usual borders, in regions of their own.
+/// Returns the key of register `n`, in user table 100 + n. With the default boundaries, each has its own region.
 fn register_key(n: usize) -> Bytes {
     let mut key = keyspace::index_prefix(keyspace::SQL_KEYSPACE, keyspace::FIRST_USER_TABLE + n as u32, 1).to_vec();
     key.extend(b"register");

@@ -1,7 +1,7 @@
 //! [`super::register`] through the public KV service: a strong namespace, plain writes and swaps.
 //!
-//! To the judge of registers a swap is a write like any other. What it promises beyond is judged here: every value is written
-//! once, so no two swaps can have found the same one.
+//! The register checker treats a compare-and-swap as a plain write. This module checks its atomicity: every value is
+//! written once, so no two successful swaps can have found the same value.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -26,11 +26,11 @@ use crate::{
 
 const NAME: &str = "registers";
 
-/// Nodes whose sessions use the public KV service.
+/// A `Tenant` whose sessions use the public KV service.
 #[derive(Default)]
 pub struct Doors(Swapped);
 
-/// Registers and what swaps that were acknowledged have found there.
+/// The register and the old value of each acknowledged compare-and-swap.
 type Swapped = Arc<Mutex<BTreeSet<(usize, Option<Bytes>)>>>;
 
 impl Tenant for Doors {
@@ -45,7 +45,7 @@ impl Tenant for Doors {
     }
 }
 
-/// The service of one node.
+/// A client of one node's public KV service.
 #[derive(Clone)]
 pub struct Door {
     service: PublicKv,
@@ -63,7 +63,7 @@ impl Door {
 }
 
 fn key(register: usize) -> Bytes {
-    // The first letters are where regions are cut.
+    // Start each key with a different letter, because regions are split at single letters.
     Bytes::from(format!("{}register", (b'a' + 6 * register as u8) as char))
 }
 
@@ -102,12 +102,12 @@ impl Registers for Door {
             asked.push(key((register + 1) % KEYS));
         }
         let found = self.service.get(NAME, &asked).await.ok()?.swap_remove(0);
-        // A value of another length is one that nobody wrote: the judge finds it.
+        // Map a value of the wrong length to one that was never written, so that the checker reports it.
         Some(found.map_or(0, |v| v[..].try_into().map_or(u64::MAX, u64::from_be_bytes)))
     }
 
     fn border(_: usize, rng: &mut ChaCha8Rng) -> Option<Bytes> {
-        // The namespace is the first that draws an id.
+        // The namespace is the first object created, so it has the first user table id.
         let letter = rng.random_range(b'a'..=b'z');
         Some(keys::encode(FIRST_USER_TABLE, &[letter]))
     }

@@ -1,4 +1,4 @@
-//! The simulator's own tests: suites of seeds, planted bugs, and the runtime's promises.
+//! The simulator's own tests: suites of seeds, planted bugs, and the runtime's guarantees.
 
 #[cfg(feature = "planted-bugs")]
 mod planted;

@@ -1,9 +1,10 @@
 //! Each planted bug breaks one rule; the simulator must notice within a stated number of seeds.
 //!
-//! A bug that is not found means that a fault is missing, or that a judge is blind.
+//! If a bug is not found, a fault is missing or a checker is blind.
 //!
-//! Four show between two messages, for which seeds have to be lucky, and have tests of their own: `kv`'s `PassUnsaid` in `local::spill` and
-//! `ProveBeforeTimestamp` in `local::row_locks`, `raftstore`'s `ResolveMerging` and `ReadRestoring` in golden scripts.
+//! Four bugs only show in a narrow window between two messages, which few seeds hit. They have their own tests: `kv`'s
+//! `PassUnsaid` in `local::spill` and `ProveBeforeTimestamp` in `local::row_locks`, and `raftstore`'s `ResolveMerging`
+//! and `ReadRestoring` in golden scripts.
 
 use kv::planted::Planted as Kv;
 use pd::Planted as Pd;
@@ -13,7 +14,7 @@ use sim::{
     run::{Kind, run},
 };
 
-/// Seeds 1 to `within` of `kind` with `bug`: at least one must fail.
+/// Runs seeds 1 to `within` of `kind` with `bug` planted, and panics unless one of them fails.
 fn must_be_found(kind: Kind, within: u64, bug: Bug) {
     let settings = Settings { bug };
     for seed in 1..=within {
@@ -250,7 +251,7 @@ fn pd_planning_a_removal_below_quorum_is_found() {
     must_be_found(Kind::Moving, 20, Bug::Pd(Pd::RemovalBelowQuorum));
 }
 
-/// Bugs of gateways.
+/// Tests for the bugs that need SQL gateways.
 #[cfg(feature = "sql")]
 mod gateways {
     use kv::planted::Planted as Kv;

@@ -1,4 +1,4 @@
-//! What the runtime promises, without any cluster.
+//! Tests of the simulator's runtime alone, without a cluster.
 
 use std::{
     sync::{
@@ -19,7 +19,7 @@ fn ms(n: u64) -> Duration {
     Duration::from_millis(n)
 }
 
-/// Three nodes that chat over rough links; the hash of what happened.
+/// Runs three nodes that exchange messages over lossy links, and returns the trace hash and event count.
 fn chatter(seed: u64) -> (u64, u64) {
     let world = World::new(seed, 3);
     let network = Network::new(world.clone());

@@ -1,4 +1,4 @@
-//! Seeds of every workload, until together they have met every fault. `./dev seeds` runs many more.
+//! Runs seeds of every workload until together they have covered every fault. `./dev seeds` runs many more.
 
 use sim::{
     cluster::Settings,
@@ -6,12 +6,12 @@ use sim::{
     run::{Kind, run},
 };
 
-/// Seeds of each workload that run twice, to show that they repeat, unless `FLAREDB_SIM_SEEDS` says otherwise.
+/// The number of seeds per workload that run twice, to check determinism. `FLAREDB_SIM_SEEDS` overrides it.
 const SEEDS: u64 = 1;
-/// Further seeds that run, once each, while a wanted event has not happened yet.
+/// The maximum number of further seeds that run, once each, while a wanted event is not covered yet.
 const EXTRA_SEEDS_MAX: u64 = 30;
 
-/// What no suite may leave out.
+/// The faults and region changes that a suite must cover.
 const FAULTS: &[&str] = &[
     "crashes",
     "unsynced batches lost",
@@ -206,7 +206,7 @@ fn reads_of_newest_versions_have_their_place_in_the_order() {
 
 #[test]
 fn transactions_of_one_snapshot_show_nothing_but_write_skew() {
-    // The faults are those of the others; here it is about the level.
+    // Other suites cover all faults. This one only tests the isolation level.
     let wanted = ["crashes", "lists read and appended to", "lists appended to by somebody else"];
     suite_of(Kind::AppendSnapshot, (seeds() / 2).max(1), &wanted);
 }
@@ -270,7 +270,7 @@ fn registers_in_sql_are_linearizable_on_starved_nodes() {
 #[cfg(feature = "sql")]
 #[test]
 fn money_is_neither_made_nor_lost_in_sql() {
-    // Its regions stay whole.
+    // This workload draws no split keys, so there are no splits or merges.
     let faults = FAULTS.iter().copied().filter(|fault| !["splits", "merges"].contains(fault));
     let wanted: Vec<_> = faults
         .chain([
@@ -355,7 +355,7 @@ fn children_have_parents() {
 #[cfg(feature = "sql")]
 #[test]
 fn rows_are_found_by_indexes_whatever_schema_they_were_written_by() {
-    // Its faults are few and long.
+    // This workload has only a few long faults, so the full list is not required.
     let wanted = [
         "absences",
         "crashes",
@@ -414,7 +414,8 @@ fn the_past_is_the_same_on_every_replica() {
 
 #[test]
 fn money_stays_while_regions_split_and_move() {
-    // Five nodes and twice the time: a seed costs as much as five of the others, and not every fault comes up in few.
+    // With five nodes and twice the time, a seed costs five times as much. So run fewer, and do not require every
+    // fault.
     let wanted = [
         "crashes",
         "elections",

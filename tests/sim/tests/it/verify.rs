@@ -1,4 +1,4 @@
-//! A record that rots in one replica's engine is found, and named.
+//! Replica verification must find a corrupted record in one replica's engine, and report its key range.
 
 use std::{
     sync::{
@@ -17,7 +17,7 @@ use sim::{
     runtime::{Owner, World},
 };
 
-/// The regions that the stores begin with: their replicas are empty, and region n holds what begins with byte n.
+/// The number of stores. Their initial regions are empty, and region n holds the keys that begin with byte n.
 const NODES: usize = 3;
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -43,7 +43,7 @@ fn a_rotten_key_in_one_replica_is_named() {
         }
         let found = changes.verify_all().await.found;
         let named = found.len() == 1 && found[0].contains("r3 differs between s1 and s2 at");
-        // Some records around it, and not the whole region.
+        // The reported range must be a few records around the corrupted one, not the whole region.
         assert!(
             named && found[0].contains(r#"start: b"\x03\x02"#) && found[0].contains(r#"end: b"\x03\x02"#),
             "{found:?}"

@@ -1,4 +1,4 @@
-//! Compares two runs of a program, and tells differences from what SQL leaves open.
+//! Compares two runs of a program, and separates real differences from behaviour that SQL leaves unspecified.
 
 use std::fmt::{self, Write};
 
@@ -10,10 +10,10 @@ use super::{
 };
 use crate::diff::answer::Answer;
 
-/// How a difference shows. Shrinking keeps it.
+/// The visible form of a difference. Shrinking must preserve it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Symptom {
-    /// A statement returns or changes other rows.
+    /// A statement returns or changes different rows.
     Rows,
     /// A table or sequence differs at the end.
     Contents,
@@ -42,15 +42,15 @@ impl fmt::Display for Symptom {
 pub enum Verdict {
     /// The runs agree to their end.
     Equal,
-    /// The runs part at a point where both are right, for this reason. The step of this position is the cause.
+    /// The runs diverge where both are correct. Holds the reason and the index of the step that causes it.
     Unspecified(&'static str, usize),
-    /// FlareDB is wrong at the step of this position.
+    /// FlareDB is wrong at the step with this index.
     Different(Symptom, usize),
 }
 
-/// Beginnings of the SQLSTATEs that a single row can cause. With several such rows, any of their errors may come first.
+/// Prefixes of the SQLSTATEs that a single row can cause. With several such rows, any of their errors may come first.
 const ROW_ERRORS: [&str; 9] = ["21", "22", "23", "27", "44", "P0", "42501", "40001", "55P03"];
-/// Beginnings of the SQLSTATEs that a statement can have before it reads a row. Their order is open too.
+/// Prefixes of the SQLSTATEs that a statement can raise before it reads a row. Their order is unspecified too.
 const STATEMENT_ERRORS: [&str; 5] = ["42", "2B", "3F", "55", "25006"];
 
 fn is_in(group: &[&str], state: &str) -> bool {
@@ -60,7 +60,7 @@ fn is_in(group: &[&str], state: &str) -> bool {
 /// Whether two answers are equal, or are errors of which either may come first. `None` is a wait.
 pub fn answers_agree(theirs: Option<&Answer>, ours: Option<&Answer>) -> bool {
     let (Some(Answer::Refused(a, _)), Some(Answer::Refused(b, _))) = (theirs, ours) else { return theirs == ours };
-    // FlareDB looks for the open cursors of a table (55006) after the DDL has read its rows.
+    // FlareDB checks for open cursors on a table (55006) after the DDL has read its rows.
     let both_in = |group: &[&str]| (a == "0A000" || a == "55006" || is_in(group, a)) && is_in(group, b);
     a == b || missing_feature(ours).is_some() || both_in(&ROW_ERRORS[..]) || both_in(&STATEMENT_ERRORS[..])
 }
@@ -80,7 +80,7 @@ pub struct Comparison {
     pub postgres: Trace,
     /// The run on FlareDB.
     pub flaredb: Trace,
-    /// What the integrity check has found.
+    /// The integrity check's finding, if it failed.
     pub corruption: Option<String>,
 }
 
@@ -129,7 +129,7 @@ impl Comparison {
         Verdict::Different(symptom, step)
     }
 
-    /// Whether the first answers that differ have the same values in each column, only in other rows.
+    /// Returns whether the first differing answers have the same values in each column, only in different rows.
     pub fn differs_by_permutation(&self) -> bool {
         let Verdict::Different(Symptom::Rows | Symptom::Contents, step) = self.verdict() else { return false };
         let [theirs, ours] = [&self.postgres, &self.flaredb].map(|trace| {
@@ -141,7 +141,7 @@ impl Comparison {
         theirs == ours
     }
 
-    /// The steps that wait after the first `events` events.
+    /// Returns the steps that are still waiting after the first `events` events.
     fn waiters(&self, events: usize) -> Vec<usize> {
         let mut waiters = Vec::new();
         for event in &self.postgres.events[..events] {
@@ -197,7 +197,8 @@ impl Comparison {
                 .any(|fact| matches!(fact, Fact::Detaches(name) if !own.contains(&&Fact::Uses(name.clone()))))
     }
 
-    /// Of a step and the open blocks of other sessions, one side rebuilds the indexes of a table, and the other does not write it.
+    /// Returns whether, between a step and the other sessions' open blocks, one side reindexes a table that the other
+    /// side does not write.
     fn is_reader_beside_reindex(&self, step: usize) -> bool {
         let (own, others) = (self.flaredb.steps[step].tree.facts(), self.facts_of_open_blocks(step));
         [(&own, &others), (&others, &own)].into_iter().any(|(rebuilder, reader)| {
@@ -216,7 +217,7 @@ impl Comparison {
         (0..step).filter(is_open).flat_map(|at| steps[at].tree.facts()).collect()
     }
 
-    /// The BEGIN of a serializable block that fails on one server only, after another session has ended a transaction.
+    /// Returns the index of the BEGIN if a serializable block fails on one server only, after another session's commit.
     fn serializable_conflict(&self, at: usize, step: usize, outcomes: [&str; 2]) -> Option<usize> {
         let steps = &self.flaredb.steps;
         let (begin, level) = block_of(steps, step)?;
@@ -259,12 +260,12 @@ impl Comparison {
 /// The outcome of a statement that waits for a lock.
 pub const WAIT: &str = "a wait";
 const SUCCESS: &str = "success";
-/// The outcomes of a statement that meets a lock.
+/// The outcomes of a statement that runs into a lock.
 pub const LOCK_CONFLICTS: [&str; 3] = [WAIT, "55P03", "40P01"];
-/// Characters of an answer that a script shows.
+/// The maximum number of characters that a script shows of one answer.
 const ANSWER_WIDTH_MAX: usize = 400;
 
-/// The outcome of a step, without the rows that the other run has too.
+/// Describes the outcome of a step, omitting the rows that the other run has too.
 fn describe(trace: &Trace, other: &Trace, step: usize) -> String {
     let answer = match (trace.answer(step), other.answer(step)) {
         (Some(Answer::Rows(header, rows)), _) if rows.is_empty() => header.join(", "),

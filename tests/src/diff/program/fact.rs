@@ -1,6 +1,6 @@
-//! What the parts of a statement do. The generator records it, so that nothing has to be read back from SQL text.
+//! Facts about the effects of a statement's parts. The generator records them, so that SQL text need not be parsed.
 
-/// Identifies a table together with its partitions, inheritance children, views and later namesakes.
+/// Identifies a table together with its partitions, inheritance children, views and later tables of the same name.
 pub type TableId = usize;
 
 /// A property of one part of a statement.
@@ -34,8 +34,8 @@ pub enum Fact {
     FirstRowOnly,
     /// A function body in PL/pgSQL.
     PlPgSql,
-    /// Gives a name or a literal another meaning, without a change of the search path.
+    /// Changes what a name or literal resolves to, without changing the search path.
     ChangesResolution,
-    /// Calls a function whose result counts its calls.
+    /// Calls a function that returns its own call count.
     DrawsNumber,
 }

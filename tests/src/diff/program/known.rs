@@ -1,6 +1,7 @@
-//! Recognises the kinds of `tests/known_failures.txt` in a shrunk program.
+//! Recognises the known failures listed in `tests/known_failures.txt` in a shrunk program.
 //!
-//! Shrinking has removed every step and fact that the difference does not need. A kind applies if one statement still has all its ingredients.
+//! Shrinking has removed every step and fact that the difference does not need. A known failure applies if one
+//! statement still meets all of its conditions.
 
 use super::{
     compare::{Comparison, Symptom, Verdict},
@@ -13,9 +14,9 @@ type Rule = fn(&Statement, TableId) -> bool;
 
 const RULES: &[(&str, Rule)] = &[("function_plan_cache", function_plan_cache)];
 
-/// The `listed` kinds that explain a difference, each with the position of its statement.
+/// Returns the `listed` failure kinds that explain a difference, each with the position of its statement.
 ///
-/// Internal errors, corruption and refusals are never known.
+/// Internal errors, corruption and 0A000 errors never count as known failures.
 pub fn causes(comparison: &Comparison, listed: &[String]) -> Vec<(&'static str, usize)> {
     match comparison.verdict() {
         Verdict::Different(Symptom::Internal | Symptom::Corruption, _) => return Vec::new(),
@@ -39,7 +40,7 @@ struct Statement<'a> {
     comparison: &'a Comparison,
     position: usize,
     steps: &'a [Step],
-    /// Its facts, with those of the functions, views and prepared statements that it uses.
+    /// The statement's facts, including those of the functions, views and prepared statements that it uses.
     facts: Vec<&'a Fact>,
 }
 
@@ -49,7 +50,7 @@ impl<'a> Statement<'a> {
         Statement { comparison, position: at, steps, facts: expand(steps, steps[at].tree.facts()) }
     }
 
-    /// The number of its parts that write `table`.
+    /// Returns the number of the statement's parts that write `table`.
     fn writes(&self, table: TableId) -> usize {
         self.facts.iter().filter(|fact| matches!(fact, Fact::Writes(id) if *id == table)).count()
     }
@@ -59,13 +60,13 @@ impl<'a> Statement<'a> {
         expand(self.steps, facts_of_steps_with(self.steps, &Fact::AttachesTo(table)))
     }
 
-    /// Its facts, with the attachments of the tables that it writes.
+    /// Returns the statement's facts, plus those of the triggers, defaults, policies and rules of the tables it writes.
     fn with_attachments(&self) -> Vec<&'a Fact> {
         let written = (0..TABLES_MAX).filter(|table| self.writes(*table) > 0);
         written.flat_map(|table| self.attachments(table)).chain(self.facts.iter().copied()).collect()
     }
 
-    /// The outcomes on PostgreSQL and FlareDB, if the runs part at this statement in more than its rows.
+    /// Returns the outcomes on PostgreSQL and FlareDB, if the runs first diverge in this statement's outcome.
     fn outcomes(&self) -> Option<(String, String)> {
         match self.comparison.verdict() {
             Verdict::Different(Symptom::Outcome(theirs, ours), at) if at == self.position => Some((theirs, ours)),
@@ -92,14 +93,14 @@ fn expand<'a>(steps: &'a [Step], mut facts: Vec<&'a Fact>) -> Vec<&'a Fact> {
     facts
 }
 
-/// The session runs PL/pgSQL before and after a name or a literal gets another meaning.
+/// Returns whether the session runs PL/pgSQL both before and after a name or literal changes its meaning.
 fn function_plan_cache(statement: &Statement, _: TableId) -> bool {
     let Statement { comparison, steps, position, .. } = *statement;
     let runs_plpgsql = |at: usize| {
         let is_own = steps[at].session == steps[position].session && !steps[at].is_definition();
         is_own && Statement::new(comparison, at).with_attachments().contains(&&Fact::PlPgSql)
     };
-    // PostgreSQL's kept plan rejects a field of NEW whose type has changed.
+    // PostgreSQL's cached plan rejects a field of NEW whose type has changed.
     let has_stale_type = statement.outcomes().is_some_and(|(theirs, _)| theirs == "42804");
     let cause = if has_stale_type { Fact::Rewrites } else { Fact::ChangesResolution };
     let change = steps[..position].iter().rposition(|step| step.tree.facts().contains(&&cause));

@@ -1,4 +1,4 @@
-//! Random programs on FlareDB and on PostgreSQL: `./dev diff --programs N`.
+//! Runs random multi-session programs on FlareDB and on PostgreSQL: `./dev diff --programs N`.
 //!
 //! ```text
 //!   seed ─► generate ─► steps of up to three sessions ─► server (PostgreSQL) ─► trace ─┐
@@ -11,11 +11,13 @@
 //! steps of the other sessions go ahead. Triggers and functions record their calls in a table. At the end all sessions commit, all
 //! tables and sequences are compared, and FlareDB checks the integrity of each table.
 //!
-//! What SQL leaves open is no difference. Rows are compared as multisets. Where an outcome could depend on the order in which a
-//! statement visits rows, PostgreSQL runs the program again with other plans and physical orders. `compare` has the other rules.
-//! After such a point, or a difference of a known kind, the program runs again without the step that caused it, so it hides nothing else.
+//! Behaviour that SQL leaves unspecified does not count as a difference. Rows are compared as multisets. If an outcome
+//! could depend on the order in which a statement visits rows, PostgreSQL reruns the program with other plans and
+//! physical row orders. `compare` has the remaining rules. After an unspecified outcome or a known failure, the program
+//! is rerun without the step that caused it, so that the step cannot mask other differences.
 //!
-//! A statement that needs a missing feature (`refusal`) is counted. PostgreSQL gets a failing one in its place, and the comparison goes on.
+//! A statement that needs a missing feature (see `refusal`) is counted. PostgreSQL runs a failing statement in its
+//! place, and the comparison continues.
 
 mod compare;
 mod fact;

@@ -6,16 +6,16 @@ use super::{
 };
 use crate::diff::answer::Answer;
 
-/// Parts of the messages. `docs/sql.md` or `tests/known_failures.txt` names each feature.
+/// Substrings of the error messages. Each feature is listed in `docs/sql.md` or `tests/known_failures.txt`.
 const MISSING_FEATURES: &[&str] = &["ALTER COLUMN TYPE behind changes of rows"];
 
-/// The missing feature that an answer names.
+/// Returns the missing feature that an error answer names, if any.
 pub fn missing_feature(answer: Option<&Answer>) -> Option<&'static str> {
     let Answer::Refused(state, message) = answer? else { return None };
     MISSING_FEATURES.iter().copied().find(|feature| state == "0A000" && message.contains(*feature))
 }
 
-/// Puts a failing statement in the place of each one that needs a missing feature.
+/// Replaces each statement that needs a missing feature with one that fails.
 pub fn with_refusals(program: &[Step], flaredb: &Trace) -> Vec<Step> {
     const FAILURE: &str = "SELECT 1 / 0";
     let replace = |(at, step): (usize, &Step)| match missing_feature(flaredb.answer(at)) {

@@ -1,4 +1,4 @@
-//! Shares seeds out among workers, and sums up their results.
+//! Distributes seeds among workers, and summarises their results.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -19,9 +19,9 @@ use super::{
 };
 use crate::{diff::answer::Answer, known_failures, postgres::Postgres};
 
-/// Seeds that the summary names for each of its lines.
+/// The number of example seeds shown on each line of the summary.
 const SEEDS_SHOWN: usize = 5;
-/// Runs of one program at most, each without a further step that is left open or of a known kind.
+/// The maximum number of runs of one program. Each rerun removes one more unspecified or known-failing step.
 const ROUNDS_MAX: usize = 5;
 
 /// How programs are run.
@@ -31,7 +31,7 @@ pub struct Options {
     pub workers: usize,
     /// Whether each program ends with `flaredb.check_table`.
     pub checks_integrity: bool,
-    /// Whether the scripts of known kinds, and of what is left open, are printed too.
+    /// Whether to also print the scripts of known failures and of unspecified outcomes.
     pub shows_known: bool,
     /// The value of `flaredb.columnar` in all sessions. With `auto` each program has its own.
     pub columnar: &'static str,
@@ -46,13 +46,13 @@ pub struct Summary {
     pub equal: usize,
     /// Statements on which the servers agree.
     pub statements: usize,
-    /// Those of them that fail.
+    /// The number of agreeing statements that fail.
     pub errors: usize,
-    /// Those of them that wait for a lock.
+    /// The number of agreeing statements that wait for a lock.
     pub waits: usize,
-    /// The scripts of the differences that are of no known kind.
+    /// The scripts of the differences that are not known failures.
     pub failures: Vec<String>,
-    /// Differences that a second run did not show.
+    /// The number of differences that a second run did not reproduce.
     pub races: usize,
     seeds: BTreeMap<String, Vec<u64>>,
 }
@@ -108,7 +108,8 @@ struct Run<'a> {
     found: &'a (dyn Fn(&str) + Sync),
 }
 
-/// Runs one program for each seed. `found` gets each script at once. Fails if PostgreSQL cannot be set up.
+/// Runs one program for each seed. Calls `found` with each script as soon as it is found. Fails if PostgreSQL cannot be
+/// set up.
 pub async fn compare_programs(
     seeds: impl Iterator<Item = u64>,
     options: Options,
@@ -164,7 +165,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Shrinks a difference and records it. Returns the position of its cause, unless it is a failure.
+    /// Shrinks a difference and records it. Returns the position of the step that caused it, or `None` for a failure.
     async fn classify(
         &self,
         tester: &mut Tester,
@@ -196,7 +197,7 @@ impl Run<'_> {
             self.accept(seed, format!("known: {kind}"), &comparison);
             return Ok(Some(cause));
         }
-        // The variants cannot try every permutation of the numbers.
+        // The numbers depend on the row order, and the PostgreSQL variants cannot cover every permutation.
         if let Some(at) = program.iter().rposition(|step| step.tree.facts().contains(&&Fact::DrawsNumber))
             && comparison.differs_by_permutation()
             && tester.depends_on_order(&program, &comparison).await?
@@ -237,7 +238,8 @@ fn command(seed: u64, columnar: &str) -> String {
     format!("./dev diff --programs 1 --seed {seed} --columnar {columnar}")
 }
 
-/// Runs the scripts of a text, one a paragraph, and returns those that differ. A script has no facts, so known kinds differ too.
+/// Runs the scripts in `text`, one per paragraph, and returns those whose answers differ. Parsed scripts carry no
+/// facts, so known failures are reported too.
 pub async fn replay_programs(text: &str, checks_integrity: bool) -> Result<Vec<String>> {
     let postgres = start_postgres().await?;
     let mut tester = Tester::new(&postgres, 0).await?;

@@ -18,14 +18,14 @@ use crate::{
     wait::Stopwatch,
 };
 
-/// A statement that neither ends nor waits for a lock within this time hangs.
+/// A statement that neither ends nor waits for a lock within this time is considered hung.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Where a wait is likely: the time between two looks at the locks, and how many looks in a row must show the wait.
+/// Lock polling where a wait is expected: the interval, and how many consecutive polls must show the wait.
 const EAGER_POLL: (Duration, usize) = (Duration::from_millis(8), 2);
-/// The same where PostgreSQL did not wait. Together they outlast FlareDB's deadlock detection.
+/// Lock polling where PostgreSQL did not wait. In total it lasts longer than FlareDB's deadlock detection.
 const LAZY_POLL: (Duration, usize) = (Duration::from_millis(150), 3);
 
-/// The roles that programs use. They exist once for each server.
+/// Creates the roles that programs use. Run once per server.
 pub const ROLES: &str = "CREATE ROLE alice; CREATE ROLE bob";
 /// The session that reads the tables at the end.
 pub const INSPECTOR: char = 'z';
@@ -35,7 +35,7 @@ pub const INSPECTOR: char = 'z';
 pub struct Event {
     /// The step's position in [`Trace::steps`].
     pub step: usize,
-    /// `None` for a wait.
+    /// The step's answer, or `None` if it begins to wait.
     pub answer: Option<Answer>,
 }
 
@@ -44,7 +44,7 @@ pub struct Event {
 pub struct Trace {
     /// The program, then a COMMIT for each open block, then a query for each relation.
     pub steps: Vec<Step>,
-    /// What happened, in order.
+    /// The events, in order.
     pub events: Vec<Event>,
     /// Qualified names of the tables and sequences at the end, and whether each is a table.
     pub relations: Vec<(String, bool)>,
@@ -64,18 +64,18 @@ impl Trace {
         }
     }
 
-    /// Whether a step has waited for a lock.
+    /// Returns whether a step has waited for a lock.
     pub fn has_waited(&self, step: usize) -> bool {
         self.events.iter().any(|event| event.step == step && event.answer.is_none())
     }
 
-    /// Whether a connection was lost or a statement hung.
+    /// Returns whether a connection was lost or a statement hung.
     pub fn is_broken(&self) -> bool {
         self.events.iter().any(|event| matches!(event.answer, Some(Answer::Lost(_))))
     }
 }
 
-/// Makes PostgreSQL visit rows in another order.
+/// Settings that make PostgreSQL visit rows in a different order.
 #[derive(Clone, Copy, Debug)]
 pub struct Variant {
     /// The expression by which tables are sorted before each step.
@@ -93,7 +93,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// Takes over the empty database of `connection`. On FlareDB, programs get a database beside that one.
+    /// Connects to the empty database of `connection`. On FlareDB, programs run in a separate database, `program`.
     pub async fn connect(dialect: Dialect, connection: &str) -> Result<Server> {
         let monitor = connect(connection).await?;
         let (setup, parameters) = match dialect {
@@ -131,7 +131,8 @@ impl Server {
 
     /// Runs a program in an empty database. Fails if the server cannot be reached or reset.
     ///
-    /// `reference` is an earlier run on PostgreSQL. It names the relations to read at the end, and tells where waits are likely.
+    /// `reference` is an earlier run on PostgreSQL. It supplies the relations to read at the end, and shows where waits
+    /// are likely.
     pub async fn run(
         &mut self,
         program: &[Step],
@@ -175,7 +176,7 @@ impl Server {
         Ok(self.monitor.query(sql, &[]).await?.iter().map(|row| (row.get(0), row.get(1))).collect())
     }
 
-    /// Runs `flaredb.check_table` on the tables of the last run. Describes the first table that is not sound.
+    /// Runs `flaredb.check_table` on the tables of the last run. Describes the first table that fails the check.
     pub async fn check_integrity(&self, trace: &Trace) -> Option<String> {
         let first_query = trace.steps.len() - trace.relations.len();
         for (at, (name, is_table)) in trace.relations.iter().enumerate() {
@@ -206,7 +207,7 @@ impl Scheduler<'_> {
         &self.server.sessions[&self.trace.steps[step].session]
     }
 
-    /// Always starts the first remaining step whose session is idle.
+    /// Runs `steps`, always starting the first remaining one whose session is idle.
     async fn run(&mut self, steps: Vec<Step>, variant: Option<Variant>) -> Result<()> {
         let mut queue: Vec<usize> = (self.trace.steps.len()..).take(steps.len()).collect();
         self.trace.steps.extend(steps);
@@ -229,7 +230,8 @@ impl Scheduler<'_> {
         Ok(())
     }
 
-    /// Sorting locks the tables. So a block sorts them itself only if no other session has a step before the block's end.
+    /// Sorts the tables' rows for `variant`. Sorting locks the tables, so a session in a block sorts them itself only
+    /// if no other session has a step before the block ends.
     async fn sort_rows(&self, step: usize, variant: Variant) {
         let steps = &self.trace.steps;
         let boundary = steps[step..].iter().find(|later| later.ends_block() || later.session != steps[step].session);
@@ -240,7 +242,8 @@ impl Scheduler<'_> {
         session.query(&format!("SELECT tester.sort_rows('{}')", variant.sort_key)).await;
     }
 
-    /// Collects answers until each running step waits for a lock. Without a new step the sessions are deadlocked, and one step must end.
+    /// Collects answers until every running step waits for a lock. If `new_step` is `None`, the sessions are
+    /// deadlocked, so this waits for at least one step to end.
     async fn settle(&mut self, new_step: Option<usize>) -> Result<Vec<Event>> {
         let (mut events, mut sightings, watch) = (Vec::new(), 0, Stopwatch::start());
         while !self.running.is_empty() {
@@ -267,7 +270,7 @@ impl Scheduler<'_> {
         Ok(events)
     }
 
-    /// Whether all running steps were waiting at this point of the reference run.
+    /// Returns whether all running steps were waiting at this point of the reference run.
     fn expects_waits(&self, new_step: Option<usize>) -> bool {
         let Some(reference) = self.reference.filter(|_| self.server.dialect == Dialect::FlareDb) else { return true };
         let from_here = || reference.events.iter().skip_while(|event| Some(event.step) != new_step);

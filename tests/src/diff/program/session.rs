@@ -1,4 +1,5 @@
-//! A client of the wire protocol. tokio-postgres hides command tags, and loses its connection when COPY FROM fails before the data.
+//! A minimal wire protocol client. tokio-postgres does not suffice: it hides command tags, and loses its connection
+//! when COPY FROM fails before the data.
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use bytes::BytesMut;
@@ -21,7 +22,7 @@ use crate::diff::answer::Answer;
 
 /// A session of a program.
 pub struct Session {
-    /// The server's process id for it.
+    /// The session's backend process id.
     pub pid: i32,
     connection: Mutex<Connection>,
 }
@@ -46,7 +47,8 @@ impl Session {
     /// Drops settings, temporary tables, prepared statements and advisory locks. Returns whether the session is like a new one.
     pub async fn discard(&self) -> bool {
         self.connection.lock().await.prepared.clear();
-        // The temporary schema outlives DISCARD, and so the next temporary table would not change the search path.
+        // The temporary schema survives DISCARD, so the next temporary table would not change the search path as it
+        // does in a new session.
         matches!(self.query("DISCARD ALL").await, Answer::Rows(..))
             && matches!(self.query("SELECT 1 WHERE pg_my_temp_schema() <> 0").await, Answer::Rows(_, rows) if rows.is_empty())
     }

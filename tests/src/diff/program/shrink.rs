@@ -12,7 +12,7 @@ use super::{
 };
 use crate::wait::Stopwatch;
 
-/// Shrinking of one program ends after this time. A program that hangs costs a minute for each attempt.
+/// The time limit for shrinking one program. A program that hangs costs a minute per attempt.
 const TIME_MAX: std::time::Duration = std::time::Duration::from_secs(300);
 
 /// The smallest program so far that shows a difference.
@@ -23,7 +23,7 @@ pub struct Shrinker<'a> {
     pub program: Vec<Step>,
     /// The position that each step had before shrinking.
     pub origins: Vec<usize>,
-    /// Its runs.
+    /// The program's runs on both servers.
     pub comparison: Comparison,
 }
 
@@ -33,14 +33,14 @@ impl<'a> Shrinker<'a> {
         Shrinker { tester, watch: Stopwatch::start(), origins: (0..program.len()).collect(), program, comparison }
     }
 
-    /// Whether a second run shows the difference too.
+    /// Returns whether a second run reproduces the difference.
     pub async fn repeats(&mut self) -> Result<bool> {
         let reference = self.tester.reference(&self.program).await?;
         let again = self.tester.compare(&self.program, reference, self.comparison.corruption.is_some()).await?;
         Ok(again.verdict() == self.comparison.verdict())
     }
 
-    /// Shrinks until every remaining step and fact is needed, which is enough to tell the kind of the difference.
+    /// Shrinks until every remaining step and fact is needed, which is enough to recognise a known failure.
     ///
     /// `suspects` are the positions of the likely causes. A good guess saves most attempts.
     pub async fn isolate(&mut self, suspects: &[usize]) -> Result<()> {
@@ -63,19 +63,19 @@ impl<'a> Shrinker<'a> {
         Ok(())
     }
 
-    /// The first of the `listed` kinds that explains the difference, and the original position of the statement of that kind.
+    /// Returns the first `listed` failure kind that explains the difference, and its statement's original position.
     pub async fn known_kind(&mut self, listed: &[String]) -> Result<Option<(&'static str, usize)>> {
         let causes = known::causes(&self.comparison, listed);
         Ok(causes.into_iter().find_map(|(kind, at)| Some((kind, *self.origins.get(at)?))))
     }
 
-    /// Shrinks the rest, for the reader.
+    /// Shrinks the remaining statement text, to make the report easier to read.
     pub async fn simplify(&mut self) -> Result<()> {
         self.cut_statements(false).await?;
         self.remove_steps(1).await.map(drop)
     }
 
-    /// Goes backwards, so that an object's users are gone before its definition is tried.
+    /// Tries to remove `width` steps at a time. Works backwards, so that an object's uses go before its definition.
     async fn remove_steps(&mut self, width: usize) -> Result<bool> {
         let (mut end, mut progress) = (self.program.len(), false);
         while end > 0 {
@@ -86,7 +86,7 @@ impl<'a> Shrinker<'a> {
         Ok(progress)
     }
 
-    /// Tries the program without some steps. The end of a block stays while its BEGIN does, and goes with it.
+    /// Tries the program without some steps. A COMMIT or ROLLBACK is kept exactly when its BEGIN is.
     async fn remove(&mut self, is_removed: impl Fn(usize) -> bool) -> Result<bool> {
         let mut open = Vec::new();
         let mut kept: Vec<usize> = Vec::new();
@@ -107,7 +107,7 @@ impl<'a> Shrinker<'a> {
         Ok(is_smaller)
     }
 
-    /// Tries the cuts that remove a fact, or all others.
+    /// Tries the cuts that remove a fact if `removes_facts`, and all other cuts otherwise.
     async fn cut_statements(&mut self, removes_facts: bool) -> Result<bool> {
         let mut progress = false;
         for at in (0..self.program.len()).rev() {

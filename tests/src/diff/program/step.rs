@@ -73,12 +73,12 @@ impl Step {
         Step { session, action, tree: found.expect("transaction control").1.into() }
     }
 
-    /// Whether the step is COMMIT or ROLLBACK.
+    /// Returns whether the step is COMMIT or ROLLBACK.
     pub fn ends_block(&self) -> bool {
         matches!(self.action, Action::Commit | Action::Rollback)
     }
 
-    /// Whether the step creates something whose statements run only later.
+    /// Returns whether the step defines an object, such as a function or trigger, whose statements run only later.
     pub fn is_definition(&self) -> bool {
         self.tree.facts().iter().any(|fact| matches!(fact, Fact::Defines(_) | Fact::AttachesTo(_)))
     }
@@ -114,7 +114,7 @@ pub fn parse(script: &str) -> Result<Vec<Step>> {
     lines.map(|line| Step::parse(line).with_context(|| line.to_owned())).collect()
 }
 
-/// The position of BEGIN and the level of the block that holds the step at `position`, if there is one.
+/// Returns the BEGIN's position and the isolation level of the block that contains the step at `position`, if any.
 pub fn block_of(steps: &[Step], position: usize) -> Option<(usize, Isolation)> {
     let own = (0..position).rev().filter(|&at| steps[at].session == steps[position].session);
     let begins = own.take_while(|&at| !steps[at].ends_block()).filter_map(|at| match steps[at].action {

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{cluster::Cluster, lock_waits::Dialect, postgres::Postgres};
 
-/// Runs after which a new FlareDB process takes over, so that the garbage of dropped databases does not slow later programs.
+/// FlareDB is restarted after this many runs, so that the garbage of dropped databases does not slow later programs.
 const RUNS_PER_PROCESS: usize = 200;
 
 const VARIANTS: [Variant; 6] = [
@@ -22,7 +22,7 @@ const VARIANTS: [Variant; 6] = [
     Variant { sort_key: "ref", disabled_methods: &["indexscan"] },
 ];
 
-/// Runs programs on a database of PostgreSQL and on a FlareDB process of its own.
+/// Runs programs on its own PostgreSQL database and its own FlareDB process.
 pub struct Tester {
     postgres: Server,
     flaredb: Option<(Server, Cluster)>,
@@ -74,7 +74,8 @@ impl Tester {
         Ok(Comparison { postgres, flaredb, corruption })
     }
 
-    /// The comparison's verdict, unless PostgreSQL gives FlareDB's answer with another plan or row order.
+    /// Returns the comparison's verdict, or `Unspecified` if PostgreSQL agrees with FlareDB under another plan or row
+    /// order.
     pub async fn verdict(&mut self, program: &[Step], comparison: &Comparison) -> Result<Verdict> {
         let verdict = comparison.verdict();
         if let Verdict::Different(Symptom::Rows | Symptom::Contents | Symptom::Outcome(..), step) = verdict {
@@ -90,7 +91,7 @@ impl Tester {
         Ok(verdict)
     }
 
-    /// Whether PostgreSQL's own answer, where the runs part, changes with the plan or the row order.
+    /// Returns whether PostgreSQL's own answer at the point of divergence changes with the plan or the row order.
     pub async fn depends_on_order(&mut self, program: &[Step], comparison: &Comparison) -> Result<bool> {
         let Comparison { postgres, flaredb, .. } = comparison;
         let program = with_refusals(program, flaredb);

@@ -1,4 +1,4 @@
-//! pgbench: its own tables, its three scripts, in three protocol modes; then the sums must agree.
+//! Runs pgbench's three built-in scripts in all three protocol modes, then checks that the balances agree.
 
 use std::process::Command;
 
@@ -25,7 +25,7 @@ async fn the_sums_agree_after_all_scripts_in_all_modes() {
     pgbench(node, &["-i", "-q", "-s", "1"]);
     for script in ["tpcb-like", "simple-update", "select-only"] {
         for mode in ["simple", "extended", "prepared"] {
-            // None is repeated: transactions that meet wait for each other.
+            // No retries are needed: conflicting transactions wait for each other.
             let options = ["-n", "-b", script, "-M", mode, "-c", "4", "-t", "20"];
             let out = pgbench(node, &options);
             assert!(out.contains("number of transactions actually processed: 80/80"), "{script} {mode}: {out}");

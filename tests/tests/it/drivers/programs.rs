@@ -1,4 +1,4 @@
-//! psql and psycopg, as programs.
+//! Tests with psql and psycopg, run as external programs.
 
 use std::process::{Command, Output};
 
@@ -49,7 +49,7 @@ async fn a_person_in_psql() {
     assert!(error.contains('^'), "the place: {error}");
 }
 
-/// The commands that begin with a backslash ask the system tables.
+/// Checks psql's backslash commands, which query the system catalogs.
 fn psqls_questions(node: &Node) {
     for command in [r"\d", r"\dt", r"\dt+", r"\l", r"\l+", r"\dn", r"\dn+", r"\du", r"\di+", r"\dx", r"\dp", r"\db+"] {
         said(psql(node, &["-c", command]));
@@ -90,7 +90,7 @@ async fn psycopg_3_with_scram_over_tls() {
     let cluster = Cluster::start_secured(3);
     cluster.nodes()[0].set_password("postgres", "pencil").expect("the first password");
     let script = tests::source::root().join("tests/tests/it/drivers/psycopg_3.py");
-    // Debian's psycopg belongs to Debian's python, not to the first one in PATH.
+    // Debian's psycopg is installed for Debian's python, which may not be the first one in PATH.
     let output = Command::new("/usr/bin/python3")
         .arg(script)
         .envs([("PGPASSWORD", "pencil"), ("PGSSLMODE", "verify-full"), ("PGCHANNELBINDING", "require")])

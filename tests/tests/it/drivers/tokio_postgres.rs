@@ -188,7 +188,7 @@ async fn a_statement_is_cancelled() {
     let cancel = client.cancel_token();
     client.batch_execute("CREATE TABLE n (a int PRIMARY KEY)").await.expect("a table");
     client.batch_execute("INSERT INTO n SELECT * FROM generate_series(1, 1000)").await.expect("rows");
-    // A thousand to the fourth: nobody waits for that.
+    // A join of 1000^4 rows, which will not finish before it is cancelled.
     let sleeping = client.batch_execute("SELECT count(*) FROM n a, n b, n c, n d WHERE a.a + b.a + c.a + d.a = 0");
     let cancelling = async {
         loop {
@@ -201,7 +201,7 @@ async fn a_statement_is_cancelled() {
         () = cancelling => unreachable!("it goes on until the statement ends"),
     };
     assert_eq!(error.code(), Some(&SqlState::QUERY_CANCELED));
-    // A request that was on its way may still hit the next statement, as PostgreSQL's documentation warns.
+    // A cancel request still in flight may hit the next statement, as PostgreSQL's documentation warns.
     wait::until("the session goes on", Duration::from_secs(10), || async {
         Ok(client.batch_execute("SELECT 1").await?)
     })

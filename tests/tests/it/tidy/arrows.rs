@@ -1,4 +1,4 @@
-//! Which crate may know which.
+//! Checks the allowed dependencies between crates, and between the modules of the SQL crates.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,7 +10,7 @@ use tests::source;
 
 use super::none;
 
-/// Crate → workspace crates it may depend on, tests included. `sim` may see all but `server`.
+/// For each crate, the workspace crates that it may depend on, including in tests.
 const ARROWS: &[(&str, &[&str])] = &[
     ("proto", &[]),
     ("raftstore", &["proto"]),
@@ -33,7 +33,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("tests", &["proto", "raftstore", "kv", "pd", "node", "history", "platform", "sim"]),
 ];
 
-/// Outside crates that only the named crates may link, and why.
+/// External crates that only the listed crates may link, with the reason.
 const WALLS: &[(&str, &[&str], &str)] = &[
     ("datafusion", &["columnar"], "the store, its simulator and everything under them build in seconds without it"),
     ("arrow", &["catalog", "table", "planner", "executor", "columnar", "session"], "rows are bytes below sql"),
@@ -103,7 +103,7 @@ fn walls_hold() {
     none("walls", findings);
 }
 
-/// The modules that a text names, by `crate::…`. `shown`: what the crate's root hands on, with its module.
+/// Returns the modules that `text` refers to by `crate::…`. `shown` maps the crate root's re-exports to their modules.
 fn named_modules(text: &str, modules: &BTreeSet<String>, shown: &BTreeMap<String, String>) -> BTreeSet<String> {
     let mut names = Vec::new();
     let code: String = text.lines().filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join(" ");
@@ -135,7 +135,7 @@ fn named_modules(text: &str, modules: &BTreeSet<String>, shown: &BTreeMap<String
     names.into_iter().map(word).filter_map(module).collect()
 }
 
-/// A way from a module back to itself.
+/// Returns a dependency cycle between modules, if there is one.
 fn circle(arrows: &BTreeMap<String, BTreeSet<String>>) -> Option<Vec<String>> {
     fn walk<'a>(
         at: &'a str,
@@ -187,7 +187,7 @@ fn modules_of_the_sql_crates_import_downwards() {
     none("circles between modules", crates.into_iter().filter_map(finding).collect());
 }
 
-/// `-p sim` builds in seconds; the tests of the workspace have SQL in the simulator all the same.
+/// `-p sim` must build without SQL, to stay fast. The workspace's tests must still enable SQL in the simulator.
 #[test]
 fn the_simulator_has_sql_on_demand() {
     let all = metadata();

@@ -1,4 +1,4 @@
-//! Documents that must be there, and stay short.
+//! Checks that the required documents exist and stay short.
 
 use std::fs;
 
@@ -7,7 +7,7 @@ use tests::source;
 use super::none;
 
 const ARCHITECTURE_LINES_MAX: usize = 200;
-/// An essay says what the crate is, draws it, and says what it does not do.
+/// The minimum length of a crate's `//!` overview, which gives its purpose, a diagram, and what it does not do.
 const ESSAY_LINES_MIN: usize = 10;
 
 fn read(path: &str) -> String {

@@ -1,7 +1,8 @@
-//! DataFusion is compiled once, whatever is built.
+//! Checks that DataFusion is compiled only once, whichever packages are built.
 //!
-//! Cargo unifies features over the packages it is asked to build: `-p columnar` could give a crate below DataFusion other features
-//! than `--workspace`, and all of it would be compiled anew (minutes). `sql/columnar/Cargo.toml` pins those features; here they are compared.
+//! Cargo unifies features over the packages it is asked to build. So `-p columnar` could give a dependency of
+//! DataFusion other features than `--workspace` does, which would recompile it all (minutes). `sql/columnar/Cargo.toml`
+//! pins those features, and this test compares them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

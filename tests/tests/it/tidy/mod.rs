@@ -1,6 +1,6 @@
-//! The rules of the house. A rule that does not fail is a wish.
+//! The repository's coding rules, enforced as tests.
 //!
-//! Each rule collects all that breaks it, so that one run names everything.
+//! Each rule collects all of its violations, so that one run reports them all.
 
 mod arrows;
 mod documents;
@@ -9,7 +9,7 @@ mod purity;
 mod sizes;
 mod words;
 
-/// Fails with every finding, one a line.
+/// Fails if there are any findings, listing one per line.
 fn none(rule: &str, findings: Vec<String>) {
     assert!(findings.is_empty(), "{rule}:\n  {}", findings.join("\n  "));
 }

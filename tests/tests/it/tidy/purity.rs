@@ -1,10 +1,10 @@
-//! Decisions live in cores without clock, randomness, disk, socket, `async` or lock.
+//! Checks that decision logic lives in pure cores: no clock, randomness, disk, socket, `async` or lock.
 
 use tests::source;
 
 use super::none;
 
-/// Folders and files that hold only decisions (design: pure cores, thin drivers).
+/// The folders and files that must be pure. Their I/O is done by thin drivers.
 const PURE: &[&str] = &[
     "proto/src/",
     "history/src/",
@@ -83,7 +83,7 @@ const PURE: &[&str] = &[
     "server/src/pgwire/backend.rs",
 ];
 
-/// What a core has no use for.
+/// Source text that must not appear in a pure core.
 const IMPURE: &[&str] = &[
     "async fn",
     "async move",
@@ -101,7 +101,7 @@ const IMPURE: &[&str] = &[
     "std::env",
 ];
 
-/// Calls that only drivers make: what, where it is allowed, what to do instead.
+/// Calls that only drivers may make: the call, the paths where it is allowed, and the alternative.
 const DRIVER_CALLS: &[(&str, &[&str], &str)] = &[
     (
         "Instant::now",
@@ -173,7 +173,7 @@ fn only_drivers_touch_the_world() {
     let mut findings = Vec::new();
     for file in source::rust_files() {
         let code = file.code();
-        // A file of tests beside the core may use temporary folders.
+        // A crate's own tests may use temporary folders.
         if file.path.contains("/tests/") && !file.path.starts_with("tests/") {
             continue;
         }
@@ -187,7 +187,7 @@ fn only_drivers_touch_the_world() {
     none("calls outside drivers", findings);
 }
 
-/// Line numbers, from 1, where `word` stands as a whole path.
+/// Returns the 1-based numbers of the lines that contain `word`, other than as the tail of a longer identifier.
 fn lines_with<'a>(code: &'a str, word: &'a str) -> impl Iterator<Item = usize> + 'a {
     code.lines()
         .enumerate()

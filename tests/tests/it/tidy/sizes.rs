@@ -1,4 +1,4 @@
-//! Small rooms: files, structs. Functions are clippy's (`too_many_lines`, clippy.toml).
+//! Size limits for files and structs. Clippy limits functions (`too_many_lines` in clippy.toml).
 
 use std::sync::LazyLock;
 
@@ -12,7 +12,7 @@ const FILE_P90_MAX: usize = 700;
 const FILE_MAX: usize = 1_000;
 const STRUCT_FIELDS_MAX: usize = 15;
 
-/// Homogeneous tables may be long: one row a line, no logic.
+/// Files exempt from the size limits: uniform tables with one row per line and no logic.
 const TABLES: &[&str] = &[];
 
 #[test]
@@ -50,7 +50,7 @@ fn structs_are_small() {
     none("struct sizes", findings);
 }
 
-/// Structs with named fields, and how many. Relies on rustfmt: a field is a line of the block's first level.
+/// Returns each struct with named fields and its field count. Relies on rustfmt putting each field on its own line.
 fn structs(code: &str) -> Vec<(String, usize)> {
     static OPEN: LazyLock<Regex> = LazyLock::new(|| {
         Regex::new(r"(?m)^(\s*)(?:pub(?:\([^)]*\))? )?struct (\w+)[^;({]*\{[ \t]*$").expect("a pattern")

@@ -1,11 +1,11 @@
-//! Names that say nothing, leftovers, and what belongs to one machine only.
+//! Bans meaningless names, leftover work markers, and paths or hosts specific to one machine.
 
 use regex::Regex;
 use tests::source;
 
 use super::none;
 
-/// As a whole name of a type, module, function or file: they say what a thing is not.
+/// Words too vague to be the whole name of a type, module, function or file.
 const EMPTY_NAMES: &str = "manager|helper|helpers|util|utils|info|context|misc|stuff|common";
 
 #[test]
@@ -26,7 +26,7 @@ fn names_say_something() {
 
 #[test]
 fn nothing_is_left_over() {
-    // Put together here, so that this file does not find itself.
+    // The pattern is assembled from pieces, so that this file does not match it.
     let marks = Regex::new(
         &["\\bFIX", "ME\\b|\\bTO", "DO\\b|\\bXX", "X\\b|\\btodo", "!\\(|\\bunimple", "mented!\\(|\\bdbg", "!\\("]
             .concat(),
@@ -43,7 +43,7 @@ fn nothing_is_left_over() {
 
 #[test]
 fn no_machine_is_named() {
-    // The paths of the machine this was written on, and hosts of package registries.
+    // Paths of a development machine, and hosts of package registries.
     let places = [
         concat!("/wo", "rk/"),
         concat!("/ro", "ot/"),

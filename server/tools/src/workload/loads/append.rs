@@ -1,7 +1,7 @@
-//! Lists, a row each, found by their key, by a unique index, and by a range of that index.
+//! The list-append workload. Each list is one row, read by primary key, by a unique index, or by a range of that index.
 //!
-//! **Beside glances** every other transaction is a single SELECT by key outside of a block, and the others read one list and append to
-//! another one, mostly in another region.
+//! In the `glance` variant, half of the transactions are a single SELECT by key outside a transaction block. The others
+//! read one list and append to another, which is usually in a different region.
 
 use async_trait::async_trait;
 use history::Operation;
@@ -12,17 +12,17 @@ use tokio_postgres::Error;
 
 use super::{super::session::Attempt, DISORDERLY, Load};
 
-/// Lists in use at one time: few, so that they are contended.
+/// The number of lists in use at one time. It is small, to cause contention.
 const IN_USE: usize = 6;
-/// A list that was appended to so often is replaced by a new one.
+/// After this many appends a list is replaced by a new one.
 const LENGTH_MAX: usize = 48;
-/// Steps of one transaction.
+/// The maximum number of steps in one transaction.
 const STEPS_MAX: usize = 4;
-/// Neighbours by number lie far apart by key, in several regions.
+/// Lists with consecutive numbers get keys in different stripes, which spreads them over several regions.
 const STRIPES: i64 = 16;
 const STRIPE: i64 = 1_000_000;
 
-/// A table of lists, and what is asked of it.
+/// The name of a table of lists, and the SQL statements that access it.
 struct Table {
     name: &'static str,
     read: &'static str,
@@ -52,18 +52,18 @@ macro_rules! table {
 }
 
 const APPEND: Table = table!("workload_append");
-/// The two loads may run at the same time.
+/// The `glance` variant has its own table, so that both variants can run at the same time.
 const GLANCE: Table = table!("workload_glance");
 
 struct Lists {
-    /// Number, and how many appends were tried.
+    /// The number of each list in use, and how many appends to it were attempted.
     in_use: Vec<(i64, usize)>,
     next: i64,
     value: u64,
 }
 
 impl Lists {
-    /// For an append to the list at this place: its number, and a new value.
+    /// Returns a step that appends a new unique value to the list `in_use[at]`, and replaces that list once it is full.
     fn take(&mut self, at: usize) -> Step {
         let n = self.in_use[at].0;
         self.value += 1;
@@ -76,7 +76,7 @@ impl Lists {
     }
 }
 
-/// The load.
+/// The `append` and `glance` workloads.
 pub(super) struct Append {
     table: &'static Table,
     lists: Mutex<Lists>,
@@ -107,7 +107,7 @@ impl Step {
 }
 
 impl Append {
-    /// The load of single reads beside transactions over two regions.
+    /// Creates the `glance` variant: single reads, concurrent with transactions that span two regions.
     pub(super) fn beside_glances() -> Append {
         Append { table: &GLANCE, beside_glances: true, ..Append::default() }
     }
@@ -147,7 +147,7 @@ fn key(n: i64) -> i64 {
     n % STRIPES * STRIPE + n / STRIPES
 }
 
-/// What is no number was written by nobody: the checker finds it.
+/// Parses a list. A non-numeric element becomes `u64::MAX`, which no session wrote, so the checker reports it.
 fn values(list: &str) -> Vec<u64> {
     list.split(' ').map(|value| value.parse().unwrap_or(u64::MAX)).collect()
 }
@@ -188,7 +188,7 @@ async fn perform(table: &Table, attempt: &mut Attempt<'_>, step: &Step, alone: b
     Ok(())
 }
 
-/// Each list of the range, those that are not there as well.
+/// Records a read of each list in the range; a missing list is recorded as empty.
 fn push_lists(
     attempt: &mut Attempt<'_>,
     rows: &[tokio_postgres::Row],

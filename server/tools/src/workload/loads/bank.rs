@@ -1,4 +1,4 @@
-//! Transfers between accounts that lie in several regions, each with a record of its own.
+//! The bank workload: transfers between accounts in several regions. Each transfer also inserts a ledger row.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -19,7 +19,7 @@ const TAKE: &str = "UPDATE workload_accounts SET balance = balance - $2 WHERE id
 const GIVE: &str = "UPDATE workload_accounts SET balance = balance + $2 WHERE id = $1";
 const RECORD: &str = "INSERT INTO workload_transfers (id, source, target, amount) VALUES ($1, $2, $3, $4)";
 
-/// The load.
+/// The `bank` workload, with the id of the next transfer.
 #[derive(Default)]
 pub(super) struct Bank(AtomicU64);
 

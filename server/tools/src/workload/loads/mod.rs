@@ -1,4 +1,4 @@
-//! What transactions do. A load writes down before it is sent what would be written, and what was seen when it was seen.
+//! The transactions of each workload. A write is recorded in the history before it is sent, a read after it returns.
 
 mod append;
 mod bank;
@@ -14,34 +14,34 @@ use tokio_postgres::Error;
 
 use super::{Name, session::Attempt};
 
-/// Of so many transactions one locks its rows in the order of its wish, the others in the order of keys: deadlocks are part of the
-/// load, but PostgreSQL takes a second over each.
+/// One in this many transactions locks its rows in random order, the others in key order. Deadlocks should occur, but
+/// rarely, because PostgreSQL takes a second to detect each.
 const DISORDERLY: u32 = 100;
 
 /// One of the workloads.
 #[async_trait]
 pub(super) trait Load: Send + Sync {
-    /// Statements that make its tables anew.
+    /// Returns the statements that drop and recreate the workload's tables.
     fn tables(&self) -> Vec<String>;
 
-    /// Statements that cut its tables into regions, for FlareDB alone.
+    /// Returns the statements that split the tables into regions. They are run only on FlareDB.
     fn borders(&self) -> Vec<String> {
         Vec::new()
     }
 
-    /// What a bank starts with.
+    /// Returns the number and initial balance of the accounts, for the bank workload.
     fn accounts(&self) -> Option<Accounts> {
         None
     }
 
-    /// One transaction.
+    /// Runs one randomly chosen transaction.
     async fn step(&self, attempt: &mut Attempt<'_>, chance: &mut ChaCha8Rng) -> Result<(), Error>;
 
-    /// Sees what is there when all have ended.
+    /// Reads the final state after all sessions have ended.
     async fn look(&self, attempt: &mut Attempt<'_>) -> Result<(), Error>;
 }
 
-/// The load of a workload.
+/// Creates the workload with this name.
 pub(super) fn load(name: Name) -> Box<dyn Load> {
     match name {
         Name::Append => Box::new(append::Append::default()),

@@ -1,4 +1,4 @@
-//! Single rows, written and read by statements of their own and by transactions of one statement.
+//! The register workload: single rows, written and read in autocommit mode and in one-statement transaction blocks.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -10,14 +10,14 @@ use tokio_postgres::Error;
 
 use super::{super::session::Attempt, Load};
 
-/// Few, so that they are contended.
+/// The number of registers. It is small, to cause contention.
 const REGISTERS: i64 = 8;
 
 const WRITE: &str = "INSERT INTO workload_register (k, v) VALUES ($1, $2) ON CONFLICT (k) DO UPDATE SET v = excluded.v";
 const UPDATE: &str = "UPDATE workload_register SET v = $2 WHERE k = $1";
 const READ: &str = "SELECT v FROM workload_register WHERE k = $1";
 
-/// The load.
+/// The `register` workload, with a counter that makes each written value unique.
 #[derive(Default)]
 pub(super) struct Register(AtomicU64);
 
@@ -33,7 +33,7 @@ impl Load for Register {
         vec![
             "DROP TABLE IF EXISTS workload_register".into(),
             "CREATE TABLE workload_register (k bigint PRIMARY KEY, v bigint)".into(),
-            // Half of them are there, half of them the first write makes.
+            // Half of the registers exist from the start; the others are created by their first write.
             format!("INSERT INTO workload_register VALUES {}", rows.join(", ")),
         ]
     }

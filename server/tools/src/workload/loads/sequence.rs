@@ -1,4 +1,4 @@
-//! Values drawn from a sequence that hands them out in portions, by transactions that commit and by some that don't.
+//! The sequence workload: `nextval` on a sequence with a cache, in transactions that commit or roll back.
 
 use async_trait::async_trait;
 use history::Operation;
@@ -8,12 +8,12 @@ use tokio_postgres::Error;
 
 use super::{super::session::Attempt, Load};
 
-/// Draws of one transaction.
+/// The maximum number of `nextval` calls in one transaction.
 const DRAWS_MAX: usize = 3;
 
 const DRAW: &str = "SELECT nextval('workload_sequence')";
 
-/// The load.
+/// The `sequence` workload.
 pub(super) struct Sequence;
 
 fn drawn(rows: &[tokio_postgres::Row]) -> Result<Option<Operation>, Error> {

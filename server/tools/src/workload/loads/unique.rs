@@ -1,4 +1,5 @@
-//! Values that several sessions ask for at once, one or two a transaction, in no order: one gets each.
+//! The unique workload: sessions race to insert the same values into a unique column, one or two per transaction. At
+//! most one insert of each value may commit.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -10,19 +11,19 @@ use tokio_postgres::Error;
 
 use super::{super::session::Attempt, Load};
 
-/// How many ask for one value, about.
+/// The average number of inserts that compete for one value.
 const ASKERS: u64 = 3;
 
 const INSERT: &str = "INSERT INTO workload_unique (id, value) VALUES ($1, $2)";
 const ROWS: &str = "SELECT value FROM workload_unique";
 const ROWS_BY_INDEX: &str = "SELECT value FROM workload_unique WHERE value >= 0 ORDER BY value";
 
-/// The load.
+/// The `unique` workload, with the next row id.
 #[derive(Default)]
 pub(super) struct Unique(AtomicU64);
 
 impl Unique {
-    /// A row's id, which nobody else has, and its value, for which others ask too.
+    /// Returns a unique row id, and a value that other sessions also try to insert.
     fn wish(&self, chance: &mut ChaCha8Rng) -> (i64, i64) {
         let id = self.0.fetch_add(1, Ordering::Relaxed);
         (id as i64, (id / ASKERS + chance.random_range(0..ASKERS)) as i64)

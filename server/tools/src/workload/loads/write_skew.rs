@@ -1,4 +1,4 @@
-//! Pairs: whoever leaves looks first whether the other one stays.
+//! The write-skew workload: in each pair, a member goes off call only after reading that the other one is on call.
 
 use async_trait::async_trait;
 use history::Operation;
@@ -8,14 +8,14 @@ use tokio_postgres::Error;
 
 use super::{super::session::Attempt, Load};
 
-/// Few, so that both of one pair are asked for at once.
+/// The number of pairs. It is small, so that transactions often change both members of a pair concurrently.
 const PAIRS: i64 = 6;
 
 const LOOK: &str = "SELECT who, on_call FROM workload_on_call WHERE pair = $1";
 const LOOK_AT_ALL: &str = "SELECT pair, who, on_call FROM workload_on_call";
 const SET: &str = "UPDATE workload_on_call SET on_call = $3 WHERE pair = $1 AND who = $2";
 
-/// The load.
+/// The `write-skew` workload.
 pub(super) struct WriteSkew;
 
 #[async_trait]
@@ -31,7 +31,7 @@ impl Load for WriteSkew {
     }
 
     fn borders(&self) -> Vec<String> {
-        // Through the middle of pairs: the two of one lie in two regions.
+        // Some splits fall inside a pair, so that its two rows are in different regions.
         vec!["ALTER TABLE workload_on_call SPLIT AT VALUES (0, 1), (2, 0), (3, 1)".into()]
     }
 
@@ -49,7 +49,7 @@ impl Load for WriteSkew {
             [true, true] => set.push((chance.random_range(0..2), false)),
             [false, true] => set.push((0, true)),
             [true, false] => set.push((1, true)),
-            // It is told by the checker; here it is only mended.
+            // This is the anomaly. The checker reports it from the history; here the pair is only repaired.
             [false, false] => set.extend([(0, true), (1, true)]),
         }
         for (who, is_on) in set {

@@ -4,23 +4,23 @@ use anyhow::{Context, ensure};
 
 use super::{super::session::Session, DISTRICTS, Size};
 
-/// What a customer's delivered orders have cost, as `delivered`.
+/// Joins the total amount of each customer's delivered orders, as `delivered`.
 const JOIN_DELIVERED: &str = "LEFT JOIN (SELECT o_w_id, o_d_id, o_c_id, sum(ol_amount) AS delivered FROM tpcc_order \
     JOIN tpcc_order_line ON ol_w_id = o_w_id AND ol_d_id = o_d_id AND ol_o_id = o_id WHERE ol_delivery_d IS NOT NULL \
     GROUP BY 1, 2, 3) l ON o_w_id = c_w_id AND o_d_id = c_d_id AND o_c_id = c_id";
-/// A district's orders in sum.
+/// Joins aggregates of each district's orders.
 const JOIN_ORDERS: &str = "LEFT JOIN (SELECT o_w_id, o_d_id, count(*) AS orders, max(o_id) AS last_order, \
     sum(o_ol_cnt) AS announced FROM tpcc_order GROUP BY 1, 2) o ON o_w_id = d_w_id AND o_d_id = d_id";
-/// A district's new orders in sum.
+/// Joins aggregates of each district's new orders.
 const JOIN_NEW_ORDERS: &str = "LEFT JOIN (SELECT no_w_id, no_d_id, count(*) AS new_orders, min(no_o_id) AS first_new, \
     max(no_o_id) AS last_new FROM tpcc_new_order GROUP BY 1, 2) n ON no_w_id = d_w_id AND no_d_id = d_id";
 
 struct Condition {
-    /// Its number in the specification, and what it says.
+    /// The condition's number in the specification, and its description.
     name: &'static str,
-    /// The columns that name a violation.
+    /// The columns that identify a violating row.
     key: &'static str,
-    /// The FROM and WHERE clauses of the violations.
+    /// The FROM and WHERE clauses that select the violating rows.
     violations: String,
 }
 
@@ -121,7 +121,7 @@ fn last_conditions(size: Size) -> [Condition; 5] {
     ]
 }
 
-/// Empty tables would meet all twelve conditions.
+/// Returns an extra condition on row counts, because empty tables would satisfy all twelve conditions.
 fn cardinalities(size: Size) -> Condition {
     let [warehouses, items, customers, districts] =
         [size.warehouses, size.items, size.customers, DISTRICTS].map(i64::from);

@@ -5,11 +5,11 @@ use std::{error::Error, fmt};
 use bytes::{Buf, BufMut, BytesMut};
 use tokio_postgres::types::{FromSql, IsNull, ToSql, Type, accepts, to_sql_checked};
 
-/// A digit of the format is a number below this.
+/// The base of the digits in the binary `numeric` format.
 const BASE: u64 = 10_000;
-/// The value of a cent in the first digit behind the point.
+/// The value of one cent in the first base-10,000 digit after the decimal point.
 const CENT: u64 = BASE / 100;
-/// Digits before the point that every `u64` of cents fits in.
+/// The number of base-10,000 digits before the decimal point that suffices for any `u64` of cents.
 const WHOLE_DIGITS: u32 = 5;
 
 /// An amount that is not negative, in cents. Reading one that is negative, too large or finer than a cent is an error.
@@ -75,7 +75,7 @@ mod tests {
 
     #[test]
     fn what_is_no_amount_is_refused() {
-        // Cut short, negative, NaN, 0.0001, and 10,000 to the power of 100.
+        // The inputs are: truncated, negative, NaN, 0.0001, and 10,000 to the power of 100.
         for bad in
             ["00010000", "00010000400000020001", "00000000c0000000", "0001ffff000000040001", "00010064000000000001"]
         {

@@ -1,4 +1,4 @@
-//! What a terminal enters: the mix of clause 5.2.3, and the input of each transaction (clauses 2.4.1 to 2.8.1).
+//! Terminal input: the transaction mix of clause 5.2.3, and the input of each transaction (clauses 2.4.1 to 2.8.1).
 
 use super::{
     DISTRICTS, Size,
@@ -50,7 +50,8 @@ pub(super) enum CustomerKey {
     LastName(String),
 }
 
-/// Ordered by the row of the stock, so that sorted lines lock the stock in one order.
+/// One line of a new order. Lines sort by item and supplier, so that all transactions lock stock rows in the same
+/// order.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct OrderLine {
     pub(super) item: i32,
@@ -98,15 +99,16 @@ pub(super) struct InputGenerator {
 }
 
 impl InputGenerator {
-    /// Terminals take the warehouses in turn, and then the districts.
+    /// Creates the generator of terminal number `seat`. Terminals are assigned round-robin to warehouses, then to
+    /// districts.
     pub(super) fn new(size: Size, seed: u64, seat: u64) -> InputGenerator {
         let warehouses = size.warehouses as u64;
         let (warehouse, district) = ((seat % warehouses) as i32 + 1, (seat / warehouses) as i32 % DISTRICTS + 1);
-        // The population's streams count up from 0.
+        // Stream numbers count down from `u64::MAX`, because those of the initial data count up from 0.
         InputGenerator { random: Random::new(seed, u64::MAX - seat), warehouse, district, size }
     }
 
-    /// 45 % New-Order, 43 % Payment, and 4 % of each of the others.
+    /// Draws the next input: 45 % New-Order, 43 % Payment, and 4 % of each of the other transactions.
     pub(super) fn draw(&mut self) -> Input {
         let district = self.random.uniform(1..=DISTRICTS);
         match self.random.uniform(1..=100) {
@@ -155,7 +157,7 @@ impl InputGenerator {
         self.random.nurand(CUSTOMER_ID, 1..=self.size.customers)
     }
 
-    /// Any other warehouse; the home warehouse if it is the only one.
+    /// Returns a random other warehouse, or the home warehouse if it is the only one.
     fn remote_warehouse(&mut self) -> i32 {
         match self.size.warehouses {
             1 => self.warehouse,

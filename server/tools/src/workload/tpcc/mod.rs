@@ -6,8 +6,8 @@
 //!   check ── consistency: the twelve conditions of clause 3.3.2, in one snapshot
 //! ```
 //!
-//! Its figures are no audited results. Terminals do not wait unless they are told to, Delivery is not deferred, and the default
-//! isolation level is READ COMMITTED, at which row locks keep the consistency conditions.
+//! The figures are not audited TPC-C results. By default terminals have no keying or think times, Delivery is not
+//! deferred, and the isolation level is READ COMMITTED, at which row locks preserve the consistency conditions.
 
 mod consistency;
 mod decimal;
@@ -34,18 +34,18 @@ use super::{
 };
 use crate::output::Output;
 
-/// Districts of a warehouse (clause 1.2.1).
+/// The number of districts per warehouse (clause 1.2.1).
 const DISTRICTS: i32 = 10;
-/// Items of the specification (clause 4.3.3.1).
+/// The number of items in the specification (clause 4.3.3.1).
 const ITEMS: i32 = 100_000;
-/// Customers of a district in the specification (clause 4.3.3.1).
+/// The number of customers per district in the specification (clause 4.3.3.1).
 const CUSTOMERS: i32 = 3_000;
-/// About a terabyte. One session loads each table, so more would take days.
+/// The upper limit of `--warehouses`, about a terabyte. One session loads each table, so more would take days.
 const WAREHOUSES_MAX: i64 = 10_000;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
-    /// Makes the tables `tpcc_…` anew and loads them.
+    /// Drops and recreates the tables `tpcc_…`, and loads them.
     Init(InitOptions),
     /// Runs the five transactions on the tables of `init`, and reports tpmC and latencies.
     Run(RunOptions),
@@ -59,40 +59,41 @@ pub(super) struct InitOptions {
     servers: Servers,
     #[command(flatten)]
     size: Size,
-    /// Of the random data.
+    /// The seed of the random data.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Cuts the tables into one region for each warehouse. Has no effect on PostgreSQL.
+    /// Splits the tables into one region per warehouse. Has no effect on PostgreSQL.
     #[arg(long)]
     split: bool,
 }
 
-/// How large the database is.
+/// The scale of the TPC-C database.
 #[derive(Args, Clone, Copy, Debug)]
 struct Size {
-    /// Warehouses, of about 100 MB each.
+    /// The number of warehouses, of about 100 MB each.
     #[arg(long, default_value_t = 1, value_parser = value_parser!(i32).range(1..=WAREHOUSES_MAX))]
     warehouses: i32,
-    /// Items, from 100 on. Fewer than the default are for tests.
+    /// The number of items, at least 100. Values below the default are meant for tests.
     #[arg(long, default_value_t = ITEMS, value_parser = value_parser!(i32).range(100..=i64::from(ITEMS)))]
     items: i32,
-    /// Customers, and first orders, of each district, from 10 on. Fewer than the default are for tests.
+    /// The number of customers and initial orders per district, at least 10. Values below the default are meant for
+    /// tests.
     #[arg(long, default_value_t = CUSTOMERS, value_parser = value_parser!(i32).range(10..=i64::from(CUSTOMERS)))]
     customers: i32,
 }
 
 impl Size {
-    /// The first orders of a district that are loaded as delivered: 2,100 of 3,000.
+    /// Returns how many initial orders per district are loaded as delivered: 2,100 of 3,000.
     fn delivered_orders(self) -> i32 {
         self.customers * 7 / 10
     }
 
-    /// How many last names there are. Each district has all of them: 1,000 for 3,000 customers.
+    /// Returns the number of distinct last names: 1,000 for 3,000 customers. Each district has all of them.
     fn last_names(self) -> i32 {
         self.customers / 3
     }
 
-    /// The size that `init` has recorded as its last step.
+    /// Reads the size from the table `tpcc_size`, which `init` writes as its last step.
     async fn read(session: &Session) -> anyhow::Result<Size> {
         const ADVICE: &str = "run `flaredb workload tpcc init` to its end first";
         let rows = session.ask("SELECT warehouses, items, customers FROM tpcc_size", &[]).await.context(ADVICE)?;
@@ -110,33 +111,33 @@ impl Size {
 pub(super) struct RunOptions {
     #[command(flatten)]
     servers: Servers,
-    /// Terminals. They take the servers in turn, and their home warehouses too.
+    /// The number of terminals. Servers and home warehouses are assigned to them round-robin.
     #[arg(long, default_value_t = 16, value_parser = value_parser!(u64).range(1..=SESSIONS_MAX))]
     sessions: u64,
-    /// For how long.
+    /// The duration of the run, in seconds.
     #[arg(long, default_value_t = 30, value_parser = value_parser!(u64).range(1..=SECONDS_MAX))]
     seconds: u64,
-    /// The level of the transactions.
+    /// The isolation level of the transactions.
     #[arg(long, default_value = "read-committed")]
     isolation: Isolation,
-    /// Transactions a second of all terminals together, at most; 0: as many as there can be.
+    /// The maximum transactions per second of all terminals together; 0 means no limit.
     #[arg(long, default_value_t = 0)]
     rate: u64,
     /// Terminals wait for the keying and think times of clause 5.2.5.7, about 21 s for each transaction.
     #[arg(long, conflicts_with = "rate")]
     think_times: bool,
-    /// Of the choices that the terminals make.
+    /// The seed of the terminals' random choices.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Also reports the latency of each statement. JSON always has it.
+    /// Also reports the latency of each statement. JSON output always includes it.
     #[arg(long)]
     statements: bool,
-    /// For people or for programs.
+    /// The output format.
     #[arg(long, value_enum, default_value_t)]
     output: Output,
 }
 
-/// Runs a verb. A broken consistency condition, a lost order and a statement that can never succeed are errors.
+/// Runs a `tpcc` subcommand. Fails on a violated consistency condition, a lost order, or a non-retryable SQL error.
 pub(super) async fn run(verb: Verb) -> anyhow::Result<()> {
     let drive = |servers: &Servers| Drive::new(&servers.dsns, Duration::from_secs(servers.timeout));
     match verb {

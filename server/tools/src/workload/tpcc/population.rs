@@ -9,13 +9,13 @@ use super::{
 };
 
 const NULL: &str = "\\N";
-/// What each customer has paid. The sums of districts and warehouses follow from it.
+/// The initial payment of each customer. The year-to-date totals of districts and warehouses are derived from it.
 const FIRST_PAYMENT: Cents = Cents(1_000);
 
-/// Lines without their ends.
+/// The rows of a table, as COPY text lines without newlines.
 pub(super) type Rows<'a> = Box<dyn Iterator<Item = String> + 'a>;
 
-/// The random streams of a seed: one for each table, and one for what two tables must agree on.
+/// The random streams of a seed: one per table, and one for the line counts that orders and order lines must share.
 #[derive(Clone, Copy)]
 enum Stream {
     Items,
@@ -29,12 +29,12 @@ enum Stream {
     LineCounts,
 }
 
-/// What determines the rows.
+/// The parameters from which all initial rows are generated.
 #[derive(Clone, Copy)]
 pub(super) struct Population<'a> {
     pub(super) size: Size,
     pub(super) seed: u64,
-    /// The value of all dates.
+    /// The timestamp used for all date columns.
     pub(super) now: &'a str,
 }
 
@@ -43,29 +43,30 @@ impl Population<'_> {
         Random::new(self.seed, stream as u64)
     }
 
-    /// What the customers of so many districts have paid.
+    /// Returns the total of the customers' initial payments in `districts` districts.
     fn payments(self, districts: i32) -> Cents {
         Cents(FIRST_PAYMENT.0 * (districts * self.size.customers) as u64)
     }
 }
 
-/// Warehouse and district.
+/// Returns all (warehouse, district) keys.
 fn district_keys(size: Size) -> impl Iterator<Item = (i32, i32)> {
     (1..=size.warehouses).flat_map(|w| (1..=DISTRICTS).map(move |d| (w, d)))
 }
 
-/// Warehouse, district and customer. A district begins with as many orders as customers, so these are their keys too.
+/// Returns all (warehouse, district, customer) keys. They are also the order keys, as each customer has one initial
+/// order.
 fn customer_keys(size: Size) -> impl Iterator<Item = (i32, i32, i32)> {
     district_keys(size).flat_map(move |(w, d)| (1..=size.customers).map(move |id| (w, d, id)))
 }
 
-/// Warehouse, district, order, and how many lines the order has.
+/// Returns (warehouse, district, order, number of lines) for all initial orders.
 fn order_keys(population: Population<'_>) -> impl Iterator<Item = (i32, i32, i32, i32)> + use<> {
     let mut random = population.random(Stream::LineCounts);
     customer_keys(population.size).map(move |(w, d, id)| (w, d, id, random.uniform(5..=15)))
 }
 
-/// A rate of up to `most` ten-thousandths.
+/// Returns a random tax or discount rate of up to `most` ten-thousandths.
 fn rate(random: &mut Random, most: i32) -> String {
     format!("0.{:04}", random.uniform(0..=most))
 }

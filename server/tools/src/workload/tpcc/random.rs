@@ -19,9 +19,10 @@ pub(super) struct Skew {
     c: i32,
 }
 
-/// Last names of the population.
+/// The NURand parameters for last names in the initial data.
 pub(super) const LOADED_LAST_NAME: Skew = Skew { a: 255, c: 100 };
-/// Last names of a run. Clause 2.1.6.1 wants its C 65 to 119 away from that of the population, but neither 96 nor 112.
+/// The NURand parameters for last names during a run. Clause 2.1.6.1 requires C to differ from the C of the initial
+/// data by 65 to 119, but not by 96 or 112.
 pub(super) const LAST_NAME: Skew = Skew { a: 255, c: 180 };
 pub(super) const CUSTOMER_ID: Skew = Skew { a: 1_023, c: 417 };
 pub(super) const ITEM_ID: Skew = Skew { a: 8_191, c: 2_903 };
@@ -41,7 +42,7 @@ impl Random {
         self.0.random_range(range)
     }
 
-    /// True in so many cases of a hundred.
+    /// Returns true with a probability of `percent` %.
     pub(super) fn percent(&mut self, percent: u32) -> bool {
         self.0.random_ratio(percent, 100)
     }
@@ -74,7 +75,7 @@ impl Random {
         format!("{lines}\t{}\t{}11111", self.characters(LETTERS, 2), self.digits(4))
     }
 
-    /// The column `i_data` or `s_data`.
+    /// Returns a random value for the column `i_data` or `s_data`.
     pub(super) fn goods_data(&mut self) -> String {
         let mut data = self.text(26..=50);
         if self.percent(10) {

@@ -1,4 +1,4 @@
-//! What a run has done: tpmC, errors, and the latencies of transactions and statements.
+//! The report of a TPC-C run: tpmC, errors, and the latencies of transactions and statements.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -7,7 +7,8 @@ use serde_json::{Map, Value, json};
 use super::{input::Kind, transactions::Completion};
 use crate::output::{Output, Table};
 
-/// A latency is counted by its leading bits: with seven, a percentile is at most 1.6 % too low, and a histogram stays small.
+/// Latencies are bucketed by this many leading bits. A percentile is then at most 1.6 % too low, and histograms stay
+/// small.
 const SIGNIFICANT_BITS: u32 = 7;
 const COLUMNS: [&str; 7] = ["name", "count", "mean_ms", "p50_ms", "p90_ms", "p99_ms", "max_ms"];
 
@@ -31,7 +32,7 @@ impl Histogram {
         self.max = self.max.max(micros);
     }
 
-    /// By the nearest rank.
+    /// Returns a percentile in microseconds, by the nearest-rank method.
     fn percentile(&self, percent: u64) -> u64 {
         let (rank, mut seen) = ((self.count * percent).div_ceil(100), 0);
         let bucket = self.buckets.iter().find(|(_, count)| {
@@ -41,7 +42,7 @@ impl Histogram {
         bucket.map_or(0, |(micros, _)| *micros)
     }
 
-    /// The values of `COLUMNS`.
+    /// Returns the report row of this histogram, with one value for each of `COLUMNS`.
     fn row(&self, name: &str) -> Vec<Value> {
         let micros =
             [self.sum / self.count.max(1), self.percentile(50), self.percentile(90), self.percentile(99), self.max];
@@ -52,7 +53,7 @@ impl Histogram {
     }
 }
 
-/// The counts of all terminals. Instants are on the drive's clock.
+/// The combined statistics of all terminals. Points in time are values of `Drive::now`.
 #[derive(Default)]
 pub(super) struct Report {
     began: Duration,
@@ -88,12 +89,12 @@ impl Report {
         *self.errors.entry(what).or_default() += 1;
     }
 
-    /// Transactions of all kinds, with the New-Orders that were rolled back.
+    /// Returns the number of completed transactions of all kinds, including rolled-back New-Orders.
     pub(super) fn completed_total(&self) -> u64 {
         self.transactions.values().map(|histogram| histogram.count).sum()
     }
 
-    /// New-Orders, with those that were rolled back: tpmC counts them too (clause 5.4.2).
+    /// Returns the number of New-Orders, including rolled-back ones, which tpmC also counts (clause 5.4.2).
     fn new_orders(&self) -> u64 {
         self.transactions.get(&Kind::NewOrder).map_or(0, |histogram| histogram.count)
     }

@@ -9,7 +9,8 @@ pub(super) struct Table {
     pub(super) rows: for<'a> fn(Population<'a>) -> Rows<'a>,
 }
 
-/// Sums of money have 16 digits where the specification asks for 12, which terminals without think times fill within hours.
+/// The table definitions. Money totals have 16 digits instead of the specification's 12, which would overflow within
+/// hours without think times.
 pub(super) const TABLES: [Table; 9] = [
     Table {
         name: "tpcc_item",
@@ -77,7 +78,7 @@ pub(super) const TABLES: [Table; 9] = [
     },
 ];
 
-/// For customers by their last name, and for a customer's last order.
+/// The secondary indexes, for finding customers by last name and a customer's last order.
 pub(super) const INDEXES: [&str; 2] = [
     "CREATE INDEX tpcc_customer_by_name ON tpcc_customer (c_w_id, c_d_id, c_last, c_first)",
     "CREATE INDEX tpcc_order_by_customer ON tpcc_order (o_w_id, o_d_id, o_c_id, o_id)",
@@ -96,10 +97,12 @@ pub(super) const FOREIGN_KEYS: [&str; 10] = [
     "ALTER TABLE tpcc_order_line ADD FOREIGN KEY (ol_supply_w_id, ol_i_id) REFERENCES tpcc_stock",
 ];
 
-/// A statement may make only a limited number of regions.
+/// The number of split points per `SPLIT AT` statement, because one statement may create only a limited number of
+/// regions.
 const BORDERS_OF_A_STATEMENT: usize = 100;
 
-/// Statements that cut the tables and indexes whose key begins with the warehouse into a region for each warehouse.
+/// Returns statements that split each table and index whose key begins with the warehouse into one region per
+/// warehouse.
 pub(super) fn splits(warehouses: i32) -> Vec<String> {
     let borders: Vec<_> = (2..=warehouses).map(|warehouse| format!("({warehouse})")).collect();
     let tables =

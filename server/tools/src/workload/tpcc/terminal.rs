@@ -1,4 +1,4 @@
-//! A terminal: it enters one transaction after the other, retries those that failed, and goes on with the next server when one dies.
+//! A TPC-C terminal: runs one transaction after another, retries failed ones, and fails over when a server dies.
 
 use std::time::Duration;
 
@@ -21,12 +21,12 @@ use super::{
     transactions::{Completion, Failure, Transaction},
 };
 
-/// Classes of SQLSTATEs that no fault of a node or a network explains, so that a retry would only hide them: a missing feature, bad
-/// data, a violated constraint, a wrong statement.
+/// SQLSTATE classes that a node or network fault cannot cause, so that a retry would only hide a bug: unsupported
+/// feature, bad data, constraint violation, invalid statement.
 const PERMANENT: [&str; 4] = ["0A", "22", "23", "42"];
 /// The class of serialization failures and deadlocks, which are retried at once.
 const CONFLICT: &str = "40";
-/// A think time is at most so many times its mean (clause 5.2.5.4).
+/// The maximum think time, as a multiple of its mean (clause 5.2.5.4).
 const THINK_TIME_MAX: f64 = 10.0;
 
 /// How one attempt at a transaction ended.
@@ -42,10 +42,10 @@ pub(super) struct Terminal<'a> {
     drive: &'a Drive,
     report: &'a Mutex<Report>,
     options: &'a RunOptions,
-    /// The end of the run, on the drive's clock.
+    /// The end of the run, as a value of `Drive::now`.
     until: Duration,
     seat: u64,
-    /// Counts up with each change of the server.
+    /// The index of the current server, modulo the number of servers. Each failover increments it.
     server: usize,
     session: Option<Session>,
 }
@@ -80,12 +80,12 @@ impl<'a> Terminal<'a> {
         Ok(())
     }
 
-    /// Waits for so many seconds, or until the end of the run.
+    /// Sleeps for `seconds`, or until the end of the run if that is sooner.
     async fn wait(&self, seconds: f64) {
         SystemClock.sleep(Duration::from_secs_f64(seconds).min(self.until.saturating_sub(self.drive.now()))).await;
     }
 
-    /// Tries until the transaction has an outcome. Its latency includes all attempts.
+    /// Runs a transaction, retrying until it completes or its outcome is unknown. Its latency includes all attempts.
     async fn enter(&mut self, warehouse: i32, input: &Input) -> anyhow::Result<()> {
         let began = self.drive.now();
         while self.drive.now() < self.until {
@@ -119,7 +119,7 @@ impl<'a> Terminal<'a> {
         opened.ok()
     }
 
-    /// Keeps the session if it is still of use, and else turns to the next server.
+    /// Makes one attempt at a transaction. Keeps the session if it is still usable, otherwise moves to the next server.
     async fn attempt(&mut self, session: Session, warehouse: i32, input: &Input) -> anyhow::Result<AttemptEnd> {
         let (drive, report) = (self.drive, self.report);
         let mut transaction = Transaction { attempt: Attempt::new(&session), drive, report, warehouse };

@@ -127,7 +127,7 @@ pub(super) enum Failure {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Completion {
     Commit,
-    /// A New-Order met its unused item (clause 2.4.2.3).
+    /// A New-Order was rolled back as planned, because it named a nonexistent item (clause 2.4.2.3).
     Rollback,
 }
 
@@ -145,7 +145,7 @@ pub(super) struct Transaction<'a> {
 }
 
 impl Transaction<'_> {
-    /// From BEGIN to COMMIT or ROLLBACK. After a failure the transaction may still be open.
+    /// Runs the transaction from BEGIN to COMMIT or ROLLBACK. After a failure the transaction may still be open.
     pub(super) async fn run(&mut self, input: &Input) -> Result<Completion, Failure> {
         let read_only = matches!(input, Input::OrderStatus(_) | Input::StockLevel { .. });
         let began = self.drive.now();
@@ -211,7 +211,7 @@ impl Transaction<'_> {
         Ok(Completion::Commit)
     }
 
-    /// Of the customers with one last name, that is the middle one by first name (clause 2.5.2.2).
+    /// Returns the customer's id. A lookup by last name picks the middle match, ordered by first name (clause 2.5.2.2).
     async fn customer_id(&self, customer: &Customer) -> Result<i32, Failure> {
         let name = match &customer.key {
             CustomerKey::Id(id) => return Ok(*id),

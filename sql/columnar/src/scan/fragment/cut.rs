@@ -1,4 +1,4 @@
-//! Finds the fragments of a physical plan. PURE.
+//! Finds the operators of a physical plan that can be pushed down to the stores as fragments. PURE.
 
 use std::sync::Arc;
 
@@ -25,12 +25,13 @@ use super::{
 };
 use crate::scan::exec::RegionScan;
 
-/// Groups and top rows at most: a quarter of a column block's rows. With more, a page shrinks too little.
+/// The maximum number of groups or top-N rows of a fragment: a quarter of a column block's rows. With more, the
+/// fragment would shrink a page too little.
 const MOST_ROWS: usize = 4096;
 
 type Expr = Arc<dyn PhysicalExpr>;
 
-/// Gives each scan of an optimised plan its fragment.
+/// Pushes filters, top-N sorts and partial aggregates of an optimised plan down into its scans.
 pub fn push_down(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
     let pushed = plan.transform_down(|node| {
         if let Some(scan) = node.downcast_ref().and_then(partial_aggregate) {
@@ -79,7 +80,7 @@ impl<'a> Chain<'a> {
         Some(Chain { scan, conditions: Vec::new(), columns: columns.collect() })
     }
 
-    /// An expression over the chain's output, as one over the scan's columns. `None` for a volatile expression.
+    /// Rewrites an expression over the chain's output into one over the scan's columns; `None` if it is volatile.
     fn inlined(&self, expr: &Expr) -> Option<Expr> {
         let inlined = Arc::clone(expr).transform_up(|expr| match expr.downcast_ref::<Column>() {
             Some(column) => Ok(Transformed::yes(Arc::clone(&self.columns[column.index()]))),
@@ -93,20 +94,20 @@ impl<'a> Chain<'a> {
         encoder.node(&self.inlined(expr)?)
     }
 
-    /// With all conditions, or `None`.
+    /// Returns a fragment spec with all of the chain's conditions; `None` if one cannot be encoded.
     fn spec(&self, encoder: &mut Encoder) -> Option<FragmentSpec> {
         let conditions = self.conditions.iter().map(|condition| encoder.node(condition)).collect::<Option<_>>()?;
         Some(FragmentSpec { conditions, ..FragmentSpec::default() })
     }
 
-    /// The gateway compiles what the stores get, so both compute the same.
+    /// Compiles the fragment from its encoded bytes, as the stores do, so that gateway and stores compute the same.
     fn fragment(&self, spec: FragmentSpec, encoder: Encoder) -> Option<Fragment> {
         let spec = FragmentSpec { constants: encoder.constants()?, ..spec };
         Fragment::decode(spec.encode_to_vec().into(), self.scan.schema())
     }
 }
 
-/// The scan below a filter, with the conditions that stores compute.
+/// Returns the scan below a filter, with a fragment of the conditions that stores can evaluate.
 fn filter(node: &Arc<dyn ExecutionPlan>) -> Option<Arc<dyn ExecutionPlan>> {
     let (chain, mut encoder) = (Chain::of(node)?, Encoder::default());
     let conditions = Vec::from_iter(chain.conditions.iter().filter_map(|condition| encoder.node(condition)));
@@ -114,7 +115,7 @@ fn filter(node: &Arc<dyn ExecutionPlan>) -> Option<Arc<dyn ExecutionPlan>> {
     Some(Arc::new(chain.scan.with_fragment(chain.fragment(spec, encoder)?, chain.scan.properties())))
 }
 
-/// The scan below a sort with a limit.
+/// Returns the scan below a sort with a limit, with a top-N fragment.
 fn top(sort: &SortExec) -> Option<Arc<dyn ExecutionPlan>> {
     let fetch = sort.fetch().filter(|fetch| *fetch <= MOST_ROWS)? as u64;
     let (chain, mut encoder) = (Chain::of(sort.input())?, Encoder::default());
@@ -126,7 +127,7 @@ fn top(sort: &SortExec) -> Option<Arc<dyn ExecutionPlan>> {
     Some(Arc::new(chain.scan.with_fragment(chain.fragment(spec, encoder)?, chain.scan.properties())))
 }
 
-/// A scan that takes the place of a partial aggregate and of all nodes below it.
+/// Returns a scan with an aggregating fragment, which replaces a partial aggregate and all nodes below it.
 fn partial_aggregate(aggregate: &AggregateExec) -> Option<Arc<dyn ExecutionPlan>> {
     let is_plain = *aggregate.mode() == AggregateMode::Partial
         && !aggregate.group_expr().has_grouping_set()

@@ -1,6 +1,7 @@
-//! The expressions of a fragment on the wire. PURE.
+//! The wire encoding of a fragment's expressions. PURE.
 //!
-//! The crate `datafusion-proto` encodes whole plans, and would link every file format of DataFusion into the binary.
+//! The crate `datafusion-proto` is not used: it encodes whole plans, and would link every file format of DataFusion
+//! into the binary.
 
 use std::sync::Arc;
 
@@ -26,12 +27,12 @@ use crate::{
     scan::store::{from_ipc, to_ipc},
 };
 
-/// Nodes of one fragment at most. Every request of the scan carries them.
+/// The maximum number of expression nodes in a fragment, which is sent with every request of the scan.
 const MOST_NODES: usize = 256;
-/// Levels of an expression at most. prost decodes 100 levels of messages.
+/// The maximum depth of an expression. prost decodes at most 100 levels of nested messages.
 const MOST_LEVELS: usize = 64;
 
-/// The wire has an operator's position here, so new operators go to the end.
+/// The binary operators. They are encoded by their index in this array, so new ones must be appended.
 const OPERATORS: [Operator; 15] = [
     Operator::Eq,
     Operator::NotEq,
@@ -50,32 +51,32 @@ const OPERATORS: [Operator; 15] = [
     Operator::Modulo,
 ];
 
-/// What a [`Node`] computes, and what its `detail` means.
+/// The operation of a [`Node`]. Each variant's comment gives the meaning of the node's `detail`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
 enum Kind {
-    /// The position of a column of the page.
+    /// `detail` is the index of a column of the page.
     Column = 0,
-    /// The position of a constant.
+    /// `detail` is the index of a constant.
     Constant = 1,
-    /// The position of a constant of the wanted type.
+    /// `detail` is the index of a constant that has the target type.
     Cast = 2,
-    /// The position of a comparison or logical operator in [`OPERATORS`].
+    /// `detail` is the index of a comparison or logical operator in [`OPERATORS`].
     Binary = 3,
-    /// The position of an operator in [`OPERATORS`], with PostgreSQL's errors.
+    /// Arithmetic with PostgreSQL's errors. `detail` is the operator's index in [`OPERATORS`].
     Arithmetic = 4,
     Not = 5,
-    /// 1 negates.
+    /// `detail` is 1 for IS NOT NULL.
     IsNull = 6,
-    /// 1 negates.
+    /// `detail` is 1 for NOT IN.
     In = 7,
-    /// 1 negates.
+    /// `detail` is 1 for NOT LIKE.
     Like = 8,
-    /// 1: the first operand is compared with each WHEN. A last operand without a partner is ELSE.
+    /// `detail` is 1 if the first operand is compared with each WHEN. An unpaired last operand is the ELSE.
     Case = 9,
     Summand = 10,
 }
 
-/// An expression.
+/// One node of an encoded expression tree.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Node {
     #[prost(enumeration = "Kind", tag = "1")]
@@ -94,7 +95,7 @@ pub(super) struct Encoder {
 }
 
 impl Encoder {
-    /// `None` for an expression that stores do not compute.
+    /// Encodes an expression; `None` if stores cannot compute it or it is too large.
     pub(super) fn node(&mut self, expr: &Arc<dyn PhysicalExpr>) -> Option<Node> {
         self.at_level(expr, 0)
     }
@@ -139,7 +140,7 @@ impl Encoder {
         Some(self.constants.len() - 1)
     }
 
-    /// For `FragmentSpec.constants`. Empty without constants.
+    /// Returns the collected constants, encoded for `FragmentSpec.constants`; empty if there are none.
     pub(super) fn constants(self) -> Option<Bytes> {
         if self.constants.is_empty() {
             return Some(Bytes::new());
@@ -165,7 +166,7 @@ impl Decoder {
         nodes.iter().map(|node| self.expr(node)).collect()
     }
 
-    /// `None` for a node that no [`Encoder`] has made.
+    /// Compiles a node; `None` if it is not a valid output of an [`Encoder`].
     pub(super) fn expr(&self, node: &Node) -> Option<Arc<dyn PhysicalExpr>> {
         let (at, negated, operands) = (node.detail as usize, node.detail == 1, self.exprs(&node.operands)?);
         Some(match (Kind::try_from(node.kind).ok()?, &operands[..]) {

@@ -36,10 +36,11 @@ use super::{
 
 /// The key in a schema's metadata that marks a page of states.
 const STATES: &str = "flaredb.states";
-/// Bytes of groups after which a partition passes its states on. They are outside of the query's memory pool.
+/// A partition emits its aggregate states when they exceed this many bytes. The query's memory pool does not count
+/// them.
 const GROUP_BYTES: usize = 1 << 20;
 
-/// GROUP BY and its aggregates, as the wire has them.
+/// The wire format of GROUP BY and its aggregates.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct GroupingSpec {
     #[prost(message, repeated, tag = "1")]
@@ -50,7 +51,7 @@ pub(super) struct GroupingSpec {
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct CallSpec {
-    /// DataFusion's name.
+    /// DataFusion's name of the aggregate function.
     #[prost(string, tag = "1")]
     pub(super) function: String,
     #[prost(message, repeated, tag = "2")]
@@ -63,7 +64,7 @@ pub(super) struct CallSpec {
 struct Call {
     function: AggregateFunctionExpr,
     filter: Option<Arc<dyn PhysicalExpr>>,
-    /// Columns of its state.
+    /// The number of columns of the aggregate's state.
     width: usize,
 }
 
@@ -71,7 +72,7 @@ struct Call {
 pub(super) struct Grouping {
     keys: Vec<Arc<dyn PhysicalExpr>>,
     calls: Vec<Call>,
-    /// The keys, then the state of each call.
+    /// The schema of a page of states: the group keys, then the state columns of each call.
     pub(super) states: SchemaRef,
 }
 
@@ -96,7 +97,7 @@ impl Grouping {
         Some(Grouping { keys, calls, states: Arc::new(Schema::new(fields).with_metadata(mark)) })
     }
 
-    /// The columns of each call, in a page of states.
+    /// Returns the state columns of each call in a page of states.
     fn states_of<'a>(&self, page: &'a RecordBatch) -> impl Iterator<Item = &'a [ArrayRef]> {
         self.calls.iter().scan(self.keys.len(), |at, call| {
             *at += call.width;
@@ -116,7 +117,7 @@ impl fmt::Display for Grouping {
 
 /// The states of a [`Grouping`] over some rows.
 pub(super) enum Groups {
-    /// Without GROUP BY.
+    /// The single group of an aggregate without GROUP BY.
     One(Vec<Box<dyn Accumulator>>),
     Many {
         keys: Box<dyn GroupValues>,
@@ -148,7 +149,7 @@ impl Groups {
             keys.intern(&evaluated(&grouping.keys, rows)?, places)?;
         }
         for (at, Call { function, filter, .. }) in grouping.calls.iter().enumerate() {
-            // FILTER comes before the arguments: these may fail for the rows that it leaves out.
+            // Apply FILTER before evaluating the arguments, which may fail for the rows that it excludes.
             let holds = evaluated(filter.as_slice(), rows)?.pop();
             let holds = holds.as_deref().map(as_boolean_array).transpose()?;
             let own = holds.map_or_else(|| Ok(rows.clone()), |holds| filter_record_batch(rows, holds))?;
@@ -184,7 +185,7 @@ impl Groups {
         keys.size() + states.iter().map(|state| state.size()).sum::<usize>() > GROUP_BYTES
     }
 
-    /// A row for each group.
+    /// Returns one row of keys and states for each group.
     pub(super) fn finish(self, schema: &SchemaRef) -> Result<RecordBatch> {
         let mut columns = Vec::new();
         match self {
@@ -210,7 +211,8 @@ pub fn has_states(page: &RecordBatch) -> bool {
     page.schema_ref().metadata().contains_key(STATES)
 }
 
-/// Batches of states with this `schema`, from the pages of a scan whose fragment aggregates. A page has rows or states.
+/// Combines the pages of a scan whose fragment aggregates into batches of states with `schema`. Each input page holds
+/// either plain rows or states.
 pub fn aggregated(
     fragment: Arc<Fragment>,
     pages: impl Stream<Item = Result<RecordBatch>> + Send + Unpin,

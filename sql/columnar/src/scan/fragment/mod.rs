@@ -6,8 +6,8 @@
 //!   gateway   RegionScan merges the aggregates' states. The plan's filter and sort stay above the scan.
 //! ```
 //!
-//! A store may always answer with the page's rows instead. The gateway's own store does, and so does a store whose fragment fails.
-//! The gateway then computes the same, so errors need no way over the wire.
+//! A store may always return the page's plain rows instead. The gateway's own store does that, and so does a store on
+//! which the fragment fails. The gateway then runs the operators itself, so errors never need to cross the network.
 //!
 //! A fragment has only expressions that Arrow computes (`expr`). Functions of `pg` stay on the gateway.
 
@@ -41,18 +41,18 @@ use self::{
     groups::{Grouping, GroupingSpec, Groups},
 };
 
-/// A fragment as the wire has it.
+/// The wire format of a fragment.
 #[derive(Clone, PartialEq, Message)]
 struct FragmentSpec {
     /// An Arrow IPC stream of one row: the constants of all expressions.
     #[prost(bytes = "bytes", tag = "1")]
     constants: Bytes,
-    /// Each condition sees the rows that the earlier conditions have left.
+    /// The filter conditions. Each is evaluated only on the rows that passed the earlier ones.
     #[prost(message, repeated, tag = "2")]
     conditions: Vec<Node>,
     #[prost(message, optional, tag = "3")]
     grouping: Option<GroupingSpec>,
-    /// Not empty: only the first `fetch` rows of this order are needed.
+    /// The sort keys. If there are any, only the first `fetch` rows in this order are needed.
     #[prost(message, repeated, tag = "4")]
     order: Vec<SortSpec>,
     #[prost(uint64, tag = "5")]
@@ -71,9 +71,9 @@ struct SortSpec {
 
 /// A compiled fragment.
 pub struct Fragment {
-    /// For `ScanRequest.fragment`.
+    /// The encoded fragment, as sent in `ScanRequest.fragment`.
     pub encoded: Bytes,
-    /// Of the pages that it was compiled for.
+    /// The schema of the pages that the fragment was compiled for.
     pub schema: SchemaRef,
     conditions: Vec<Arc<dyn PhysicalExpr>>,
     grouping: Option<Grouping>,
@@ -82,7 +82,7 @@ pub struct Fragment {
 }
 
 impl Fragment {
-    /// Compiles a fragment for pages of `schema`. `None` for bytes that are no such fragment.
+    /// Compiles a fragment for pages of `schema`; `None` if the bytes are not a valid fragment for that schema.
     pub fn decode(encoded: Bytes, schema: SchemaRef) -> Option<Self> {
         let spec = FragmentSpec::decode(encoded.clone()).ok()?;
         let decoder = Decoder::new(Arc::clone(&schema), &spec.constants)?;
@@ -104,7 +104,7 @@ impl Fragment {
         })
     }
 
-    /// Whether the scan gives the states of aggregates, not rows.
+    /// Returns whether the fragment outputs partial aggregate states instead of rows.
     pub fn aggregates(&self) -> bool {
         self.grouping.is_some()
     }
@@ -115,7 +115,7 @@ impl Fragment {
         self.grouping.as_ref().is_some_and(|grouping| types(&grouping.states) == types(schema))
     }
 
-    /// What a store sends for a page: the rows that may be needed, in their order, or the states of their aggregates.
+    /// Runs the fragment on a page. Returns the rows that may be needed, in page order, or their aggregate states.
     pub fn run(&self, page: &RecordBatch) -> Result<RecordBatch> {
         let rows = self.filtered(page)?;
         let Some(grouping) = &self.grouping else { return self.top(rows) };
@@ -135,13 +135,13 @@ impl Fragment {
         let keys = self.order.iter().map(|key| key.evaluate_to_sort_column(&rows));
         let first = lexsort_to_indices(&keys.collect::<Result<Vec<SortColumn>>>()?, Some(self.fetch))?;
         let mut first = first.values().to_vec();
-        // The plan relies on the key's order.
+        // Restore the page's order, because the plan relies on rows arriving in key order.
         first.sort_unstable();
         Ok(take_record_batch(&rows, &UInt32Array::from(first))?)
     }
 }
 
-/// For EXPLAIN.
+/// Formats the fragment for EXPLAIN.
 impl std::fmt::Display for Fragment {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let mut parts = Vec::from_iter(self.conditions.iter().map(|condition| format!("filter {condition}")));

@@ -1,4 +1,4 @@
-//! Fragments on pages. `tests/tests/it/fragments.rs` has whole queries on three nodes.
+//! Tests of fragments on single pages. `tests/tests/it/fragments.rs` tests whole queries on three nodes.
 
 use arrow::{
     array::{AsArray, Int64Array},
@@ -46,7 +46,7 @@ fn by_k(function: &str, encoder: &mut Encoder) -> FragmentSpec {
     FragmentSpec { grouping: Some(grouping), ..FragmentSpec::default() }
 }
 
-/// What another node's store answers.
+/// Returns the batch that a remote store would send for a page of `rows`.
 fn sent(rows: &[Row], fragment: &Bytes) -> RecordBatch {
     from_ipc(&RowScan::default().encode(&(Arc::new(page(rows)) as ScanChunk), fragment).unwrap()).unwrap()
 }

@@ -1,6 +1,6 @@
-//! The hash table of one grouping set. Its groups come in the order of their first rows.
+//! The hash table of one grouping set. It returns its groups in the order in which they first appeared.
 //!
-//! Once the table may not grow, rows with unknown keys are sorted. Their groups follow at the end, one at a time.
+//! Once the table is out of memory, rows with new keys go to an external sort. Their groups are returned last.
 
 use catalog::error::SqlResult;
 use planner::plan::{Aggregate, SortKey};
@@ -24,7 +24,7 @@ pub(super) struct GroupTable {
     position: usize,
     key: Vec<u8>,
     record: Vec<u8>,
-    /// `key` and `record` hold the first row of the next group of `overflow`.
+    /// Whether `key` and `record` hold the first row of the next group from `overflow`.
     has_record: bool,
     incomparable: IncomparableKeys,
 }
@@ -70,7 +70,7 @@ impl GroupTable {
         Ok(())
     }
 
-    /// The next complete group. It overwrites the input's registers.
+    /// Returns the next complete group; `None` at the end. May overwrite the input's registers.
     pub fn next(
         &mut self,
         node: NodeRef<Aggregate>,
@@ -120,7 +120,7 @@ impl GroupTable {
         }
     }
 
-    /// Reads a row of `overflow`. `true` if there is one, and it has the key of the last.
+    /// Reads the next row from `overflow`. Returns `true` if there is one and it has the same key as the previous row.
     fn read_record(&mut self) -> SqlResult<bool> {
         let Some((key, record)) = self.overflow.as_mut().map_or(Ok(None), Sorter::next)? else {
             (self.overflow, self.has_record) = (None, false);

@@ -1,7 +1,8 @@
-//! The first rows and the accumulators of numbered groups.
+//! The state of a set of numbered groups: the first row and the accumulators of each.
 //!
-//! Inputs that cannot be added at once wait in one sort for each call, ordered by group number and then by the call's own keys.
-//! This serves DISTINCT, ORDER BY and WITHIN GROUP, and also `array_agg` and its like once memory has run out.
+//! Aggregate inputs that cannot be accumulated at once go into one sort per aggregate call, ordered by group number and
+//! then by the call's sort keys. This serves DISTINCT, ORDER BY and WITHIN GROUP, and also growing aggregates such as
+//! `array_agg` once memory has run out.
 
 use catalog::error::{SqlError, SqlResult};
 use pg::{
@@ -18,14 +19,14 @@ use crate::{
     sorter::Sorter,
 };
 
-/// What an accumulator of a fixed size holds on the heap, on average.
+/// The assumed average heap usage of a fixed-size accumulator, in bytes.
 const ACCUMULATOR_HEAP_BYTES: usize = 96;
 
 /// The current input row, as far as the groups need it.
 pub(super) struct InputRow {
     /// The registers that a group keeps from its first row.
     columns: Vec<ColumnId>,
-    /// One for each call.
+    /// The evaluated arguments of each aggregate call.
     inputs: Vec<AggregateInput>,
 }
 
@@ -76,22 +77,22 @@ impl InputRow {
     }
 }
 
-/// One call in one group.
+/// The state of one aggregate call in one group.
 struct Slot {
     accumulator: Accumulator,
-    /// How many of its inputs are in the call's sort.
+    /// The number of this group's inputs that wait in the call's sort.
     waiting: u64,
 }
 
 #[derive(Default)]
 pub(super) struct Groups {
     pub count: usize,
-    /// Accumulators must not grow any more.
+    /// Set when memory has run out: inputs of growing accumulators then go to `sorters`.
     pub is_full: bool,
-    /// Group after group.
+    /// The kept columns of each group's first row, concatenated in group order.
     first_rows: Vec<Value>,
     slots: Vec<Slot>,
-    /// By call.
+    /// The sort of each aggregate call that needs one.
     sorters: Vec<Option<Sorter>>,
     heap_bytes: usize,
     key: Vec<u8>,
@@ -120,7 +121,7 @@ impl Groups {
         self.first_rows.extend(execution.values(&row.columns).cloned());
         for ((_, call), input) in node.calls.iter().zip(&row.inputs) {
             let function = call.function(execution.runtime)?;
-            // `min` and `max` keep one input.
+            // Count one input's size, because `min` and `max` keep one input value.
             self.heap_bytes += function.values(input, &execution.state.registers).map_or(0, heap_bytes_of);
             self.slots.push(Slot { accumulator: function.start(), waiting: 0 });
         }
@@ -166,7 +167,8 @@ impl Groups {
         }
     }
 
-    /// Assigns the results of a group whose first row is in the registers. Groups are finished in the order of their numbers.
+    /// Finishes a group and assigns its aggregate results. Its first row must be in the registers, and groups must be
+    /// finished in the order of their numbers.
     pub fn finish(&mut self, group: usize, node: NodeRef<Aggregate>, execution: &mut Execution) -> SqlResult<()> {
         let runtime = execution.runtime;
         for (at, (column, call)) in node.calls.iter().enumerate() {

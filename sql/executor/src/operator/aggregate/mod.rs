@@ -19,14 +19,15 @@ use groups::{Groups, InputRow};
 pub(super) struct AggregateState {
     input: Input,
     row: Option<InputRow>,
-    /// The one open group of sorted input.
+    /// The current group, when the input is sorted.
     group: Groups,
     key: Vec<u8>,
     last_key: Option<Vec<u8>>,
-    /// The input stands on the first row of the next group, and `group` holds what the last result has overwritten of it.
+    /// Whether the input has delivered the first row of the next group. `group` saves the registers of that row that
+    /// the last result overwrote.
     has_next_group: bool,
     is_started: bool,
-    /// The tables that still have groups, each with the number of its grouping set. The last comes first.
+    /// The hash tables that still have groups to return, each with its grouping set's number, in reverse order.
     tables: Vec<(usize, GroupTable)>,
 }
 

@@ -1,4 +1,5 @@
-//! What sees a written row as values: triggers, transition tables, policies, check options and RETURNING. Also writes to views.
+//! The consumers of a written row's values: triggers, transition tables, policies, check options and RETURNING. Also
+//! writes to views.
 
 use catalog::{
     TableDescriptor,
@@ -12,15 +13,16 @@ use table::{constraint::RowChange, write::target::failing_row};
 use super::Modify;
 use crate::trigger::{self, TriggerRows};
 
-/// Triggers fire in the order of their names, and PostgreSQL's triggers for foreign keys have names that begin so.
+/// The name prefix of PostgreSQL's foreign key triggers. Triggers fire in name order, so it orders constraint checks
+/// among user triggers.
 const CONSTRAINT_TRIGGERS: &str = "RI_ConstraintTrigger";
 
 /// A written row.
 #[derive(Clone, Copy)]
 pub(super) enum Row<'a> {
-    /// In the column order of its table.
+    /// A row of a table, in that table's column order.
     Stored(&'a ResultTable, &'a [Datum]),
-    /// As the INSTEAD OF triggers of a view have returned it.
+    /// A row of a view, as its INSTEAD OF triggers returned it.
     View(&'a [Value]),
 }
 
@@ -32,7 +34,7 @@ fn values_at(table: &TableDescriptor, row: &[Datum], positions: impl Iterator<It
     Ok(values)
 }
 
-/// A row with the columns of the named table.
+/// Returns a row's values in the column order of the table that the statement names.
 pub(super) fn named_values(table: &ResultTable, row: &[Datum]) -> SqlResult<Vec<Value>> {
     values_at(table.table(), row, table.positions.iter().copied())
 }
@@ -67,7 +69,8 @@ impl<'a> Modify<'a, '_> {
         if let Some(new) = &mut new {
             table.generated.iter().for_each(|(at, _)| new[*at] = Datum::Null);
         }
-        // A trigger of a partitioned table must leave a new row in its partition, so each is looked at by itself.
+        // A trigger inherited from a partitioned table must not move a new row out of its partition. Fire such triggers
+        // one by one, to check that after each.
         let is_routed = operation == Operation::Insert && triggers.iter().any(Trigger::is_inherited);
         for some in triggers.chunks(if is_routed { 1 } else { triggers.len() }) {
             let (rows, runtime) = (trigger_rows(table.table(), [old, new.as_deref()])?, self.execution.runtime);
@@ -84,8 +87,8 @@ impl<'a> Modify<'a, '_> {
         Ok(true)
     }
 
-    /// Adds a written row to the transition tables, and queues its AFTER triggers and constraints. `moves`: it is one half of an
-    /// update across partitions, whose old key the caller deals with.
+    /// Adds a written row to the transition tables, and queues its AFTER triggers and constraint checks. With `moves`,
+    /// the write is one half of a cross-partition update, and the caller queues the checks for the old key.
     pub(super) fn queue_events(
         &mut self,
         table: &ResultTable,
@@ -139,7 +142,7 @@ impl<'a> Modify<'a, '_> {
         Ok(())
     }
 
-    /// Assigns the registers of a clause.
+    /// Loads a written row into the registers that a clause, such as RETURNING or a policy, reads.
     pub(super) fn assign_row(&mut self, registers: &RowRegisters, row: Row<'_>, xmax: bool) -> SqlResult<()> {
         for (register, column) in registers {
             let value = match (*column, row) {
@@ -158,7 +161,8 @@ impl<'a> Modify<'a, '_> {
         Ok(())
     }
 
-    /// A deleted row may be stored with other columns than it would be written with now.
+    /// Returns a row's `ctid`. For DELETE it uses the stored bytes, since re-encoding with the current columns may
+    /// differ.
     fn ctid(&self, table: &ResultTable, row: &[Datum]) -> SqlResult<Value> {
         let codec = &table.target.codec;
         let value = match (&self.node.old_row, self.node.kind) {
@@ -172,7 +176,7 @@ impl<'a> Modify<'a, '_> {
         Ok(table::codec::locator::Locator::of(table.table(), codec, &codec.key(row)?, &value)?.value())
     }
 
-    /// The name of the first condition that is not true of a row.
+    /// Returns the name of the first condition that `row` does not satisfy.
     fn failed_condition(&mut self, check: &'a RowConditions, row: Row<'_>) -> SqlResult<Option<&'a str>> {
         self.assign_row(&check.row, row, false)?;
         for (name, condition) in &check.conditions {
@@ -183,7 +187,7 @@ impl<'a> Modify<'a, '_> {
         Ok(None)
     }
 
-    /// 42501 for a row that the policies forbid.
+    /// Checks a row against the row-level security policies of `kind`; 42501 if they forbid it.
     pub(super) fn check_policy(&mut self, kind: RowCheck, table: &ResultTable, row: &[Datum]) -> SqlResult<()> {
         let Some((_, check)) = self.node.policies.iter().find(|(known, _)| *known == kind) else { return Ok(()) };
         let failed = self.failed_condition(check, Row::Stored(table, row))?;
@@ -207,7 +211,8 @@ impl<'a> Modify<'a, '_> {
         Ok(())
     }
 
-    /// The detail of an error, with the columns of the named relation.
+    /// Returns the "Failing row contains" detail of an error, with the columns of the relation that the statement
+    /// names.
     fn failing_row(&self, row: Row<'_>) -> SqlResult<String> {
         let values = match row {
             Row::View(values) => values,
@@ -231,7 +236,7 @@ impl<'a> Modify<'a, '_> {
         Ok(format!("Failing row contains ({}).", shown.collect::<SqlResult<Vec<String>>>()?.join(", ")))
     }
 
-    /// Hands the current row to the INSTEAD OF triggers of a view. Returns whether they have taken it.
+    /// Passes the current row to a view's INSTEAD OF triggers. Returns `false` if one of them skipped it.
     pub(super) fn write_view(&mut self) -> SqlResult<bool> {
         let (node, triggers) = (self.node, &self.node.relation.operations[0]);
         let old = if let OldRow::View(columns) = &node.old_row {

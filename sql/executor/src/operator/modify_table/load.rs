@@ -1,6 +1,7 @@
 //! A plain INSERT of many rows becomes a bulk load, where the session allows one for its table.
 //!
-//! The first rows are held back, because a table that the transaction has written cannot be loaded.
+//! The first rows are buffered until that is decided, because a bulk load cannot start on a table that the transaction
+//! has already written.
 
 use catalog::{error::SqlResult, types::Datum};
 use planner::plan::{ModifyTable, NodeKind, ResultTable};
@@ -9,9 +10,9 @@ use table::{counters::Counter, write::BulkWriter};
 use super::{Modify, is_plain_insert, row::row_bytes};
 use crate::operator::row_buffer::BATCH_ROWS;
 
-/// Rows from which a load pays.
+/// The number of rows from which a bulk load is worthwhile.
 const LOAD_ROWS: usize = 8192;
-/// The same in bytes.
+/// The number of bytes from which a bulk load is worthwhile.
 const LOAD_BYTES: usize = 4 << 20;
 
 #[derive(Default)]
@@ -27,7 +28,7 @@ impl Load {
     }
 }
 
-/// Nothing reads the rows before the statement ends, and they may be many.
+/// Returns whether an INSERT may become a bulk load: it may have many rows, and nothing reads them before it ends.
 pub(super) fn is_possible(node: &ModifyTable) -> bool {
     let source = if let NodeKind::Project(project) = &*node.input.kind { &project.input } else { &node.input };
     is_plain_insert(node)
@@ -59,7 +60,7 @@ impl Modify<'_, '_> {
         self.flush_load()
     }
 
-    /// Hands the held rows to the bulk writer. Without one, they and all later rows go into the transaction.
+    /// Passes the buffered rows to the bulk writer. Without a writer, these and all later rows are inserted normally.
     fn flush_load(&mut self) -> SqlResult<()> {
         let Some(mut load) = self.state.load.take() else { return Ok(()) };
         let (table, runtime) = (self.table(self.node.relation.oid)?, self.execution.runtime);
@@ -84,7 +85,7 @@ impl Modify<'_, '_> {
         writer.map_or(Ok(()), |writer| self.execution.backend.end_load(*writer))
     }
 
-    /// After an error: the held rows may have an earlier one.
+    /// Ends the load after an error. Flushes the buffered rows first, because one of them may raise an earlier error.
     pub(super) fn abandon_load(&mut self) -> SqlResult<()> {
         self.flush_load()?;
         self.state.load = None;

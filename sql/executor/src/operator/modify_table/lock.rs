@@ -1,4 +1,4 @@
-//! Locks the old rows of UPDATE, DELETE and MERGE, and learns what has become of them since the snapshot.
+//! Locks the old rows of UPDATE, DELETE and MERGE, and finds out whether they have changed since the snapshot.
 
 use std::collections::VecDeque;
 
@@ -18,30 +18,31 @@ use crate::{
     operator::row_buffer::{BATCH_ROWS, row_address},
 };
 
-/// The locks of a node's rows.
+/// The lock state of the rows that a ModifyTable node processes.
 #[derive(Default)]
 pub(super) struct RowLocks {
     pub current: LockState,
-    /// For each of the next rows that a batch has dealt with.
+    /// The lock state of each read-ahead row that a batched request has covered.
     pub ahead: VecDeque<LockState>,
-    /// The rows of the next request at most, after a batch that has met a lock.
+    /// The maximum number of rows in the next lock request: twice as many as the last batch covered.
     window: Option<usize>,
-    /// The transaction of the last request, and its [`Txn::spill_count`] then. After a spill the answers lack own writes.
+    /// The transaction of the last lock request, and its [`Txn::spill_count`] at that time. After a later spill, that
+    /// request's results may miss the transaction's own writes.
     asked: Option<(Txn, u64)>,
-    /// Rows that were locked for a write and left as they are.
+    /// The keys of rows that were locked for a write but not written.
     pub unwritten: Vec<Bytes>,
-    /// The first rows and the last one that an optimistic statement has not locked.
+    /// The keys of the first rows and of the latest row that an optimistic statement has processed without locking.
     pub unlocked: Vec<Bytes>,
 }
 
-/// What a node has of the lock of one row.
+/// The progress of locking one row.
 #[derive(Default)]
 pub(super) enum LockState {
     #[default]
     None,
-    /// A batch has locked it, and its version is still to be looked at.
+    /// A batch has locked the row, but its version has not been compared with the snapshot yet.
     Granted(RowLockMode, LockedRow),
-    /// It is locked, and the registers hold its newest version.
+    /// The row is locked, and the registers hold its newest version.
     Current(RowLockMode),
 }
 
@@ -55,19 +56,19 @@ impl RowLocks {
     }
 }
 
-/// The lock of an update whose new values are not known yet.
+/// Returns the lock mode for an update whose new values are not known yet, judging by the assigned columns.
 pub(super) fn mode_by_columns(table: &ResultTable) -> RowLockMode {
     if table.assigns_key { RowLockMode::KeyWrite } else { RowLockMode::NoKeyWrite }
 }
 
-/// The locking read of a statement that certainly locks the one row that its input finds by the primary key.
+/// Requests a combined lock and read if the statement is certain to lock the row that its scan finds by primary key.
 pub(super) fn locking_read(node: &ModifyTable, plan: &Plan) -> LockingRead {
     let mode = match node.kind {
         WriteKind::Update => RowLockMode::NoKeyWrite,
         WriteKind::Delete => RowLockMode::KeyWrite,
         _ => return LockingRead::None,
     };
-    // Functions and subqueries in SET run before the row is locked, and others may change the row while these wait.
+    // Functions and subqueries in SET must run before the row is locked: while they wait, others may still change it.
     let is_pure =
         !node.effects.is_volatile && !node.effects.calls_users && plan.subplans.is_empty() && plan.ctes.is_empty();
     match &*node.input.kind {
@@ -79,7 +80,7 @@ pub(super) fn locking_read(node: &ModifyTable, plan: &Plan) -> LockingRead {
 }
 
 impl Modify<'_, '_> {
-    /// Assigns the next row of the input. Reads and locks a batch first, where no function can tell.
+    /// Loads the next input row. First reads ahead and locks a batch of rows, if no function could observe that.
     pub(super) fn next_row(&mut self) -> SqlResult<bool> {
         let node = self.node;
         if self.state.locks.has_spilled_since() {
@@ -117,7 +118,8 @@ impl Modify<'_, '_> {
             && (node.input.is_repeatable || !effects.is_volatile || !interleaves())
     }
 
-    /// Only the stores know whether the statement has changed a row before.
+    /// Returns whether only the stores can tell if this statement has already changed a row, because the transaction
+    /// has spilled its writes.
     fn needs_store(&self, txn: &Txn) -> bool {
         let may_repeat = matches!(self.node.old_row, OldRow::Stored { may_repeat: true, .. });
         (may_repeat || self.node.effects.is_observed || !self.state.is_only_write) && txn.has_spilled()
@@ -128,7 +130,7 @@ impl Modify<'_, '_> {
         !(self.state.is_optimistic || reader.is_unpublished(storage_id)) || self.needs_store(reader.txn(storage_id))
     }
 
-    /// Locks the rows that are read ahead, up to the first that has to be waited for.
+    /// Locks the read-ahead rows, up to the first one that requires a wait.
     fn lock_batch(&mut self, identity: &RowIdentity, value: ColumnId) -> SqlResult<()> {
         let (reader, input) = (&self.session.reader, &self.node.input);
         let mut count = self.state.rows.len().min(self.state.locks.window.unwrap_or(BATCH_ROWS));
@@ -138,7 +140,7 @@ impl Modify<'_, '_> {
             let Some((oid, key)) = row_address(column(identity.table_oid), column(identity.key)) else { continue };
             let table = self.table(oid)?;
             let txn = reader.txn(table.table().storage_id);
-            // An error is left to the row's own turn.
+            // Ignore errors here. They are raised when the row itself is processed.
             if self.needs_lock(&table)
                 && !is_dead(&key)
                 && std::ptr::eq(*batch_txn.get_or_insert(txn), txn)
@@ -161,7 +163,8 @@ impl Modify<'_, '_> {
         Ok(())
     }
 
-    /// The lock that a row which is read ahead will need first. `None`: none, or that cannot be known without side effects.
+    /// Returns the lock mode that a read-ahead row will need first; `None` if it needs no lock, or if finding out would
+    /// have side effects.
     fn expected_mode(
         &mut self,
         table: &ResultTable,
@@ -186,7 +189,7 @@ impl Modify<'_, '_> {
                 let change = self.assign(table, key.clone(), self.stored_row(table, key, value)?, assignments)?;
                 Some(table.target.update_lock(&[change]))
             }
-            // A key that a function computes will most likely change.
+            // A key that is assigned by a volatile function will most likely change.
             Some(WriteCommand::Update(assignments)) if table.assigns_key => {
                 let descriptor = table.table();
                 let keys = || descriptor.key.iter().copied().chain(table::write::locking::unique_columns(descriptor));
@@ -200,7 +203,8 @@ impl Modify<'_, '_> {
         })
     }
 
-    /// Remembers a row of an optimistic statement before any value is computed of it.
+    /// Records a row that an optimistic statement processes without a lock. Call it before evaluating anything on the
+    /// row.
     pub(super) fn note_unlocked(&mut self, key: &Bytes) {
         if self.state.is_optimistic {
             self.state.locks.unlocked.truncate(BATCH_ROWS);
@@ -208,7 +212,8 @@ impl Modify<'_, '_> {
         }
     }
 
-    /// Locks the current row, and waits if need be. May be called again: for a stronger mode, and after triggers that may have changed it.
+    /// Locks the current row, waiting if necessary. May be called again for a stronger mode, or after triggers that may
+    /// have changed the row.
     pub(super) fn lock(&mut self, table: &ResultTable, key: &Bytes, mode: RowLockMode) -> SqlResult<RowVersion> {
         if is_dead(key) {
             return Err(concurrent_change());
@@ -270,8 +275,9 @@ impl Modify<'_, '_> {
         }
     }
 
-    /// The transaction holds the row already, as the snapshot has it. The lock of a SELECT keeps ON CONFLICT DO NOTHING from waiting
-    /// for the write, so it serves only right before the commit.
+    /// Returns whether the transaction already holds a sufficient lock on the row, unchanged since the snapshot. A lock
+    /// from SELECT FOR UPDATE only suffices right before the commit, because it does not make another transaction's ON
+    /// CONFLICT DO NOTHING wait for the write.
     fn is_locked_unchanged(&self, txn: &Txn, key: &Bytes, mode: RowLockMode) -> bool {
         let needed = match (self.execution.state.writes.commit_follows, mode) {
             (true, RowLockMode::NoKeyWrite) => RowLockMode::NoKeyUpdate,
@@ -291,7 +297,8 @@ impl Modify<'_, '_> {
         Ok(self.execution.wait(txn.lock_rows(std::slice::from_ref(key), &lock))?.pop().unwrap_or_default())
     }
 
-    /// A row stays locked although it is not written, but ON CONFLICT DO NOTHING of others need not wait for it.
+    /// Records a row that was locked but not written. Its lock is later downgraded, so that ON CONFLICT DO NOTHING in
+    /// other transactions need not wait for it.
     pub(super) fn leave_unwritten(&mut self, key: Bytes) {
         self.state.unverified.0 += 1;
         if !self.execution.state.writes.commit_follows {

@@ -1,8 +1,9 @@
 //! INSERT, UPDATE, DELETE and MERGE.
 //!
-//! Rows are written one by one into the transaction's buffer, with PostgreSQL's order of steps ([`row`]). Only the requests to the
-//! stores are batched: old rows are locked ahead ([`lock`]), and new unique keys are checked afterwards. So a function always sees
-//! the rows before its own. An error first settles these rows, so that the error of the earliest row is the one that is reported.
+//! Rows are written one by one into the transaction's buffer, in PostgreSQL's order of steps ([`row`]), so a function
+//! always sees the earlier rows. Only requests to the stores are batched: old rows are locked ahead ([`lock`]), and new
+//! unique keys are checked afterwards. On an error the pending checks run first, so that the earliest row's error is
+//! reported.
 
 mod clause;
 mod load;
@@ -30,31 +31,31 @@ use crate::{
     trigger,
 };
 
-/// Where functions run between the rows, so many rows are locked and checked one by one, exactly when PostgreSQL would. Beyond
-/// them, a function may run for some more rows before a duplicate ends the statement.
+/// If functions run between rows, this many rows are locked and checked one by one, exactly when PostgreSQL would.
+/// Later rows are batched, so a function may run for some extra rows before a duplicate key ends the statement.
 const UNBATCHED_ROWS: u64 = 16;
 
 #[derive(Default)]
 pub(super) struct ModifyTableState {
     rows: RowBuffer,
-    /// The rows that were taken from the input.
+    /// The number of rows taken from the input so far.
     row_number: u64,
-    /// No other node of the statement writes.
+    /// Whether this is the only writing node of the statement.
     is_only_write: bool,
-    /// Conflicts and duplicates are left to the commit.
+    /// Whether rows are written without locks, so that the commit detects conflicts and duplicates.
     is_optimistic: bool,
-    /// By oid: the tables that are locked for this node, and how many rows it has inserted, updated and deleted there.
+    /// The tables locked for this node, by OID, each with its counts of inserted, updated and deleted rows.
     tables: BTreeMap<u32, (Arc<ResultTable>, [usize; 3])>,
     router: PartitionRouter,
     locks: lock::RowLocks,
     conflicts: ConflictCache,
     unfinished: row::UnfinishedUpdates,
     load: Option<Box<load::Load>>,
-    /// The rows and about the bytes that were written since the keys were last verified.
+    /// The number of rows and the approximate bytes written since the unique keys were last verified.
     unverified: (usize, usize),
 }
 
-/// The node during one call.
+/// A ModifyTable node with its state and execution context, borrowed for one call.
 struct Modify<'a, 'e> {
     node: &'a ModifyTable,
     state: &'a mut ModifyTableState,
@@ -76,7 +77,8 @@ impl Operator for ModifyTableState {
                 _ if effects.is_volatile || effects.calls_users || effects.has_triggers || effects.queues_events => {
                     false
                 }
-                // A row that moves may take a key before another row gives it up, and the commit would not see that.
+                // A row that moves between partitions may take a key before another row releases it, which the commit
+                // would miss.
                 WriteKind::Update if node.relation.tables().nth(1).is_some() => false,
                 _ => is_root && self.is_only_write && !effects.is_observed && takes_no_locks(&node, execution.plan),
             };
@@ -111,14 +113,14 @@ fn writes(plan: &Plan) -> impl Iterator<Item = &ModifyTable> {
     roots.filter_map(|root| if let NodeKind::ModifyTable(modify) = &*root.kind { Some(modify) } else { None })
 }
 
-/// Neither the input nor any subquery locks a row. The commit compares a locked row with the version that its lock has seen, so it
-/// would pass a change between the snapshot and that lock.
+/// Returns whether neither the input nor any subquery locks a row. The commit compares a locked row with the version
+/// seen at lock time, so it would miss a change between the snapshot and the lock.
 fn takes_no_locks(node: &ModifyTable, plan: &Plan) -> bool {
     let subqueries = plan.subplans.iter().map(|subplan| &subplan.root).chain(plan.ctes.iter().map(|cte| &cte.root));
     subqueries.chain([&node.input]).all(|root| root.is_repeatable)
 }
 
-/// An INSERT whose rows nothing sees or changes before the statement ends.
+/// Returns whether `node` is an INSERT whose rows nothing reads or changes before the statement ends.
 fn is_plain_insert(node: &ModifyTable) -> bool {
     node.kind == WriteKind::Insert
         && node.on_conflict.is_none()
@@ -127,7 +129,7 @@ fn is_plain_insert(node: &ModifyTable) -> bool {
 }
 
 impl Modify<'_, '_> {
-    /// Writes rows up to the next one that RETURNING yields.
+    /// Writes rows until RETURNING yields one (`true`) or the input ends (`false`).
     fn run(&mut self, is_root: bool) -> SqlResult<bool> {
         while self.next_row()? {
             self.state.row_number += 1;
@@ -180,16 +182,17 @@ impl Modify<'_, '_> {
         self.execution.verify_keys(at_commit)
     }
 
-    /// Completes and checks all earlier rows, as PostgreSQL has done when it comes to the current one.
+    /// Finishes the deferred updates and key checks of all earlier rows, which PostgreSQL would have done by now.
     fn settle(&mut self) -> SqlResult<()> {
         self.finish_updates()?;
         self.verify_keys(false)
     }
 
-    /// The error of an earlier row, if one has any. An error about rows that were not locked counts only if nobody else is changing them.
+    /// Returns the error to report: that of an earlier row if one fails its deferred checks, else `error`. If another
+    /// transaction is changing the rows that were processed without locks, returns that conflict instead.
     #[cold]
     fn earliest_error(&mut self, mut error: SqlError) -> SqlError {
-        // Conflicts, lack of resources, cancels and internal errors are about no row.
+        // Conflicts, lack of resources, cancellations and internal errors are not caused by a particular row.
         let is_about_row = |error: &SqlError| {
             !["08", "40", "53", "55P03", "57", "58", "XX"].iter().any(|class| error.sqlstate.0.starts_with(class))
         };
@@ -208,7 +211,8 @@ impl Modify<'_, '_> {
             error = earlier;
         }
         match self.execution.verify_keys(false) {
-            // A spill that has found a duplicate has ended the transaction.
+            // A duplicate found by a spill has already aborted the transaction. Keep that error, not the resulting
+            // 40001.
             Err(earlier)
                 if earlier.sqlstate != SqlState::SERIALIZATION_FAILURE
                     || error.sqlstate != SqlState::UNIQUE_VIOLATION =>
@@ -219,7 +223,7 @@ impl Modify<'_, '_> {
         }
     }
 
-    /// The table with this oid. A partition or an inheritance child is locked at its first row.
+    /// Returns the result table with this OID. A partition or inheritance child is locked on first use.
     fn table(&mut self, oid: u32) -> SqlResult<Arc<ResultTable>> {
         if let Some((table, _)) = self.state.tables.get(&oid) {
             return Ok(Arc::clone(table));
@@ -244,7 +248,7 @@ impl Modify<'_, '_> {
         Ok(table)
     }
 
-    /// Counts a written row, and checks its keys at once where a function could tell the difference.
+    /// Counts a written row. Checks its unique keys at once if a function could observe a delayed check.
     fn count(&mut self, table: &ResultTable, operation: Operation, bytes: usize) -> SqlResult<()> {
         if let Some((_, [inserted, updated, deleted])) = self.state.tables.get_mut(&table.oid) {
             *match operation {

@@ -33,10 +33,11 @@ use super::{
 };
 use crate::operator::row_buffer::{recheck, row_address};
 
-/// Bytes of [`UnfinishedUpdates`] at most. Rows that are further apart cannot take each other's keys.
+/// The maximum size of [`UnfinishedUpdates`], in bytes. Rows further apart than this cannot take over each other's
+/// keys.
 const MAX_UNFINISHED_BYTES: usize = 16 << 20;
 
-/// Updated rows whose new unique keys wait until later rows have given theirs up; see [`sequential_order`].
+/// Updated rows whose new unique keys are written only after later rows have released theirs; see [`sequential_order`].
 #[derive(Default)]
 pub(super) struct UnfinishedUpdates {
     rows: Vec<(Arc<ResultTable>, Change, NewVersion)>,
@@ -49,16 +50,16 @@ impl UnfinishedUpdates {
     }
 }
 
-/// How the attempt to update or delete a row has ended.
+/// The outcome of an attempt to update or delete a row.
 pub(super) enum Outcome {
     Written,
-    /// A trigger has skipped it.
+    /// A BEFORE trigger skipped the row.
     Skipped,
-    /// The row is not as it was read.
+    /// The row was changed or deleted since it was read.
     Stale(RowVersion),
 }
 
-/// About the memory that a row takes in a transaction.
+/// Returns the approximate memory that a row takes in a transaction, in bytes.
 pub(super) fn row_bytes(row: &[Datum]) -> usize {
     size_of_val(row) + row.iter().map(Datum::heap_bytes).sum::<usize>()
 }
@@ -127,7 +128,8 @@ impl<'a> Modify<'a, '_> {
         self.write_unmatched()
     }
 
-    /// A row that the statement itself has changed is passed over, except by MERGE. 27000 if a function or trigger has changed it.
+    /// Handles a row that was already modified during this statement: skips it, or fails for MERGE. Fails with 27000 if
+    /// a function or trigger modified it.
     pub(super) fn self_modified(&self, change: OwnChange) -> SqlResult<()> {
         let verb = match (change, self.node.kind) {
             (OwnChange::ThisStatement, WriteKind::Merge) => {
@@ -164,7 +166,7 @@ impl<'a> Modify<'a, '_> {
         table.target.codec.decode(key, &Bytes::copy_from_slice(value))
     }
 
-    /// Computes SET.
+    /// Evaluates the SET list for the row `old`.
     pub(super) fn assign(
         &mut self,
         table: &ResultTable,
@@ -180,7 +182,7 @@ impl<'a> Modify<'a, '_> {
         Ok(Change { old_key, old, row })
     }
 
-    /// The table that takes a row of the named table, and the row with its columns.
+    /// Routes a new row to its partition, if any. Returns the target table, and the row in that table's column layout.
     pub(super) fn route(&mut self, values: Vec<Value>) -> SqlResult<(Arc<ResultTable>, Vec<Datum>)> {
         let (oid, values) = match self.is_partitioned() {
             true => self.state.router.route(self.node.relation.oid, values, self.execution.runtime)?,
@@ -225,7 +227,8 @@ impl<'a> Modify<'a, '_> {
         Ok(Some((table, row)))
     }
 
-    /// NOT NULL and CHECK. The error shows the row with the columns of the table that the statement names.
+    /// Checks NOT NULL and CHECK constraints. The error shows the row with the columns of the table the statement
+    /// names.
     fn check_row(&self, table: &ResultTable, row: &[Datum]) -> SqlResult<()> {
         table.target.check_row(row, self.execution.runtime).map_err(|error| {
             if error.detail != Some(failing_row(table.table(), row)) {
@@ -247,7 +250,7 @@ impl<'a> Modify<'a, '_> {
         }
     }
 
-    /// Writes a checked row. The keys in `reserved` are locked and free.
+    /// Inserts a row that has passed its checks. The keys in `reserved` are already locked and known to be unused.
     pub(super) fn insert(&mut self, table: &ResultTable, row: &[Datum], reserved: &[Bytes]) -> SqlResult<()> {
         self.writer(table).insert(row, reserved)?;
         self.count(table, Operation::Insert, row_bytes(row))?;
@@ -255,7 +258,7 @@ impl<'a> Modify<'a, '_> {
         self.finish_row(Row::Stored(table, row), Operation::Insert)
     }
 
-    /// `moves`: the row goes on to another partition.
+    /// Locks and deletes a row. With `moves`, the delete is the first half of a cross-partition update.
     fn delete(&mut self, table: &ResultTable, key: &Bytes, row: &[Datum], moves: bool) -> SqlResult<Outcome> {
         if !table.triggers(Operation::Delete).before.is_empty() {
             if let Some(stale) = self.stale(table, key, RowLockMode::KeyWrite)? {
@@ -278,7 +281,7 @@ impl<'a> Modify<'a, '_> {
         Ok(Outcome::Written)
     }
 
-    /// Locks the current row. `None` if it is as it was read.
+    /// Locks the current row. Returns `None` if it is unchanged since it was read.
     fn stale(&mut self, table: &ResultTable, key: &Bytes, mode: RowLockMode) -> SqlResult<Option<Outcome>> {
         Ok(Some(self.lock(table, key, mode)?)
             .filter(|version| !matches!(version, RowVersion::Unchanged))
@@ -332,7 +335,7 @@ impl<'a> Modify<'a, '_> {
         self.queue_events(table, Operation::Update, [Some(&change.old), Some(&change.row)], false)
     }
 
-    /// Gives the [`UnfinishedUpdates`] their new keys.
+    /// Writes the new unique keys of all [`UnfinishedUpdates`].
     pub(super) fn finish_updates(&mut self) -> SqlResult<()> {
         if self.state.unfinished.is_empty() {
             return Ok(());

@@ -1,4 +1,4 @@
-//! INSERT … ON CONFLICT. Each row meets the table as the rows before it have left it.
+//! INSERT … ON CONFLICT. Each row is checked against the table including the effects of the statement's earlier rows.
 
 use std::sync::Arc;
 
@@ -32,11 +32,12 @@ impl<'a> Modify<'a, '_> {
         }
     }
 
-    /// Asks about the keys of the rows that are read ahead. A row whose keys a trigger changes asks again by itself.
+    /// Looks up conflicts for all read-ahead rows in one request. A row whose keys a trigger changes is looked up
+    /// again.
     pub(super) fn prefetch_conflicts(&mut self) -> SqlResult<()> {
         let count = self.state.rows.len();
         self.state.locks.ahead.resize_with(count, LockState::default);
-        // An error is left to the row's own turn.
+        // Stop at the first error. It is raised when that row itself is processed.
         let rows = Vec::from_iter((0..count).map_while(|at| self.expected_keys(at).ok()));
         let Some(search) = rows.first().map(|(table, _)| self.search(table)) else { return Ok(()) };
         let is_alike = |other: ConflictSearch<'_>| std::ptr::eq(other.txn, search.txn) && other.mode == search.mode;
@@ -59,7 +60,8 @@ impl<'a> Modify<'a, '_> {
         Ok((table, keys))
     }
 
-    /// Inserts a checked row, or does what the clause says to the row that it meets. Returns whether a row was written.
+    /// Inserts a checked row, or applies the ON CONFLICT action to the conflicting row. Returns whether a row was
+    /// written.
     pub(super) fn upsert(&mut self, table: &Arc<ResultTable>, row: Vec<Datum>, clause: &OnConflict) -> SqlResult<bool> {
         let keys = table.arbiters.keys(&table.target, &row, self.execution.runtime)?;
         let Some((ConflictingRow { key, is_own, .. }, old)) = self.find_conflict(table, &keys)? else {
@@ -92,7 +94,8 @@ impl<'a> Modify<'a, '_> {
         Ok(false)
     }
 
-    /// The row that has one of `keys`, decoded. `None`: the keys are reserved.
+    /// Returns the existing row that has one of `keys`, decoded. `None` means no conflict, and the keys are then
+    /// reserved.
     fn find_conflict(
         &mut self,
         table: &ResultTable,
@@ -112,7 +115,7 @@ impl<'a> Modify<'a, '_> {
             };
             let Some(found) = found else { return Ok(None) };
             let row = target.codec.decode(&found.key, &found.value)?;
-            // The writer that was waited for may have changed the value.
+            // Recheck the conflict: a writer that this search waited for may have changed the row's keys.
             if keys.contains(&found.key)
                 || table.arbiters.keys(target, &row, self.execution.runtime)?.iter().any(|key| keys.contains(key))
             {

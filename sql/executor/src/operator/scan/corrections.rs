@@ -1,4 +1,5 @@
-//! Merges the rows that no key leads to ([`table::dead_rows`]) into a scan, in the order of its index.
+//! Merges rows that the snapshot must see but that are not reachable by key ([`table::dead_rows`]) into a scan, in the
+//! order of its index.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -13,10 +14,10 @@ use table::{
 
 use crate::execution::Execution;
 
-/// A row at its place in a scan.
+/// A row with its sort position in a scan.
 #[derive(Clone)]
 pub(super) struct OrderedRow {
-    /// Its key in the scan's index.
+    /// The row's key in the scanned index.
     place: Bytes,
     pub key: Bytes,
     pub value: Bytes,
@@ -25,12 +26,12 @@ pub(super) struct OrderedRow {
 pub(super) struct CorrectionMerge {
     corrections: RowCorrections,
     target: Arc<Target>,
-    /// The extra rows that the index would have, ascending.
+    /// The rows to add to the scan, in ascending index order.
     extra: Vec<OrderedRow>,
-    /// The spans of this run that the cursor has not left, in its order, each with its extra rows that are not ready yet.
-    /// Spans over an enum follow its labels, not their bytes.
+    /// The spans that the cursor has not finished, in scan order, each with its extra rows that are not in `ready` yet.
+    /// Spans over an enum are in label order, not in byte order.
     spans: VecDeque<(KeyRange, VecDeque<OrderedRow>)>,
-    /// The rows before the cursor's next row.
+    /// The rows that can be returned, because they precede the cursor's next row.
     ready: VecDeque<OrderedRow>,
 }
 
@@ -60,7 +61,7 @@ impl CorrectionMerge {
         })))
     }
 
-    /// Begins a run. The filter of a key set tests all conditions, so it gets all extra rows.
+    /// Begins a run. A key-set scan gets all extra rows, because its filter tests all conditions.
     pub(super) fn rescan(&mut self, node: &Scan, execution: &mut Execution) -> SqlResult<()> {
         let mut ranges = match &node.access {
             Access::Index(scan) => match scan.spans(execution).map_err(|error| execution.whole_error(error))? {
@@ -84,7 +85,7 @@ impl CorrectionMerge {
         Ok(())
     }
 
-    /// Takes the cursor's next row.
+    /// Adds the cursor's next row to the ready rows, after the extra rows that precede it.
     pub(super) fn push(&mut self, node: &Scan, key: &[u8], value: &[u8], execution: &Execution) -> SqlResult<()> {
         if self.corrections.hides(key) {
             return Ok(());
@@ -104,7 +105,7 @@ impl CorrectionMerge {
         Ok(())
     }
 
-    /// The cursor has ended. Returns whether rows are left.
+    /// Makes all remaining extra rows ready, after the cursor has ended. Returns whether any rows are left.
     pub(super) fn finish(&mut self) -> bool {
         self.ready.extend(self.spans.drain(..).flat_map(|(_, rows)| rows));
         !self.ready.is_empty()

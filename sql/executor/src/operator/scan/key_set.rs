@@ -1,6 +1,7 @@
-//! The row keys that several indexes give together, ascending and distinct (PostgreSQL's BitmapAnd and BitmapOr).
+//! Combines several indexes into one ascending set of distinct row keys (PostgreSQL's BitmapAnd and BitmapOr).
 //!
-//! The scan's filter tests every row again, so an intersection may leave out its large parts. A union is sorted, and spills.
+//! The scan's filter rechecks every row, so an intersection may skip its large inputs. A union is sorted, and can
+//! spill.
 
 use std::collections::BTreeSet;
 
@@ -18,14 +19,14 @@ use crate::{
     sorter::Sorter,
 };
 
-/// The parts of an intersection are read up to each of these numbers of keys in turn, until one of them ends.
+/// An intersection reads its inputs up to each of these key counts in turn, until one input is exhausted.
 const INTERSECTION_LIMITS: [usize; 3] = [FIRST_BATCH_ROWS - 1, 4_000, 100_000];
-/// Fetching a row costs about as much as reading so many entries.
+/// Fetching a row costs about as much as reading this many index entries.
 const ENTRIES_PER_ROW: usize = 8;
-/// Keys of one cursor.
+/// The maximum number of row keys passed to one cursor.
 const CURSOR_KEYS: usize = 1024;
 
-/// Takes a row key, and returns whether it wants more.
+/// A callback that receives a row key, and returns whether it wants more.
 type KeySink<'a> = &'a mut dyn FnMut(&[u8]) -> SqlResult<bool>;
 
 pub(super) struct RowKeys {
@@ -36,7 +37,7 @@ pub(super) struct RowKeys {
 }
 
 impl RowKeys {
-    /// Reads the indexes. `batch_rows` is for the first fetch of rows.
+    /// Collects the row keys from the indexes. `batch_rows` is the size of the first row fetch.
     pub(super) fn collect(
         node: NodeRef<Scan>,
         spans: KeySpans,
@@ -67,7 +68,7 @@ impl RowKeys {
     }
 }
 
-/// Counts one scan of each index.
+/// Counts one scan of each index used, for the statistics views.
 fn count_scans(node: &Scan, spans: &KeySpans, counted: &mut Vec<Option<u32>>, execution: &Execution) {
     match spans {
         KeySpans::Index(index, _) => {
@@ -84,7 +85,8 @@ fn count_scans(node: &Scan, spans: &KeySpans, counted: &mut Vec<Option<u32>>, ex
     }
 }
 
-/// Gives a superset of the row keys to `sink`, in any order and perhaps twice. `false`: the sink has stopped it.
+/// Passes a superset of the row keys to `sink`, in any order and possibly repeated. Returns `false` if the sink
+/// stopped.
 fn visit(node: NodeRef<Scan>, spans: &KeySpans, execution: &mut Execution, sink: KeySink<'_>) -> SqlResult<bool> {
     match spans {
         KeySpans::Index(None, Spans::Keys(keys)) => all(keys, |key| sink(key)),
@@ -132,8 +134,8 @@ fn visit_index(
     }
 }
 
-/// Hashed locators that the statement has not computed itself are searched in the whole table. The second search remembers all rows, so
-/// it is the last.
+/// Passes the row keys of `ctid`s to `sink`. Hashed `ctid`s that the statement did not compute itself need a full table
+/// scan. The second such scan remembers all rows, so there is never a third.
 fn visit_locators(
     node: NodeRef<Scan>,
     locators: &[Locator],
@@ -177,7 +179,8 @@ fn visit_locators(
     Ok(true)
 }
 
-/// The keys of a small part, without those that the parts which are worth reading lack. `None`: all parts are large.
+/// Returns the keys of one small input, intersected with those other inputs that are cheap enough to read. `None` if
+/// all inputs are large.
 fn intersect(
     node: NodeRef<Scan>,
     parts: &[KeySpans],

@@ -1,6 +1,7 @@
 //! Scans of stored tables: sequential, by an index, index-only, and by a set of row keys.
 //!
-//! The runs that a lookup join announces wait in a queue. The first of them that reads also reads for those behind it.
+//! A lookup join announces its upcoming inner scans through `prefetch`, and they are queued. The first one that needs
+//! data fetches it for the queued ones too.
 
 mod corrections;
 mod key_set;
@@ -25,14 +26,15 @@ use table::{
 use self::{corrections::CorrectionMerge, key_set::RowKeys, output::Output, sample::Sampler};
 use crate::execution::{Demand, Execution, LockingRead, NodeRef, Operator};
 
-/// Announced runs that are kept. It is above a lookup join's batch, and bounds the queue of a scan whose runs are all left out.
+/// The maximum number of queued prefetch announcements. It exceeds a lookup join's batch size, and bounds the queue
+/// when all announced runs are skipped.
 const MAX_ANNOUNCEMENTS: usize = 2048;
 
-/// A run that will probably come.
+/// A future run of the scan, announced through `prefetch`.
 struct Announcement {
     /// The outer registers, serialized.
     outer: SmallVec<[u8; 24]>,
-    /// Its spans could not be computed.
+    /// The error from computing the run's spans. It is raised only if the run takes place.
     error: Option<Box<SqlError>>,
 }
 
@@ -40,12 +42,12 @@ struct Announcement {
 pub(super) struct ScanState {
     cursor: IndexCursor,
     announcements: VecDeque<Announcement>,
-    /// One for each announcement.
+    /// The cursor of each announced run, parallel to `announcements`.
     queue: VecDeque<IndexCursor>,
-    /// The queue has been read for, so the next announcement begins a new batch.
+    /// Whether a run has started on the queue, so that the next announcement begins a new batch.
     is_queue_used: bool,
     outer: Vec<u8>,
-    /// Of a key set: the keys that `cursor` has not got yet.
+    /// For a key-set scan: the row keys not yet passed to `cursor`.
     row_keys: Option<Box<RowKeys>>,
     /// See [`Scan::proves_last_condition`].
     skips_last_condition: bool,
@@ -149,7 +151,7 @@ impl Operator for ScanState {
 }
 
 impl ScanState {
-    /// Assigns the next row that the corrections have ready, and that passes the filter.
+    /// Loads the next row from the correction merge that passes the filter. Returns `false` if none is ready.
     #[cold]
     fn next_merged(&mut self, node: &Scan, execution: &mut Execution) -> SqlResult<bool> {
         let (Some(merge), Some(output)) = (&mut self.corrections, &mut self.output) else { return Ok(false) };
@@ -163,7 +165,7 @@ impl ScanState {
         Ok(false)
     }
 
-    /// The cursor of the run that begins, if the run was announced. The runs before it were left out.
+    /// Returns the prefetched cursor of the starting run, if it was announced. Drops earlier announcements as skipped.
     fn announced(&mut self, node: NodeRef<Scan>, execution: &Execution) -> Option<SqlResult<IndexCursor>> {
         self.announcements.front()?;
         self.is_queue_used = true;
@@ -205,7 +207,8 @@ fn txn_of<'a>(node: NodeRef<Scan>, execution: &'a Execution) -> std::borrow::Cow
     }
 }
 
-/// Carries out a [`LockingRead`]. `None` if the row is not free, or not as the snapshot has it: it is then read, and locked later.
+/// Performs a [`LockingRead`]. Returns `None` if the row is locked by another or has changed since the snapshot; it is
+/// then read normally and locked later.
 fn read_with_lock(node: NodeRef<Scan>, key: &Bytes, execution: &mut Execution) -> SqlResult<Option<IndexCursor>> {
     let LockingRead::Wanted(id, mode) = execution.state.writes.locking_read else { return Ok(None) };
     if id != node.header.id || execution.state.reader.is_unpublished(node.table.storage_id) {
@@ -241,7 +244,8 @@ fn cursor_of(spans: Spans, rows: usize) -> IndexCursor {
     }
 }
 
-/// Where a filter may reject rows, some more than the demand cost less than a second request.
+/// Returns the number of rows for the first request. With a filter it adds spare rows, which cost less than a second
+/// request.
 fn first_batch_rows(node: &Scan, demand: Demand) -> usize {
     const SPARE_ROWS: u64 = 3;
     let rows = match demand.rows() {
@@ -252,7 +256,7 @@ fn first_batch_rows(node: &Scan, demand: Demand) -> usize {
     rows.min(kv::SHORT_SCAN_ROWS) as usize
 }
 
-/// For `seq_scan` and `idx_scan` of the statistics views.
+/// Counts a scan for `seq_scan` or `idx_scan` in the statistics views.
 fn count_scan(node: &Scan, index: Option<&IndexCodec>, is_unbounded: bool, execution: &Execution) {
     let oid = match index {
         Some(index) => oids::of(index.descriptor.id),

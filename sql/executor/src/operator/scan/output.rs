@@ -1,4 +1,4 @@
-//! From a stored row or an index entry to the scan's registers, and through its filter.
+//! Decodes stored rows or index entries into the scan's registers, and applies the scan's filter.
 
 use bytes::BytesMut;
 use catalog::{error::SqlResult, system::oids};
@@ -11,27 +11,27 @@ use table::codec::{
 
 use crate::{execution::Execution, hash_table::KeySet};
 
-/// After so many rows a scan is long enough to repay the planning of its decoding. A prime, because it is also the stride at
-/// which enum labels are learned.
+/// After this many rows, optimising the scan's decoding pays off. It is prime because it is also the stride at which
+/// rows are sampled for enum labels.
 const LONG_SCAN_ROWS: u64 = 61;
 
 pub(super) struct Output {
     /// The columns that are decoded before the filter.
     early: RowDecoder,
-    /// Those that only rows which pass need.
+    /// The columns that are decoded only for rows that pass the filter.
     late: Option<Box<RowDecoder>>,
-    /// Of an index-only scan: the index's columns, and the current row's key.
+    /// For an index-only scan: the decoder of the index's columns, and a buffer for the current row's key.
     entry: Option<(KeyDecoder, BytesMut)>,
     has_system_columns: bool,
     locators: Option<Box<Locators>>,
     rows: u64,
 }
 
-/// What `ctid` needs.
+/// The state for computing `ctid`.
 struct Locators {
     codec: TableCodec,
     current: Locator,
-    /// The hashed locators that this run has given.
+    /// The hashed locators that this run has returned, to detect collisions.
     given: Option<KeySet>,
 }
 
@@ -49,7 +49,7 @@ fn covering_index(node: &Scan) -> Option<&IndexCodec> {
 }
 
 impl Output {
-    /// `needs_rows`: index entries do not suffice, whatever the plan says.
+    /// Creates the decoder of a scan. `needs_rows` forces it to decode full rows even if the plan is index-only.
     pub(super) fn new(node: &Scan, needs_rows: bool) -> Self {
         let index = covering_index(node).filter(|_| !needs_rows);
         let (early, entry) = match index {
@@ -64,17 +64,18 @@ impl Output {
         Output { early, late: None, entry, has_system_columns, locators: None, rows: 0 }
     }
 
-    /// It takes index entries, not rows.
+    /// Returns whether the input is index entries rather than rows.
     pub(super) fn is_index_only(&self) -> bool {
         self.entry.is_some()
     }
 
-    /// A new run begins.
+    /// Resets the state for a new run of the scan.
     pub(super) fn restart(&mut self) {
         self.locators.iter_mut().for_each(|locators| locators.given = None);
     }
 
-    /// Assigns a row, and returns whether it passes the filter. 54000 when it has the `ctid` of an earlier row.
+    /// Decodes a row into the registers, and returns whether it passes the filter. Fails with 54000 if its `ctid`
+    /// collides with that of an earlier row.
     #[inline]
     pub(super) fn offer(
         &mut self,
@@ -133,7 +134,7 @@ impl Output {
     }
 }
 
-/// A subquery may read any register.
+/// Returns whether the scan's filter may read `register`. A subquery is assumed to read every register.
 fn filter_reads(node: &Scan, register: usize) -> bool {
     node.filter.iter().any(|condition| {
         let reader = condition.expr().find(0, &mut |part, _| {

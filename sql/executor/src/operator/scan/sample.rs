@@ -20,7 +20,7 @@ pub(super) struct Sampler {
 }
 
 impl Sampler {
-    /// Computes the arguments. Without REPEATABLE the runs of one scan share a seed, which `earlier` has.
+    /// Evaluates the TABLESAMPLE arguments. Without REPEATABLE, a rescan reuses the seed of the `earlier` run.
     pub(super) fn new(sample: &TableSample, earlier: Option<Sampler>, execution: &mut Execution) -> SqlResult<Self> {
         let Value::Float4(percentage) = execution.eval(&sample.percentage)? else {
             return Err(SqlError::new(INVALID_ARGUMENT, "TABLESAMPLE parameter cannot be null"));

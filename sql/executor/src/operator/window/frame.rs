@@ -12,13 +12,13 @@ pub(super) type FrameRows = [Range<usize>; 3];
 
 #[derive(Default)]
 pub(super) struct Frame {
-    /// The start and the end.
+    /// The definitions of the frame's start and end.
     pub edges: [FrameEdge; 2],
     pub current: usize,
     /// The number of the current row's peer group, from 0.
     pub group: i64,
     pub first_peer: usize,
-    /// Where the last searches have ended: for the end of the peers, and for each edge.
+    /// The last positions found for the end of the peer group and for both frame edges. Searches resume from them.
     peers_end: usize,
     positions: [usize; 2],
 }
@@ -54,7 +54,7 @@ impl Frame {
         Ok([start..excluded.start, kept, excluded.end..end].map(|part| inside(part.start)..inside(part.end)))
     }
 
-    /// The row of the frame after `skipped` others; the last row for `None`.
+    /// Returns the frame's row at offset `skipped`, or its last row if `skipped` is `None`.
     ///
     /// Under EXCLUDE TIES, PostgreSQL 15 counts the peers within the frame as the current row, even if that row is outside of the
     /// frame. No row is found at that place then (`WinGetFuncArgInFrame`).
@@ -68,7 +68,7 @@ impl Frame {
         Ok(row.filter(|row| (self.positions[0]..self.positions[1]).contains(row)))
     }
 
-    /// The first row of the frame, or the first row after it.
+    /// Returns the position of the frame's first row, or with `is_end` the position just after its last row.
     fn locate(&self, is_end: bool, rows: &mut PartitionReader) -> SqlResult<usize> {
         let mut position = self.positions[usize::from(is_end)];
         match &self.edges[usize::from(is_end)] {

@@ -72,7 +72,7 @@ impl Operator for WindowState {
     }
 }
 
-/// What one call remembers within a partition.
+/// The state of one window function call within a partition.
 #[derive(Default)]
 struct CallState {
     accumulator: Option<Accumulator>,
@@ -121,7 +121,7 @@ impl CallState {
         })
     }
 
-    /// The first buckets have one row more than the others.
+    /// Computes `ntile`. If the rows do not divide evenly, the first buckets get one extra row.
     fn ntile(&mut self, argument: &Scalar, current: usize, rows: &mut PartitionReader) -> SqlResult<Value> {
         if self.buckets.is_none()
             && let Some(buckets) = rows.eval(argument, current)?.as_i64()

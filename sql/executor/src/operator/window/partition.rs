@@ -15,10 +15,10 @@ use crate::{
 
 #[derive(Clone, Copy, Default, PartialEq)]
 enum InputPosition {
-    /// On the last row that the partition has so far.
+    /// The input is at the last row read of the current partition.
     #[default]
     Inside,
-    /// On the first row of the next partition.
+    /// The input is at the first row of the next partition.
     NextPartition,
     End,
 }
@@ -27,12 +27,12 @@ enum InputPosition {
 pub(super) struct Partition {
     pub input: Input,
     input_position: InputPosition,
-    /// Each row behind the number of its peer group. `None` if only the newest row is ever asked for.
+    /// The partition's rows, each prefixed with its peer group number. `None` if only the newest row is ever needed.
     store: Option<RecordStore>,
     length: usize,
     /// The peer group of the newest row.
     last_group: i64,
-    /// The stored row that is in the registers. The input's own row waits in `input_row` meanwhile.
+    /// The position of the stored row that is in the registers. Meanwhile the input's own row is saved in `input_row`.
     loaded: Option<usize>,
     input_row: Vec<Value>,
     key: Vec<u8>,
@@ -41,7 +41,7 @@ pub(super) struct Partition {
 }
 
 impl Partition {
-    /// Rows are stored only if there is a space for them.
+    /// Resets the partition for a new run. Rows are stored only if `space` is given.
     pub fn rescan(&mut self, demand: Demand, space: Option<&SpillSpace>) {
         *self =
             Partition { input: std::mem::take(&mut self.input), store: space.map(RecordStore::new), ..Self::default() };
@@ -57,7 +57,7 @@ impl Partition {
     }
 }
 
-/// A partition with what it needs to read on.
+/// A partition with the context needed to read further input rows.
 pub(super) struct PartitionReader<'a, 'b> {
     pub partition: &'a mut Partition,
     pub node: NodeRef<'a, Window>,
@@ -79,7 +79,7 @@ impl PartitionReader<'_, '_> {
         self.append().map(|()| true)
     }
 
-    /// The number of rows, or `count` if there are more.
+    /// Reads until the partition has `count` rows or ends. Returns the number of rows, at most `count`.
     pub fn read_up_to(&mut self, count: usize) -> SqlResult<usize> {
         while self.partition.length < count && self.partition.input_position == InputPosition::Inside {
             self.restore_input_row();
@@ -114,7 +114,7 @@ impl PartitionReader<'_, '_> {
         })
     }
 
-    /// The first position from `row` on that does not belong to a peer group before `group`.
+    /// Returns the first position at or after `row` whose peer group is at least `group`, or the end of the partition.
     pub fn find_group(&mut self, group: i64, mut row: usize) -> SqlResult<usize> {
         while self.group_of(row)?.is_some_and(|found| found < group) {
             row += 1;
@@ -149,7 +149,7 @@ impl PartitionReader<'_, '_> {
         Ok(self.execution.get(key.column))
     }
 
-    /// What a row gives to an aggregate; `None` if FILTER rejects it.
+    /// Returns the aggregate's arguments for a row; `None` if FILTER rejects the row.
     pub fn aggregate_input<'a>(
         &'a mut self,
         function: &AggregateFunction,
@@ -161,7 +161,7 @@ impl PartitionReader<'_, '_> {
         Ok(function.values(input, &self.execution.state.registers))
     }
 
-    /// Adds the input's row.
+    /// Appends the input's current row to the partition.
     fn append(&mut self) -> SqlResult<()> {
         let Partition { store, length, last_group, key, order_key, .. } = &mut *self.partition;
         self.execution.encode_key(&self.node.order, key)?;

@@ -1,4 +1,4 @@
-//! Writes the references to columns and fields of a definition with the names of the new catalog.
+//! Rewrites the column and field references in a stored definition to use the names of the new catalog.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ use crate::{
 };
 
 impl<'a> Rewriter<'a> {
-    /// The new name of a renamed column, an empty one for a dropped column, and `None` for any other.
+    /// Returns the new name of a renamed column, an empty string for a dropped column, and `None` for an unchanged one.
     pub(super) fn new_column_name(&self, (relation, number): Origin) -> Option<&'a str> {
         let old = self.old.relation(relation)?.column(number)?;
         let new = self.new.catalog().relation(relation)?.column(number)?;
@@ -39,13 +39,13 @@ impl<'a> Rewriter<'a> {
         renamed.chain(self.added_columns(relation)).collect()
     }
 
-    /// Whether a new or renamed column of another relation than `own` may capture a name without a qualifier.
+    /// Returns true if a new or renamed column of a relation other than `own` could capture the unqualified `name`.
     fn is_contested(&self, name: &str, own: u32) -> bool {
         let mut others = self.references.addresses.iter().filter(|used| used.column == 0 && used.oid != own);
         others.any(|used| self.new_column_names(used.oid).contains(&name))
     }
 
-    /// The qualifier and the name that replace `name`, which is one of the column's names.
+    /// Returns the new qualifier and column name for `name`, one of the ways in which the text refers to `column`.
     fn new_names(&self, column: &ColumnUse, name: &ColumnName) -> (String, String) {
         let follows = column.is_target || !self.aliased_items.contains(&column.names[0].qualifier);
         let is_table_name = |old: &rupg_catalog::Relation| follows && name.is_table_name && old.name == name.qualifier;
@@ -55,7 +55,8 @@ impl<'a> Rewriter<'a> {
         (table.map_or(&name.qualifier, |new| &new.name).clone(), renamed.unwrap_or(name.column.as_str()).to_owned())
     }
 
-    /// The column of a write's own table that the tokens name. The analysed tree has a view's base table there, and no arbiter.
+    /// Resolves tokens to a column of a write's target table. The analysed tree cannot: it has a view's base table
+    /// instead, and omits the ON CONFLICT arbiter.
     fn target_column(&self, table: &RangeVar, first: usize, last: usize) -> Option<ColumnUse> {
         let (old, column) = (self.old.relation(relation_oid(self.runtime, table)?)?, self.source.word(last).to_owned());
         let alias = table.alias.as_ref().and_then(|alias| alias.aliasname.as_deref());
@@ -80,7 +81,7 @@ impl<'a> Rewriter<'a> {
             let is_captured = first == last && self.is_contested(source.word(first), 0);
             return if is_captured { self.rename(first, "", &format!("${number}")) } else { None };
         }
-        // The analyser keeps one of equal expressions in the select list, GROUP BY and ORDER BY.
+        // The analyser merges equal expressions of the select list, GROUP BY and ORDER BY, so also match by text.
         let is_equal = |own: &&ColumnUse| {
             source.at(own.location).is_some_and(|at| source.slice(at, source.name_end(at)) == source.slice(first, last))
         };
@@ -120,7 +121,7 @@ impl<'a> Rewriter<'a> {
         let has_aliases = self.mode == RenameMode::Aliases;
         let qualifier = match last - first {
             _ if self.is_of_table && !is_star => None,
-            // A merged column of USING has no relation, and the source row in a clause of MERGE has no name.
+            // No qualifier exists for a merged USING column, or for the source row in a MERGE clause.
             _ if relation.is_empty() => (last > first).then(|| source.slice(first, last - 2).to_owned()),
             0 if self.is_rule && matches!(&*relation, "new" | "old") => Some(relation),
             0 => ((is_renamed && has_aliases) || self.is_contested(&name, column.origin.0)).then(|| quoted(&relation)),
@@ -135,7 +136,7 @@ impl<'a> Rewriter<'a> {
         self.rename(first, &name, &written)
     }
 
-    /// What the `*` that begins at token `first` stood for.
+    /// Returns the explicit column list that replaces the `*` reference starting at token `first`.
     fn column_list(&self, columns: &[&ColumnUse], first: usize, is_result: bool) -> String {
         let mut seen = BTreeSet::new();
         let item = |column: &&ColumnUse| {
@@ -157,7 +158,8 @@ impl<'a> Rewriter<'a> {
         Some(())
     }
 
-    /// Rewrites a renamed field of a row value. Fields have no location: they follow a bracket, a parameter or an assigned column.
+    /// Rewrites a renamed field of a row value. Fields have no location: they follow a bracket, a parameter or an
+    /// assigned column.
     pub(super) fn field(&mut self, origin: Origin, sites: &Sites) -> Option<()> {
         let new = quoted(self.new_column_name(origin)?);
         let (source, old) = (&self.source, self.old.relation(origin.0)?.column(origin.1)?.name.clone());

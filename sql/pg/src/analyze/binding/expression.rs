@@ -1,4 +1,4 @@
-//! Binds the expressions of tables and domains, and reads what their parse trees say.
+//! Binds the stored expressions of tables and domains, and inspects their parse trees.
 
 use std::{borrow::Cow, collections::BTreeSet};
 
@@ -24,23 +24,23 @@ use crate::{
     runtime::Runtime,
 };
 
-/// What a stored text is.
+/// The syntactic kind of a stored SQL text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TextKind {
     /// An expression over a table's row.
     Expression,
-    /// The same, assigned to the type with this oid and modifier: DEFAULT, GENERATED, USING.
+    /// An expression assigned to the type with this oid and modifier: DEFAULT, GENERATED or USING.
     Assignment(u32, i32),
     /// A condition over VALUE, which has the type with this oid.
     DomainCheck(u32),
-    /// What stands behind PARTITION BY.
+    /// The text after PARTITION BY.
     PartitionKey,
-    /// CREATE INDEX.
+    /// A CREATE INDEX statement.
     Index,
 }
 
 impl TextKind {
-    /// What makes a statement of such a text.
+    /// Returns the prefix that turns a text of this kind into a complete statement.
     fn prefix(self) -> &'static str {
         match self {
             TextKind::PartitionKey => "CREATE TABLE t () PARTITION BY ",
@@ -49,7 +49,7 @@ impl TextKind {
         }
     }
 
-    /// That statement, and its expressions. A key that is a column counts as an expression.
+    /// Returns `text` as a complete statement, and the expressions in it. A plain column key counts as an expression.
     fn parse(self, text: &str) -> Result<(String, Vec<Node>)> {
         let statement = format!("{}{text}", self.prefix());
         let key = |key: &Node| {
@@ -70,7 +70,7 @@ impl TextKind {
         Ok((statement, parts.iter().flatten().filter_map(key).collect()))
     }
 
-    /// The names of the columns that such a text reads. None for a text that does not parse.
+    /// Returns the names of the columns that a text of this kind reads. Empty if the text does not parse.
     pub fn columns(self, text: &str) -> BTreeSet<String> {
         let sites = Sites::of(&self.parse(text).unwrap_or_default().1);
         sites.columns.iter().map(|column| name_of(&column.fields).1).collect()
@@ -82,7 +82,7 @@ pub fn columns_of(expression: &str) -> BTreeSet<String> {
     TextKind::Expression.columns(expression)
 }
 
-/// The name of the function whose call the whole expression is.
+/// Returns the function's name if the whole expression is a function call.
 pub fn called_function(expression: &str) -> Option<String> {
     let call = TextKind::Expression.parse(expression).ok()?.1.pop()?;
     let is_call = match &call {
@@ -92,19 +92,20 @@ pub fn called_function(expression: &str) -> Option<String> {
     is_call.then(|| rupg_analyze::figure_colname(Some(&call)))
 }
 
-/// Two bound expressions differ at most in spaces, parentheses and the case of their words.
+/// Returns true if two bound expressions differ only in whitespace, parentheses and letter case.
 pub fn same_expression(one: &str, other: &str) -> bool {
     let tree = |text: &str| TextKind::Expression.parse(text).ok().and_then(|(_, mut all)| all.pop());
     let same_trees = || tree(one).zip(tree(other)).is_some_and(|(one, other)| one.equal(&other));
     one == other || (aliases::ids(one) == aliases::ids(other) && same_trees())
 }
 
-/// A query stands in the expression.
+/// Returns true if the expression contains a subquery.
 pub fn has_subquery(expression: &str) -> bool {
     Sites::of(&TextKind::Expression.parse(expression).unwrap_or_default().1).has_subquery
 }
 
-/// A bound expression uses a sequence, the catalog, or more of its session than the user, the time and the formats.
+/// Returns true if a bound expression uses a sequence, the catalog, or session state beyond the user, the time and the
+/// format settings.
 pub fn needs_session(expression: &str) -> bool {
     const SEQUENCES: [&str; 4] = ["nextval", "currval", "setval", "lastval"];
     const FACTS: [&str; 5] =
@@ -116,7 +117,7 @@ pub fn needs_session(expression: &str) -> bool {
     names.any(|name| SEQUENCES.contains(&name) || FACTS.contains(&name) || own::is_sessions(name))
 }
 
-/// An expression that reads the column `new` in the place of `old`.
+/// Returns the expression with references to the column `old` renamed to `new`.
 pub fn rename_column(expression: &str, old: &str, new: &str) -> Result<String> {
     let (statement, expressions) = TextKind::Expression.parse(expression)?;
     let mut source = Source::new(&statement)?;
@@ -129,7 +130,7 @@ pub fn rename_column(expression: &str, old: &str, new: &str) -> Result<String> {
 }
 
 impl Names {
-    /// These names with the alias schemas of a text.
+    /// Returns this catalog extended with the alias schemas that `text` uses.
     pub(crate) fn with_aliases(&self, text: &str) -> Result<Cow<'_, Names>> {
         let mut names = Cow::Borrowed(self);
         if !aliases::ids(text).is_empty() {
@@ -138,7 +139,7 @@ impl Names {
         Ok(names)
     }
 
-    /// The FROM clause that gives VALUE this type.
+    /// Returns a FROM clause that gives a domain check's VALUE the type `base`.
     pub(super) fn domain_scope(&self, base: u32) -> String {
         format!(
             "FROM (SELECT NULL::{} AS value) own",
@@ -175,9 +176,10 @@ impl Names {
         Ok(Rewrite { text: bound.split_off(kind.prefix().len()), references, trees })
     }
 
-    /// Binds a text of the table with this id, or of a domain. These names and `facts` resolve the text, and `new` has the names to write.
+    /// Binds a text of the table with id `table`, or of a domain. `self` and `facts` resolve the names in the text, and
+    /// `new` supplies the names to write.
     ///
-    /// Errors are those of the analysis. 0A000 when no text has the same meaning.
+    /// Returns any analysis error, or 0A000 if no bound text with the same meaning can be produced.
     pub fn bind_text(
         &self,
         table: Option<u32>,
@@ -190,7 +192,8 @@ impl Names {
             let again = new.rewrite_text(table, (kind, &bound), &Facts::without_path(), new).ok()?;
             (again.references.fingerprint == rewrite.references.fingerprint).then_some(again.text)
         };
-        // The rewriter cannot tell equally named fields of two types apart, and does not expand `(row).*`.
+        // Fall back to the deparser: the rewriter confuses same-named fields of two types, and does not expand
+        // `(row).*`.
         let deparsed = || {
             let stored = node::write(rewrite.trees.first()?).ok()?;
             let names = new.with_aliases(&rewrite.text).ok()?.deparsing_aliases(None).ok()?;
@@ -202,9 +205,10 @@ impl Names {
         })
     }
 
-    /// A bound text whose quoted literals say their types, so that they keep them when a column gets another type.
+    /// Adds explicit casts to the quoted literals of a bound text, so that they keep their types when a column's type
+    /// changes to `to`.
     ///
-    /// Strings stay bare if that type, `to`, is a string type too.
+    /// String literals are left alone if `to` is also a string type.
     pub fn with_literal_types(&self, table: u32, (kind, text): (TextKind, &str), to: u32) -> Result<String> {
         let references = self.rewrite_text(Some(table), (kind, text), &Facts::without_path(), self)?.references;
         let (statement, expressions) = kind.parse(text)?;
@@ -223,7 +227,8 @@ impl Names {
         Ok(source.finish()[kind.prefix().len()..].trim_end().to_owned())
     }
 
-    /// The functions, operators, types and relations that a bound text of a table names. Built-in ones are among them.
+    /// Returns the functions, operators, types and relations, including built-in ones, that a table's bound text
+    /// references.
     pub fn references(&self, table: u32, text: (TextKind, &str)) -> Result<Vec<Address>> {
         let all = self.rewrite_text(Some(table), text, &Facts::without_path(), self)?.references.addresses;
         Ok(all.into_iter().filter(|address| address.class != PG_CLASS || address.oid != oid_of(table)).collect())

@@ -1,4 +1,5 @@
-//! Writes the aliases of FROM items, whose lists name columns by position, after their relations have gained, lost or renamed columns.
+//! Rewrites the aliases of FROM items after their relations have gained, lost or renamed columns. Column alias lists
+//! are positional, so such changes can shift them.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,7 @@ use super::{
 };
 use crate::{ddl::policy::words, parse::parsed::quoted};
 
-/// A name has at most 63 bytes. This leaves room for a number.
+/// The length limit for the stem of a generated name. It leaves space for a number within the 63 bytes of a name.
 const MAX_STEM_BYTES: usize = 56;
 
 /// The names of an item's columns.
@@ -50,7 +51,7 @@ impl Rewriter<'_> {
         self.alias(last, &RangeItem { name, aliases, slots }, needs_name, taken)
     }
 
-    /// `call` has the location and the oid of the item's first function.
+    /// Rewrites the alias of a function in FROM. `call` holds the location and the oid of the item's first function.
     fn function_item(&mut self, call: (usize, u32), item: &RangeItem, taken: &mut BTreeSet<String>) -> Option<()> {
         let (source, first) = (&self.source, self.source.at(call.0)?);
         let is_list = source.is(first.checked_sub(3)?, "rows") && source.is(first - 1, "(");
@@ -60,7 +61,8 @@ impl Rewriter<'_> {
         self.alias(last, item, needs_name, taken)
     }
 
-    /// A join has no location. Its alias is the first one with these names that is not among the tokens `found`.
+    /// Rewrites the alias of a join. A join has no location, so this takes the first matching alias whose token is not
+    /// in `found` yet.
     fn join_item(&mut self, join: &RangeItem, found: &mut BTreeSet<usize>) -> Option<()> {
         let (source, aliases) = (&self.source, join.aliases.as_ref().filter(|aliases| !aliases.is_empty())?);
         let last = (0..source.count()).find(|last| {
@@ -74,7 +76,7 @@ impl Rewriter<'_> {
         self.alias(last, join, false, &mut column_names(join).collect())
     }
 
-    /// Writes the alias of the item that ends with token `last`, if that alias has to change.
+    /// Rewrites the alias of the FROM item that ends at token `last`, if it has to change.
     fn alias(&mut self, last: usize, item: &RangeItem, needs_name: bool, taken: &mut BTreeSet<String>) -> Option<()> {
         if self.mode == RenameMode::Aliases {
             self.aliased_items.insert(item.name.clone());
@@ -94,7 +96,8 @@ impl Rewriter<'_> {
         Some(())
     }
 
-    /// The shortest list that gives the item's columns the names by which the text knows them. New columns get names that are not `taken`.
+    /// Returns the shortest column alias list that preserves the names used by the text. New columns get names that are
+    /// not in `taken`.
     fn column_aliases(&self, item: &RangeItem, taken: &mut BTreeSet<String>) -> Vec<String> {
         let (mut names, mut needed) = (Vec::new(), 0);
         let (mut listed, keeps_names) = (item.aliases.iter().flatten(), self.mode == RenameMode::Aliases);

@@ -1,19 +1,21 @@
-//! Binding: a stored definition keeps the objects and the constants that it was made with.
+//! Binding rewrites the SQL of a stored definition so that it always refers to the objects and constants that it
+//! referred to at creation, regardless of session settings.
 //!
 //! ```text
 //!   SELECT f(v) FROM t WHERE at > '1/2/24'            under the session's search path, time zone and DateStyle
 //!   SELECT pg_object_17.f(v) FROM app.t WHERE at > '2024-01-01 15:00:00+00'       under an empty path, UTC and ISO
 //!
-//!   text ─┬─ sites ────── where the parse tree has names ─┬─ rewrite ──► bound text
-//!         └─ references ─ what the analyser made of them ─┘
+//!   text ─┬─ sites ────── positions of names in the text ─┬─ rewrite ──► bound text
+//!         └─ references ─ objects that they resolve to ───┘
 //! ```
 //!
-//! Only names and constants are written anew. rupg's deparser cannot write INSERT, UPDATE, DELETE, FOR UPDATE or COLLATE, and its text
-//! gives another tree for lists of `varchar`. Functions and operators are named by [alias schemas](crate::catalog::aliases).
+//! Only names and constants are replaced in the source text. Deparsing is not an option: rupg's deparser cannot write
+//! INSERT, UPDATE, DELETE, FOR UPDATE or COLLATE, and its output for lists of `varchar` parses to a different tree.
+//! Functions and operators are identified through [alias schemas](crate::catalog::aliases).
 //!
-//! A rename is the same step: the text is analysed in the old catalog, and written with the names of the new one.
+//! A rename works the same way: the text is analysed in the old catalog, and written with the names of the new one.
 //! Each result is analysed again, and must have the same [`Fingerprint`]. Where the new names would change the meaning,
-//! as in USING or NATURAL JOIN, aliases keep the old ones ([`RenameMode`]).
+//! as in USING or NATURAL JOIN, aliases preserve the old names ([`RenameMode`]).
 
 mod columns;
 mod expression;

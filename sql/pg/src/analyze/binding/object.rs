@@ -23,27 +23,28 @@ use crate::{
     runtime::Runtime,
 };
 
-/// An object whose statements need no search path.
+/// The result of binding an object: statements that do not depend on the search path.
 #[derive(Clone, Debug)]
 pub struct BoundObject {
-    /// The object, with all that its statements name.
+    /// The object, with dependencies on everything that its statements reference.
     pub object: Object,
-    /// CREATE, later changes, and comments.
+    /// The bound statements: the CREATE, later changes, and comments.
     pub statements: Vec<String>,
-    /// What the statements name. A table's column has its place among the visible columns, from 1.
+    /// The objects that the statements reference. A table column is numbered by its 1-based position among visible
+    /// columns.
     pub references: BTreeSet<Address>,
-    /// What the statements mean.
+    /// The name-independent meaning of the statements.
     pub fingerprint: Fingerprint,
 }
 
-/// BEGIN ATOMIC … END of a CREATE FUNCTION; `None` for another body.
+/// Returns the BEGIN ATOMIC … END body of a CREATE FUNCTION, or `None` for any other kind of body.
 pub fn standard_body(statement: &str) -> Option<&str> {
     let source = Source::new(statement).ok()?;
     let first = (0..source.count()).find(|at| source.is(*at, "begin") && source.is(at + 1, "atomic"))?;
     Some(source.slice(first, source.count() - 1))
 }
 
-/// The statement with `SELECT * FROM t` for each `TABLE t`, whose columns have no location.
+/// Rewrites each `TABLE t` to `SELECT * FROM t`, because the columns of the former have no source location.
 fn without_table_commands(text: &str) -> Result<String> {
     let mut source = Source::new(text)?;
     for table in Sites::of([&parse_tree(text)?]).from_tables {
@@ -57,16 +58,18 @@ fn without_table_commands(text: &str) -> Result<String> {
 }
 
 impl Names {
-    /// The oids of a view and of the relations that it reads at any depth, each with the view whose owner reads it; `None` for the user.
+    /// Returns the oids of a view and of all relations that it reads, each with the view whose owner's privileges apply
+    /// (`None` for the current user).
     pub fn relations_of_view(&self, schema: &str, name: &str) -> Result<Vec<(u32, Option<u32>)>> {
         let (statement, facts) = (parse_tree(&format!("TABLE {}", qualified(schema, name)))?, Facts::default());
         let query = rupg_analyze::analyze(&statement, &Runtime::naming(&facts, self), &Params::default())?;
         Ok(query.perms.iter().map(|perm| (perm.relid, crate::analyze::privileges::through(perm))).collect())
     }
 
-    /// Binds the statements of object `id`. These names and each statement's facts resolve it, and `new` has the object and the names to write.
+    /// Binds the statements of object `id`. `self` and each statement's facts resolve the names. `new` contains the
+    /// object and supplies the names to write.
     ///
-    /// The object's own name is written into its statements, and those that have renamed it are left out.
+    /// The object's current name is written into its statements, and statements that renamed it are dropped.
     pub fn bind_object(
         &self,
         id: u32,
@@ -117,7 +120,8 @@ struct Binder<'a> {
 }
 
 impl Binder<'_> {
-    /// The multirange of a range type. It and the constructors keep the names of the type's creation.
+    /// Returns the oid of a range type's multirange. The multirange and the constructors keep their original names when
+    /// the type is renamed.
     fn multirange(&self) -> Option<u32> {
         let own = self.new.catalog().types().filter(|row| object_of(row.oid) == Some(self.id));
         own.filter(|row| matches!(row.range, Some(RangePart::Multirange(_)))).map(|row| row.oid).next()
@@ -127,7 +131,8 @@ impl Binder<'_> {
         matches!(self.object.kind, ObjectKind::Trigger | ObjectKind::Rule)
     }
 
-    /// The other statements, or the catalog's comments, will say what this statement says.
+    /// Returns true if this statement can be dropped, because the other bound statements or the regenerated comments
+    /// cover it.
     fn is_implied(&self) -> bool {
         let parts = [ObjectType::OBJECT_COLUMN, ObjectType::OBJECT_ATTRIBUTE];
         let renames = match &self.tree {
@@ -168,14 +173,16 @@ impl Binder<'_> {
         rewriter.finish(&Sites::of([&self.tree]))
     }
 
-    /// ALTER FUNCTION needs the types of the arguments, because overloads may follow.
+    /// Returns the object's qualified name. For ALTER FUNCTION it includes the argument types, since overloads may be
+    /// added.
     fn own_name(&self) -> String {
         let function = self.new.oid_of_object(self.id).filter(|_| matches!(self.tree, Node::AlterFunctionStmt(_)));
         let signature = function.and_then(|oid| self.new.name_at(Address::new(PG_PROC, oid), &[]));
         signature.unwrap_or_else(|| qualified(&self.object.schema, &self.object.name))
     }
 
-    /// Writes the object's own name. It has no location, and follows the keyword for the object's kind.
+    /// Rewrites the object's own name. It has no location in the tree, so it is found after the keyword for the object
+    /// kind.
     fn subject(&self, rewriter: &mut Rewriter<'_>, name: &str) -> Option<()> {
         const KINDS: [&str; 8] = ["view", "table", "type", "domain", "function", "procedure", "routine", "aggregate"];
         let source = &mut rewriter.source;
@@ -201,7 +208,8 @@ impl Binder<'_> {
         Some(())
     }
 
-    /// A function that is looked up by its exact argument types needs no alias schema.
+    /// Writes a function's real qualified name. A function that is looked up by exact argument types needs no alias
+    /// schema.
     fn exact_function(&self, source: &mut Source<'_>, first: usize, function: u32) -> Option<()> {
         let (catalog, last) = (self.new.catalog(), source.name_end(first));
         let function = catalog.function(function)?;
@@ -216,7 +224,7 @@ impl Binder<'_> {
         self.exact_function(source, first, self.new.catalog().trigger(self.new.oid_of_object(self.id)?)?.function)
     }
 
-    /// An option of an aggregate or a range that names a type or a function.
+    /// Rewrites an option of CREATE AGGREGATE or a range type that names a type or a function.
     fn option(&self, rewriter: &mut Rewriter<'_>, option: &DefElem) -> Option<()> {
         let (catalog, first) = (self.new.catalog(), rewriter.source.at(option.location)? + 2);
         let last = rewriter.source.name_end(first);
@@ -247,7 +255,8 @@ impl Binder<'_> {
         }
     }
 
-    /// rupg analyses a rule or a function's body only from a catalog. Returns the old catalog with a copy that no name finds, and its oid.
+    /// Returns the old catalog with a hidden copy of this rule or function, and the copy's oid. rupg can analyse a rule
+    /// or a function body only from a catalog entry.
     fn with_copy(&self, runtime: &Runtime<'_>) -> Result<(Cow<'_, Catalog>, u32)> {
         let mut catalog = Cow::Borrowed(&**self.old.catalog());
         let (text, mut path) = (self.text.to_owned(), Env::search_path(runtime));
@@ -311,7 +320,7 @@ impl Binder<'_> {
         Ok(collector.finish())
     }
 
-    /// The statement's expressions outside of queries, and the FROM clause that gives them their row.
+    /// Returns the statement's expressions outside queries, and the FROM clause that supplies their columns.
     fn expressions(&self, runtime: &Runtime<'_>) -> Option<(Vec<Node>, String)> {
         let catalog = self.old.catalog();
         Some(match &self.tree {

@@ -1,4 +1,4 @@
-//! The columns of a query's FROM items: where each comes from, and by which names the query knows it. PURE.
+//! The columns of a query's FROM items: their origins, and the names by which the query can refer to them. PURE.
 
 use rupg_analyze::{Expr, ExprKind, FromItem, Join, Query, Relation, Var};
 use rupg_catalog::Catalog;
@@ -9,19 +9,19 @@ pub(super) type Origin = (u32, i16);
 /// A position in the column list of a FROM item.
 pub(super) enum Slot {
     Column(String, Origin),
-    /// The place where the new columns of this relation appear.
+    /// The position at which newly added columns of this relation would appear.
     End(u32),
 }
 
-/// One way to name a column.
+/// One qualified name by which a query can refer to a column.
 #[derive(Clone, Default)]
 pub(super) struct ColumnName {
-    /// Empty for a merged column of a join without an alias.
+    /// The table name or alias. Empty for a merged column of a join without an alias.
     pub qualifier: String,
     pub column: String,
-    /// The qualifier is the name of the column's table, and no alias.
+    /// The qualifier is the table's real name, not an alias.
     pub is_table_name: bool,
-    /// The column's name comes from a list of aliases.
+    /// The column name comes from a column alias list.
     pub is_alias: bool,
 }
 
@@ -104,7 +104,7 @@ pub(super) fn relation_slots(catalog: &Catalog, relation: &Relation) -> Vec<Slot
     slots
 }
 
-/// The merged columns come first, then the other columns of each side.
+/// Returns the column slots of a join: the merged columns first, then the other columns of each side.
 pub(super) fn join_slots(catalog: &Catalog, query: &Query, join: &Join) -> Vec<Slot> {
     let mut names = join.columns.iter().map(|(name, _)| name.clone());
     let mut slots = Vec::from_iter(names.by_ref().take(join.using.len()).map(|name| Slot::Column(name, (0, 0))));

@@ -1,4 +1,4 @@
-//! What the analyser makes of the names and the literals of a definition.
+//! Collects the objects and constants that the analyser resolves a definition's names and literals to.
 
 use std::{
     cell::RefCell,
@@ -26,7 +26,8 @@ use crate::{
     runtime::Runtime,
 };
 
-/// What a definition means, apart from all names. Two texts with one fingerprint use the same objects, columns and constants.
+/// The meaning of a definition, independent of names. Texts with equal fingerprints use the same objects, columns and
+/// constants.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fingerprint {
     nodes: Vec<Feature>,
@@ -63,15 +64,15 @@ pub(super) struct Literal {
 #[derive(Clone)]
 pub(super) struct ColumnUse {
     pub location: usize,
-    /// The number is 0 for the whole row.
+    /// The column's relation and `attnum`, which is 0 for a whole-row reference.
     pub origin: Origin,
-    /// At least one name: that of the column's relation, and then those of the joins around it.
+    /// The column's name in its own relation, followed by its names in the enclosing joins. Never empty.
     pub names: Vec<ColumnName>,
-    /// The column belongs to the table that its statement writes.
+    /// The column belongs to the statement's target table.
     pub is_target: bool,
 }
 
-/// The references of one statement. Locations are bytes of its text.
+/// The resolved references of one statement. Locations are byte offsets into its text.
 #[derive(Default)]
 pub(super) struct References {
     /// Locations and oids of the called functions, built-in ones too.
@@ -89,9 +90,9 @@ pub(super) struct References {
     pub literals: Vec<Literal>,
     /// The type of each quoted literal, by its location.
     pub literal_types: BTreeMap<usize, u32>,
-    /// Some value is a text that ignores case.
+    /// Some expression has a case-insensitive text type, such as `citext`.
     pub has_caseless_text: bool,
-    /// All that the statement depends on, built-in objects too.
+    /// All objects that the statement depends on, including built-in ones.
     pub addresses: BTreeSet<Address>,
     pub fingerprint: Fingerprint,
 }
@@ -137,7 +138,8 @@ impl Env for Collector<'_> {
     }
 }
 
-/// An expression that is assigned to a type. Only literals and rows take their type from that.
+/// Wraps a string literal or a row constructor in a cast to `to`. Only these take their type from an assignment's
+/// target.
 pub(super) fn assigned(expression: &Node, to: Option<&TypeName>) -> Node {
     let is_untyped = match expression {
         Node::A_Const(constant) => matches!(constant.val, Some(Node::String(_))),
@@ -196,7 +198,8 @@ impl<'a> Collector<'a> {
         Ok(query.targets.into_iter().map(|target| target.expr).collect())
     }
 
-    /// Collects from a query, without the queries of the views that it reads. `outer` has the nearest query first.
+    /// Collects the references of a query, without descending into views. `outer` lists the enclosing queries,
+    /// innermost first.
     pub(super) fn query(&mut self, query: &Query, outer: &[&Query]) {
         let Some(write) = &query.write else { return self.level(query, &query.ctes, outer) };
         let rows = without_checks(query, write);
@@ -208,7 +211,7 @@ impl<'a> Collector<'a> {
         }
     }
 
-    /// Collects from one level of a query.
+    /// Collects the references of one query level.
     fn level(&mut self, query: &Query, ctes: &[rupg_analyze::Cte], outer: &[&Query]) {
         let levels = [&[query], outer].concat();
         let sort_keys = query.sort.iter().chain(&query.group).chain(&query.distinct).map(|key| key.target).collect();
@@ -236,7 +239,7 @@ impl<'a> Collector<'a> {
             });
         }
         ctes.iter().for_each(|cte| self.query(&cte.query, &levels));
-        // The analyser fills the row of a write with defaults and old values.
+        // Skip the defaults and old values that the analyser adds to the target list of a write.
         let exprs = query.exprs().into_iter().enumerate();
         let written = exprs.filter(|(at, expr)| *at >= query.targets.len() || is_written(expr));
         written.for_each(|(_, expr)| self.expression(expr, &levels));
@@ -255,7 +258,7 @@ impl<'a> Collector<'a> {
         self.found.fingerprint.nodes.push(feature);
     }
 
-    /// Collects from an expression of the first query of `levels`.
+    /// Collects the references of an expression that belongs to `levels[0]`.
     pub(super) fn expression(&mut self, expr: &Expr, levels: &[&Query]) {
         self.found.has_caseless_text |= base_type::below(expr.ty).is_some_and(|(_, base)| base.is_text);
         match &expr.kind {
@@ -290,7 +293,7 @@ impl<'a> Collector<'a> {
         expr.children().into_iter().for_each(|child| self.expression(child, levels));
     }
 
-    /// `index` counts the attributes that are not dropped.
+    /// Records a field reference. `index` counts only the attributes that are not dropped.
     fn field(&mut self, row_type: u32, index: usize) {
         let row = range_table::relation_of_type(self.catalog, row_type);
         let origin = row.and_then(|row| {
@@ -307,7 +310,7 @@ impl<'a> Collector<'a> {
         self.feature(Feature::Function(function));
     }
 
-    /// Of IN, NULLIF and IS DISTINCT FROM the tree has only the operator's function.
+    /// Records an operator use. For IN, NULLIF and IS DISTINCT FROM, the tree has only the operator's function.
     fn operator(&mut self, expr: &Expr, (operator, function): (Option<u32>, u32), operands: &[Expr]) {
         self.feature(Feature::Function(function));
         let catalog = self.catalog;
@@ -330,12 +333,13 @@ impl<'a> Collector<'a> {
         let Some((query, relation)) = found else {
             return self.feature(Feature::Column { levels_up, relation: var.relation, number });
         };
-        // RETURNING finds the columns of other tables behind those of its own.
+        // Skip columns of other tables, which RETURNING numbers after those of the target table.
         if number > 0 && catalog.relation(relation.oid).is_some_and(|table| table.column(number).is_none()) {
             return;
         }
         let origin = range_table::origin(catalog, relation, number);
-        // The other columns of a function, such as the ordinality, move when a row type grows.
+        // Number a function's computed columns, such as the ordinality, separately, because they shift when a row type
+        // grows.
         let is_computed = |number: &i16| range_table::origin(catalog, relation, *number).0 == 0;
         let position = match &relation.function {
             Some(_) if origin.0 == 0 => -(1..=number).filter(is_computed).map(|_| 1_i16).sum::<i16>(),
@@ -357,7 +361,7 @@ impl<'a> Collector<'a> {
     }
 }
 
-/// The rows of a write, without the outer query in which the analyser computes generated columns and checks.
+/// Returns the query that produces a write's rows, without the analyser's wrapper for generated columns and checks.
 fn without_checks<'q>(query: &'q Query, write: &Write) -> &'q Query {
     match &query.relations[..] {
         [rows] if rows.oid == 0 && rows.name == write.name => rows.subquery.as_deref().unwrap_or(query),
@@ -365,7 +369,7 @@ fn without_checks<'q>(query: &'q Query, write: &Write) -> &'q Query {
     }
 }
 
-/// Some part of the expression stands in the statement's text.
+/// Returns true if any part of the expression appears in the statement's text.
 fn is_written(expr: &Expr) -> bool {
     expr.find(0, &mut |part, _| part.location).is_some()
 }

@@ -1,4 +1,4 @@
-//! Writes the names and the constants of a definition so that they depend on no setting and on no later object.
+//! Rewrites the names and constants of a definition so that they depend on no setting and on no object created later.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ use crate::{
     runtime::Runtime,
 };
 
-/// A name with its schema. Members of `pg_catalog` need none.
+/// Returns the schema-qualified name, or `None` for a member of `pg_catalog`, which needs no qualifier.
 pub(crate) fn full_name(catalog: &Catalog, namespace: u32, name: &str) -> Option<String> {
     match namespace {
         PG_CATALOG => None,
@@ -38,16 +38,16 @@ pub(super) fn type_oid(runtime: &Runtime<'_>, name: TypeName) -> Option<u32> {
     rupg_analyze::param_types(&vec![Some(Node::TypeName(Box::new(name)))], runtime).ok()?.pop()
 }
 
-/// How a query takes the new names of the relations in its FROM clauses.
+/// How a rename of a relation or its columns is applied to a stored query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RenameMode {
     /// Each reference gets the new name.
     References,
-    /// The relation gets an alias with its old names, and the references stay.
+    /// The relation gets an alias with the old names, and the references are unchanged.
     Aliases,
 }
 
-/// Gives each row within a value the attributes that its type has in the `new` catalog. An added attribute is NULL.
+/// Adapts each composite value within `value` to its type's attributes in the `new` catalog. Added attributes are NULL.
 fn follow_attributes(of: u32, value: &mut Value, old: &Catalog, new: &Catalog) {
     let Some(row) = old.type_by_oid(of) else { return };
     match (&row.domain, value) {
@@ -79,13 +79,13 @@ pub(super) struct Rewriter<'a> {
     /// Resolves the names of the text.
     pub runtime: &'a Runtime<'a>,
     pub old: &'a Catalog,
-    /// Has the names to write.
+    /// The catalog that supplies the names to write.
     pub new: &'a Names,
     /// The text is an expression of one table, whose columns need no qualifier.
     pub is_of_table: bool,
     /// The text is a rule. When it fires, rupg finds the columns of NEW and OLD only by their qualifier.
     pub is_rule: bool,
-    /// Old names that the text has lost. A result column may have been named after one.
+    /// The old names that were replaced in the text. An output column may have been named after one of them.
     pub lost_names: BTreeSet<String>,
     pub mode: RenameMode,
     /// The FROM items whose aliases keep their old names.
@@ -114,7 +114,7 @@ impl<'a> Rewriter<'a> {
         }
     }
 
-    /// The bound text. Afterwards the thread has the types of the new catalog.
+    /// Applies all rewrites and returns the bound text. Leaves the new catalog's types active on this thread.
     pub(super) fn finish(mut self, sites: &Sites) -> Result<(String, References)> {
         sites.relations.iter().for_each(|name| _ = self.relation(name));
         sites.types.iter().for_each(|name| _ = self.type_name(name));
@@ -133,7 +133,7 @@ impl<'a> Rewriter<'a> {
         Ok((self.source.finish(), self.references))
     }
 
-    /// Replaces the dotted name that begins at a token. `name` is the last part of the new one.
+    /// Replaces the dotted name at token `first` with `written`. `name` is the last part of the new name.
     pub(super) fn rename(&mut self, first: usize, name: &str, written: &str) -> Option<()> {
         let last = self.source.name_end(first);
         if self.source.word(last) != name {
@@ -172,7 +172,7 @@ impl<'a> Rewriter<'a> {
         Some(())
     }
 
-    /// The name of a function in its alias schema.
+    /// Rewrites the function name at token `first`, qualifying a user-defined function with its alias schema.
     pub(super) fn function(&mut self, first: usize, function: u32) -> Option<()> {
         let Some(id) = object_of(function) else {
             let row = builtin::proc_by_oid(function).filter(|row| row.namespace == INFORMATION_SCHEMA)?;
@@ -182,7 +182,8 @@ impl<'a> Rewriter<'a> {
         self.rename(first, name, &qualified(&aliases::schema(id), name))
     }
 
-    /// The analyser keeps one of equal expressions in the select list, GROUP BY and ORDER BY. The others take after the most similar call.
+    /// Rewrites the call at `location`. The analyser merges equal expressions of the select list, GROUP BY and ORDER
+    /// BY, so a call without its own reference uses the most similar one.
     fn call(&mut self, location: i32) -> Option<()> {
         let (source, first) = (&self.source, self.source.at(location)?);
         let last = source.name_end(first);
@@ -195,7 +196,7 @@ impl<'a> Rewriter<'a> {
         if let Some((_, function)) = own.or_else(equal).or(calls.first()) {
             return self.function(first, *function);
         }
-        // A cast in the form of a call, or a function of ON CONFLICT's index.
+        // Otherwise this is a function-style cast, or a function in the index expression of ON CONFLICT.
         let names = Vec::from_iter((first..=last).step_by(2).map(|at| Some(Node::String(source.word(at).into()))));
         let candidates = Vec::from_iter(builtin::procs_named(source.word(last)).map(|row| row.oid));
         self.type_name(&TypeName { names, typemod: -1, location, ..TypeName::default() }).or_else(|| {
@@ -204,7 +205,8 @@ impl<'a> Rewriter<'a> {
         })
     }
 
-    /// `OPERATOR(schema.name)` gets the alias schema. Any other operator gets a marker, because that form has another precedence.
+    /// Pins operators: `OPERATOR(schema.name)` gets the alias schema. Any other operator gets a marker comment instead,
+    /// because the `OPERATOR` form would change its precedence.
     fn operators(&mut self, sites: &Sites) {
         let source = &mut self.source;
         let uses =
@@ -234,7 +236,8 @@ impl<'a> Rewriter<'a> {
         Some(())
     }
 
-    /// The textual form of [`mark_casts`](crate::extensions::base_type::mark_casts): rupg parses a stored query by itself.
+    /// Applies [`mark_casts`](crate::extensions::base_type::mark_casts) to the source text, because rupg parses a
+    /// stored query itself.
     fn text_cast(&mut self, to: &TypeName, constant: Option<i32>) -> Option<()> {
         let source = &mut self.source;
         let name = source.at(to.location).filter(|at| source.is(*at, "text") && to.arrayBounds.is_empty())?;
@@ -247,7 +250,7 @@ impl<'a> Rewriter<'a> {
         let (facts, mut texts) = (Facts::without_path(), BTreeMap::<usize, BTreeSet<String>>::new());
         let runtime = Runtime::naming(&facts, self.new);
         for literal in &self.references.literals {
-            // The analyser also reads the literals of the views that the text names.
+            // Skip the literals of referenced views, which the analyser also reports.
             let is_own = |at: &usize| self.source.is_string(*at) && self.source.word(*at) == literal.text;
             let Some(at) = self.source.at(literal.location).filter(is_own) else { continue };
             let mut value = literal.value.clone();
@@ -262,7 +265,7 @@ impl<'a> Rewriter<'a> {
                 self.source.append(at, &format!(" {}", aliases::marker(id)));
             }
         }
-        // BETWEEN may read its left operand as two types. The longer text has the time and the zone.
+        // BETWEEN may read its left operand as two types. Use the longer text, which includes the time and the zone.
         for (at, text) in texts.iter().filter_map(|(at, all)| Some((*at, all.iter().max_by_key(|text| text.len())?))) {
             if text != self.source.word(at) {
                 self.source.replace(at, at, &format!("'{}'", text.replace('\'', "''")));
@@ -271,7 +274,8 @@ impl<'a> Rewriter<'a> {
         Ok(())
     }
 
-    /// A result column keeps its name when the function, type or column that it was named after gets another one.
+    /// Adds an alias that preserves an output column's name when the function, type or column it was named after is
+    /// renamed.
     fn result_name(&mut self, location: i32, expression: &Node) -> Option<()> {
         let name = self.lost_names.get(&figure_colname(Some(expression)))?;
         let last = self.source.expression_end(self.source.at(location)?, expression)?;

@@ -1,11 +1,12 @@
-//! Whose privileges the statements of a rule need (manual, 41.5).
+//! Decides which role needs the privileges for each part of a rule-rewritten statement (manual, 41.5).
 //!
 //! ```text
 //!   INSERT INTO log SELECT new.a FROM (INSERT INTO t …) AS "*rule*"
 //!   └─ the owner of t ──────────────┘ └─ the user ────┘
 //! ```
 //!
-//! rupg lists the privileges of such a statement as the user's. The inner statement is analysed alone, and the rest is the owner's.
+//! rupg attributes all these privileges to the user. So the inner statement is analysed separately, and the remaining
+//! privileges are assigned to the owner.
 
 use std::collections::BTreeSet;
 
@@ -43,13 +44,13 @@ impl<'a> WriteParts<'a> {
     }
 }
 
-/// The statement that has fired an action, if the action holds it.
+/// Returns the statement that fired a rule action, if the action embeds it.
 fn firing_statement(action: &Node) -> Option<&Node> {
     let Some(Node::RangeSubselect(rows)) = WriteParts::of(action)?.from.first()? else { return None };
     rows.subquery.as_ref().filter(|inner| WriteParts::of(inner).is_some())
 }
 
-/// The entries of `all` that `inner` lacks, as privileges of the owner of relation `owner`, or of the user for 0.
+/// Returns the entries of `all` that are not in `inner`, assigned to the owner of the relation `owner` (0: the user).
 fn difference(mut all: Vec<PermInfo>, inner: &[PermInfo], owner: u32) -> Vec<PermInfo> {
     for perm in inner {
         if let Some(at) = all.iter().position(|own| own == perm) {
@@ -61,7 +62,8 @@ fn difference(mut all: Vec<PermInfo>, inner: &[PermInfo], owner: u32) -> Vec<Per
 }
 
 impl BoundRules<'_> {
-    /// Assigns the privileges of `query`, the analysed `product` of the user's statement `original`, to the roles that need them.
+    /// Assigns the privileges of `query`, the analysed `product` of the user's statement `original`, to the roles that
+    /// need them.
     pub(crate) fn assign_privileges(
         &self,
         original: &Node,
@@ -104,7 +106,7 @@ impl BoundRules<'_> {
         Ok(Authorship::Rules { rule_relations, offset: self.offset, conditions })
     }
 
-    /// The relation of the rule whose text has this statement; 0 for the user's statement.
+    /// Returns the relation of the rule whose text contains this statement, or 0 for the user's own statement.
     fn rule_relation(&self, statement: &Node) -> u32 {
         let location = WriteParts::of(statement).and_then(|write| usize::try_from(write.table.location).ok());
         self.relations.range(..=location.unwrap_or(0)).next_back().map_or(0, |(_, relation)| *relation)
@@ -118,7 +120,7 @@ impl BoundRules<'_> {
         self.names.catalog().rules().filter(|rule| Some((rule.relation, rule.event)) == fired).collect()
     }
 
-    /// The privileges of a write as the source of NEW and OLD.
+    /// Returns the privileges that a write needs when it is embedded as the source of NEW and OLD.
     fn privileges_of(&self, statement: &Node, parameters: &Params) -> Result<Vec<PermInfo>> {
         let rows = RangeSubselect { lateral: false, subquery: Some(statement.clone()), alias: None };
         let select = SelectStmt { fromClause: vec![Some(Node::RangeSubselect(Box::new(rows)))], ..Default::default() };
@@ -126,7 +128,8 @@ impl BoundRules<'_> {
         Ok(self.analyse(|runtime| rupg_analyze::analyze(&select, runtime, parameters))?.perms)
     }
 
-    /// The privileges of the unconditional actions that fire further rules. No product may hold those actions.
+    /// Returns the privileges for unconditional actions that fire further rules, since the rewritten statements may
+    /// omit those actions.
     fn of_omitted_actions(&self, original: &Node) -> Result<Vec<PermInfo>> {
         let (mut next, mut seen, mut perms) = (self.rules_of(original), BTreeSet::new(), Vec::new());
         while let Some(rule) = next.pop() {

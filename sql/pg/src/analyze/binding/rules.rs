@@ -1,6 +1,8 @@
-//! Keeps the actions of rules bound. rupg merges them into the client's statement, and analyses both under the session's search path.
+//! Preserves the binding of rule actions. rupg merges them into the client's statement, and analyses both under the
+//! session's search path.
 //!
-//! A bound rule names each user's function and operator by an alias schema. Any other that its text finds is hidden for another try.
+//! A bound rule identifies each user-defined function and operator by an alias schema. If its text resolves to any
+//! other one, that object is hidden and the analysis is retried.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,13 +17,14 @@ use crate::{
     Facts, Names, catalog::aliases, functions::c_collation, oids::object_of, parse::parsed::not_yet, runtime::Runtime,
 };
 
-/// The least location in a rule's text. The analyser also reads the texts of views and policies, whose locations stay below.
+/// The minimum source location of a rule's text. The locations in the texts of views and policies stay below it.
 const MIN_OFFSET: usize = 1 << 16;
 
-/// Rewrites and analyses one statement.
+/// Applies rules to one statement, and analyses the results.
 pub(crate) struct BoundRules<'a> {
     statement: &'a str,
-    /// The texts of their rules begin at `offset`, so that a location tells who wrote a name.
+    /// The analyser catalog, with the rule texts shifted to start at `offset`, so that a location identifies its
+    /// source.
     pub(super) names: Names,
     pub(super) offset: usize,
     pub(super) facts: Facts,
@@ -47,7 +50,7 @@ impl<'a> BoundRules<'a> {
         Ok(BoundRules { statement, names, offset, relations, facts: facts.clone().with_markers(&texts), texts })
     }
 
-    /// The marks of the COLLATE clauses of all rules.
+    /// Returns the locations that mark the COLLATE clauses of all rules.
     pub(crate) fn collation_marks(&self) -> Vec<usize> {
         let ends = self.relations.keys().skip(1).map(|start| start - self.offset).chain([self.texts.len()]);
         let marks = self.relations.keys().zip(ends).flat_map(|(start, end)| {
@@ -61,7 +64,7 @@ impl<'a> BoundRules<'a> {
         rupg_analyze::query_rewrite(statement, &Runtime::naming(&self.facts, &self.names))
     }
 
-    /// Analyses one of those statements.
+    /// Analyses one of the statements returned by `rewrite`.
     pub(crate) fn analyse(&self, analyse: impl Fn(&Runtime<'_>) -> Result<Query>) -> Result<Query> {
         let (mut names, mut hidden) = (self.names.clone(), BTreeSet::new());
         loop {
@@ -80,7 +83,7 @@ impl<'a> BoundRules<'a> {
         }
     }
 
-    /// The objects that a rule's text has found, although no rule is bound to them.
+    /// Returns the objects that names in rule texts resolved to, although no rule is bound to them.
     fn strangers(&self, query: &Query) -> Result<BTreeSet<u32>> {
         let runtime = Runtime::naming(&self.facts, &self.names);
         let mut collector = Collector::new(&runtime, self.names.catalog());
@@ -96,7 +99,8 @@ impl<'a> BoundRules<'a> {
         }
     }
 
-    /// The objects whose names only rules say. One of them may have made a call ambiguous, or given it another type.
+    /// Returns the objects whose names occur in the rules but not in the statement. One of them may have made a call
+    /// ambiguous or changed its type.
     fn namesakes(&self) -> BTreeSet<u32> {
         let (catalog, [rules, statement]) =
             (self.names.catalog(), [&*self.texts, self.statement].map(str::to_lowercase));

@@ -1,4 +1,4 @@
-//! The places of a parse tree that name something. PURE.
+//! Finds the sites of a parse tree: the places that name an object or a column. PURE.
 
 use std::collections::BTreeMap;
 
@@ -6,14 +6,14 @@ use rupg_sql::nodes::{ColumnRef, List, Node, RangeVar, SelectStmt, TypeName, Win
 
 use crate::parse::lists::children;
 
-/// The sites of a statement or an expression. Numbers are locations in bytes.
+/// The places in a statement or expression that name something. The integers are byte offsets into the text.
 #[derive(Default)]
 pub(super) struct Sites {
-    /// Relations, without the names of WITH queries.
+    /// The referenced relations, excluding WITH queries.
     pub relations: Vec<RangeVar>,
-    /// Those of them that stand in a FROM clause.
+    /// The subset of `relations` that appears in a FROM clause.
     pub from_tables: Vec<RangeVar>,
-    /// The table of the INSERT, UPDATE or DELETE in whose own clauses a column reference stands.
+    /// For each column reference directly in the clauses of an INSERT, UPDATE or DELETE: that statement's target table.
     pub write_targets: BTreeMap<i32, RangeVar>,
     /// `ON CONSTRAINT name`, with its table.
     pub arbiters: Vec<(RangeVar, i32)>,
@@ -28,7 +28,7 @@ pub(super) struct Sites {
     pub targets: Vec<(i32, Node)>,
     /// Casts of anything but a column or another cast, with the location of a constant operand.
     pub casts: Vec<(TypeName, Option<i32>)>,
-    /// CURRENT_SCHEMA and its kin.
+    /// The SQL value functions, such as CURRENT_SCHEMA.
     pub keywords: Vec<i32>,
     pub has_subquery: bool,
     /// The WITH queries in scope.
@@ -48,7 +48,7 @@ impl Sites {
         nodes.into_iter().filter_map(Option::take).for_each(|mut node| self.node(&mut node));
     }
 
-    /// Takes the parts that it has visited out of the tree, so that [`children`] gives only the rest.
+    /// Visits a node. Removes the visited parts from the tree, so that [`children`] returns only the rest.
     fn node(&mut self, node: &mut Node) {
         let (outer, mut rest) = (self.queries.len(), Vec::new());
         let target = match &*node {
@@ -143,7 +143,7 @@ impl Sites {
         }));
     }
 
-    /// The table that a statement writes, and a list of its columns.
+    /// Records a statement's target table and a list of its assigned columns.
     fn written(&mut self, table: Option<&RangeVar>, columns: &List) {
         self.relations.extend(table.cloned());
         self.assignments.extend(columns.iter().flatten().filter_map(|column| match column {
@@ -201,7 +201,7 @@ impl Sites {
         }
     }
 
-    /// The name of the object that the statement defines is no site.
+    /// Visits a DDL statement. The name of the object being defined is not recorded as a site.
     fn definition(&mut self, node: &mut Node) {
         match node {
             Node::ViewStmt(view) => self.nodes([&mut view.query]),

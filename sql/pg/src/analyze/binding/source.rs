@@ -1,4 +1,4 @@
-//! The tokens of a text, and changes of them. PURE.
+//! A tokenized SQL text with pending edits. PURE.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -9,7 +9,7 @@ use rupg_sql::{
     token,
 };
 
-/// The parse tree of a text's one statement, as the grammar gives it.
+/// Returns the raw parse tree of a text with one statement.
 pub(super) fn parse_tree(text: &str) -> Result<Node> {
     let statement = match rupg_sql::parse(text).map_err(Error::from)?.0.pop() {
         Some(Some(Node::RawStmt(raw))) => raw.stmt,
@@ -28,7 +28,7 @@ pub(super) fn first_target(statement: &Node) -> Option<&Node> {
 struct Token {
     bytes: Range<usize>,
     kind: u16,
-    /// A name as the catalog has it, the content of a string, a keyword in lower case, or a sign.
+    /// The normalized identifier, the content of a string, a lower-case keyword, or the punctuation.
     word: String,
 }
 
@@ -36,7 +36,7 @@ struct Token {
 pub(super) struct Source<'a> {
     text: &'a str,
     tokens: Vec<Token>,
-    /// New texts for ranges of bytes. An empty range is an insertion.
+    /// The replacement text for each byte range. An empty range is an insertion.
     edits: BTreeMap<(usize, usize), String>,
 }
 
@@ -59,12 +59,12 @@ impl<'a> Source<'a> {
         self.tokens.binary_search_by_key(&location.try_into().ok()?, |token| token.bytes.start).ok()
     }
 
-    /// Empty outside of the text.
+    /// Returns the normalized word of token `at`, or an empty string if `at` is out of range.
     pub(super) fn word(&self, at: usize) -> &str {
         self.tokens.get(at).map_or("", |token| &token.word)
     }
 
-    /// The token is this keyword or sign, without quotes.
+    /// Returns true if token `at` is this unquoted keyword or punctuation.
     pub(super) fn is(&self, at: usize, word: &str) -> bool {
         self.tokens.get(at).is_some_and(|token| self.text[token.bytes.clone()].eq_ignore_ascii_case(word))
     }
@@ -88,7 +88,8 @@ impl<'a> Source<'a> {
         (open..self.count()).find(&mut is_closed).filter(|at| *at > open)
     }
 
-    /// The last token of the expression that begins at `first`. Nodes have no ends, so this is the shortest text with the same tree.
+    /// Returns the last token of the expression that starts at `first`. Nodes have no end location, so this finds the
+    /// shortest text that parses to the same tree.
     pub(super) fn expression_end(&self, first: usize, expression: &Node) -> Option<usize> {
         let skip = |at: usize| Some(self.closing(at).unwrap_or(at)).filter(|at| *at < self.count());
         std::iter::successors(skip(first), |at| skip(at + 1)).find(|last| {
@@ -109,14 +110,14 @@ impl<'a> Source<'a> {
     /// Replaces the tokens from `first` to `last`.
     pub(super) fn replace(&mut self, first: usize, last: usize, new: &str) {
         let Some((start, end)) = self.bytes(first, last).filter(|_| self.slice(first, last) != new) else { return };
-        // Quotes may have been all that separated the tokens from a neighbour.
+        // Add spaces where only the replaced quotes separated the tokens from their neighbours.
         let is_letter = |letter: char| letter.is_alphanumeric() || matches!(letter, '_' | '"');
         let [before, behind] = [self.text[..start].ends_with(is_letter), self.text[end..].starts_with(is_letter)]
             .map(|touches| if touches { " " } else { "" });
         self.edits.insert((start, end), format!("{before}{new}{behind}"));
     }
 
-    /// Inserts a text behind a token, unless it stands between that token and the next one.
+    /// Inserts `new` after token `at`, unless it is already present before the next token.
     pub(super) fn append(&mut self, at: usize, new: &str) {
         let Some((_, end)) = self.bytes(at, at) else { return };
         let gap = &self.text[end..self.tokens.get(at + 1).map_or(self.text.len(), |next| next.bytes.start)];
@@ -126,7 +127,7 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// The changed text. An edit inside of a replaced range is void.
+    /// Returns the text with the edits applied. Edits inside a replaced range are ignored.
     pub(super) fn finish(self) -> String {
         let (mut changed, mut copied) = (String::new(), 0);
         for ((start, end), new) in &self.edits {

@@ -1,4 +1,5 @@
-//! rupg wants INSERT on all columns where the column list is omitted, and no SELECT on the columns of EXCLUDED.
+//! Corrects rupg's column privileges: it requires INSERT on all columns if the column list is omitted, and does not
+//! require SELECT on the columns of EXCLUDED.
 
 use std::collections::BTreeSet;
 
@@ -25,9 +26,9 @@ fn writes(query: &Query) -> impl Iterator<Item = (&Query, &Write)> {
     all.filter_map(|query| Some((query, query.write.as_ref()?)))
 }
 
-/// Takes the trailing columns that only get their defaults out of the privileges of a statement that would be refused.
+/// If a statement would be refused, stops requiring INSERT on the trailing columns that only receive their defaults.
 ///
-/// The keyword DEFAULT needs the privilege, and only the parse tree `source` shows it.
+/// An explicit DEFAULT does need the privilege, and is visible only in the parse tree `source`.
 pub(crate) fn omit_defaults(query: &mut Query, source: Option<&Node>, names: &Names, runtime: &Runtime<'_>) {
     if query.perms.iter().all(|perm| perm.inserted.len() < 2)
         || runtime.authority().is_none_or(|authority| privileges::check(query, names, &*authority).is_ok())
@@ -50,7 +51,7 @@ fn has_default_keyword(statement: &Node) -> bool {
     found
 }
 
-/// The number of the last column of `table` that gets another value than its default.
+/// Returns the number of the last column of `table` that is assigned something other than its default.
 fn given_columns(query: &Query, table: u32, names: &Names, runtime: &Runtime<'_>) -> Option<usize> {
     let relation = names.catalog().relation(table)?;
     let name = full_name(names.catalog(), relation.namespace, &relation.name)?;
@@ -67,7 +68,8 @@ fn given_columns(query: &Query, table: u32, names: &Names, runtime: &Runtime<'_>
     (0..relation.columns.len()).rfind(is_given).map(|at| at + 1)
 }
 
-/// Column `at` of a new row. Checks and generated columns are computed over a subquery with the table's name.
+/// Returns the expression for column `at` of a new row, looking through the wrapper subquery that the analyser adds for
+/// checks and generated columns.
 fn new_value<'a>(row: &'a Query, at: usize, table: &str) -> Option<&'a Expr> {
     let value = &row.targets.get(at)?.expr;
     let ExprKind::Var(var) = &value.kind else { return Some(value) };

@@ -1,6 +1,8 @@
-//! `EXECUTE 'EXECUTE name (1)'` gives the rows of a prepared statement, also to INTO, FOR and OPEN. rupg takes rows only from queries.
+//! Supports PL/pgSQL's `EXECUTE 'EXECUTE name (1)'`, which returns the rows of a prepared statement to INTO, FOR or
+//! OPEN.
 //!
-//! So the text becomes that of the prepared statement, with the arguments as constants.
+//! rupg accepts rows only from queries, so the text is replaced by the prepared statement with its arguments inlined as
+//! constants.
 
 use rupg_analyze::Query;
 use rupg_common::{Error, Result, SqlState};
@@ -14,7 +16,8 @@ use crate::{
     runtime::Runtime,
 };
 
-/// Replaces a text that is an EXECUTE. `cover` gives a runtime that knows the names of a text; `read` and `compute` run a query.
+/// If `text` is an EXECUTE, replaces it with the prepared statement. `cover` returns a runtime that can resolve the
+/// names in a text; `read` and `compute` run a query.
 ///
 /// 26000 for an unknown name, 42601 and 42804 for wrong arguments.
 pub(crate) fn expand<'a>(

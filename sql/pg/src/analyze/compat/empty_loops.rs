@@ -1,4 +1,5 @@
-//! rupg's interpreter checks for a cancel before each statement, so it never does in a loop without statements. Such a loop gets an empty block.
+//! Adds an empty block to PL/pgSQL loops without statements. rupg's interpreter checks for cancellation only before a
+//! statement, so such a loop could not be canceled.
 
 use crate::parse::tokens::{Edits, Tokens};
 
@@ -10,7 +11,7 @@ pub(crate) fn fill(tokens: &Tokens<'_>, edits: &mut Edits) {
                 edits.append(tokens, at, " BEGIN END;".to_owned());
             }
         }
-        // The interpreter compiles a nested DO by itself.
+        // Recurse into the code of a nested DO, which the interpreter compiles itself.
         let is_code =
             tokens.is(at - 1, &["do"]) || (tokens.is(at.wrapping_sub(3), &["do"]) && tokens.is(at - 2, &["language"]));
         if let Some(code) = tokens.all[at].text().filter(|_| is_code && tokens.all[at].kind == rupg_sql::token::SCONST)

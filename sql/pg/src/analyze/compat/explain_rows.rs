@@ -1,10 +1,11 @@
-//! EXPLAIN gives rows to INTO, FOR, OPEN and RETURN QUERY. rupg's interpreter takes rows only from queries.
+//! Lets EXPLAIN return rows to PL/pgSQL's INTO, FOR, OPEN and RETURN QUERY. rupg's interpreter accepts rows only from
+//! queries.
 //!
-//! So the interpreter gets a marker: a query with the same column, which carries the statement's text and never runs. As in
-//! [`super::utility_parameters`], a probe tells which names are variables.
+//! So EXPLAIN is replaced by a marker: a query with the same output column that carries the statement's text and is
+//! never run. As in [`super::utility_parameters`], a probe query reveals which names are variables.
 //!
 //! ```text
-//!   EXPLAIN SELECT n     →     WITH "…" AS (SELECT 'EXPLAIN SELECT n'), "…" AS (SELECT n) SELECT NULL::text AS "QUERY PLAN"
+//!   EXPLAIN SELECT n  →  WITH "…" AS (SELECT 'EXPLAIN SELECT n'), "…" AS (SELECT n) SELECT NULL::text AS "QUERY PLAN"
 //! ```
 
 use rupg_analyze::{Expr, ExprKind, Func, Query, Target};
@@ -27,7 +28,8 @@ use crate::{
 const STATEMENT: &str = "text of EXPLAIN";
 const PROBE: &str = "query of EXPLAIN";
 
-/// The marker for a statement; `None` if that is no EXPLAIN. The text of an EXECUTE has no variables.
+/// Returns the marker query for an EXPLAIN, or `None` for any other statement. `has_variables` is false for the text of
+/// an EXECUTE.
 pub(crate) fn marker(text: &str, has_variables: bool) -> Option<String> {
     Lexer::new(text).next_token().ok().filter(|first| first.kind == token::EXPLAIN)?;
     let Node::ExplainStmt(explain) = tree(text).ok()? else { return None };
@@ -41,7 +43,7 @@ pub(crate) fn marker(text: &str, has_variables: bool) -> Option<String> {
     };
     let inner = Explain::parse(text).ok()?.statement.text;
     let has_probe = has_variables && parse(&inner).ok()?.pop()?.kind() == Kind::Rows;
-    // A comment before a blanked INTO clause would hide the parenthesis.
+    // A trailing `--` comment would swallow the closing parenthesis.
     let end = if inner.contains("--") { "\n" } else { "" };
     let probe = if has_probe { format!(", \"{PROBE}\" AS ({inner}{end})") } else { String::new() };
     let literal = text.replace('\\', "\\\\").replace('\'', "''").replace('\n', "\\n");
@@ -50,14 +52,14 @@ pub(crate) fn marker(text: &str, has_variables: bool) -> Option<String> {
     ))
 }
 
-/// The EXPLAIN that a query is the marker of.
+/// Returns the EXPLAIN text that a marker query carries, or `None` for any other query.
 pub(crate) fn statement(query: &Query) -> Option<&str> {
     query.ctes.first().filter(|cte| cte.name == STATEMENT)?.query.targets.first()?.expr.as_const()?.as_str()
 }
 
-/// An EXPLAIN with constants in the place of the variables that its marker reads, or of the values of USING.
+/// Returns the EXPLAIN text with its variables, or its USING parameters, replaced by constants.
 ///
-/// 0A000 if it reads a transition table, because the session explains it outside of the trigger.
+/// 0A000 if it reads a transition table, because the session runs the EXPLAIN outside the trigger.
 pub(crate) fn with_arguments(
     text: &str,
     (query, parameters): (&Query, &[Value]),
@@ -83,13 +85,13 @@ pub(crate) fn with_arguments(
     substitute(text, query, &arguments, runtime)
 }
 
-/// A query with the column of a marker, and with these rows.
+/// Returns a query that produces `rows` in the output column of `marker`.
 pub(crate) fn result(marker: &Query, rows: &[String]) -> Query {
     let target = |column: &Target| {
         let rows = Array::one(rows.iter().map(|row| Some(Value::Text(row.clone()))).collect());
         let rows = Expr::new(ExprKind::Const(Value::Array(Box::new(rows))), oid::TEXT_ARRAY);
         let call = Func { retset: true, ..own::plain_call(own::UNNEST, vec![rows]) };
-        // Values of `json` and `xml` are their text.
+        // No cast is needed, because `json` and `xml` values are represented as text.
         Target { expr: Expr::new(ExprKind::Func(call), column.expr.ty), ..column.clone() }
     };
     Query { targets: marker.targets.iter().map(target).collect(), ..Query::default() }

@@ -1,4 +1,4 @@
-//! The corrections of rupg that need a session; see [`crate::compat`].
+//! The workarounds for rupg that need a session; see [`crate::compat`].
 
 pub(crate) mod column_privileges;
 pub(crate) mod dynamic_prepared;

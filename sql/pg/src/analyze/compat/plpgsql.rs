@@ -1,4 +1,5 @@
-//! Finds the SQL inside a PL/pgSQL body, and corrects it before rupg compiles the body. The stored function stays as it was written.
+//! Finds the SQL inside a PL/pgSQL body, and applies workarounds to it before rupg compiles the body. The stored
+//! function is not changed.
 
 use std::{
     cell::RefCell,
@@ -24,11 +25,12 @@ use crate::{
     },
 };
 
-/// The column name of an expression that computes the statement of EXECUTE. The row types of USING follow, 0 for other types.
+/// The column alias that marks the expression computing an EXECUTE's statement. It is followed by one oid per USING
+/// argument: its row type, or 0.
 const DYNAMIC_STATEMENT: &str = "text of EXECUTE";
-/// The same where the statement becomes a cursor: in FOR and OPEN.
+/// Like `DYNAMIC_STATEMENT`, for an EXECUTE in FOR or OPEN, which opens a cursor.
 const DYNAMIC_CURSOR: &str = "cursor of EXECUTE";
-/// The column name of an expression of USING.
+/// The column alias that marks a USING expression.
 pub(crate) const DYNAMIC_PARAMETER: &str = "parameter of EXECUTE";
 /// The size of [`PLAIN_BODIES`] at which it is emptied.
 const MAX_PLAIN_BODIES: usize = 4096;
@@ -36,16 +38,17 @@ const MAX_PLAIN_BODIES: usize = 4096;
 pub(crate) const BEFORE_STATEMENT: [&str; 5] = [";", "begin", "then", "else", "loop"];
 
 thread_local! {
-    /// Hashes of bodies whose queries need no correction under any catalog. A body is compiled again for each catalog.
+    /// Hashes of the bodies that need no rewriting under any catalog. This saves work, as a body is recompiled per
+    /// catalog.
     static PLAIN_BODIES: RefCell<BTreeSet<u64>> = const { RefCell::new(BTreeSet::new()) };
 }
 
 /// A statement or an expression of a body.
 struct Fragment {
     tokens: Range<usize>,
-    /// Its source, with blanks in the place of PL/pgSQL's INTO clause.
+    /// The source text, with PL/pgSQL's INTO clause blanked out.
     text: String,
-    /// The bytes of that clause in the body; empty without one.
+    /// The byte range of the INTO clause in the body; empty if there is none.
     into: Range<usize>,
     tree: Node,
 }
@@ -94,7 +97,7 @@ pub(crate) fn body(function: &Function, trigger_row: Option<u32>, env: &dyn Env)
     edited
 }
 
-/// A body with a marker in the place of each EXPLAIN; `None` without such a statement.
+/// Replaces each EXPLAIN in a body with its marker query. Returns `None` if there is no EXPLAIN.
 fn with_explain_markers(body: &str) -> Option<String> {
     let (tokens, mut edits) = (Tokens::new(body), Edits::default());
     let starts = (1..tokens.all.len()).filter(|at| tokens.is(*at, &["explain"]) && precedes_query(&tokens, at - 1));
@@ -106,12 +109,12 @@ fn with_explain_markers(body: &str) -> Option<String> {
     edits.apply(body)
 }
 
-/// A statement, or the query of RETURN QUERY, FOR or OPEN, may begin behind token `at`.
+/// Returns true if a statement, or the query of RETURN QUERY, FOR or OPEN, may start after token `at`.
 fn precedes_query(tokens: &Tokens<'_>, at: usize) -> bool {
     tokens.is(at, &BEFORE_STATEMENT) || tokens.is(at, &["query", "in", "for"])
 }
 
-/// For the column that computes the statement of an EXECUTE: whether that becomes a cursor, and the known types of its parameters.
+/// Parses the column alias that marks an EXECUTE. Returns whether it opens a cursor, and the known parameter types.
 pub(crate) fn dynamic_column(name: &str) -> Option<(bool, Vec<u32>)> {
     let types = name.strip_prefix(DYNAMIC_STATEMENT).or_else(|| name.strip_prefix(DYNAMIC_CURSOR))?;
     Some((name.starts_with(DYNAMIC_CURSOR), types.split(' ').filter_map(|oid| oid.parse().ok()).collect()))
@@ -124,7 +127,8 @@ pub(crate) fn dynamic_statement(text: &str, parameters: &[u32], env: &dyn Env) -
     edits.apply(text)
 }
 
-/// The outermost queries. A keyword only proposes where one begins; the grammar decides.
+/// Returns the outermost queries and expressions of a body. Keywords suggest the start positions; parsing confirms
+/// them.
 fn fragments(tokens: &Tokens<'_>) -> Vec<Fragment> {
     let (mut found, mut at) = (Vec::new(), 0);
     while at < tokens.all.len() {
@@ -186,7 +190,8 @@ fn expanded_records(tokens: &Tokens<'_>) -> Vec<String> {
     declarations.map(|at| tokens.name(at)).filter(is_expanded).collect()
 }
 
-/// The fields of a record variable, if it is only assigned rows such as NEW and OLD. PostgreSQL cannot expand the row of a query either.
+/// Returns the fields of a record variable if it is only ever assigned row variables such as NEW and OLD. PostgreSQL
+/// cannot expand a record assigned from a query either.
 fn record_columns(name: &str, tokens: &Tokens<'_>, scope: &Scope<'_>) -> Option<Columns> {
     let mut sources = Vec::new();
     for at in (1..tokens.all.len()).filter(|at| tokens.word(at + 1) != "." && tokens.name(*at) == name) {
@@ -201,7 +206,7 @@ fn record_columns(name: &str, tokens: &Tokens<'_>, scope: &Scope<'_>) -> Option<
     sources.pop().filter(|last| sources.iter().all(|other| other == last))
 }
 
-/// Gives a column name to the expression in a range of tokens, by which its plan is recognised.
+/// Appends the column alias `name` to an expression, so that its query can be recognised at execution.
 pub(crate) fn name_expression(tokens: &Tokens<'_>, expression: Range<usize>, name: &str, edits: &mut Edits) {
     let alias = format!(" AS \"{name}\" ");
     if rupg_sql::parse_plpgsql_expr(&format!("{}{alias}", &tokens.text[tokens.span(expression.clone())])).is_ok() {
@@ -209,7 +214,7 @@ pub(crate) fn name_expression(tokens: &Tokens<'_>, expression: Range<usize>, nam
     }
 }
 
-/// Names the expressions of each EXECUTE, so that its statement can be corrected before rupg parses it.
+/// Marks the expressions of each EXECUTE with aliases, so that its statement can be rewritten before rupg parses it.
 fn mark_dynamic_statements(tokens: &Tokens<'_>, scope: &Scope<'_>, edits: &mut Edits) {
     for at in (1..tokens.all.len()).filter(|at| tokens.is(*at, &["execute"]) && precedes_query(tokens, at - 1)) {
         let mut name = if tokens.is(at - 1, &["in", "for"]) { DYNAMIC_CURSOR } else { DYNAMIC_STATEMENT }.to_owned();

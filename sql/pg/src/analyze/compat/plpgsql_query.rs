@@ -1,7 +1,9 @@
-//! rupg's interpreter parses by itself, and hands over only a query that it has folded for its own executor.
+//! Recovers the original query of a PL/pgSQL statement. rupg's interpreter parses statements itself, and passes on only
+//! a query that it has already simplified ("folded") for its own executor.
 //!
-//! That query has no wait policies, and the unread columns of its subqueries are NULL, even those that a window or another reader of a WITH
-//! query needs. It may also be older than the table locks. So the statement is taken from the call stack, and analysed again.
+//! That query lacks NOWAIT and SKIP LOCKED, and the unread columns of its subqueries are replaced by NULL, even if a
+//! window or another reader of a WITH query needs them. It may also predate the table locks. So the statement's text is
+//! taken from the call stack and analysed again.
 
 use std::{cell::Cell, collections::BTreeMap};
 
@@ -17,12 +19,14 @@ use crate::parse::{
 };
 use crate::{compat::source::scope::strings, parse::tokens::Tokens};
 
-/// Tells whether the interpreter may just have made a plan, which can have the address of an older one.
+/// Detects whether the interpreter may just have built a new plan, which could reuse the memory address of an older
+/// one.
 ///
-/// To make a plan, it asks once for the analyser's environment and twice for the session, and then for the catalog's generation.
+/// To build a plan, the interpreter requests the analyser's environment once, the session twice, and then the catalog
+/// generation.
 #[derive(Default)]
 pub(crate) struct PlanningDetector {
-    /// How often the session was asked for since the environment was.
+    /// The number of session requests since the last environment request.
     session_requests: Cell<Option<u32>>,
     has_planned: Cell<bool>,
 }
@@ -40,14 +44,15 @@ impl PlanningDetector {
         self.has_planned.set(self.session_requests.take() >= Some(2) || self.has_planned.get());
     }
 
-    /// Answers, and starts again. The plan of an EXECUTE has no generation.
+    /// Returns whether a plan may have been built, and resets the detector. Planning an EXECUTE never requests the
+    /// generation, so this call stands in for that request.
     pub(crate) fn take(&self) -> bool {
         self.note_generation();
         self.has_planned.take()
     }
 }
 
-/// Folding may have taken from the query what the planner needs.
+/// Returns true if the interpreter's folding may have removed something from the query that the planner needs.
 pub(crate) fn needs_source(query: &Query) -> bool {
     let mut needs = false;
     visit(query, &mut |query| {
@@ -57,7 +62,7 @@ pub(crate) fn needs_source(query: &Query) -> bool {
     needs
 }
 
-/// The call stack. Its second line quotes the statement that the interpreter is running.
+/// Returns the PL/pgSQL call stack. Its second line quotes the statement that the interpreter is running.
 pub(crate) fn call_stack(spi: &dyn Spi) -> Result<String> {
     const RAISE_STACK: &str = "DECLARE s pg_catalog.text; BEGIN GET DIAGNOSTICS s = PG_CONTEXT; RAISE '%', s; END";
     let raised = rupg_plpgsql::inline(spi, RAISE_STACK).err().ok_or_else(|| Error::internal("RAISE did not fail"))?;
@@ -69,11 +74,12 @@ pub(crate) struct Source {
     pub tree: Node,
     /// The tree is the value of an assignment, which casts it to the type of its variable.
     is_assigned: bool,
-    /// Of a statement by itself, which is no part of FOR, PERFORM, EXECUTE or the like. So its rows can only go to INTO.
+    /// The position of a standalone SQL statement, which is not part of FOR, PERFORM, EXECUTE or the like. Its rows can
+    /// only go to INTO.
     standalone: Option<StatementPlace>,
 }
 
-/// What the call stack tells of a statement's place in its body.
+/// A statement's position in its function body, as reported by the call stack.
 struct StatementPlace {
     /// The text, without INTO.
     text: String,
@@ -84,7 +90,7 @@ struct StatementPlace {
 }
 
 impl Source {
-    /// `folded` is the interpreter's query.
+    /// Parses the running statement out of `call_stack`. `folded` is the interpreter's version of the query.
     pub(crate) fn new(call_stack: &str, folded: &Query) -> Option<Self> {
         let (head, quoted) = call_stack.split_once('"')?;
         let kind = head.trim_end().rsplit(' ').next()?;
@@ -112,8 +118,8 @@ impl Source {
         Some(Source { tree, is_assigned: kind == "assignment", standalone })
     }
 
-    /// The rows that SELECT INTO needs: two with STRICT. The call stack does not show that word, so the statement is looked up in the
-    /// function's `body` by its line and its other tokens. In doubt it is two.
+    /// Returns how many rows SELECT INTO must fetch: two with STRICT or in doubt, otherwise one. The call stack omits
+    /// STRICT, so the statement is located in the function's `body` by its line and tokens.
     pub(crate) fn row_limit(&self, body: &str) -> Option<u64> {
         let place = self.standalone.as_ref().filter(|_| matches!(self.tree, Node::SelectStmt(_)))?;
         let (tokens, own) = (Tokens::new(body), Tokens::new(&place.text));
@@ -129,7 +135,7 @@ impl Source {
             let mut words = statement.iter().map(|at| tokens.word(*at));
             (0..own.all.len()).all(|at| words.any(|word| word == own.word(at)))
         };
-        // A correction of the body may have changed the statement's text.
+        // Pick the best match, because a workaround may have changed the statement's text.
         let rank = |statement: &[usize]| {
             (is_on_line(statement), has_tokens(statement), statement.iter().any(|at| tokens.is(*at, &["strict"])))
         };
@@ -137,7 +143,7 @@ impl Source {
         Some(1 + u64::from(is_strict))
     }
 
-    /// The names that may mean variables, by their locations.
+    /// Returns the names that may refer to variables, by location.
     fn names(&self) -> BTreeMap<i32, Vec<String>> {
         let (mut names, mut parts) = (BTreeMap::new(), vec![self.tree.clone()]);
         if let Node::PLAssignStmt(assignment) = &self.tree {
@@ -170,7 +176,8 @@ impl Variables for BoundVariables {
     }
 }
 
-/// Analyses `source` with the variables of `folded`. `None` if the result's types differ; 42703 if folding has dropped a variable.
+/// Analyses `source` with the variables of `folded`. Returns `None` if the result types differ. 42703 if constant
+/// folding has dropped a variable.
 pub(crate) fn analyse_again(source: &Source, folded: &Query, env: &dyn Env) -> Result<Option<Query>> {
     let (names, mut variables) = (source.names(), BTreeMap::new());
     visit(folded, &mut |query| {
@@ -195,7 +202,7 @@ pub(crate) fn analyse_again(source: &Source, folded: &Query, env: &dyn Env) -> R
     Ok(is_same.then_some(query))
 }
 
-/// Folding has removed the key of a window, or has left the readers of a WITH query with different columns.
+/// Returns true if folding has removed a window key, or has left the readers of a WITH query with different columns.
 pub(crate) fn is_damaged(folded: &Query) -> bool {
     let (mut is_damaged, mut with_queries) = (false, BTreeMap::new());
     let is_removed = |target: &Target| target.expr.as_const().is_some_and(|value| value.is_null());
@@ -212,7 +219,7 @@ pub(crate) fn is_damaged(folded: &Query) -> bool {
     is_damaged
 }
 
-/// The query assigns an element or a field.
+/// Returns true if the query assigns to an array element or a field.
 fn assigns_part(query: &Query) -> bool {
     let kind = query.targets.first().filter(|_| query.write.is_none()).map(|target| &target.expr.strip_implicit().kind);
     matches!(kind, Some(ExprKind::FieldStore(_)))

@@ -1,6 +1,8 @@
-//! `variable := '(1,2)'` converts through text when the variable has a composite type. rupg assigns only rows to such a variable.
+//! Supports PL/pgSQL's `variable := '(1,2)'` for a composite variable, which PostgreSQL converts through text. rupg
+//! accepts only rows there.
 //!
-//! The expression gets the variable's type as its column name, and its value is converted before the interpreter sees it.
+//! The expression gets a column alias with the variable's type, and its value is converted before the interpreter sees
+//! it.
 
 use rupg_analyze::{Env, Target, types};
 use rupg_common::Result;
@@ -13,10 +15,10 @@ use crate::{
     runtime::Runtime,
 };
 
-/// The oid of the type follows.
+/// The prefix of the column alias. It is followed by the oid of the variable's type.
 const COLUMN_PREFIX: &str = "assignment to row type ";
 
-/// Names the expressions that a body assigns to composite variables.
+/// Adds the column alias to each expression that a body assigns to a composite variable.
 pub(crate) fn mark(tokens: &Tokens<'_>, scope: &Scope<'_>, edits: &mut Edits) {
     let row_type = |at: usize| scope.type_of(&tokens.name(at)).filter(|of| types::is_complex(*of));
     for at in (1..tokens.all.len()).filter(|at| tokens.is(at + 1, &[":=", "="]) && tokens.is(at - 1, &BEFORE_STATEMENT))
@@ -28,7 +30,7 @@ pub(crate) fn mark(tokens: &Tokens<'_>, scope: &Scope<'_>, edits: &mut Edits) {
     }
 }
 
-/// Converts the value of a column that [`mark`] has named. 22P02 for a text that is no such row.
+/// Converts the value of a column marked by [`mark`] to its row type. 22P02 for an invalid row literal.
 pub(crate) fn convert(column: &Target, value: &mut Value, runtime: &Runtime<'_>) -> Result<()> {
     let target = column.name.strip_prefix(COLUMN_PREFIX).and_then(|oid| oid.parse::<u32>().ok());
     if let Some(of) = target.filter(|_| !matches!(value, Value::Null | Value::Record(_))) {

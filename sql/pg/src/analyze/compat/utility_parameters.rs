@@ -1,6 +1,8 @@
-//! The query of CREATE TABLE AS reads the variables and the parameters of its function. rupg hands over only the statement's text.
+//! Lets the query of CREATE TABLE AS read its function's variables and parameters. rupg passes on only the statement's
+//! text.
 //!
-//! So their values are written into that text. In PL/pgSQL a probe, which is analysed but never run, tells which names are variables.
+//! So the values are inlined into that text. In PL/pgSQL, a probe query, which is analysed but never run, reveals which
+//! names are variables.
 //!
 //! ```text
 //!   CREATE TABLE t AS SELECT n    →    WITH "…" AS (SELECT n) SELECT WHERE …; CREATE TABLE t AS SELECT n
@@ -38,7 +40,7 @@ pub(crate) struct Argument {
     value: Value,
 }
 
-/// Arguments by the parts of the name that a statement has for them: `["$1"]`, `["new", "id"]`, `["new", "*"]`.
+/// The arguments, keyed by the parts of the name that refers to them: `["$1"]`, `["new", "id"]`, `["new", "*"]`.
 pub(crate) type Arguments = BTreeMap<Vec<String>, Argument>;
 
 impl Argument {
@@ -46,7 +48,8 @@ impl Argument {
         Argument { oid: expr.ty, type_mod: expr.typmod, value: value.clone() }
     }
 
-    /// The default output formats lose nothing, and are read alike under all settings.
+    /// Formats the value as an SQL constant. The default output formats are lossless, and parse the same under all
+    /// settings.
     fn constant(&self, runtime: &Runtime<'_>) -> Result<String> {
         let text = runtime.shared_names()?.output(self.oid, &self.value, &Facts::without_path())?;
         let literal = text.map_or_else(|| "NULL".to_owned(), |text| format!("'{}'", text.replace('\'', "''")));
@@ -54,7 +57,7 @@ impl Argument {
     }
 }
 
-/// `$1`, `$2` and so on.
+/// Keys the values by `$1`, `$2` and so on.
 pub(crate) fn numbered(values: Vec<Argument>) -> Arguments {
     values.into_iter().enumerate().map(|(at, value)| (vec![format!("${}", at + 1)], value)).collect()
 }
@@ -66,7 +69,8 @@ pub(crate) fn query_of(text: &str) -> Option<Node> {
     create.query.filter(|query| is_table && matches!(query, Node::SelectStmt(_)))
 }
 
-/// The probe for a statement. It has one line if possible, and reads FOUND so that it can leave that variable as it is.
+/// Returns the probe query for a CREATE TABLE AS. It fits on one line if possible, and reads FOUND so that it can leave
+/// that variable unchanged.
 pub(crate) fn probe(statement: &str) -> Option<String> {
     let (Node::SelectStmt(select), tokens) = (query_of(statement)?, Tokens::new(statement)) else { return None };
     let (start, count) = (tokens.until(0, &["as"]) + 1, tokens.until(0, &[]));
@@ -83,7 +87,7 @@ pub(crate) fn probe(statement: &str) -> Option<String> {
     parse(&text).is_ok().then_some(text)
 }
 
-/// A body with a probe before each CREATE TABLE AS; `None` without such a statement.
+/// Inserts a probe query before each CREATE TABLE AS of a body. Returns `None` if there is none.
 pub(crate) fn with_probes(body: &str) -> Option<String> {
     let (tokens, mut edits) = (Tokens::new(body), Edits::default());
     for at in (1..tokens.all.len()).filter(|at| tokens.is(*at, &["create"]) && tokens.is(at - 1, &BEFORE_STATEMENT)) {
@@ -95,7 +99,7 @@ pub(crate) fn with_probes(body: &str) -> Option<String> {
     edits.apply(body)
 }
 
-/// The row count with which a probe leaves FOUND as it is; `None` for another query.
+/// Returns the row count that a probe must report to leave FOUND unchanged, or `None` if the query is not a probe.
 pub(crate) fn probe_count(query: &Query, parameters: &[Value]) -> Option<u64> {
     let filter = query.filter.as_ref().filter(|_| query.ctes.iter().any(|cte| cte.name == PROBE))?;
     let found = filter.find(0, &mut |expr, _| value_of(expr, parameters));
@@ -107,7 +111,7 @@ fn value_of<'v>(expr: &Expr, parameters: &'v [Value]) -> Option<&'v Value> {
     parameters.get(number.checked_sub(1)?)
 }
 
-/// The location and the parts of a name that may mean an argument.
+/// Returns the location and the parts of a name that may refer to an argument.
 pub(crate) fn reference(node: &Node) -> Option<(i32, Vec<String>)> {
     match node {
         Node::ParamRef(it) => Some((it.location, vec![format!("${}", it.number)])),
@@ -118,7 +122,7 @@ pub(crate) fn reference(node: &Node) -> Option<(i32, Vec<String>)> {
     }
 }
 
-/// The names of `source` that have become parameters of its analysed `query`.
+/// Returns the values of those names in `source` that became parameters in its analysed `query`.
 pub(crate) fn resolve(mut source: Node, query: &Query, parameters: &[Value]) -> Arguments {
     let (mut names, mut found) = (BTreeMap::<i32, Vec<String>>::new(), Arguments::new());
     each_node(&mut source, &mut |node| names.extend(reference(node)));
@@ -134,7 +138,8 @@ pub(crate) fn resolve(mut source: Node, query: &Query, parameters: &[Value]) -> 
     found
 }
 
-/// `text` with constants in the place of the arguments of `query`, which was parsed from it. Output columns keep their names.
+/// Returns `text` with its argument references replaced by constants. `query` is the parse tree of `text`. Output
+/// columns keep their names.
 pub(crate) fn substitute(text: &str, mut query: Node, arguments: &Arguments, runtime: &Runtime<'_>) -> Result<String> {
     let (tokens, mut edits) = (Tokens::new(text), Edits::default());
     let (mut references, mut targets, mut output_names) = (Vec::<(i32, Vec<String>)>::new(), Vec::new(), Vec::new());
@@ -150,7 +155,7 @@ pub(crate) fn substitute(text: &str, mut query: Node, arguments: &Arguments, run
         let (Some(at), Some(argument), Some(last)) = (tokens.at(location), arguments.get(&name), name.last()) else {
             continue;
         };
-        // The argument of `row.field` may be the row.
+        // For `row.field`, the argument may be the whole row. Then only `row` is replaced.
         let fields = rupg_analyze::row_type_fields(runtime, argument.oid).unwrap_or_default();
         let selects = name.len() > 1 && (last == "*" || fields.iter().any(|field| field.0 == *last));
         let length = 2 * (name.len() - usize::from(selects)) - 1;

@@ -23,7 +23,7 @@ fn operands_of(op: BoolOp, expr: Expr) -> Vec<Expr> {
     }
 }
 
-/// A flat AND or OR without needless constants.
+/// Builds a flattened AND or OR, without redundant constants.
 pub(super) fn connect(op: BoolOp, operands: Vec<Expr>) -> Expr {
     let (decisive, mut kept, mut null) = (op == BoolOp::Or, Vec::new(), None);
     for operand in operands.into_iter().flat_map(|operand| operands_of(op, operand)) {
@@ -42,7 +42,7 @@ pub(super) fn connect(op: BoolOp, operands: Vec<Expr>) -> Expr {
     }
 }
 
-/// The negator of an operator that runs `function`. An operator whose function FlareDB has replaced keeps its NOT.
+/// Returns the negator of an operator implemented by `function`. `None` if FlareDB has replaced either implementation.
 fn negator(operator: &OperatorRow, function: u32) -> Option<&'static OperatorRow> {
     builtin::operator_by_oid(operator.negator)
         .filter(|row| operator.code == function && row.code != 0 && !own::is_replaced(row.code))
@@ -83,14 +83,15 @@ pub(super) fn negate(mut expr: Expr) -> Expr {
     expr
 }
 
-/// `x = true` is `x`, and `x = false` is `NOT x`.
+/// Simplifies `x = true` to `x`, and `x = false` to `NOT x`.
 pub(super) fn without_comparison(call: &mut Func) -> Option<Expr> {
     let (EQUAL | NOT_EQUAL, [left, right]) = (call.oid, &mut call.args[..]) else { return None };
     let (known, other) = if left.as_const().is_some() { (left, right) } else { (right, left) };
     Some(if known.as_const()?.as_bool()? == (call.oid == EQUAL) { take(other) } else { negate(take(other)) })
 }
 
-/// `ROW(a, b) IS NULL` as a test of each field. Not with a row among the fields: its own test would look into it.
+/// Turns `ROW(a, b) IS NULL` into a test of each field. Not done if a field is itself a row, because that field's test
+/// would then examine its subfields.
 pub(super) fn test_fields(row: &mut Expr, wants_null: bool) -> Option<Expr> {
     let ExprKind::Row(fields, _) = &mut row.kind else { return None };
     let test = |field: Expr| match field.as_const() {
@@ -101,7 +102,7 @@ pub(super) fn test_fields(row: &mut Expr, wants_null: bool) -> Option<Expr> {
     is_flat.then(|| connect(BoolOp::And, fields.drain(..).map(test).collect()))
 }
 
-/// A folded condition with false for NULL, and `a AND (b OR c)` for `(a AND b) OR (a AND c)`.
+/// Canonicalizes a folded condition: NULL becomes false, and `(a AND b) OR (a AND c)` becomes `a AND (b OR c)`.
 pub(super) fn canonical(expr: Expr) -> Expr {
     let expr = match expr.kind {
         ExprKind::Bool(op @ (BoolOp::And | BoolOp::Or), operands) => {

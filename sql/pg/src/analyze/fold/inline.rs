@@ -1,6 +1,7 @@
-//! Replaces the call of a function in SQL by its body, under PostgreSQL's conditions (`inline_function`, `inline_set_returning_function`).
+//! Inlines calls of SQL-language functions, under the same conditions as PostgreSQL (`inline_function`,
+//! `inline_set_returning_function`).
 //!
-//! A body that cannot be analysed is not inlined. The call then reports the error, if a row needs it.
+//! A body that fails analysis is not inlined. The error is then reported only if the call is executed.
 
 use std::sync::Arc;
 
@@ -15,16 +16,17 @@ use crate::{
     tree::Volatility,
 };
 
-/// The cost of an argument that may be computed several times, in simple operators.
+/// The maximum cost, in simple operators, of an argument that inlining may evaluate more than once.
 const MAX_REPEATED_COST: f64 = 10.0;
-/// Bodies inside of bodies. Each level may multiply the size of the expression.
+/// The maximum nesting of inlined bodies. Each level may multiply the size of the expression.
 const MAX_DEPTH: usize = 8;
 /// `pg_proc.oid` of `text || anynonarray`, `anynonarray || text` and `text || text`, and `pg_operator.oid` of the last.
 const TEXT_ANY_CONCAT: u32 = 2003;
 const ANY_TEXT_CONCAT: u32 = 2004;
 const TEXT_CONCAT: (u32, u32) = (1258, 654);
 
-/// The function of a call, if it is in SQL, runs with its caller's user and settings, and that user may call it.
+/// Returns the called function if it may be inlined: LANGUAGE SQL, no SECURITY DEFINER or SET, and executable by the
+/// user.
 fn candidate<'r>(call: &Func, runtime: &'r Runtime<'_>) -> Option<&'r Function> {
     crate::oids::object_of(call.oid)?;
     runtime.shared_names().ok()?.catalog().function(call.oid).filter(|function| {
@@ -35,7 +37,8 @@ fn candidate<'r>(call: &Func, runtime: &'r Runtime<'_>) -> Option<&'r Function> 
     })
 }
 
-/// The only statement of a function, if it is a query that reads no system table, locks no row, and may stand in a cached plan.
+/// Returns a function's only statement if it is a query that reads no system table, locks no rows, and may be cached in
+/// a plan.
 fn only_query(function: &Function, arguments: &[Expr], runtime: &Runtime<'_>) -> Option<Query> {
     let types = Vec::from_iter(arguments.iter().map(|argument| argument.ty));
     // The defaults of polymorphic parameters get their types only at the call.
@@ -60,7 +63,8 @@ fn has_subplan(expr: &Expr) -> bool {
     contains(expr, |kind| matches!(kind, ExprKind::SubLink(_) | ExprKind::SubColumn(_)))
 }
 
-/// The expression reads the operand of a CASE around it, which a CASE of the body would hide.
+/// Returns true if the expression reads the operand of an enclosing CASE, which a CASE in the inlined body would
+/// shadow.
 fn reads_case_operand(expr: &Expr) -> bool {
     match &expr.kind {
         ExprKind::CaseTest => true,
@@ -70,7 +74,7 @@ fn reads_case_operand(expr: &Expr) -> bool {
     }
 }
 
-/// The expression is NULL whenever one of its parameters is.
+/// Returns true if the expression is NULL whenever one of its parameters is.
 fn is_strict(expr: &Expr) -> bool {
     !contains(expr, |kind| match kind {
         ExprKind::Func(call) => tree::function(call.oid).is_none_or(|known| !known.strict),
@@ -100,7 +104,7 @@ fn count_uses(expr: &Expr, parameter: usize) -> usize {
     usize::from(expr.kind == ExprKind::Param(parameter)) + inner.sum::<usize>()
 }
 
-/// Replaces the parameters in an expression that stands `depth` query levels below the arguments.
+/// Replaces the parameters with `arguments`, in an expression that is nested `depth` query levels below them.
 fn put_arguments(expr: &mut Expr, depth: usize, arguments: &[Expr]) {
     expr.each_mut(depth, &mut |node, depth| {
         node.location = None;
@@ -140,7 +144,7 @@ impl Folder<'_> {
         Ok(())
     }
 
-    /// The body as an expression, if it behaves as the call does.
+    /// Returns the function's body as an expression, if inlining it preserves the call's behaviour.
     fn scalar_body(&self, function: &Function, arguments: &[Expr], result: u32) -> Option<Expr> {
         let mut query = only_query(function, arguments, self.runtime).filter(tree::is_select_list)?;
         let body = query.targets.pop().filter(|_| query.targets.is_empty())?.expr;
@@ -163,7 +167,8 @@ impl Folder<'_> {
     }
 }
 
-/// The LATERAL subquery that can take the place of a function in FROM. It reads tables that the statement has not locked yet.
+/// Returns the LATERAL subquery that can replace a function in FROM. It may read tables that the statement has not
+/// locked yet.
 pub fn inline_set_function(relation: &Relation, runtime: &Runtime<'_>) -> Result<Option<Query>> {
     let calls = relation.function.as_ref().filter(|from| !from.ordinality).map(|from| &from.calls[..]);
     let Some([(Expr { kind: ExprKind::Func(call), .. }, _)]) = calls else { return Ok(None) };
@@ -184,7 +189,7 @@ pub fn inline_set_function(relation: &Relation, runtime: &Runtime<'_>) -> Result
     Ok(Some(query))
 }
 
-/// The query has the relation's columns. It has no WITH, and no set-returning function in SQL that could lead back to it.
+/// Returns true if the query has the relation's columns, no WITH, and no set-returning SQL function that could recurse.
 fn can_stand_for(query: &Query, relation: &Relation, runtime: &Runtime<'_>) -> bool {
     let columns = Vec::from_iter(query.targets.iter().filter(|target| !target.junk).map(|target| &target.expr));
     let mut fits = columns.len() == relation.columns.len()

@@ -1,7 +1,9 @@
-//! Constant folding and the inlining of functions in SQL, as PostgreSQL 15's planner does them (`eval_const_expressions`).
+//! Constant folding and the inlining of SQL-language functions, as in PostgreSQL 15's planner
+//! (`eval_const_expressions`).
 //!
-//! Folding decides which errors a statement raises: `1 / 0` fails even without rows, and `a * b < NULL` never overflows.
-//! Only IMMUTABLE functions are computed, so a folded expression may stand in a cached plan. Columns and subplans are opaque.
+//! Folding determines which errors a statement raises: `1 / 0` fails even without rows, and `a * b < NULL` never
+//! overflows. Only IMMUTABLE functions are evaluated, so a folded expression may be cached in a plan. Columns and
+//! subplans are treated as unknown values.
 
 mod boolean;
 mod inline;
@@ -21,12 +23,14 @@ use crate::{
     tree::{self, Volatility},
 };
 
-/// Folds an expression. With `parameters`, those become constants. 22012 and the like for a constant that fails.
+/// Folds an expression, treating `parameters` as constants if given. Returns the error of a constant subexpression that
+/// fails, such as 22012.
 pub fn expression(mut expr: Expr, parameters: Option<&[Value]>, runtime: &Runtime<'_>) -> Result<Expr> {
     Folder::new(parameters, runtime).fold(&mut expr).map(|()| expr)
 }
 
-/// The same for a condition, where NULL counts as false. What all arms of an OR share is moved before it (`canonicalize_qual`).
+/// Folds a condition, where NULL counts as false. Factors out the terms common to all arms of an OR
+/// (`canonicalize_qual`).
 pub fn condition(expr: Expr, parameters: Option<&[Value]>, runtime: &Runtime<'_>) -> Result<Expr> {
     expression(expr, parameters, runtime).map(boolean::canonical)
 }
@@ -41,7 +45,7 @@ struct Folder<'a> {
     runtime: &'a Runtime<'a>,
     /// The operand of the enclosing CASE, if it is a constant.
     case_operand: Option<Value>,
-    /// The functions whose bodies are being folded.
+    /// The oids of the functions that are currently being inlined, innermost last.
     inlining: Vec<u32>,
 }
 
@@ -50,7 +54,7 @@ fn take(expr: &mut Expr) -> Expr {
     Expr { kind: std::mem::replace(&mut expr.kind, ExprKind::Const(Value::Null)), ..*expr }
 }
 
-/// Puts `new` in the place of `expr`, whose type stays.
+/// Replaces `expr` with `new`, preserving the type of `expr`.
 fn substitute(expr: &mut Expr, new: Expr) {
     expr.kind = match new.ty == expr.ty || new.as_const().is_some() {
         true if new.typmod == expr.typmod || new.as_const().is_some() => new.kind,
@@ -125,13 +129,13 @@ impl<'a> Folder<'a> {
             ExprKind::Bool(BoolOp::And | BoolOp::Or, _) => self.connective(expr)?,
             ExprKind::Case(_) => self.case(expr)?,
             ExprKind::Coalesce(_) => self.coalesce(expr)?,
-            // The comparisons of the fields are no values by themselves.
+            // Fold only the operands: the per-field comparisons must remain operator calls.
             ExprKind::RowCompare(comparison) => comparison.ops.iter_mut().try_for_each(|field| self.operands(field))?,
             ExprKind::SubLink(link) => {
                 link.test.iter_mut().try_for_each(|test| self.fold(test))?;
                 self.query(&mut link.query)?;
             }
-            // In these three, `CaseTest` is an element or the old value.
+            // In the next three node kinds, `CaseTest` is an array element or the old value, not the operand of a CASE.
             ExprKind::ArrayCoerce { arg, element, .. } => {
                 self.fold(arg)?;
                 self.with_case_operand(None, |folder| folder.fold(element))?;
@@ -219,7 +223,7 @@ impl<'a> Folder<'a> {
         })
     }
 
-    /// The node is IMMUTABLE, its operands are constants, and there is a session if it needs one.
+    /// Returns true if the node is IMMUTABLE, its operands are constants, and a session is available if it needs one.
     fn is_computable(&self, expr: &Expr) -> bool {
         expr.children().into_iter().all(|operand| operand.as_const().is_some())
             && node_volatility(expr) == Volatility::Immutable
@@ -248,7 +252,7 @@ impl<'a> Folder<'a> {
         Ok(())
     }
 
-    /// AND and OR. The operands behind one that decides are not folded, so they cannot fail.
+    /// Folds AND and OR. Operands after one that decides the result are not folded, so they cannot raise errors.
     fn connective(&mut self, expr: &mut Expr) -> Result<()> {
         let ExprKind::Bool(op, operands) = take(expr).kind else { return Ok(()) };
         let mut folded = Vec::with_capacity(operands.len());
@@ -264,7 +268,7 @@ impl<'a> Folder<'a> {
         Ok(())
     }
 
-    /// An arm that cannot be reached is dropped before it is folded.
+    /// Folds a CASE. Unreachable arms are dropped without being folded, so they cannot raise errors.
     fn case(&mut self, expr: &mut Expr) -> Result<()> {
         let ExprKind::Case(case) = &mut expr.kind else { return Ok(()) };
         case.arg.iter_mut().try_for_each(|operand| self.fold(operand))?;

@@ -1,6 +1,6 @@
 //! Applies the corrections that edit source text: one walk over the parse tree, which tracks the visible names.
 //!
-//! The edited text means in PostgreSQL what the original means, and needs no further correction.
+//! The edited text has the same meaning in PostgreSQL as the original, and needs no further correction.
 
 pub(crate) mod scope;
 
@@ -24,7 +24,7 @@ use crate::{
 };
 
 impl Parsed {
-    /// The statement with the corrections of its source text, and those edits; `None` if it needs none.
+    /// Applies the text-level workarounds, and returns the reparsed statement with the edits. `None` if it needs none.
     pub(crate) fn corrected<E: Env>(
         &self,
         parameters: &[u32],
@@ -45,7 +45,7 @@ impl Parsed {
     }
 }
 
-/// The statements that a definition contains; any other statement itself.
+/// Returns the queries inside a DDL statement, or any other statement itself.
 fn queries(statement: &mut Node) -> Vec<&mut Node> {
     match statement {
         Node::ViewStmt(view) => view.query.iter_mut().collect(),
@@ -56,7 +56,8 @@ fn queries(statement: &mut Node) -> Vec<&mut Node> {
     }
 }
 
-/// The statement has a function in FROM, a `*` or a call in VALUES, or DEFAULT in DO UPDATE. Without them only variables need a correction.
+/// Returns true if the statement may need a text edit: it has a function in FROM, a `*` or a call in VALUES, or DEFAULT
+/// in DO UPDATE. Otherwise only references to variables can need one.
 pub(crate) fn has_candidates(statement: &mut Node) -> bool {
     let mut found = false;
     for query in queries(statement) {
@@ -74,7 +75,7 @@ pub(crate) fn has_candidates(statement: &mut Node) -> bool {
     found
 }
 
-/// The corrections of a statement that was parsed from `text`.
+/// Returns the text edits for a statement that was parsed from `text`.
 pub(crate) fn edits(text: &str, mut statement: Node, mut scope: Scope<'_>) -> Edits {
     if let Node::RuleStmt(rule) = &statement
         && let Some(table) = &rule.relation
@@ -98,7 +99,7 @@ pub(crate) fn edits(text: &str, mut statement: Node, mut scope: Scope<'_>) -> Ed
     walk.edits
 }
 
-/// The corrections of all statements of a text. A syntax error is left to the code that runs the text.
+/// Returns the text edits for all statements of `text`. Syntax errors are left to the code that runs the text.
 pub(crate) fn script_edits(text: &str, scope: &Scope<'_>) -> Edits {
     let mut all = later_keywords::quotes(text);
     text_casts::mark(text, scope.env, &mut all);
@@ -114,7 +115,7 @@ pub(crate) fn script_edits(text: &str, scope: &Scope<'_>) -> Edits {
     all
 }
 
-/// The corrected string body of a function in SQL; `None` if it needs no correction.
+/// Returns the string body of an SQL function with the workarounds applied, or `None` if it needs none.
 pub(crate) fn sql_body(function: &Function, env: &dyn Env) -> Option<String> {
     let mut scope = Scope::new(env, &function.argtypes);
     let is_input = |at: &usize| !matches!(function.argmodes.get(*at), Some(b'o' | b't'));
@@ -182,7 +183,7 @@ impl Walk<'_> {
         }
     }
 
-    /// Walks a FROM item and makes it visible. The items of its own query begin at `level`.
+    /// Walks a FROM item and adds it to the scope. The items of its own query level start at index `level`.
     fn item(&mut self, mut item: Node, level: usize) {
         let (visible, before) = (item.clone(), self.scope.items.len());
         let (is_call, mut has_subquery) = (matches!(item, Node::RangeFunction(_)), false);
@@ -197,7 +198,7 @@ impl Walk<'_> {
         self.children(&mut item);
         self.scope.items.extend(hidden);
         self.scope.items.truncate(before);
-        // The type of a call follows from its corrected arguments.
+        // Prefer the corrected call, because its type depends on its corrected arguments.
         self.scope.items.push(if is_call && !has_subquery { item } else { visible });
     }
 
@@ -218,7 +219,7 @@ impl Walk<'_> {
         self.scope.queries.truncate(queries);
     }
 
-    /// An item of ORDER BY, GROUP BY or DISTINCT ON. A bare name there may mean an output column.
+    /// Walks an item of ORDER BY, GROUP BY or DISTINCT ON, where a bare name may refer to an output column.
     fn key(&mut self, key: &mut Node, targets: &List) {
         let is_output = |name: &str| {
             targets.iter().any(|it| matches!(it, Some(Node::ResTarget(target)) if target.name.as_deref() == Some(name)))
@@ -231,7 +232,7 @@ impl Walk<'_> {
         }
     }
 
-    /// An output column keeps its name.
+    /// Walks a select list item, and adds an alias if an edit would change the output column's name.
     fn target(&mut self, target: &mut ResTarget) {
         let name = figure_colname(target.val.as_ref());
         target.val.iter_mut().for_each(|value| self.list_item(value));
@@ -246,7 +247,7 @@ impl Walk<'_> {
         target.name.get_or_insert_with(|| name.into());
     }
 
-    /// An item of a list in which `*` expands.
+    /// Walks an item of a list in which `*` is expanded.
     fn list_item(&mut self, item: &mut Node) {
         match &*item {
             Node::ColumnRef(name) if is_star(item) => {

@@ -1,6 +1,7 @@
 //! The relations and column names that an expression can see, derived from the parse tree and the catalog.
 //!
-//! The analyser cannot be asked in general: it fails on the uncorrected statement, and it needs the variables of PL/pgSQL.
+//! The analyser cannot supply them in general: it fails on the uncorrected statement, and it needs PL/pgSQL's
+//! variables.
 
 use rupg_analyze::{Env, Params, Target, Variable, Variables, figure_colname, types};
 use rupg_pgcatalog::builtin::{self, ProcRow};
@@ -19,7 +20,7 @@ pub(crate) struct RowVariable {
     pub is_expandable: bool,
 }
 
-/// The names at one place of a statement. Inner query levels come last in each list.
+/// The names that are visible at one point of a statement. Inner query levels come last in each list.
 #[derive(Clone)]
 pub(crate) struct Scope<'a> {
     pub env: &'a dyn Env,
@@ -34,7 +35,7 @@ pub(crate) struct Scope<'a> {
     pub queries: Vec<CommonTableExpr>,
 }
 
-/// The result of a function in FROM.
+/// The shape of the result of a function in FROM.
 #[derive(PartialEq)]
 enum Shape {
     /// One value, with the name of its OUT parameter.
@@ -42,12 +43,12 @@ enum Shape {
     Row(Columns),
 }
 
-/// The names in a list of the parse tree.
+/// Returns the strings in a list of parse nodes.
 pub(crate) fn strings(list: &[Option<Node>]) -> impl Iterator<Item = &str> {
     list.iter().filter_map(|node| if let Some(Node::String(name)) = node { Some(&**name) } else { None })
 }
 
-/// The node ends in `*`.
+/// Returns true if the node is a reference that ends in `*`.
 pub(crate) fn is_star(node: &Node) -> bool {
     let parts = match node {
         Node::ColumnRef(column) => &column.fields,
@@ -95,12 +96,13 @@ fn renamed(columns: Columns, aliases: &[Option<Node>]) -> Columns {
 }
 
 impl<'a> Scope<'a> {
-    /// The scope around a statement.
+    /// Creates the outermost scope of a statement.
     pub(crate) fn new(env: &'a dyn Env, parameters: &'a [u32]) -> Self {
         Scope { env, parameters, variables: Vec::new(), types: Vec::new(), items: Vec::new(), queries: Vec::new() }
     }
 
-    /// Adds an argument or a variable. A name that is declared with two types gets neither, because blocks are not tracked.
+    /// Adds an argument or a variable. Blocks are not tracked, so a name declared with two types gets an unknown row
+    /// type.
     pub(crate) fn declare(&mut self, name: &str, of: u32, is_expandable: bool) {
         if let Some(known) = self.types.iter_mut().find(|known| known.0 == name && known.1 != of) {
             known.1 = oid::RECORD;
@@ -111,7 +113,7 @@ impl<'a> Scope<'a> {
         self.variables.extend(variable);
     }
 
-    /// The same for a type that is given as source text.
+    /// Like `declare`, with the type given as SQL text.
     pub(crate) fn declare_as(&mut self, name: &str, type_name: &str, is_expandable: bool) {
         if let Ok(Ok((of, _))) = rupg_analyze::parse_type(type_name, self.env) {
             self.declare(name, of, is_expandable);
@@ -133,12 +135,12 @@ impl<'a> Scope<'a> {
         self.variables.iter().rfind(|variable| variable.name == name).filter(|_| self.relation(name).is_none())
     }
 
-    /// Some visible item is known to have this column.
+    /// Returns true if some visible FROM item is known to have this column.
     pub(crate) fn has_column(&self, name: &str) -> bool {
         self.items.iter().any(|item| self.columns(item).iter().flatten().any(|column| column == name))
     }
 
-    /// The only column of an item that is one call of a function with a result that is no row.
+    /// Returns the column name of a FROM item that is a single call of a scalar function.
     pub(crate) fn scalar_column(&self, item: &Node) -> Option<String> {
         let Node::RangeFunction(function) = item else { return None };
         let [column] = <[_; 1]>::try_from(self.columns(item)).ok()?;
@@ -254,7 +256,8 @@ impl<'a> Scope<'a> {
         columns.chain(function.ordinality.then(|| Some("ordinality".to_owned()))).collect()
     }
 
-    /// The name of a function decides if all its overloads agree. Otherwise the call is analysed.
+    /// Returns the shape of a call's result: from the function's name if all overloads agree, or else by analysing the
+    /// call.
     fn shape(&self, (call, definitions): (&Node, &List)) -> Shape {
         if !definitions.is_empty() {
             let name = |column: &Option<Node>| match column {

@@ -1,4 +1,4 @@
-//! Gives literals in PL/pgSQL the base type that they are assigned to.
+//! Casts string literals in PL/pgSQL to the extension base type that they are assigned to.
 //!
 //! ```text
 //!   DECLARE h hstore := '';      DECLARE h hstore := ''::public.hstore;
@@ -6,7 +6,8 @@
 //!   NEW.h := '';                 NEW.h := coalesce('', NEW.h);
 //! ```
 //!
-//! In these three places the interpreter would cast from `text` by itself, which fails for a base type. The stored function stays as it was written.
+//! In these three places the interpreter would otherwise cast from `text`, which fails for a base type. The stored
+//! function is not changed.
 
 use std::{cell::RefCell, sync::Arc};
 
@@ -17,11 +18,12 @@ use super::{installed, is_distinct};
 use crate::parse::parsed::qualified;
 
 thread_local! {
-    /// The last catalog and its result. The interpreter compiles again whenever it gets another catalog.
+    /// The last input catalog and its rewritten copy. Cached, because the interpreter recompiles whenever the catalog
+    /// changes.
     static LAST: RefCell<Option<(Arc<Catalog>, Arc<Catalog>)>> = const { RefCell::new(None) };
 }
 
-/// The catalog from which PL/pgSQL compiles functions.
+/// Returns the catalog from which PL/pgSQL compiles functions, with the casts added to their bodies.
 pub(crate) fn for_interpreter(catalog: &Arc<Catalog>) -> Arc<Catalog> {
     if installed(catalog).all(|base| base.is_text) {
         return Arc::clone(catalog);
@@ -37,7 +39,7 @@ fn with_typed_bodies(catalog: &Arc<Catalog>) -> Arc<Catalog> {
     for function in catalog.functions().filter(|function| function.lang == rupg_plpgsql::PLPGSQL_LANGUAGE) {
         let body = typed_body(function, catalog);
         if body != function.src {
-            // The change fails only for a function that is not there.
+            // This cannot fail, because the function exists.
             drop(Arc::make_mut(&mut changed).alter_function(function.oid, |function| function.src = body));
         }
     }
@@ -61,7 +63,7 @@ fn typed_body(function: &Function, catalog: &Catalog) -> String {
     body
 }
 
-/// What replaces a literal at the end of a statement. `before` has all earlier words of the body.
+/// Returns the typed replacement for a literal at the end of a statement. `before` holds all earlier words of the body.
 fn typed(literal: &str, before: &[&str], returns: u32, catalog: &Catalog) -> Option<String> {
     let cast = |of: u32| {
         let row = catalog.type_by_oid(of).filter(|_| is_distinct(of))?;

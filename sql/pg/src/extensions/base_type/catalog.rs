@@ -1,10 +1,11 @@
-//! The catalog rows by which the analyser knows a base type.
+//! The catalog rows that present an extension's base type to the analyser.
 //!
-//! In the catalog every base type is a domain over `text`, which gives the type a name, an array type and dependencies.
-//! A text type stays such a domain. Any other type gets a row that hides the domain's row from the analyser.
-//! That row is an enum, so that values can be sorted, and of the string category, so that casts pass until `lower` checks them.
+//! In the catalog, every base type is a domain over `text`, which gives it a name, an array type and dependencies. A
+//! text-like type stays such a domain. Any other type gets a second row that shadows the domain's. That row is an enum,
+//! so that values can be sorted, and is in the string category, so that casts are accepted until `lower` checks them.
 //!
-//! This module relies on details of `rupg-pgcatalog`, whose version is pinned. The scripts in `tests/psql` cover each detail.
+//! This module relies on details of `rupg-pgcatalog`, whose version is pinned. The scripts in `tests/psql` cover each
+//! detail.
 
 use std::sync::PoisonError;
 
@@ -21,14 +22,14 @@ use crate::{
     parse::parsed::{not_yet, parse},
 };
 
-/// Distance from a type's oid to unused oids of the same object.
+/// The offset from a type's oid to the unused oids of the same object.
 const SPARE_OIDS: u32 = 900;
-/// `pg_proc.oid` of `enum_in`. The function is stable, so rupg computes no cast of the type in advance.
+/// `pg_proc.oid` of `enum_in`. The function is only stable, so rupg does not constant-fold casts to the type.
 const ENUM_IN: u32 = 3506;
-/// The same for `enum_out`.
+/// `pg_proc.oid` of `enum_out`.
 const ENUM_OUT: u32 = 3507;
 
-/// For `CREATE TYPE name` of a base type: the type, and the statement that the crates run instead.
+/// If `node` is the `CREATE TYPE name` of a base type, returns the type and the CREATE DOMAIN that rupg runs instead.
 pub(crate) fn declared(node: &Node) -> Option<(&'static BaseType, Node)> {
     let Node::DefineStmt(define) = node else { return None };
     let [Some(Node::String(name))] = define.defnames.as_slice() else { return None };
@@ -38,7 +39,7 @@ pub(crate) fn declared(node: &Node) -> Option<(&'static BaseType, Node)> {
     Some((found, parse(&format!("CREATE DOMAIN {name} AS pg_catalog.text")).ok()?.pop()?.node))
 }
 
-/// Records that the domain which a statement of [`declared`] has just made is a base type.
+/// Registers the domain that a statement from [`declared`] has just created as a base type.
 pub(crate) fn install(base: &'static BaseType, catalog: &Catalog) -> Result<()> {
     let object = crate::oids::object_of(catalog.next_oid());
     let made = catalog.types().find(|row| row.name == base.name && crate::oids::object_of(row.oid) == object);
@@ -56,7 +57,7 @@ pub(crate) fn install(base: &'static BaseType, catalog: &Catalog) -> Result<()> 
     Ok(())
 }
 
-/// Adds the rows of the base types to what the analyser knows of a catalog. The thread's types may change.
+/// Adds the entries for the catalog's base types to `all`. May replace the types installed on this thread.
 pub(crate) fn complete(all: &mut Vec<SessionType>, catalog: &Catalog) {
     if installed(catalog).next().is_none() {
         return;
@@ -74,10 +75,11 @@ pub(crate) fn complete(all: &mut Vec<SessionType>, catalog: &Catalog) {
     for known in all {
         let SessionType::Domain(domain) = known else { continue };
         for (_, stored) in &mut domain.checks {
-            // An empty text fails when a value is checked. `check` has refused such a domain before.
+            // On error, store an empty text, which fails when a value is checked. `check` has already rejected such a
+            // domain.
             *stored = prepared(stored, catalog).unwrap_or_default();
         }
-        // PL/pgSQL compares constants before `lower` sees them, unless their domain has a constraint.
+        // Add a dummy constraint: without one, PL/pgSQL folds comparisons of constants before `lower` sees them.
         if exactly(domain.rows.oid).is_some_and(|base| base.is_text) {
             let always = node::write(&Expr::constant(Value::Bool(true), oid::BOOL, -1, None));
             domain.checks.push((String::new(), always.unwrap_or_default()));
@@ -91,7 +93,8 @@ fn prepared(stored: &str, catalog: &Catalog) -> Result<String> {
     node::write(&expr)
 }
 
-/// The row that hides a type's domain. The crates copy a domain's array row from a template, which [`install`] has added.
+/// Returns the entry that shadows a type's domain. It poses as a domain's array type, whose row rupg copies from the
+/// template that [`install`] added.
 fn hiding(row: &Type) -> SessionType {
     let rows = NewDomainRows {
         oid: row.oid + SPARE_OIDS + 2,
@@ -106,7 +109,8 @@ fn hiding(row: &Type) -> SessionType {
     SessionType::Domain(SessionDomain { rows, not_null: false, checks: Vec::new() })
 }
 
-/// A type's comparisons and patterns. Those of a text type keep built-in oids, because row comparisons need a built-in operator family.
+/// Returns a type's comparison and pattern operators. A text-like type reuses the built-in oids, because row
+/// comparisons need a built-in operator family.
 fn comparisons(row: &Type, base: &BaseType) -> impl Iterator<Item = SessionType> {
     let like = if base.is_text { oid::TEXT } else { oid::ANYENUM };
     let all = builtin::operators().iter().filter(move |known| known.left == like && known.right == like);
@@ -128,7 +132,8 @@ fn comparisons(row: &Type, base: &BaseType) -> impl Iterator<Item = SessionType>
     })
 }
 
-/// Types of users have 0 as `typmodin`. A function with oid 0 lets the analyser read their modifier as it reads that of `bit`.
+/// Returns a fake function with oid 0, the `typmodin` of all user-defined types. It makes the analyser parse their
+/// modifier like that of `bit`.
 fn modifier_input() -> SessionType {
     SessionType::Function(builtin::SessionFunction {
         oid: 0,
@@ -153,7 +158,8 @@ fn modifier_input() -> SessionType {
     })
 }
 
-/// Refuses what [`modifier_input`] lets pass: 42601 for a type without modifiers, 22023 for a modifier that is too large.
+/// Validates a modifier that [`modifier_input`] accepted: 42601 for a type without modifiers, 22023 for one that is too
+/// large.
 pub(crate) fn check_modifier(oid: u32, type_mod: i32) -> Result<()> {
     if type_mod < 0 {
         return Ok(());
@@ -168,7 +174,7 @@ pub(crate) fn check_modifier(oid: u32, type_mod: i32) -> Result<()> {
     }
 }
 
-/// 0A000 for a new object whose values the crates would compare without `lower`.
+/// Fails with 0A000 for a new object in which rupg would compare base type values without going through `lower`.
 pub(crate) fn check(statement: &Node, catalog: &Catalog) -> Result<()> {
     if installed(catalog).next().is_none() {
         return Ok(());
@@ -196,7 +202,7 @@ pub(crate) fn check(statement: &Node, catalog: &Catalog) -> Result<()> {
     }
 }
 
-/// What `pg_type` shows of a base type in place of the domain's value; `None` where the two agree.
+/// Returns the value that `pg_type` shows for a base type in `column`, or `None` if the domain's value is correct.
 pub(crate) fn shown(oid: u32, column: &str, catalog: &Catalog) -> Option<Value> {
     let base = exactly(oid)?;
     let function = |suffix: &str| {
@@ -216,7 +222,7 @@ pub(crate) fn shown(oid: u32, column: &str, catalog: &Catalog) -> Option<Value> 
     }
 }
 
-/// 0A000 in place of an error that the crates give because of the hiding row.
+/// Translates a rupg error caused by the shadowing enum row into 0A000.
 pub(crate) fn refusal(error: &Error) -> Option<Error> {
     let is_about = |begin: &str| {
         let name = error.message().strip_prefix(begin)?.split([':', ' ']).next()?;

@@ -1,4 +1,4 @@
-//! Text and binary forms of base types, also inside of arrays and rows.
+//! The text and binary formats of extension base types, including inside arrays and rows.
 
 use std::borrow::Cow;
 
@@ -10,10 +10,10 @@ use rupg_types::{Array, Record, Recv, Value, oid};
 use super::{BaseType, below, element, is_distinct, within};
 use crate::parse::row_text::{fields, split_row};
 
-/// Changes one value of a base type, which is given as its output. `None` leaves the value and its type.
+/// Transforms one value of a base type, given as its output text. `None` leaves the value unchanged.
 pub(super) type Change<'a> = &'a dyn Fn(&BaseType, &str) -> Result<Option<Value>>;
 
-/// Changes each value of a base type inside of a value. `field` gives the new type of a row's field.
+/// Applies `change` to each base type value nested in `value`. `field` returns the new type of a row's field.
 pub(super) fn change_each(of: u32, value: &mut Value, change: Change<'_>, field: fn(u32) -> u32) -> Result<()> {
     match value {
         Value::Text(text) => {
@@ -36,7 +36,7 @@ pub(super) fn change_each(of: u32, value: &mut Value, change: Change<'_>, field:
     Ok(())
 }
 
-/// Refuses a value, or an array of values, that does not fit a type modifier.
+/// Checks a value, or an array of values, against a type modifier.
 pub(crate) fn fit(of: u32, mut value: Value, type_mod: i32) -> Result<Value> {
     let check = |base: &BaseType, text: &str| match &base.modifier {
         Some(modifier) if type_mod >= 0 => (modifier.fit)(text, type_mod).map(|()| None),
@@ -46,7 +46,7 @@ pub(crate) fn fit(of: u32, mut value: Value, type_mod: i32) -> Result<Value> {
     Ok(value)
 }
 
-/// The input function of any type.
+/// Parses a value of any type, handling the base types nested in it.
 pub(crate) fn input(of: u32, text: &str, type_mod: i32, session: &dyn Session) -> Result<Value> {
     if !needs_own_input(of, session) {
         crate::parse::number_syntax::check_input(of, text, session)?;
@@ -70,7 +70,7 @@ pub(crate) fn input(of: u32, text: &str, type_mod: i32, session: &dyn Session) -
     Ok(Value::Record(Box::new(Record::new(types, values.collect::<Result<_>>()?))))
 }
 
-/// True for a type that contains a base type which is no text.
+/// Returns true if the type is, or contains, a base type that is not text-like.
 fn needs_own_input(of: u32, session: &dyn Session) -> bool {
     of >= FIRST_NORMAL_OID
         && (is_distinct(of)
@@ -83,7 +83,7 @@ fn array_of<T>(array: Array<T>, read: impl Fn(T) -> Result<Value>) -> Result<Val
     Ok(Value::Array(Box::new(Array { dims: array.dims, values })))
 }
 
-/// The receive function of a base type or of its arrays; `None` for another type.
+/// Decodes the binary format of a base type or its array type. `None` for any other type.
 pub(crate) fn receive(of: u32, type_mod: i32, bytes: &[u8]) -> Option<Result<Value>> {
     let (_, base) = within(of)?;
     let one = |bytes: &[u8]| whole(bytes, |bytes| (base.receive)(bytes).map(Value::Text));
@@ -96,7 +96,7 @@ pub(crate) fn receive(of: u32, type_mod: i32, bytes: &[u8]) -> Option<Result<Val
     Some(value.and_then(|value| fit(of, value, type_mod)))
 }
 
-/// Reads a value. 22P03 when bytes are left over.
+/// Decodes one value that must use all of `bytes`. 22P03 if bytes are left over.
 fn whole(bytes: &[u8], read: impl FnOnce(&mut Recv<'_>) -> Result<Value>) -> Result<Value> {
     let mut bytes = Recv::new(bytes);
     let value = read(&mut bytes)?;
@@ -106,7 +106,7 @@ fn whole(bytes: &[u8], read: impl FnOnce(&mut Recv<'_>) -> Result<Value>) -> Res
     }
 }
 
-/// A value in which the values of base types are their binary forms, which the crates send as they are.
+/// Replaces each nested base type value with its binary format, which rupg then sends unchanged.
 pub(crate) fn sendable(of: u32, value: &Value) -> Result<Cow<'_, Value>> {
     if of < FIRST_NORMAL_OID && !matches!(of, oid::RECORD | oid::RECORD_ARRAY) {
         return Ok(Cow::Borrowed(value));

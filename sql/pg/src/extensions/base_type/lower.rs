@@ -1,11 +1,12 @@
-//! Replaces the casts, comparisons and sorts of base types by calls of `runtime`.
+//! Lowering: replaces the casts, comparisons and sorts of extension base types with calls of the functions in
+//! `runtime`.
 //!
 //! ```text
 //!   a = b          sort_key(a) = sort_key(b)
 //!   GROUP BY a     GROUP BY sort_key(a)          the first row of a group gives `a`
 //! ```
 //!
-//! The executor and the plans over columns both run the lowered query.
+//! Both the row executor and the columnar engine run the lowered query.
 
 use rupg_analyze::{Aggref, Column, Expr, ExprKind, FuncForm, Query, SortGroup, Target, types};
 use rupg_catalog::{Catalog, FIRST_NORMAL_OID};
@@ -19,12 +20,12 @@ use super::{
 };
 use crate::parse::{parsed::not_yet, walk::clauses_mut};
 
-/// Functions that compare the elements of arrays and give none of the elements back.
+/// The functions that compare array elements without returning any of them.
 const SEARCHES: [&str; 6] =
     ["arraycontains", "arraycontained", "arrayoverlap", "array_position", "array_positions", "width_bucket"];
 /// `pg_proc.oid` of `texticregexeq`.
 const MATCHES_FOLDED: u32 = 1238;
-/// The same for `texticregexne`.
+/// `pg_proc.oid` of `texticregexne`.
 const DIFFERS_FOLDED: u32 = 1239;
 
 /// Lowers a query and all queries inside of it.
@@ -92,7 +93,8 @@ fn key(expr: Expr) -> Expr {
     Function::Key.call(vec![expr], gives)
 }
 
-/// The sort key of an expression whose value is needed too. 0A000 where computing the expression twice would show.
+/// Returns the sort key of an expression whose value is also needed. 0A000 for a volatile one, which would be evaluated
+/// twice.
 fn key_beside(expr: &Expr) -> Result<Expr> {
     let volatile = expr.find(0, &mut |expr, _| match &expr.kind {
         ExprKind::Func(call) => builtin::proc_by_oid(call.oid).filter(|row| row.volatile == b'v'),
@@ -104,7 +106,7 @@ fn key_beside(expr: &Expr) -> Result<Expr> {
     }
 }
 
-/// The items of a query that name targets by their places.
+/// Returns a query's GROUP BY, ORDER BY, DISTINCT and window items, which refer to targets by position.
 fn items(query: &mut Query) -> impl Iterator<Item = &mut SortGroup> {
     let windows = query.windows.iter_mut().flat_map(|window| window.partition.iter_mut().chain(&mut window.order));
     query.group.iter_mut().chain(&mut query.sort).chain(&mut query.distinct).chain(windows)
@@ -126,7 +128,7 @@ impl Pass<'_> {
             || fields.is_some_and(|fields| fields.columns.iter().any(|column| self.contains(column.ty)))
     }
 
-    /// The same for an expression, which may tell the fields of an anonymous row.
+    /// Like `contains`, for an expression. For a row constructor it examines the actual fields.
     fn needs_key(&self, expr: &Expr) -> bool {
         match &expr.kind {
             ExprKind::Row(fields, _) => fields.iter().any(|field| self.needs_key(field)),
@@ -150,7 +152,8 @@ impl Pass<'_> {
                 (Function::Replace, &mut call.args)
             }
             ExprKind::Func(call) => {
-                // rupg negates an operator by its oid, which would bring the old function back.
+                // Turn the operator into a plain call: rupg negates an operator by its oid, which would restore the old
+                // function.
                 if MATCHES.contains(&operator_name(call.oid)) {
                     call.form = FuncForm::Call;
                 }
@@ -214,13 +217,14 @@ impl Pass<'_> {
         self.call(&mut call.oid, &mut call.args[..call.nargs])
     }
 
-    /// GROUP BY, ORDER BY, DISTINCT and windows read an added target with the sort key.
+    /// Makes GROUP BY, ORDER BY, DISTINCT and windows use an added target that holds the sort key.
     fn orders(&self, query: &mut Query) -> Result<()> {
         for at in 0..query.targets.len() {
             if !items(query).any(|item| item.target == at) {
                 continue;
             }
-            // A set operation casts the targets of a member after the member has chosen their order.
+            // Skip implicit casts, which a set operation adds to a member's targets after the member has chosen its
+            // order.
             let sorted = query.targets[at].expr.strip_implicit();
             if !self.needs_key(sorted) {
                 continue;
@@ -235,7 +239,8 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// Each member of UNION and its kin gives one more column with the sort key, which the operations compare.
+    /// Adds a sort key column to each member of a UNION, INTERSECT or EXCEPT, and makes the operations compare that
+    /// column.
     fn set_operation(&self, query: &mut Query) -> Result<()> {
         let Some(op) = &mut query.set_op else { return Ok(()) };
         for (at, (of, _)) in op.columns.clone().into_iter().enumerate() {
@@ -265,7 +270,7 @@ impl Pass<'_> {
     }
 }
 
-/// The name of a built-in function; empty for a function of a user.
+/// Returns the name of a built-in function, or an empty string for a user-defined one.
 fn built_in(function: u32) -> &'static str {
     builtin::proc_by_oid(function).filter(|_| function < FIRST_NORMAL_OID).map_or("", |row| row.name)
 }

@@ -1,17 +1,18 @@
-//! Base types of extensions. An extension describes such a type by one [`BaseType`], and its script says `CREATE TYPE name`.
+//! The base types of extensions. An extension describes each with a [`BaseType`], and declares it in its script with
+//! `CREATE TYPE name`.
 //!
-//! The `rupg` crates have no base types of users, so this module builds them from parts that the crates do have.
+//! rupg does not support user-defined base types, so this module emulates them with features that rupg has.
 //!
 //! ```text
-//!   catalog   the rows by which the analyser knows the type
-//!   retype    gives back the type `citext` where the analyser has chosen `text`
-//!   lower     replaces casts, comparisons and sorts by calls of `runtime`
+//!   catalog   the rows that present the type to the analyser
+//!   retype    restores the type `citext` where the analyser has chosen `text`
+//!   lower     replaces casts, comparisons and sorts with calls of `runtime`
 //!   runtime   the functions that lowered statements call
-//!   bodies    types the literals that PL/pgSQL would cast by itself
-//!   forms     text and binary forms, also inside of arrays and rows
+//!   bodies    casts the literals that PL/pgSQL would treat as `text`
+//!   forms     the text and binary formats, including inside arrays and rows
 //! ```
 //!
-//! A value in memory is [`Value::Text`] with the type's output. All output functions of the crates are therefore right without a change.
+//! In memory, a value is a [`Value::Text`] holding the type's output text, so rupg's output functions work unchanged.
 
 pub(crate) mod bodies;
 pub(crate) mod catalog;
@@ -35,14 +36,14 @@ use crate::oids::object_of;
 
 pub(crate) use retype::{expression as retype_expression, mark_casts};
 
-/// A cast between a base type and the type with this oid. The value is not NULL.
+/// A cast between a base type and the type with this oid. The function is never called with NULL.
 type Cast = (u32, fn(&Value) -> Result<Value>);
 
-/// All that FlareDB knows of a base type. Values are given and returned as their output text.
+/// The definition of an extension's base type. Its functions take and return values as their output text.
 pub(crate) struct BaseType {
     /// `pg_type.typname`.
     pub name: &'static str,
-    /// True for a text that ignores case. Such a type has the functions and casts of `text`.
+    /// True for a text-like type: a case-insensitive text, which has the functions and casts of `text`.
     pub is_text: bool,
     /// Reads the text form.
     pub input: fn(&str) -> Result<String>,
@@ -50,19 +51,19 @@ pub(crate) struct BaseType {
     pub receive: fn(&mut Recv<'_>) -> Result<String>,
     /// Writes the binary form.
     pub send: fn(&str) -> Result<Vec<u8>>,
-    /// A text whose bytes compare as the value does.
+    /// Returns a text whose bytewise order matches the order of the values.
     pub sort_key: fn(&str) -> Result<String>,
-    /// The one value that stands for all equal values in the keys of tables and indexes.
+    /// Returns the representative of all equal values, for the keys of tables and indexes.
     pub canonical: fn(&str) -> Result<String>,
-    /// The number in parentheses behind the type's name, where the type takes one.
+    /// The rules for the type modifier, if the type takes one.
     pub modifier: Option<Modifier>,
-    /// Casts from other types than strings.
+    /// The casts from non-string types.
     pub casts_from: &'static [Cast],
-    /// Casts to other types than strings. The functions that make JSON use a cast to `json`.
+    /// The casts to non-string types. Functions that build JSON use the cast to `json`.
     pub casts_to: &'static [Cast],
 }
 
-/// A type modifier: one number from 1.
+/// The validation of a type modifier, which is a single positive number.
 pub(crate) struct Modifier {
     /// Refuses a modifier that is too large.
     pub check: fn(i32) -> Result<()>,
@@ -70,16 +71,16 @@ pub(crate) struct Modifier {
     pub fit: fn(&str, i32) -> Result<()>,
 }
 
-/// The installed base types of all databases, by oid. An oid never gets another meaning.
+/// The installed base types of all databases, by oid. Oids are never reused.
 static INSTALLED: RwLock<BTreeMap<u32, &'static BaseType>> = RwLock::new(BTreeMap::new());
 
-/// The base type with exactly this oid.
+/// Returns the base type with exactly this oid, without looking through domains.
 pub(crate) fn exactly(oid: u32) -> Option<&'static BaseType> {
     object_of(oid)?;
     INSTALLED.read().unwrap_or_else(PoisonError::into_inner).get(&oid).copied()
 }
 
-/// The base type with this oid, or below this domain, and the base type's oid.
+/// Returns the oid and the definition of the base type that `oid` is, or is a domain over.
 pub(crate) fn below(mut oid: u32) -> Option<(u32, &'static BaseType)> {
     loop {
         object_of(oid)?;
@@ -95,13 +96,13 @@ fn element(oid: u32) -> Option<u32> {
     Some(rupg_analyze::types::element(rupg_func::base_type(oid))).filter(|element| *element != 0)
 }
 
-/// The same as [`below`], for a type or for the elements of an array type.
+/// Like [`below`], but also looks through an array type.
 pub(crate) fn within(oid: u32) -> Option<(u32, &'static BaseType)> {
     object_of(oid)?;
     below(element(oid).unwrap_or(oid))
 }
 
-/// True for a base type that is no text, and for its arrays.
+/// Returns true for a base type that is not text-like, and for its arrays.
 fn is_distinct(oid: u32) -> bool {
     within(oid).is_some_and(|(_, base)| !base.is_text)
 }
@@ -111,19 +112,20 @@ pub(crate) fn installed(catalog: &Catalog) -> impl Iterator<Item = &'static Base
     catalog.types().filter_map(|row| exactly(row.oid))
 }
 
-/// True when the catalog has a text type that ignores case.
+/// Returns true if the catalog has a case-insensitive text type.
 pub(crate) fn has_text(catalog: &Catalog) -> bool {
     installed(catalog).any(|known| known.is_text)
 }
 
-/// Gives an analysed query the types that PostgreSQL would choose. `declared` has the parameters' types as the client said them.
+/// Gives an analysed query the `citext` types that PostgreSQL would choose. `declared` holds the client's parameter
+/// types.
 pub(crate) fn retype(query: &mut Query, catalog: &Catalog, declared: Option<&[u32]>) {
     if has_text(catalog) {
         retype::query(query, declared);
     }
 }
 
-/// Makes a retyped query fit to run. 42846 for a cast that does not exist, 0A000 for what has to wait.
+/// Lowers a retyped query so that it can run. 42846 for a cast that does not exist, 0A000 for an unsupported use.
 pub(crate) fn lower(query: &mut Query, catalog: &Catalog) -> Result<()> {
     if installed(catalog).next().is_some() { lower::query(query, catalog) } else { Ok(()) }
 }
@@ -137,7 +139,7 @@ pub(crate) fn prepare(expr: &mut Expr, catalog: &Catalog) -> Result<()> {
     lower::expression(expr, catalog)
 }
 
-/// The value whose sort key a lowered expression computes.
+/// If `expr` is a lowered sort key call, returns its argument.
 pub(crate) fn keyed(expr: &Expr) -> Option<&Expr> {
     match &expr.kind {
         rupg_analyze::ExprKind::Func(call) if call.oid == runtime::Function::Key.oid() => call.args.first(),
@@ -145,7 +147,7 @@ pub(crate) fn keyed(expr: &Expr) -> Option<&Expr> {
     }
 }
 
-/// Calls `change` for the direct arguments of an expression that is no subquery.
+/// Calls `change` for each direct child of an expression that is not a subquery.
 fn each_child(expr: &mut Expr, change: &mut dyn FnMut(&mut Expr)) {
     let mut is_child = false;
     expr.each_mut(0, &mut |expr, _| {
@@ -166,17 +168,17 @@ fn each_operation(op: &mut SetOp, change: &mut impl FnMut(&mut SetOp)) {
     }
 }
 
-/// Replaces an expression by one that is made of it.
+/// Replaces `expr` with `make(expr)`.
 fn replace(expr: &mut Expr, make: impl FnOnce(Expr) -> Expr) {
     *expr = make(std::mem::replace(expr, Expr::constant(Value::Null, 0, -1, None)));
 }
 
-/// The name of the built-in operator that calls this function; empty for another function.
+/// Returns the name of the built-in operator implemented by this function, or an empty string.
 fn operator_name(function: u32) -> &'static str {
     builtin::operators().iter().find(|row| row.code == function).map_or("", |row| row.name)
 }
 
-/// The same for an operator that base types have of their own.
+/// Returns the name of the function's operator if it is one that base types redefine: a comparison or pattern match.
 pub(crate) fn own_operator(function: u32) -> Option<&'static str> {
     Some(operator_name(function))
         .filter(|name| [&COMPARISONS[..], &LIKES, &MATCHES].iter().any(|all| all.contains(name)))
@@ -184,7 +186,7 @@ pub(crate) fn own_operator(function: u32) -> Option<&'static str> {
 
 /// Operators that compare by the order of a type.
 const COMPARISONS: [&str; 10] = ["=", "<>", "<", "<=", ">", ">=", "~<~", "~<=~", "~>~", "~>=~"];
-/// The operators behind LIKE and ILIKE.
+/// The operators that implement LIKE and ILIKE.
 const LIKES: [&str; 4] = ["~~", "!~~", "~~*", "!~~*"];
-/// The operators of regular expressions.
+/// The regular expression operators.
 const MATCHES: [&str; 4] = ["~", "!~", "~*", "!~*"];

@@ -1,11 +1,12 @@
-//! Gives back the type `citext` where the analyser has chosen `text` and PostgreSQL would not.
+//! Restores the type `citext` where rupg's analyser has chosen `text` and PostgreSQL would not.
 //!
 //! ```text
 //!   c IN ('a', 'b')      coalesce(c, '') = 'a'      SELECT c UNION SELECT 'a'      replace(c, 'a', 'b')
 //! ```
 //!
-//! The analyser takes `citext` for a domain, and a domain beside a literal becomes its base type. This pass goes from the leaves up.
-//! An expression that gets `citext` back is wrapped in a marked cast to `text`. The parent takes the cast off or leaves it.
+//! The analyser treats `citext` as a domain, and resolves a domain next to a literal to its base type. This pass works
+//! bottom-up. An expression that becomes `citext` again is wrapped in a marked cast to `text`, which its parent either
+//! removes or keeps.
 
 use rupg_analyze::{Case, CastForm, Expr, ExprKind, Query, Relation, SetOp, SubLinkKind, types};
 use rupg_pgcatalog::builtin::{self, ProcRow};
@@ -20,10 +21,11 @@ use crate::parse::{
     walk::{clauses_mut, visit_mut},
 };
 
-/// The type modifier of a marked cast, until the pass ends.
+/// The type modifier that marks such a cast during the pass.
 const MARKED: i32 = -2;
 
-/// Makes each `x::text` of a statement `x::text::varchar::text`. The analyser keeps no trace of a cast from `text` to `text`.
+/// Rewrites each `x::text` to `x::text::varchar::text`, so that it survives analysis, which drops a cast from `text` to
+/// `text`.
 pub(crate) fn mark_casts(node: &mut Node) {
     let mut inner = Vec::new();
     children(node, &mut inner);
@@ -38,7 +40,7 @@ pub(crate) fn mark_casts(node: &mut Node) {
     }
 }
 
-/// Retypes a query. Without `declared` every parameter has a type of its own.
+/// Retypes a query. If `declared` is `None`, all parameters count as explicitly typed.
 pub(super) fn query(query: &mut Query, declared: Option<&[u32]>) {
     Pass { declared, ..Pass::default() }.query(query);
     visit_mut(query, &mut |query| query.exprs_mut().into_iter().for_each(remove_marks));
@@ -63,7 +65,7 @@ fn remove_marks(expr: &mut Expr) {
     });
 }
 
-/// The oid of `citext`, for that type, its arrays and domains over them.
+/// Returns the oid of `citext` if `of` is that type, an array of it, or a domain over either.
 fn text_type(of: u32) -> Option<u32> {
     within(of).filter(|(_, base)| base.is_text).map(|(oid, _)| oid)
 }
@@ -72,12 +74,12 @@ fn is_plain(of: u32) -> bool {
     matches!(of, TEXT | TEXT_ARRAY)
 }
 
-/// `citext` in place of `text`, and `citext[]` in place of `text[]`.
+/// Returns `citext[]` if `like` is an array type, and otherwise `citext`.
 fn shaped(like: u32, citext: u32) -> u32 {
     if element(like).is_some() { types::array_of(citext) } else { citext }
 }
 
-/// The `citext` expression below an implicit cast to `text`.
+/// Returns the `citext` expression inside an implicit cast to `text`.
 fn hidden(expr: &Expr) -> Option<&Expr> {
     match &expr.kind {
         ExprKind::Relabel(inner, CastForm::Implicit) if is_plain(expr.ty) => text_type(inner.ty).map(|_| &**inner),
@@ -85,7 +87,7 @@ fn hidden(expr: &Expr) -> Option<&Expr> {
     }
 }
 
-/// Makes an expression of `text` or `text[]` one of `citext` or `citext[]`.
+/// Converts a `text` or `text[]` expression to `citext` or `citext[]`.
 pub(super) fn convert(expr: &mut Expr, citext: u32) {
     let to = shaped(expr.ty, citext);
     if let Some(inner) = hidden(expr) {
@@ -98,7 +100,7 @@ pub(super) fn convert(expr: &mut Expr, citext: u32) {
     }
 }
 
-/// Says that an expression of `text` gives `citext`, and wraps the expression in a marked cast.
+/// Changes the type of a `text` expression to `citext`, and wraps it in a marked cast back to `text`.
 fn mark(expr: &mut Expr, citext: u32) {
     let (ty, location) = (expr.ty, expr.location);
     if is_plain(ty) {
@@ -109,7 +111,7 @@ fn mark(expr: &mut Expr, citext: u32) {
     }
 }
 
-/// Takes a marked cast off; the oid of `citext` if there was such a cast.
+/// Removes a marked cast. Returns the oid of `citext` if there was one.
 fn unmark(expr: &mut Expr) -> Option<u32> {
     *expr = hidden(expr).filter(|_| expr.typmod == MARKED)?.clone();
     text_type(expr.ty)
@@ -124,11 +126,11 @@ fn unmark_all(exprs: &mut [Expr]) {
 #[derive(Default)]
 struct Pass<'a> {
     declared: Option<&'a [u32]>,
-    /// For each query around an expression: the column types of its relations.
+    /// For each enclosing query level: the column types of its relations.
     levels: Vec<Vec<Vec<u32>>>,
-    /// The column types of the subquery whose test is being read.
+    /// The column types of the subquery whose test expression is being retyped.
     tested: Vec<u32>,
-    /// The oid of `citext` when the operand of the innermost CASE has got that type back.
+    /// The oid of `citext`, if the operand of the innermost CASE was retyped to it.
     operand: Option<u32>,
 }
 
@@ -171,7 +173,7 @@ impl Pass<'_> {
         query.write.iter_mut().flat_map(clauses_mut).for_each(|part| self.query(part));
     }
 
-    /// A column of UNION and its kin is `citext` when no member gives `text`.
+    /// Retypes a set operation. A column is `citext` if no member supplies a typed `text`.
     fn set_operation(&mut self, query: &mut Query) {
         let Some(op) = &mut query.set_op else { return };
         for (at, (plain, _)) in op.columns.clone().into_iter().enumerate().filter(|(_, (of, _))| is_plain(*of)) {
@@ -192,7 +194,7 @@ impl Pass<'_> {
         each_operation(op, &mut |op| self.inner_operation(op, &query.relations));
     }
 
-    /// An operation over `citext` may stand below one over `text`. With its type corrected, `lower` refuses such a tree.
+    /// Retypes a `citext` set operation nested in a `text` one, so that `lower` detects and rejects such a tree.
     fn inner_operation(&self, op: &mut SetOp, relations: &[Relation]) {
         let mut members = Vec::new();
         for part in [&op.left, &op.right] {
@@ -207,7 +209,7 @@ impl Pass<'_> {
         }
     }
 
-    /// True for a literal or a parameter that is `text` only because nothing has said its type.
+    /// Returns true for a literal or parameter that is `text` only by default.
     fn is_untyped(&self, expr: &Expr) -> bool {
         let is_open = |number: usize, said: &[u32]| said.get(number - 1).is_none_or(|of| matches!(*of, 0 | UNKNOWN));
         match expr.kind {
@@ -217,7 +219,7 @@ impl Pass<'_> {
         }
     }
 
-    /// Makes all expressions `citext` when one is, and the others are too or have no type.
+    /// Converts all expressions to `citext` if at least one has that type and the rest are `citext` or untyped.
     fn unify(&self, exprs: Vec<&mut Expr>) -> Option<u32> {
         let citext = text_type(exprs.iter().find_map(|expr| hidden(expr))?.ty)?;
         exprs.iter().all(|expr| hidden(expr).is_some() || self.is_untyped(expr)).then_some(())?;
@@ -225,7 +227,8 @@ impl Pass<'_> {
         Some(citext)
     }
 
-    /// The same for operands. Beside `citext` itself the analyser has typed a literal rightly, so `text` was said there.
+    /// Like `unify`, for operands. Next to plain `citext` the analyser types a literal correctly, so a `text` there was
+    /// explicit.
     fn unify_operands(&self, exprs: Vec<&mut Expr>) -> Option<u32> {
         let is_domain = |inner: &Expr| exactly(element(inner.ty).unwrap_or(inner.ty)).is_none();
         exprs.iter().any(|expr| expr.typmod == MARKED || hidden(expr).is_some_and(is_domain)).then_some(())?;
@@ -265,7 +268,7 @@ impl Pass<'_> {
         self.unify(results)
     }
 
-    /// Retypes an expression whose arguments are done; the oid of `citext` when the result has that type.
+    /// Retypes one node whose children are already retyped. Returns the oid of `citext` if the result has that type.
     fn node(&self, expr: &mut Expr) -> Option<u32> {
         match &mut expr.kind {
             ExprKind::Var(var) => {
@@ -282,7 +285,7 @@ impl Pass<'_> {
                 None
             }
             ExprKind::Coalesce(args) | ExprKind::MinMax { args, .. } => self.unify(args.iter_mut().collect()),
-            // The list of IN has no location, and gets its type together with the left side.
+            // Skip an IN list, which has no location and is typed together with its left operand.
             ExprKind::Array { element, elements, .. } if expr.location.is_some() => {
                 self.unify(elements.iter_mut().collect()).inspect(|citext| *element = *citext)
             }
@@ -307,7 +310,7 @@ impl Pass<'_> {
         }
     }
 
-    /// `x IN (…)`.
+    /// Retypes `x IN (…)`.
     fn list(&self, args: &mut [Expr]) -> Option<u32> {
         let [left, list @ Expr { location: None, .. }] = args else { return None };
         match &mut list.kind {
@@ -340,7 +343,7 @@ impl Pass<'_> {
         if row.argtypes.iter().all(|of| *of == ANY) {
             unmark_all(args);
         }
-        // The direct arguments of an ordered-set aggregate stand before those that are given here.
+        // Skip the direct arguments of an ordered-set aggregate, which are declared first and are not in `args`.
         let declared =
             &row.argtypes[if row.kind == b'a' { row.argtypes.len().saturating_sub(args.len()) } else { 0 }..];
         let open = args.iter_mut().zip(declared).filter(|(_, of)| types::is_polymorphic(**of));

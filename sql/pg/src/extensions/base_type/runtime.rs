@@ -19,13 +19,13 @@ use crate::{
 /// The functions, in the order of [`FUNCTIONS`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Function {
-    /// The value with a sort key in place of each value of a base type.
+    /// Replaces each nested base type value with its sort key.
     Key,
     /// A cast from or to a base type. The second argument is the type modifier.
     Cast,
-    /// The value with JSON in place of each value whose base type has a cast to `json`.
+    /// Replaces each nested base type value with JSON, if its type has a cast to `json`.
     Json,
-    /// Lower case for the letters beyond ASCII, whose case rupg's regular expressions do not know.
+    /// Lower-cases non-ASCII letters, whose case rupg's regular expressions do not handle.
     FoldWide,
     /// NULLIF.
     NullIf,
@@ -37,7 +37,7 @@ pub(super) enum Function {
     Replace,
 }
 
-/// Their symbols and bodies. Scripts of extensions may name the symbols too.
+/// The symbol and implementation of each function. Extension scripts may also refer to the symbols.
 pub(in crate::extensions) const FUNCTIONS: [(&str, Body); 12] = [
     ("sort_key", |call, arguments| key(call, arguments, 0)),
     ("type_cast", cast),
@@ -54,19 +54,19 @@ pub(in crate::extensions) const FUNCTIONS: [(&str, Body); 12] = [
 ];
 
 impl Function {
-    /// The functions have the oids of an object that no database reaches.
+    /// Returns the function's oid, from the range of an object id that is never allocated.
     pub(super) fn oid(self) -> u32 {
         oids::of_object(MAX_OBJECTS - 2).start + self as u32
     }
 
-    /// A call whose result has the type `gives`.
+    /// Builds a call of this function with the result type `gives`.
     pub(super) fn call(self, args: Vec<Expr>, gives: u32) -> Expr {
         let call = Func { oid: self.oid(), args, form: FuncForm::Call, variadic: false, retset: false };
         Expr::new(ExprKind::Func(call), gives)
     }
 }
 
-/// Makes the functions known to rupg, once in the process.
+/// Registers the functions with rupg, once per process.
 pub(super) fn register() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
@@ -104,7 +104,7 @@ fn order(call: &Call<'_>, arguments: &[Value], (left, right): (usize, usize)) ->
     rupg_func::compare(of, &key(call, arguments, left)?, of, &key(call, arguments, right)?)
 }
 
-/// The cast between two types that one of them declares.
+/// Returns the cast from `from` to `to` that either type declares.
 pub(super) fn declared_cast(from: u32, to: u32) -> Option<&'static Cast> {
     let among = |casts: &'static [Cast], other| casts.iter().find(|(of, _)| *of == rupg_func::base_type(other));
     below(to).and_then(|(_, base)| among(base.casts_from, from)).or_else(|| among(below(from)?.1.casts_to, to))
@@ -119,7 +119,7 @@ fn cast(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     }
 }
 
-/// The type that [`Function::Json`] gives.
+/// Returns the result type of [`Function::Json`] for an argument of type `of`.
 pub(super) fn json_type(of: u32) -> u32 {
     let cast = within(of).and_then(|(base, _)| declared_cast(base, oid::JSON));
     cast.map_or(of, |_| if element(of).is_some() { oid::JSON_ARRAY } else { oid::JSON })

@@ -15,28 +15,28 @@ use table::{
     write::{Target, conflict::Arbiters, locking::unique_columns},
 };
 
-/// The table or view that a statement names.
+/// The table or view that a write statement names as its target.
 #[derive(Debug)]
 pub struct ResultRelation {
-    /// Its oid in the statement.
+    /// The relation's OID.
     pub oid: u32,
-    /// Its schema.
+    /// The relation's schema.
     pub schema: String,
-    /// Its name.
+    /// The relation's name.
     pub name: String,
-    /// Its name in the statement.
+    /// The relation's alias in the statement, or else its name.
     pub alias: String,
-    /// `None` for a view, whose INSTEAD OF triggers take the rows.
+    /// The table's descriptor; `None` for a view, whose INSTEAD OF triggers receive the rows.
     pub table: Option<Table>,
-    /// What the statement may do, in the order of the BEFORE triggers.
+    /// The operations that the statement may perform, with their triggers, in the firing order of the BEFORE triggers.
     pub operations: Vec<StatementTriggers>,
     /// The names of the arbiter indexes of ON CONFLICT. `None`: all unique indexes.
     pub arbiters: Option<Vec<String>>,
     /// The visible columns that SET names, from 0.
     pub(crate) updated: Vec<usize>,
-    /// What the statement's names mean.
+    /// The analyser's catalog for the statement.
     pub names: Arc<Names>,
-    /// By oid. Most statements write few of many partitions, so each is prepared at its first row.
+    /// The tables that store the rows, by OID. Each is prepared on first use, as most statements write few partitions.
     pub(crate) members: BTreeMap<u32, (Table, OnceLock<Arc<ResultTable>>)>,
 }
 
@@ -51,35 +51,35 @@ pub struct StatementTriggers {
     pub after: Vec<Trigger>,
     /// INSTEAD OF.
     pub instead: Vec<Trigger>,
-    /// Whether a trigger has OLD TABLE, and NEW TABLE.
+    /// Whether any trigger references OLD TABLE (element 0) and NEW TABLE (element 1).
     pub transition_tables: [bool; 2],
 }
 
 /// The row triggers of one table for one operation, in the order of their names.
 #[derive(Debug)]
 pub struct RowTriggers {
-    /// BEFORE.
+    /// The BEFORE ROW triggers.
     pub before: Vec<Trigger>,
-    /// AFTER.
+    /// The AFTER ROW triggers.
     pub after: Vec<Trigger>,
 }
 
 /// A table that stores rows of a [`ResultRelation`].
 #[derive(Debug)]
 pub struct ResultTable {
-    /// Its oid.
+    /// The table's OID.
     pub oid: u32,
-    /// Its codecs and constraints.
+    /// The table's codecs and constraints.
     pub target: Arc<Target>,
-    /// For each visible column of the named table, its position here.
+    /// For each visible column of the table that the statement names, its position in this table.
     pub positions: Vec<usize>,
     /// The generated columns, with their positions.
     pub generated: Vec<(usize, Expression)>,
-    /// For ON CONFLICT.
+    /// The unique indexes that detect conflicts for ON CONFLICT.
     pub arbiters: Arbiters,
-    /// SET names a column that a foreign key could reference.
+    /// Whether SET assigns a column that a foreign key could reference.
     pub assigns_key: bool,
-    /// Of INSERT, UPDATE and DELETE.
+    /// The row triggers for INSERT, UPDATE and DELETE, in this order.
     triggers: [RowTriggers; 3],
 }
 
@@ -99,7 +99,7 @@ impl StatementTriggers {
 }
 
 impl ResultRelation {
-    /// The tables that may store its rows, by ascending oid.
+    /// The tables that may store the relation's rows, by ascending OID.
     pub fn tables(&self) -> impl Iterator<Item = &Table> {
         self.members.values().map(|(table, _)| table)
     }
@@ -117,7 +117,8 @@ impl ResultRelation {
         Ok(prepared.get_or_init(|| new))
     }
 
-    /// Prepares a version of one of its tables, whose triggers `names` has.
+    /// Prepares one of the relation's tables for writing. `names` must contain the triggers of this version of the
+    /// table.
     pub fn prepare(&self, table: &Table, names: &Arc<Names>) -> SqlResult<ResultTable> {
         let (named, oid) = (self.table.as_ref().unwrap_or(table), pg::oids::oid_of(table.id));
         let positions =
@@ -154,12 +155,12 @@ impl ResultRelation {
 }
 
 impl ResultTable {
-    /// Its descriptor.
+    /// The table's descriptor.
     pub fn table(&self) -> &Table {
         &self.target.table
     }
 
-    /// Its row triggers for INSERT, UPDATE or DELETE.
+    /// The table's row triggers for INSERT, UPDATE or DELETE.
     pub fn triggers(&self, operation: Operation) -> &RowTriggers {
         match operation {
             Operation::Insert => &self.triggers[0],

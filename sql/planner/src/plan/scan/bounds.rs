@@ -27,38 +27,38 @@ use table::{
 use super::key_type::{KeyType, Placement};
 use crate::predicate::PatternKind;
 
-/// Several lists are multiplied up to so many spans. Beyond that the later columns are left to the scan's filter.
+/// The maximum number of spans that several value lists may multiply to. Further columns are left to the scan's filter.
 const MAX_COMBINATIONS: usize = 10_000;
-/// Room for most keys.
+/// The initial capacity of a key buffer in bytes, enough for most keys.
 const KEY_CAPACITY: usize = 48;
 
-/// An index, and what is known of its first columns.
+/// An index with the bounds on its leading columns.
 #[derive(Clone, Debug)]
 pub struct IndexBounds {
-    /// `None`: the primary key.
+    /// The index's codec; `None` for the primary key.
     pub index: Option<Arc<IndexCodec>>,
-    /// What all keys of the index begin with.
+    /// The prefix that all keys of the index share.
     pub prefix: Bytes,
-    /// Its hash shards.
+    /// The index's hash shards.
     pub shards: Shards,
-    /// The columns of the keys. Those of the primary key follow those of an index that is not unique.
+    /// The key columns. In a non-unique index, the primary key columns follow the index's own.
     pub columns: Arc<[KeyType]>,
-    /// The values of the first columns.
+    /// The values that equalities give for the leading columns.
     pub equal: Vec<KeyValues>,
-    /// The bounds of the next column.
+    /// The bounds of the first column after `equal`.
     pub range: Vec<KeyBound>,
-    /// The next column is an enum, and each of its labels gets a span.
+    /// Whether the first column after `equal` is an enum that is scanned with one span per label.
     pub is_by_label: bool,
-    /// `equal` gives whole keys.
+    /// Whether `equal` fixes all columns of a unique key.
     pub is_whole_key: bool,
-    /// The conditions that the bounds come from. No execution computes them.
+    /// The conditions that the bounds were derived from. They are not evaluated at run time.
     pub conditions: Vec<Expr>,
 }
 
 /// The values of one column of a key.
 #[derive(Clone, Debug)]
 pub enum KeyValues {
-    /// One of these.
+    /// One of these values.
     List(Vec<Scalar>),
     /// An element of this array.
     Elements(Scalar),
@@ -69,29 +69,30 @@ pub enum KeyValues {
 /// A bound of one column of a key. Each excludes NULL.
 #[derive(Clone, Debug)]
 pub enum KeyBound {
-    /// The column compares so with the value. Further values belong to the next columns, as in a comparison of rows.
+    /// The column compares with the value by this strategy. Further values bound the next columns, as in a row
+    /// comparison.
     Compare(Strategy, Vec<Scalar>),
-    /// The same for a value of [`pg::operators::datetime_bound`].
+    /// Like `Compare`, for a value from [`pg::operators::datetime_bound`].
     Datetime(Strategy, Scalar),
-    /// The column compares so with one of the values, or equals it.
+    /// The column compares with at least one of the values by this strategy, or equals it.
     CompareAny(Strategy, Vec<Scalar>),
     /// The column begins with the fixed prefix of a pattern.
     Prefix(PatternKind, Scalar),
-    /// Any value.
+    /// Any non-NULL value.
     NotNull,
 }
 
-/// Parts of one index: disjoint, and perhaps none. They come in the order of their values, which is not that of their bytes
-/// for the labels of an enum and for hash shards. A range of all shards is a span for each.
+/// Zero or more disjoint parts of one index. They are in value order, which differs from byte order for enum labels and
+/// hash shards. A range over all shards becomes one span per shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Spans {
     /// Whole keys.
     Keys(Vec<Bytes>),
-    /// Ranges that are not empty.
+    /// Non-empty key ranges.
     Ranges(Vec<KeyRange>),
 }
 
-/// One end of the ranges: before or behind all keys that go on with `suffix` after the equal columns.
+/// One end of a range: before or after all keys that continue with `suffix` after the equality columns.
 struct Cut {
     is_start: bool,
     is_inclusive: bool,
@@ -102,12 +103,12 @@ type Keys = SmallVec<[BytesMut; 1]>;
 type Cuts = SmallVec<[Cut; 4]>;
 
 impl KeyValues {
-    /// It is one value.
+    /// Returns whether there is exactly one value.
     pub fn is_single(&self) -> bool {
         matches!(self, KeyValues::Null) || matches!(self, KeyValues::List(values) if values.len() == 1)
     }
 
-    /// The keys of the values in the index's order, each behind `prefix`.
+    /// Returns the encoded values in index order, each appended to `prefix`.
     fn keys(&self, prefix: &[u8], column: &KeyType, environment: &mut dyn Environment) -> SqlResult<Keys> {
         let mut keys = Keys::new();
         let mut add = |value: Value| -> SqlResult<()> {
@@ -141,7 +142,7 @@ impl KeyValues {
 }
 
 impl KeyBound {
-    /// Adds its cuts. `false`: no key meets it.
+    /// Appends this bound's range ends to `cuts`. Returns `false` if no key can satisfy it.
     fn cut(&self, columns: &[KeyType], environment: &mut dyn Environment, cuts: &mut Cuts) -> SqlResult<bool> {
         match self {
             KeyBound::Compare(strategy, values) => {
@@ -149,7 +150,8 @@ impl KeyBound {
                 compare(*strategy, values.collect::<pg::Result<_>>()?, columns, cuts)
             }
             KeyBound::Datetime(strategy, value) => match value.eval(environment) {
-                // The comparison itself does not overflow, and the scan's filter tests it.
+                // Converting the bound overflowed. Drop it: the scan's filter tests the original comparison, which
+                // cannot overflow.
                 Err(error) if error.state().as_str() == "22008" => Ok(true),
                 value => compare(*strategy, smallvec![value?], columns, cuts),
             },
@@ -196,7 +198,8 @@ fn label_keys(column: &KeyType) -> SqlResult<Vec<(usize, BytesMut)>> {
     Ok(keys)
 }
 
-/// The cuts around each label of the first column that can meet the bounds. Without bounds NULL is among them.
+/// Returns the range ends around each enum label of the first column that can satisfy `bounds`. Without bounds, NULL is
+/// included.
 fn label_cuts(bounds: &[KeyBound], columns: &[KeyType], environment: &mut dyn Environment) -> SqlResult<Vec<Cuts>> {
     let (column, labels) = (&columns[0], label_keys(&columns[0])?);
     let mut labels = Vec::from_iter(labels.iter().map(|(position, key)| (*position, Cuts::from_iter(around(key)))));
@@ -206,7 +209,7 @@ fn label_cuts(bounds: &[KeyBound], columns: &[KeyType], environment: &mut dyn En
             values.iter().map(|value| value.eval(environment)).collect::<pg::Result<_>>()?;
         let Some(border) = column.label_position(&values[0]) else { return Ok(Vec::new()) };
         labels.retain(|(position, _)| *position == border || strategy.accepts(position.cmp(&border)));
-        // Within the bound's own label the keys decide.
+        // For the label that equals the bound, compare the encoded keys, which include the later columns.
         if let Some((_, cuts)) = labels.iter_mut().find(|(position, _)| *position == border) {
             compare(*strategy, values, columns, cuts)?;
         }
@@ -255,7 +258,7 @@ fn concatenate(first: &[u8], second: &[u8]) -> BytesMut {
 fn range_of(prefix: BytesMut, cuts: &[Cut]) -> Option<KeyRange> {
     let place = |cut: &Cut| {
         let mut key = concatenate(&prefix, &cut.suffix);
-        // No stored key is longer, so the rest decides nothing.
+        // No stored key is longer than this, so further bytes make no difference.
         key.truncate(MAX_KEY_BYTES + 1);
         if cut.is_start == cut.is_inclusive { key.freeze() } else { prefix_end(&key) }
     };
@@ -266,12 +269,12 @@ fn range_of(prefix: BytesMut, cuts: &[Cut]) -> Option<KeyRange> {
 }
 
 impl IndexBounds {
-    /// The span is the whole index.
+    /// Returns whether the bounds cover the whole index.
     pub fn is_unbounded(&self) -> bool {
         self.equal.is_empty() && self.range.is_empty() && !self.is_by_label
     }
 
-    /// The span is one whole key.
+    /// Returns whether the bounds select a single unique key.
     pub fn is_single_row(&self) -> bool {
         self.is_whole_key && self.equal.iter().all(KeyValues::is_single)
     }
@@ -291,7 +294,7 @@ impl IndexBounds {
         equal.chain(range).collect()
     }
 
-    /// The spans for the current parameters and outer registers. Fails where an expression does.
+    /// Computes the spans for the current parameters and outer registers. Passes on expression errors.
     pub fn spans(&self, environment: &mut dyn Environment) -> SqlResult<Spans> {
         Ok(match self.unspread_spans(environment)? {
             Spans::Ranges(ranges) if self.shards.is_sharded() && self.equal.is_empty() && !self.is_unbounded() => {
@@ -301,7 +304,7 @@ impl IndexBounds {
         })
     }
 
-    /// The same, but ranges of the first column are unsharded.
+    /// Like `spans`, but a range on the first column is not split into one range per hash shard.
     pub(super) fn unspread_spans(&self, environment: &mut dyn Environment) -> SqlResult<Spans> {
         let mut keys = match self.equal.first() {
             Some(values) => values.keys(&self.prefix, &self.columns[0], environment)?,
@@ -344,7 +347,7 @@ impl IndexBounds {
 }
 
 impl Spans {
-    /// The same in the order of their bytes.
+    /// Returns the spans sorted in byte order.
     pub(super) fn sorted(mut self) -> Spans {
         match &mut self {
             Spans::Keys(keys) => keys.sort(),
@@ -353,7 +356,7 @@ impl Spans {
         self
     }
 
-    /// The same as ranges.
+    /// Converts the spans to key ranges.
     pub fn into_ranges(self) -> Vec<KeyRange> {
         match self {
             Spans::Keys(keys) => keys.into_iter().map(|key| KeyRange::new(key.clone(), prefix_end(&key))).collect(),
@@ -361,7 +364,7 @@ impl Spans {
         }
     }
 
-    /// The keys of any of these spans.
+    /// Returns the union of `parts`, sorted and with overlaps merged.
     pub(super) fn union(parts: Vec<Spans>) -> Spans {
         let are_keys = parts.iter().all(|part| matches!(part, Spans::Keys(_)));
         let mut ranges = Vec::from_iter(parts.into_iter().flat_map(Spans::into_ranges));

@@ -1,4 +1,5 @@
-//! Sets of rows that several indexes, an inverted index or `ctid` describe. A set may have more rows than its conditions leave.
+//! Row sets defined by several indexes, an inverted index or `ctid`. A set may contain more rows than satisfy its
+//! conditions.
 //!
 //! ```text
 //!   doc @> '{"a": 1, "b": 2}' OR id = 7      Or ┬ And ┬ entries of .a=1
@@ -24,21 +25,21 @@ use table::{
 
 use super::bounds::{IndexBounds, KeyBound, Spans};
 
-/// An intersection reads so many terms at most. Further ones seldom exclude a row.
+/// The maximum number of terms that an intersection reads. Further terms seldom exclude a row.
 const MAX_TERMS: usize = 16;
 
-/// A set of rows, by expressions.
+/// A set of rows, defined by expressions that are evaluated at run time.
 #[derive(Clone, Debug)]
 pub enum KeySet {
-    /// Those in spans of one index.
+    /// The rows within the spans of one index.
     Index(IndexBounds),
-    /// Those with certain terms.
+    /// The rows that a term search on an inverted index finds.
     Terms(TermSearch),
-    /// Those with this `ctid`, or with one of this array.
+    /// The rows with this `ctid`, or with a `ctid` in this array.
     Ctid(Scalar),
-    /// Those that all parts have.
+    /// The intersection of the parts.
     And(Vec<KeySet>),
-    /// Those that some part has.
+    /// The union of the parts.
     Or(Vec<KeySet>),
 }
 
@@ -47,13 +48,13 @@ pub enum KeySet {
 pub struct TermSearch {
     /// The index.
     pub index: Arc<IndexCodec>,
-    /// Position among the index's keys.
+    /// The position of the searched key among the index's keys.
     pub key: usize,
-    /// The kind of that key's terms.
+    /// The kind of terms that the searched key has.
     pub kind: TermKind,
-    /// `pg_type.oid` of that key.
+    /// `pg_type.oid` of the searched key.
     pub key_type: u32,
-    /// One that terms of that kind serve.
+    /// The operator's name. Terms of this `kind` must support it.
     pub operator: &'static str,
     /// The right operand.
     pub operand: Scalar,
@@ -61,21 +62,21 @@ pub struct TermSearch {
     pub condition: Expr,
 }
 
-/// A set of rows, by keys.
+/// A set of rows, defined by concrete keys: a `KeySet` whose expressions have been evaluated.
 #[derive(Clone, Debug)]
 pub enum KeySpans {
-    /// The rows with these `ctid`s, which hold no key.
+    /// The rows with these hashed `ctid`s, from which no key can be computed.
     Locators(Vec<Locator>),
-    /// Those in spans of an index, or of the primary key.
+    /// The rows within the spans of a secondary index, or of the primary key (`None`).
     Index(Option<Arc<IndexCodec>>, Spans),
-    /// Those that all of two or more parts have.
+    /// The intersection of two or more parts.
     And(Vec<KeySpans>),
-    /// Those that some part has.
+    /// The union of the parts.
     Or(Vec<KeySpans>),
 }
 
 impl KeySet {
-    /// The parts that are no AND or OR.
+    /// Returns the parts that are neither AND nor OR.
     pub fn leaves(&self) -> Vec<&KeySet> {
         match self {
             KeySet::And(parts) | KeySet::Or(parts) => parts.iter().flat_map(KeySet::leaves).collect(),
@@ -92,7 +93,7 @@ impl KeySet {
         }
     }
 
-    /// The keys for the current parameters and outer registers. `None`: these values exclude no row.
+    /// Evaluates the set for the current parameters and outer registers. `None` means that it excludes no row.
     pub fn resolve(&self, table: &Table, environment: &mut dyn Environment) -> SqlResult<Option<KeySpans>> {
         Ok(match self {
             KeySet::Index(bounds) => {
@@ -146,7 +147,7 @@ impl TermSearch {
         match search {
             Search::Term(term) => between(term, term),
             Search::Between(first, last) => between(first, last),
-            // UTF-8 has no such byte.
+            // The byte 0xFF never occurs in UTF-8, so it sorts after every continuation of the prefix.
             Search::Prefix(prefix) => between(prefix, &[prefix, &[u8::MAX][..]].concat()),
             Search::All(parts) => intersection(parts.iter().take(MAX_TERMS).map(|part| self.spans(part)).collect()),
             Search::Any(parts) => union(parts.iter().map(|part| self.spans(part)).collect()),
@@ -160,7 +161,7 @@ fn intersection(parts: Vec<Option<KeySpans>>) -> Option<KeySpans> {
     if parts.len() > 1 { Some(KeySpans::And(parts)) } else { parts.pop() }
 }
 
-/// The spans of one index become one part, which one request can read.
+/// Returns the union of `parts`. The spans of each index are merged into one part, which one request can read.
 fn union(parts: Vec<Option<KeySpans>>) -> Option<KeySpans> {
     let (mut by_index, mut all) = (BTreeMap::new(), Vec::new());
     for part in parts {

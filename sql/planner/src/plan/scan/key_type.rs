@@ -1,4 +1,4 @@
-//! Where a value lies among the keys of one column of an index.
+//! Encodes a search value as a key of one index column, and says how exactly that key represents it.
 
 use bytes::{Bytes, BytesMut};
 use catalog::{
@@ -13,37 +13,39 @@ use table::codec::key::{self, KeyColumn};
 pub struct KeyType {
     /// The type of the indexed values.
     pub column_type: ColumnType,
-    /// The same below all domains.
+    /// The column's base type, with domains resolved.
     base: ColumnType,
-    /// How the keys hold them.
+    /// How the values are encoded in keys.
     pub encoding: KeyColumn,
-    /// The [`operators::order_class`] of the values that it can be compared with. A text that ignores case has that of `text`.
+    /// The [`operators::order_class`] of the values that the column can be compared with. Case-insensitive text has
+    /// that of `text`.
     pub class: u32,
-    /// The keys hold only so many characters of a text.
+    /// Set if the keys hold only this many leading characters of a text.
     pub kept_characters: Option<usize>,
-    /// One key stands for equal values that differ: −0 and 0, or 1.0 and 1.00 without a fixed scale.
+    /// Whether one key stands for equal but distinct values: −0 and 0, or 1.0 and 1.00 without a fixed scale.
     is_canonical: bool,
-    /// The keys of an opaque type have the order of their values.
+    /// For an opaque type: whether the keys sort like the values.
     is_ordered: bool,
-    /// Of an enum: the oids and names of its labels, in their order. Keys hold the names, so a scan takes the labels one by one.
+    /// For an enum: the OIDs and names of its labels, in enum order. Keys hold the names, so a scan reads label by
+    /// label.
     pub labels: Option<&'static [(u32, String)]>,
 }
 
-/// The place of a value among those that a column can have.
+/// How a search value relates to the key that was written for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Placement {
-    /// It has the written key.
+    /// The key represents exactly this value.
     Exact,
-    /// It has the written key, and so have other values.
+    /// The key represents this value, but also others.
     Shared,
-    /// It lies between the written key and that of the next greater value.
+    /// The value lies between the written key's value and the next greater one that the column can hold.
     Above,
-    /// It is less than all. Nothing is written.
+    /// The value is less than any that the column can hold. No key is written.
     BelowAll,
 }
 
 impl KeyType {
-    /// `kept_characters` is what the index keeps of a text.
+    /// Describes an index column. `kept_characters` is the number of leading characters that the index keeps of a text.
     pub fn new(
         column_type: ColumnType,
         encoding: KeyColumn,
@@ -54,7 +56,7 @@ impl KeyType {
         let is_canonical = matches!(of, oid::FLOAT4 | oid::FLOAT8)
             || column_type == PgType::Bpchar.plain()
             || (column_type.is_opaque() && !pg::keys::is_bytewise(of));
-        // That question has changed the types that the thread knows.
+        // `is_bytewise` has changed the thread's active types, so restore the statement's.
         runtime.activate();
         let class = if operators::ignores_case(of) { oid::TEXT } else { operators::order_class(of) };
         let base = match PgType::from_oid(pg::tree::base_type(of)) {
@@ -77,12 +79,12 @@ impl KeyType {
         }
     }
 
-    /// Equal values have equal keys.
+    /// Returns whether equal values have equal keys.
     pub fn has_equality(&self) -> bool {
         self.column_type != PgType::Bpchar.plain() || self.encoding.trims_blanks()
     }
 
-    /// A greater value never has a lesser key.
+    /// Returns whether keys preserve the order of values, so that range scans work.
     pub fn has_ranges(&self) -> bool {
         self.has_equality() && (!self.column_type.is_opaque() || self.is_ordered || self.is_sort_key())
     }
@@ -96,17 +98,17 @@ impl KeyType {
         self.column_type.is_opaque() && self.encoding.pg_type == PgType::Bytea
     }
 
-    /// Equal keys mean equal values.
+    /// Returns whether equal keys imply equal values.
     pub fn is_exact(&self) -> bool {
         self.kept_characters.is_none() && (self.has_ranges() || self.is_recoverable())
     }
 
-    /// A key gives its value back.
+    /// Returns whether the original value can be decoded from its key.
     pub fn is_recoverable(&self) -> bool {
         self.kept_characters.is_none() && !self.is_canonical && !self.is_sort_key()
     }
 
-    /// Appends the key of a value of [`KeyType::class`] that is not NULL.
+    /// Appends the key of a non-NULL value of [`KeyType::class`] to `out`.
     pub(super) fn encode(&self, value: Value, out: &mut BytesMut) -> SqlResult<Placement> {
         let Some((value, mut placement)) = self.fit(value) else { return Ok(Placement::BelowAll) };
         let datum = match value {
@@ -132,7 +134,7 @@ impl KeyType {
         Ok(placement)
     }
 
-    /// The greatest value of the column's type that is not greater than this one.
+    /// Rounds `value` down to the column's type; `None` if it is less than all values of that type.
     fn fit(&self, value: Value) -> Option<(Value, Placement)> {
         const LAST_TIMESTAMP: i64 = i64::MAX - 1 - values::EPOCH_US;
         let exact_if = |is_exact| if is_exact { Placement::Exact } else { Placement::Above };
@@ -167,7 +169,7 @@ impl KeyType {
     }
 }
 
-/// The greatest [`Decimal`] of a scale that is not greater than a number.
+/// Rounds `number` down to a [`Decimal`] with this scale.
 fn decimal_floor(number: &Numeric, scale: u8) -> Option<Numeric> {
     if number.compare(&Numeric::NAN).is_eq() {
         return Some(Numeric::NAN);

@@ -1,6 +1,6 @@
 //! Chooses the partitions that can have rows for a scan's conditions (manual, 5.11.4).
 //!
-//! The planner does so with the constants, and each start of an [`crate::plan::Append`] with all values.
+//! The planner prunes by the constants. Each start of an [`crate::plan::Append`] prunes again, with all values known.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use pg::{
 pub struct Pruning {
     /// The partitions.
     pub bounds: Arc<PartitionBounds>,
-    /// All hold for each wanted row.
+    /// The conditions on the partition key. Every wanted row satisfies all of them.
     pub steps: Vec<PruningStep>,
     /// For each branch, its position in [`PartitionBounds::partitions`].
     pub branches: Vec<usize>,
@@ -26,13 +26,13 @@ pub struct Pruning {
 /// A condition on a partition key. Keys are positions in [`PartitionBounds::keys`].
 #[derive(Clone, Debug)]
 pub enum PruningStep {
-    /// The key compares so with a value.
+    /// The key compares with a value by this strategy.
     Compare(usize, Strategy, Scalar),
-    /// The same for a value of [`pg::operators::datetime_bound`].
+    /// Like `Compare`, for a value from [`pg::operators::datetime_bound`].
     Datetime(usize, Strategy, Scalar),
     /// The key is an element of an array.
     Elements(usize, Scalar),
-    /// Whether the key is NULL.
+    /// The key IS NULL (`true`) or IS NOT NULL (`false`).
     IsNull(usize, bool),
     /// All steps of one of these lists hold.
     Or(Vec<Vec<PruningStep>>),
@@ -52,19 +52,19 @@ impl PruningStep {
 }
 
 impl Pruning {
-    /// The expressions that it computes. None is volatile.
+    /// The expressions that pruning evaluates. None is volatile.
     pub fn scalars(&self) -> Vec<&Scalar> {
         self.steps.iter().flat_map(PruningStep::scalars).collect()
     }
 
-    /// The ascending positions of the branches that can have rows. Fails where an expression does.
+    /// Returns the ascending positions of the branches that can have matching rows. Passes on expression errors.
     pub fn surviving(&self, environment: &mut dyn Environment) -> SqlResult<Vec<usize>> {
         environment.runtime().activate();
         let matches = self.matching(&self.steps, Vec::new(), &mut |value| value.eval(environment).map(Some))?;
         Ok((0..self.branches.len()).filter(|branch| matches[self.branches[*branch]]).collect())
     }
 
-    /// The positions of the partitions that the constants leave.
+    /// Returns the positions of the partitions that remain after pruning by constants alone.
     pub(crate) fn by_constants(&self) -> SqlResult<Vec<usize>> {
         let matches = self.matching(&self.steps, Vec::new(), &mut |value| Ok(value.expr().as_const().cloned()))?;
         Ok((0..matches.len()).filter(|partition| matches[*partition]).collect())

@@ -1,4 +1,4 @@
-//! COPY's formats against what PostgreSQL 15 says, and against their own output.
+//! Tests of COPY's formats: against the results of PostgreSQL 15, and round trips through `RowWriter`.
 
 use std::sync::Arc;
 

@@ -44,7 +44,7 @@ impl OwnStatement for AccessStatement {
 }
 
 impl Session {
-    /// Makes one change in `pending`; the command tag.
+    /// Applies one change of privileges, owners or policies to `pending`. Returns the command tag.
     pub(in crate::session) async fn change_access(
         &mut self,
         pending: &mut Pending,

@@ -1,4 +1,4 @@
-//! Statements about databases. None of them runs in a transaction block.
+//! Statements about databases. CREATE and DROP DATABASE cannot run in a transaction block.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,7 +16,7 @@ use crate::{
     session::{Session, command::SchemaStatement, portal::Running},
 };
 
-/// How long DROP DATABASE waits for sessions to end, and how often it looks.
+/// How long DROP DATABASE waits for other sessions to end, and how often it checks.
 const PATIENCE: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -36,7 +36,7 @@ impl OwnStatement for DatabaseStatement {
                 let message = format!("{tag} cannot run inside a transaction block");
                 return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
             }
-            // Before any session is ended.
+            // Check the privileges before FORCE terminates any session.
             authorize::database(&session.snapshot(), self)?;
             match self {
                 DatabaseStatement::Create { name, template, .. } => {
@@ -82,7 +82,7 @@ impl Session {
         self.commit().await
     }
 
-    /// Waits until no other session uses a database; `force` ends them. 55006.
+    /// Waits until no other session uses a database; `force` terminates them. Fails with 55006 after `PATIENCE`.
     async fn leave_database(&mut self, name: &str, force: bool) -> SqlResult<()> {
         let Ok(database) = self.snapshot().database(name) else { return Ok(()) };
         let (client, clock) = (self.gateway.client().clone(), self.gateway.config().clock.clone());

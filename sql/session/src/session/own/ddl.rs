@@ -129,7 +129,8 @@ impl Session {
         })
     }
 
-    /// DETACH PARTITION CONCURRENTLY: two transactions, and between them a wait for the users of the parent. 25001 in a block.
+    /// Runs DETACH PARTITION CONCURRENTLY as two transactions, waiting for the parent's users in between. Fails with
+    /// 25001 in a transaction block.
     async fn detach_concurrently(
         &mut self,
         change: SchemaStatement<'_>,

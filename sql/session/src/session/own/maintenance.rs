@@ -1,4 +1,5 @@
-//! ANALYZE collects statistics. For VACUUM, CLUSTER and CHECKPOINT the store does by itself what they ask for, so they only take PostgreSQL's table locks.
+//! ANALYZE, VACUUM, CLUSTER and CHECKPOINT. ANALYZE collects statistics. The others only take PostgreSQL's table locks,
+//! because the store does their work by itself.
 
 use std::sync::Arc;
 
@@ -62,7 +63,8 @@ fn tables(statement: &Maintenance, catalog: &CatalogSnapshot) -> Vec<(Table, boo
 }
 
 impl Session {
-    /// Runs the statement on one table. A table of another owner, a dropped one, and with SKIP_LOCKED a locked one is skipped.
+    /// Runs the statement on one table. Skips a table that has another owner, was dropped, or (with SKIP_LOCKED) is
+    /// locked.
     async fn maintain(&mut self, statement: &Maintenance, table: &Table, is_named: bool) -> SqlResult<()> {
         let (catalog, verb, name) = (self.snapshot(), statement.tag.to_lowercase(), &table.name);
         if let Err(error) = catalog.check_owner(&Securable::table(table)) {
@@ -98,7 +100,7 @@ impl Session {
         Ok(())
     }
 
-    /// Samples a table and its inheritance children. Partitions have their own turn.
+    /// Samples a table and its inheritance children. The caller handles partitions separately.
     async fn analyze_table(&mut self, id: u32) -> SqlResult<()> {
         let locks = |catalog: &CatalogSnapshot| {
             Vec::from_iter(catalog.visible_descendants(id).iter().map(|member| (member.id, Mode::AccessShare)))
@@ -114,7 +116,7 @@ impl Session {
     }
 }
 
-/// 42P01 and 42703 for what is not there.
+/// Fails with 42P01 or 42703 if a named table or column does not exist.
 fn check(catalog: &CatalogSnapshot, Kept { table: name, columns }: &Kept) -> SqlResult<()> {
     match catalog.resolve(name.0.as_deref(), &name.1) {
         Ok(table) => match columns.iter().find(|column| table.position(column).is_none()) {
@@ -125,7 +127,7 @@ fn check(catalog: &CatalogSnapshot, Kept { table: name, columns }: &Kept) -> Sql
     }
 }
 
-/// The schema in which a relation of this name is, PostgreSQL's own included.
+/// Returns the schema that has a relation of this name, including the system schemas.
 fn schema_of(catalog: &CatalogSnapshot, (schema, name): &RelationName) -> Option<String> {
     let searched = catalog.searched().schemas().map(str::to_owned).chain([PG_CATALOG.to_owned()]);
     let schemas: Vec<String> = schema.clone().map_or_else(|| searched.collect(), |schema| vec![schema]);

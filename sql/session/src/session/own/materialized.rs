@@ -1,4 +1,4 @@
-//! Materialized views: made and refreshed in one transaction, by the statements that fill any table.
+//! CREATE and REFRESH MATERIALIZED VIEW. Each runs in one transaction, and fills the view with an ordinary INSERT.
 
 use catalog::{
     access::Securable,
@@ -76,14 +76,15 @@ impl Session {
         }
     }
 
-    /// Replaces the rows of a view that others may read. Two equal rows without NULL are 21000, not 23505, as in PostgreSQL.
+    /// Replaces a view's rows for REFRESH CONCURRENTLY. As in PostgreSQL, duplicate rows without NULLs fail with 21000,
+    /// not 23505.
     fn replace_rows(&mut self, view: &RelationName, query: &str) -> SqlResult<()> {
         self.first_value(&format!("DELETE FROM {view}"))?;
         let violation = match self.first_value(&format!("INSERT INTO {view} {query}")) {
             Err(error) if error.sqlstate == SqlState::UNIQUE_VIOLATION => error,
             other => return other.map(drop),
         };
-        // It runs as the owner, so no name may depend on the caller's search path.
+        // This query runs as the view's owner, so no name may depend on the caller's search path.
         let twice = format!(
             "SELECT ROW(r.*)::pg_catalog.text FROM ({query}) r WHERE ROW(r.*) IS NOT NULL \
              GROUP BY 1 HAVING pg_catalog.count(*) OPERATOR(pg_catalog.>) 1"
@@ -122,7 +123,7 @@ impl Session {
         }
         let query = snapshot.query_of(table.id);
         let query = query.ok_or_else(|| SqlError::internal(format!("{shown} has lost its query")))?;
-        // No word names the hidden view: only the marker brings it before the analyser.
+        // The analyser does not find the hidden view by name, so its marker must be in the text.
         let query =
             format!("TABLE {} {}", aliases::marker(query.id), RelationName::qualified(&query.schema, &query.name));
         let change = Change::Open { name, anew: !concurrently };

@@ -1,4 +1,5 @@
-//! Statements that the session runs by itself, without a plan. A new one is a file here, and a line of [`READERS`] or of `ddl::dispatch`.
+//! Utility statements that the session runs directly, without a plan. To add one, add a file here and an entry in
+//! [`READERS`] or `ddl::dispatch`.
 
 mod access;
 mod database;
@@ -21,27 +22,29 @@ use pg::{
 use super::{Session, command::SchemaStatement, portal::Running, settings::ROLE};
 use crate::statement::{Command, SplitStatement, borders, parse::check_size, parse_one, split::skip_blank};
 
-/// What such a statement does.
+/// A utility statement that the session runs directly.
 pub trait OwnStatement: fmt::Debug + Send + Sync {
-    /// Runs it. `single`: outside of a transaction and alone in its message.
+    /// Runs the statement. `single` means that it is alone in its message and outside of a transaction.
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<Running>>;
-    /// The statement has several steps in one transaction. A single one is repeated as a whole after a conflict.
+    /// Returns whether the statement runs several steps in one transaction. If it is `single`, a conflict then retries
+    /// all of them.
     fn has_steps(&self) -> bool {
         false
     }
 }
 
-/// A statement's text, understood.
+/// A parsed statement: a utility statement that runs itself, or a command to plan.
 #[derive(Clone, Debug)]
 pub(super) enum Read {
     Own(Arc<dyn OwnStatement>),
     Command(Command),
 }
 
-/// Reads a statement, given its text and the same without leading blanks; `None`: it is another one.
+/// Parses a statement, given its text with and without leading blanks and comments. Returns `None` for another kind of
+/// statement.
 type Reader = fn(&str, &str) -> SqlResult<Option<Arc<dyn OwnStatement>>>;
 
-/// By the words that they may begin with.
+/// The parsers of utility statements, each with the first keywords that it handles.
 const READERS: [(&[&str], Reader); 4] = [
     (&["PREPARE", "COMMIT", "ROLLBACK"], two_phase::read),
     (&["SET", "RESET"], |sql, _| Ok(SetRole::parse(sql).map(shared))),
@@ -53,7 +56,7 @@ fn shared<T: OwnStatement + 'static>(statement: T) -> Arc<dyn OwnStatement> {
     Arc::new(statement)
 }
 
-/// Reads one statement of a session in `database`. 42601 and 0A000.
+/// Parses one statement for a session in `database`. Fails with 42601 or 0A000.
 pub(super) fn read(sql: &str, database: &str) -> SqlResult<Read> {
     let body = skip_blank(sql);
     let word = body.split(|letter: char| !letter.is_ascii_alphabetic()).next().unwrap_or_default().to_ascii_uppercase();
@@ -88,7 +91,7 @@ impl OwnStatement for SplitStatement {
 impl OwnStatement for pg::RoleStatement {
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<Running>> {
         Box::pin(async move {
-            // A role is checked when a session begins: it depends on the role that logs in.
+            // A default for `role` is checked only at login, because its validity depends on the login role.
             if let Self::Set { assignment: Assignment { name: Some(name), value: Some(value) }, .. } = self
                 && name != ROLE
             {

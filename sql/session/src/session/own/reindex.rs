@@ -1,4 +1,5 @@
-//! REINDEX (PostgreSQL manual, REINDEX): which indexes it means, its locks and its transactions. [`crate::ddl::reindex`] rebuilds them.
+//! REINDEX (PostgreSQL manual, REINDEX): selects the indexes, and handles locks and transactions.
+//! [`crate::ddl::reindex`] rebuilds them.
 //!
 //! A primary key has nothing to rebuild, because the rows are stored under it.
 
@@ -77,7 +78,8 @@ fn named_table<'a>(catalog: &'a CatalogSnapshot, name: &pg::TableName, is_index:
     catalog.check_owner(&found).map(|()| table)
 }
 
-/// The ids of the indexes of `member` that stand for the index `name` of `table`. `member` is that table or one of its partitions.
+/// Returns the ids of the indexes of `member` that correspond to the index `name` of `table`. `member` is that table or
+/// one of its partitions.
 fn indexes_like(table: &TableDescriptor, name: &str, member: &TableDescriptor) -> Vec<u32> {
     let plain = table.indexes.iter().find(|index| index.name == name);
     let special = table.special_indexes.iter().find(|index| index.name == name);
@@ -90,7 +92,7 @@ fn indexes_like(table: &TableDescriptor, name: &str, member: &TableDescriptor) -
 }
 
 impl Session {
-    /// What a statement rebuilds, table by table.
+    /// Returns the indexes that a statement rebuilds, by table.
     fn selections(&mut self, statement: &Reindex, single: bool) -> SqlResult<Vec<Selection>> {
         let catalog = self.snapshot();
         let tables = catalog.tables().filter(|table| !catalog.is_other_temporary(table));

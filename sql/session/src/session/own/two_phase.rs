@@ -1,4 +1,4 @@
-//! What a transaction manager over several databases says: PREPARE TRANSACTION, COMMIT PREPARED, ROLLBACK PREPARED. All get 0A000.
+//! The statements of two-phase commit: PREPARE TRANSACTION, COMMIT PREPARED and ROLLBACK PREPARED. All fail with 0A000.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! A gateway over a local kv layer.
+//! Test support: starts gateways and sessions over a local kv layer.
 
 pub mod random;
 
@@ -8,17 +8,17 @@ use bytes::Bytes;
 use columnar::{Engine, Limits, RowScan};
 use session::{Gateway, GatewayConfig, LocalSession, SqlResult, Startup, Step, types::Datum};
 
-/// A local kv layer with region borders at the first tables.
+/// Starts a local kv layer with region boundaries at the first three user tables.
 pub fn local() -> kv::local::Local {
     local_with(kv::ClientConfig::default())
 }
 
-/// The same, whose transactions leave with the stores whatever they write.
+/// Like `local`, but transactions spill all their writes to the stores.
 pub fn spilling() -> kv::local::Local {
     local_with(kv::ClientConfig { spill_bytes: 0, ..kv::ClientConfig::default() })
 }
 
-/// The same in the background, while the next statement runs.
+/// Like `local`, but transactions flush their writes in the background while the next statement runs.
 pub fn flushing() -> kv::local::Local {
     local_with(kv::ClientConfig { flush_keys: 1, ..kv::ClientConfig::default() })
 }
@@ -28,17 +28,17 @@ fn local_with(config: kv::ClientConfig) -> kv::local::Local {
     kv::local::Local::start_with(&borders, Some(Arc::new(RowScan::default())), config)
 }
 
-/// A gateway that has started.
+/// Creates and starts a gateway.
 pub async fn gateway(local: &kv::local::Local) -> Arc<Gateway> {
     planted_gateway(local, session::planted::Plant::default()).await
 }
 
-/// A gateway with a bug.
+/// Creates and starts a gateway with a planted bug.
 pub async fn planted_gateway(local: &kv::local::Local, plant: session::planted::Plant) -> Arc<Gateway> {
     start(Gateway::with_plant(config(local), plant)).await
 }
 
-/// What the gateways of the tests are made of.
+/// Returns the gateway configuration of the tests.
 pub fn config(local: &kv::local::Local) -> GatewayConfig {
     GatewayConfig {
         client: local.client.clone(),
@@ -65,7 +65,7 @@ pub fn connect(gateway: &Arc<Gateway>) -> LocalSession {
     session
 }
 
-/// The rows of a statement. A value that is no text is empty.
+/// Runs a statement and returns its rows. A value that is not of a text type becomes the empty string.
 pub async fn rows(session: &mut LocalSession, sql: &str) -> SqlResult<Vec<Vec<String>>> {
     session.simple(sql).await?;
     let mut found = Vec::new();

@@ -1,4 +1,4 @@
-//! Random statements of several sessions, which take turns.
+//! Runs random statements in several sessions, one statement at a time.
 
 use std::sync::Arc;
 
@@ -10,17 +10,17 @@ use session::{Gateway, LocalSession, SqlResult, Step};
 
 use super::connect;
 
-/// Sessions of one run.
+/// Number of sessions in one run.
 pub const SESSIONS: usize = 3;
-/// Statements of one run.
+/// Number of statements in one run.
 const STATEMENTS: usize = 120;
-/// More would take minutes.
+/// Maximum number of shrinking steps after a failure. More would take minutes.
 const SHRINKS_MAX: u32 = 60;
 
-/// A statement, and the session that says it.
+/// The number of a session, and a statement for it to run.
 pub type Said = (usize, String);
 
-/// Runs a statement; the number in its first row, if it gives one.
+/// Runs a statement and returns the integer in its first row and column, if there is one.
 pub async fn run(session: &mut LocalSession, sql: &str) -> SqlResult<Option<i64>> {
     session.simple(sql).await?;
     let mut found = None;
@@ -34,8 +34,8 @@ pub async fn run(session: &mut LocalSession, sql: &str) -> SqlResult<Option<i64>
     Ok(found)
 }
 
-/// Makes tables with `before`, then has the sessions say their statements and commit. A fault of ours, if there is one; refusals
-/// are part of it: violations, conflicts, statements in failed transactions.
+/// Runs the setup statements `before`, then `statements` in their sessions, and commits. Returns the first internal
+/// error (class XX). Other errors are expected: violations, conflicts, statements in failed transactions.
 pub async fn play(
     gateway: &Arc<Gateway>,
     before: impl IntoIterator<Item = &str>,
@@ -46,7 +46,7 @@ pub async fn play(
         run(&mut sessions[0], sql).await.expect(sql);
     }
     for session in &mut sessions {
-        // They take turns: who waits for another one waits for nothing.
+        // Only one session runs at a time, so a lock wait could never end.
         run(session, "SET lock_timeout = '1ms'").await.expect("a setting");
     }
     for (session, sql) in statements {
@@ -62,7 +62,8 @@ pub async fn play(
     None
 }
 
-/// What `runs` of such statements find, the same ones each time: nothing, or what `wrong` tells of the shortest that it can make.
+/// Passes `runs` random statement sequences to `wrong`, with a fixed seed. If `wrong` reports a fault, returns its
+/// description for the shrunk sequence.
 pub fn search(
     runs: u32,
     statement: impl Strategy<Value = Said>,

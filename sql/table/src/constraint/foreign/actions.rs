@@ -1,6 +1,7 @@
-//! CASCADE, SET NULL, SET DEFAULT: children go with their parents, or are changed.
+//! The referential actions CASCADE, SET NULL and SET DEFAULT, which delete or update the children of a removed key.
 //!
-//! Where no function can tell, the children of many keys are changed together. Otherwise each key gets a statement, as in PostgreSQL.
+//! If no trigger or function could observe the difference, the children of many keys are changed in one batch.
+//! Otherwise one SQL statement runs for each key, as in PostgreSQL.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -24,12 +25,13 @@ use crate::{
     write::{Certainty, Isolation, WriteOptions, target::Change},
 };
 
-/// What an action does to the children of one key. It needs no privilege and passes all policies.
+/// The SQL statement that applies a referential action to the children of one key. It bypasses privileges and row
+/// security.
 #[derive(Clone, Debug)]
 pub struct Statement {
-    /// Its text.
+    /// The statement's text.
     pub text: Arc<str>,
-    /// Its parameters.
+    /// The values and types of the statement's parameters.
     pub parameters: Vec<(Datum, ColumnType)>,
     /// The oid of the child table's owner. BEFORE triggers run as that role.
     pub owner: u32,
@@ -41,7 +43,7 @@ struct KeyAction<'a> {
     child: &'a Table,
     key: &'a ForeignKeyDescriptor,
     action: Action,
-    /// ON DELETE, not ON UPDATE.
+    /// True for ON DELETE, false for ON UPDATE.
     on_delete: bool,
 }
 
@@ -54,7 +56,8 @@ impl KeyAction<'_> {
         if self.deletes() { RowLockMode::KeyWrite } else { RowLockMode::NoKeyWrite }
     }
 
-    /// The statement. Its parameters are the old key, and for ON UPDATE CASCADE then the new key.
+    /// Returns the SQL text of the action. Its parameters are the old key, followed by the new key for ON UPDATE
+    /// CASCADE.
     fn text(self) -> String {
         let KeyAction { child, key, action, on_delete } = self;
         let name = |at: &usize| quoted(&child.columns[*at].name);
@@ -93,17 +96,20 @@ impl Integrity<'_> {
         let own = KeyAction { child, key, action: *action, on_delete: new.is_empty() };
         let catalog = &self.state.catalog;
         let (root, declared) = catalog.declared_key(child, key);
-        // An update may move rows between partitions, and statement triggers are those of the partitioned table.
+        // Run the action on the partitioned table if an update may move rows between partitions, or if that table's
+        // statement triggers must fire.
         let is_on_root = root.id != child.id && (!own.deletes() || self.fires_on_delete(root)?);
         if !is_on_root && !self.needs_statement(own)? {
             return self.change_children(queue, own, &events, settings).await;
         }
         if self.state.locking.isolation == Isolation::RepeatableRead {
-            // A statement reads the transaction's snapshot. Locking the newest children gives 40001 for later ones.
+            // The action's statement reads the transaction's snapshot and would miss newer children. Locking the
+            // current children first fails with 40001 if there are any.
             let mut children = self.children_of_removed(child, key, &events)?;
             while children.next_locked(&self.state.locking, own.lock_mode()).await?.is_some() {}
         }
-        // Each partition has an event. Those of the oldest constraint come first, and stand for all.
+        // Each partition has its own event. Only those of the oldest constraint, which come first, run the statement on
+        // the root.
         let partitions = catalog.descendants(root.id).into_iter().filter(|table| table.family.partitioned_by.is_none());
         let copies = partitions.flat_map(|table| table.foreign_keys.iter().map(move |key| (table, key)));
         let oldest = copies
@@ -118,7 +124,8 @@ impl Integrity<'_> {
             )?;
         }
         if own.action == Action::SetDefault {
-            // The default may be the key that has gone. This check belongs to the action, so it is never deferred.
+            // The default may equal the removed key, so check again. This check is part of the action and is never
+            // deferred.
             for event in &mut events {
                 if let EventKind::Removal { action, .. } = &mut event.kind {
                     *action = Action::NoAction;
@@ -134,7 +141,8 @@ impl Integrity<'_> {
         Ok(catalog.has_triggers(table.id) && names::around(table, catalog)?.fires(table.id, WriteKind::Delete, &[]))
     }
 
-    /// Triggers, defaults, domains, generated columns or functions of users take part in the action.
+    /// Whether the action must run as SQL, because triggers, defaults, domains, generated columns or user-defined
+    /// functions are involved.
     fn needs_statement(&self, action: KeyAction<'_>) -> SqlResult<bool> {
         let child = action.child;
         Ok(match action.deletes() {
@@ -197,7 +205,7 @@ impl Integrity<'_> {
         Ok(())
     }
 
-    /// For ON UPDATE CASCADE: the parents' new values, by the [`name_of`] their children's old values.
+    /// For ON UPDATE CASCADE, maps the [`name_of`] the children's old values to the parent's new values.
     fn new_keys<'e>(&self, action: KeyAction<'_>, events: &'e [Event]) -> SqlResult<BTreeMap<Bytes, &'e [Datum]>> {
         let (types, mut new_keys) = (types_of(action.child, &action.key.columns), BTreeMap::new());
         for (old, new) in removed_keys(events).filter(|_| !action.on_delete) {
@@ -227,7 +235,7 @@ impl Integrity<'_> {
         for ((at, value), referenced) in key.columns.iter().zip(*new).zip(&key.referenced) {
             let (from, to) = (parent.columns[*referenced].column_type, child.columns[*at].column_type);
             change.row[*at] = match from.pg_type {
-                // `character` without a length takes the parent's trailing blanks.
+                // A `character` column without a length keeps the parent's trailing blanks.
                 PgType::Bpchar if to == PgType::Bpchar.plain() => values::datum(values::value(value, from)?, to)?,
                 _ => exactly(value, from.pg_type, to, settings)?,
             };

@@ -1,4 +1,4 @@
-//! Checks: a child has its parent, and a key that has gone has no children.
+//! Foreign key checks: a written child has a parent, and a removed key has no children.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -27,7 +27,8 @@ impl Integrity<'_> {
     ) -> SqlResult<()> {
         let Some(parent) = self.state.catalog.by_id(key.parent) else { return Ok(()) };
         let types = types_of(parent, &key.referenced);
-        // Equal values are asked for once. A row has the position of its values in `wanted`, unless no parent can have them.
+        // Look up equal values only once. Each row records the position of its values in `wanted`, or `None` if no
+        // parent can have them.
         let (mut wanted, mut positions, mut rows) = (Vec::new(), BTreeMap::new(), Vec::with_capacity(events.len()));
         for event in events {
             if let EventKind::Reference { row_key, values } = &event.kind
@@ -53,7 +54,8 @@ impl Integrity<'_> {
             .map_or(Ok(()), |values| Err(orphan(child, parent, key, &values)))
     }
 
-    /// The values of the first of these rows that still has them. A row with other values has another event.
+    /// Returns the values of the first of `rows` that still has them. A row whose values have changed is checked by a
+    /// later event.
     async fn remaining(
         &self,
         child: &Table,
@@ -71,12 +73,12 @@ impl Integrity<'_> {
                 Some(row) if name_of(&at(&row, &key.columns), &types) == name_of(values, &types) => {
                     return Ok(Some(values.clone()));
                 }
-                // An orphan from before a constraint that is NOT VALID would be taken for the row.
+                // Do not search by value under a NOT VALID constraint: an older orphan could be mistaken for this row.
                 Some(_) if !key.validated || child.primary_key.is_none() => {}
                 _ => vanished.push(values.clone()),
             }
         }
-        // Such a row may have another key by now.
+        // A row that was not found may have moved to another primary key, so search for it by value.
         let mut children = self.children(child, key, &vanished)?;
         while let Some(found) = children.next().await? {
             if let Some(first) = found.first() {
@@ -86,7 +88,8 @@ impl Integrity<'_> {
         Ok(None)
     }
 
-    /// Checks a group of [`EventKind::Removal`] from `parent`. NO ACTION accepts a key that the parent has again; RESTRICT does not.
+    /// Checks a group of [`EventKind::Removal`] events of `parent`. NO ACTION accepts a key that exists in the parent
+    /// again; RESTRICT does not.
     pub(in crate::constraint) async fn check_removals(
         &self,
         parent: &Table,
@@ -121,7 +124,7 @@ fn listed(table: &TableDescriptor, columns: &[usize], values: &[Datum]) -> Strin
     format!("Key ({})=({})", names(table, columns), values.join(", "))
 }
 
-/// 23503 for a row without a parent.
+/// Returns error 23503 for a row without a parent.
 pub fn orphan(
     child: &Arc<TableDescriptor>,
     parent: &TableDescriptor,
@@ -137,7 +140,7 @@ pub fn orphan(
     violation(child, key, message, detail)
 }
 
-/// 23503 for a key that is gone and has children.
+/// Returns error 23503 for a removed key that is still referenced.
 pub fn referenced(
     child: &TableDescriptor,
     parent: &TableDescriptor,

@@ -1,4 +1,4 @@
-//! Children: the rows that reference a key. One request a region finds those of many keys.
+//! Finds children: the rows that reference a key. One request per region finds the children of many keys.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -22,22 +22,22 @@ use crate::{
     write::{Isolation, RowLocking, Target, locking::RowVersion, target::Change},
 };
 
-/// Spans of one request.
+/// Maximum number of key spans in one request.
 const SPANS_AT_ONCE: usize = 1024;
-/// Children that are fetched or locked together.
+/// Maximum number of children that are fetched or locked in one batch.
 const ROWS_AT_ONCE: usize = 1024;
-/// The same for the first request: one child is enough to refuse a statement.
+/// The size of the first batch. It is smaller, because one child is enough to fail a statement.
 const FIRST_ROWS: usize = 64;
 
-/// The position in [`Target::indexes`] of the index whose first columns are most of the key's, `None` for the primary key; and
-/// those columns. `readable` says which indexes may be read.
+/// Chooses the index whose leading columns cover most of the foreign key's columns. Returns its position in
+/// [`Target::indexes`] (`None` for the primary key) and those columns. Only public indexes of `readable` qualify.
 fn best_index(
     target: &Target,
     readable: &TableDescriptor,
     key: &ForeignKeyDescriptor,
     parent: Option<&Table>,
 ) -> (Option<usize>, Vec<usize>) {
-    // Of a parent's key such as (tenant, id), the last column is expected to narrow most.
+    // On a tie, prefer an index with the last column of the parent's key: in (tenant, id) it is the most selective.
     let last = parent.and_then(|parent| key.referenced.iter().position(|at| Some(at) == parent.key.last()));
     let rank = |leading: &[usize]| (leading.len(), last.is_some_and(|place| leading.contains(&key.columns[place])));
     let mut best = (None, Vec::from_iter(readable.key.iter().copied().take_while(|at| key.columns.contains(at))));
@@ -51,7 +51,7 @@ fn best_index(
     best
 }
 
-/// Reads the children of some keys. A child is a [`Change`] without an old row.
+/// A scan for the children of some keys. Each child is returned as a [`Change`] without an old row.
 pub(super) struct ChildScan<'a> {
     pub target: Arc<Target>,
     /// A fresh snapshot, with the transaction's writes up to the start of the scan.
@@ -60,9 +60,9 @@ pub(super) struct ChildScan<'a> {
     types: Vec<PgType>,
     /// The [`name_of`] each wanted key.
     names: BTreeSet<Bytes>,
-    /// Position in [`Target::indexes`].
+    /// The scanned index's position in [`Target::indexes`], or `None` for the primary key.
     index: Option<usize>,
-    /// All that the spans hold are children, but for long texts that begin alike.
+    /// Whether the spans hold only children, apart from truncated long texts with the same prefix.
     is_exact: bool,
     is_unpublished: bool,
     spans: VecDeque<KeyRange>,
@@ -72,7 +72,7 @@ pub(super) struct ChildScan<'a> {
 }
 
 impl ChildScan<'_> {
-    /// The keys of the next candidates, with their values unless they come from an index.
+    /// Returns the row keys of the next candidates, and their values unless the scan reads an index.
     async fn next_candidates(&mut self) -> SqlResult<Option<(Vec<Bytes>, Vec<Option<Bytes>>)>> {
         while self.pairs.is_empty() {
             if self.spans.is_empty() {
@@ -101,7 +101,7 @@ impl ChildScan<'_> {
         Ok(is_child.then_some(Change { old_key, old: Vec::new(), row }))
     }
 
-    /// The next children as the snapshot has them, perhaps none. `None` at the end.
+    /// Returns the next batch of children as of the snapshot, which may be empty. `None` at the end.
     pub async fn next(&mut self) -> SqlResult<Option<Vec<Change>>> {
         let Some((keys, mut values)) = self.next_candidates().await? else { return Ok(None) };
         if self.index.is_some() {
@@ -114,11 +114,12 @@ impl ChildScan<'_> {
             .map(Some)
     }
 
-    /// The same, locked and as they are now. 40001 for a child that is newer than the transaction's one snapshot.
+    /// Like `next`, but locks the children and returns their latest versions. At REPEATABLE READ and above, fails with
+    /// 40001 for a child that is newer than the transaction's snapshot.
     pub async fn next_locked(&mut self, locking: &RowLocking, mode: RowLockMode) -> SqlResult<Option<Vec<Change>>> {
         let keys = match (self.is_unpublished, self.is_exact) {
             (true, _) => return self.next().await,
-            // The lock reads the row.
+            // No fetch is needed, because locking a row also returns it.
             (false, true) => self.next_candidates().await?.map(|(keys, _)| keys),
             (false, false) => self.next().await?.map(|rows| rows.into_iter().map(|row| row.old_key).collect()),
         };
@@ -140,7 +141,7 @@ impl ChildScan<'_> {
         Ok(children)
     }
 
-    /// A child, if there is one. A child that another transaction is about to remove is waited for.
+    /// Returns any one child. If another transaction is about to remove a child, waits for that transaction.
     pub async fn any(mut self, locking: &RowLocking) -> SqlResult<Option<Vec<Datum>>> {
         let lock = locking.request(RowLockMode::KeyShare, OnLocked::Wait);
         while let Some(children) = self.next().await? {
@@ -164,7 +165,7 @@ impl ChildScan<'_> {
 }
 
 impl Integrity<'_> {
-    /// The children of the old keys of [`crate::constraint::EventKind::Removal`].
+    /// Starts a scan for the children of the old keys of [`crate::constraint::EventKind::Removal`] events.
     pub(super) fn children_of_removed<'k>(
         &self,
         child: &Table,
@@ -175,7 +176,7 @@ impl Integrity<'_> {
         self.children(child, key, &wanted.collect::<SqlResult<Vec<_>>>()?)
     }
 
-    /// The rows of `child` that have one of these values in the columns of `key`.
+    /// Starts a scan for the rows of `child` that have one of the `wanted` values in the columns of `key`.
     pub(super) fn children<'k>(
         &self,
         child: &Table,
@@ -197,7 +198,7 @@ impl Integrity<'_> {
                 Ok(start) if starts.insert(start.clone()) => {
                     spans.push_back(KeyRange::new(start.clone(), prefix_end(&start)))
                 }
-                // No row has a key that is too long.
+                // A key that is too long cannot exist, so it has no children.
                 Err(error) if error.sqlstate != SqlState::PROGRAM_LIMIT_EXCEEDED => return Err(error),
                 _ => {}
             }

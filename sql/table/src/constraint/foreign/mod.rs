@@ -1,13 +1,15 @@
-//! FOREIGN KEY: a new child needs its parent, and the children of a key that has gone are refused, changed or deleted.
+//! FOREIGN KEY constraints. A new child row needs a parent, and removing a referenced key fails, or updates or deletes
+//! its children.
 //!
-//! Who removes a key holds its row FOR UPDATE, who adds a child holds the same row FOR KEY SHARE, until each has committed: so one
-//! of the two waits, and then sees what the other did. Children are looked for at a snapshot that is taken under the
-//! lock, parents are read as they are. A parent that somebody has not committed yet is not there, and is not waited for.
+//! A transaction that removes a key locks its row FOR UPDATE, and one that adds a child locks the same row FOR KEY
+//! SHARE, both until commit. So one of the two waits, and then sees the other's write. Children are searched at a
+//! snapshot taken under the lock, and parents are read at their latest version. An uncommitted parent counts as absent
+//! and is not waited for.
 //!
-//! A lock may go with its leader, and a child that came meanwhile leaves no trace on its parent's row: so the rows of keys that are
-//! removed are guarded, and their writes are refused without their locks.
+//! A row lock can be lost when the region's leader changes, and a child added meanwhile leaves no trace on its parent's
+//! row. So the rows of removed keys are guarded: their write fails if the lock was lost.
 //!
-//! A partitioned parent is asked in all its partitions at once, and the row is locked where it is found.
+//! A partitioned parent is searched in all its partitions concurrently, and the row is locked where it is found.
 //!
 //! Children are found by an index or primary key whose first columns are the constraint's; without one the whole table is read,
 //! as in PostgreSQL.
@@ -35,7 +37,7 @@ use crate::{
 };
 
 impl Integrity<'_> {
-    /// A table and one of its foreign keys, by their ids. `None` if either was dropped.
+    /// Looks up a table and one of its foreign keys by their ids. Returns `None` if either was dropped.
     pub(super) fn foreign_key(&self, child: u32, key: u32) -> Option<(&Table, &ForeignKeyDescriptor)> {
         let child = self.state.catalog.by_id(child)?;
         Some((child, child.foreign_keys.iter().find(|known| known.id == key)?))
@@ -45,7 +47,7 @@ impl Integrity<'_> {
         self.state.catalog.by_id(key.parent).ok_or_else(|| SqlError::internal("a foreign key without a parent"))
     }
 
-    /// The values that the children of a key have; `None` when it can have no children.
+    /// Converts a parent's key values to the types of the child's columns. Returns `None` if no child can have them.
     fn of_children(
         &self,
         child: &Table,
@@ -56,7 +58,8 @@ impl Integrity<'_> {
     }
 }
 
-/// Whether a written row gets an event for one of its foreign keys. A pending event keeps DDL off its table, even one for NULLs.
+/// Whether a written row needs an event for one of its foreign keys. A deferrable key gets one on every insert, even
+/// for NULLs, because a pending event must block DDL on the table.
 pub(super) fn needs_check(key: &ForeignKeyDescriptor, old: Option<&[Datum]>, new: &[Datum]) -> bool {
     match old {
         None if key.is_deferrable() => true,
@@ -65,18 +68,19 @@ pub(super) fn needs_check(key: &ForeignKeyDescriptor, old: Option<&[Datum]>, new
     }
 }
 
-/// Whether a row with these values of the key's columns must have a parent. Under MATCH FULL some may be NULL: such a row has none.
+/// Whether a row with these foreign key values must have a parent. Under MATCH FULL a partly NULL row must, and so
+/// always fails.
 fn needs_parent<'a>(key: &ForeignKeyDescriptor, values: impl IntoIterator<Item = &'a Datum>) -> bool {
     let nulls = values.into_iter().filter(|value| value.is_null()).count();
     nulls == 0 || (key.match_full && nulls < key.columns.len())
 }
 
-/// The values of a constraint's columns in a row, if it has to have a parent.
+/// Returns a row's values in the foreign key's columns, or `None` if the row needs no parent.
 pub fn child_values(key: &ForeignKeyDescriptor, row: &[Datum]) -> Option<Vec<Datum>> {
     Some(at(row, &key.columns)).filter(|values| needs_parent(key, values))
 }
 
-/// The values that a parent has to have; `None` when it cannot.
+/// Converts a child's values to the types of the parent's columns. Returns `None` if no parent can have them.
 pub fn parent_values(
     (child, parent): (&Table, &Table),
     key: &ForeignKeyDescriptor,
@@ -88,16 +92,17 @@ pub fn parent_values(
     converted(values, &types_of(child, &key.columns), &types_of(parent, &key.referenced))
 }
 
-/// The event for a row of `table` that has lost a key which the table `child` may reference.
+/// Returns the event for a change that removes a key of `table` which the table `child` may reference. `None` if no
+/// such key is removed.
 pub(super) fn removal(table: &Table, child: u32, key: &ForeignKeyDescriptor, change: RowChange<'_>) -> Option<Event> {
     let (old, new) = match change {
         RowChange::Insert(_) => return None,
         RowChange::Delete(old) => (old, None),
-        // For a foreign key on this partition alone, the row is deleted.
+        // If the foreign key references only this partition, a row that moves out of it counts as deleted.
         RowChange::Move(old, _) if key.parent == table.id => (old, None),
         RowChange::Update(old, new) | RowChange::Move(old, new) => (old, Some(new)),
     };
-    // An equal value that is spelled differently counts as changed, such as citext in another case.
+    // A value that is equal but not identical counts as changed, such as citext in another letter case.
     let is_kept = new.is_some_and(|new| key.referenced.iter().all(|at| is_identical(&old[*at], &new[*at])));
     if is_kept || key.referenced.iter().any(|at| old[*at].is_null()) {
         return None;
@@ -124,7 +129,7 @@ fn types_of(table: &Table, positions: &[usize]) -> Vec<PgType> {
     positions.iter().map(|at| table.columns[*at].column_type.pg_type).collect()
 }
 
-/// Bytes that are the same for values that are equal.
+/// Encodes values as a lookup key: equal values get equal bytes.
 fn name_of(values: &[Datum], types: &[PgType]) -> Bytes {
     let mut name = BytesMut::new();
     for (value, pg_type) in values.iter().zip(types) {
@@ -137,10 +142,10 @@ fn name_of(values: &[Datum], types: &[PgType]) -> Bytes {
     name.freeze()
 }
 
-/// Values as values of other types; `None` when those have no equal ones.
+/// Converts values to other types. Returns `None` if a value has no equal in its target type.
 fn converted(values: &[Datum], from: &[PgType], to: &[PgType]) -> SqlResult<Option<Vec<Datum>>> {
     let one = |(value, (from, to)): (&Datum, (&PgType, &PgType))| {
-        // `character` would take such a text for equal to one that its own type tells apart.
+        // `character` ignores trailing blanks, so it would match a value that the source type considers different.
         let is_padded =
             || from != to && to.below_domains() == PgType::Bpchar && text::without_padding(value, *from).ends_with(' ');
         match exactly(value, *from, to.plain(), &DEFAULT_SETTINGS) {
@@ -153,7 +158,7 @@ fn converted(values: &[Datum], from: &[PgType], to: &[PgType]) -> SqlResult<Opti
     values.iter().zip(from.iter().zip(to)).map(one).collect()
 }
 
-/// A value as a column of type `to` stores it. A value of another type goes by its text, so no cast rounds it.
+/// Converts a value for a column of type `to`. It goes through the value's text form, so that no cast rounds it.
 fn exactly(value: &Datum, from: PgType, to: ColumnType, settings: &FormatSettings) -> SqlResult<Datum> {
     if value.is_null() || (from == to.pg_type && from != PgType::Bpchar) {
         return to.fit(value.clone());

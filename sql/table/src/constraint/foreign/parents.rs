@@ -1,4 +1,4 @@
-//! Parents: whether they are there, and that they stay.
+//! Checks that the parent rows of a foreign key exist, and locks them so that their keys stay.
 
 use bytes::Bytes;
 use catalog::{
@@ -18,17 +18,17 @@ use crate::{
     write::locking::{MAX_ROUNDS, moved_away, restless},
 };
 
-/// How a constraint finds parents.
+/// Looks up the parent rows of one foreign key.
 pub struct Parents {
     form: KeyForm,
-    /// The secondary index it goes by; `None` for the primary key.
+    /// The referenced unique index, or `None` for the primary key.
     index: Option<IndexCodec>,
-    /// For each column of the form its place among the constraint's.
+    /// For each column of `form`, its position among the foreign key's columns.
     order: Vec<usize>,
 }
 
 impl Parents {
-    /// XX000 when the index is gone, which the catalog does not allow.
+    /// Prepares the lookup. Fails with XX000 if the referenced index is missing, which the catalog should prevent.
     pub fn new(parent: &TableDescriptor, key: &ForeignKeyDescriptor) -> SqlResult<Self> {
         let gone = || SqlError::internal(format!("constraint {} has lost its index", key.name));
         let (form, index) = match key.index {
@@ -44,14 +44,14 @@ impl Parents {
         Ok(Parents { form, index, order })
     }
 
-    /// Which of these keys the parent has, as `txn` sees it.
+    /// Returns for each key whether the parent table has it, as `txn` sees it.
     pub async fn present(&self, txn: &Txn, keys: &[Vec<Datum>]) -> SqlResult<Vec<bool>> {
         let keys = keys.iter().map(|values| self.key_of(values)).collect::<SqlResult<Vec<_>>>()?;
         let mut found = txn.get_many(&Vec::from_iter(keys.iter().flatten().cloned())).await?.into_iter();
         Ok(keys.iter().map(|key| key.is_some() && found.next().flatten().is_some()).collect())
     }
 
-    /// The key with these values of the referenced columns; `None` for one that is too long to exist.
+    /// Encodes values of the referenced columns as a key. Returns `None` if the key is too long to exist.
     fn key_of(&self, values: &[Datum]) -> SqlResult<Option<Bytes>> {
         let ordered: Vec<Datum> = self.order.iter().map(|place| values[*place].clone()).collect();
         match self.form.key_of(&ordered) {
@@ -62,7 +62,8 @@ impl Parents {
     }
 }
 
-/// The values of a foreign key in those `rows` of `child` that have no parent. Takes no locks. `txn` gives the reader for a storage id.
+/// Returns the foreign key values of those `rows` of `child` that have no parent. Takes no locks. `txn` returns the
+/// transaction that reads a storage id.
 pub async fn orphans<'t>(
     txn: impl Fn(u32) -> &'t Txn,
     catalog: &CatalogSnapshot,
@@ -83,8 +84,8 @@ pub async fn orphans<'t>(
 }
 
 impl Integrity<'_> {
-    /// Which of these keys no row of the parent has. The rows of the others are locked: they keep their keys until this
-    /// transaction ends.
+    /// Returns for each key whether it has no parent row. Locks the parents that exist, so that they keep their keys
+    /// until this transaction ends.
     pub(super) async fn missing(&self, key: &ForeignKeyDescriptor, keys: &[Vec<Datum>]) -> SqlResult<Vec<bool>> {
         let holders = self.state.catalog.holders(key)?;
         if let [(only, key)] = &holders[..] {
@@ -102,7 +103,7 @@ impl Integrity<'_> {
         Ok(missing)
     }
 
-    /// The same for one table with rows.
+    /// Like `missing`, for one unpartitioned table or one partition.
     async fn missing_in(
         &self,
         parent: &Table,
@@ -142,7 +143,7 @@ impl Integrity<'_> {
         Ok(missing)
     }
 
-    /// Which of these keys the parent has now, as far as this transaction sees.
+    /// Returns for each key whether the parent table has it, at a fresh snapshot with this transaction's writes.
     pub(super) async fn present(
         &self,
         parent: &Table,
@@ -160,7 +161,8 @@ impl Integrity<'_> {
         self.state.locking.isolation.keeps_snapshot()
     }
 
-    /// Locks the free parents of [`EventKind::Reference`] by their primary keys, so that their checks need no request.
+    /// Locks the parents of [`EventKind::Reference`] events by primary key in one batch, so that their checks need no
+    /// further request. Skips parents that others have locked.
     pub(in crate::constraint) async fn prefetch_parents(&self, events: &[&Event]) -> SqlResult<()> {
         if self.one_snapshot() || self.state.plant.has(Planted::SkipParentLock) {
             return Ok(());
@@ -184,13 +186,14 @@ impl Integrity<'_> {
         Ok(())
     }
 
-    /// Whether a parent is missing, if the transaction has written it or shares its lock. Only a stronger lock can be that of a free key.
+    /// Returns whether a parent is missing, if that is known without a request: the transaction has written the row, or
+    /// holds a share lock on it. Only stronger locks can be held on an absent key.
     fn is_known_missing(&self, txn: &Txn, key: &Bytes) -> Option<bool> {
         let is_shared = || txn.holds_row(key, RowLockMode::KeyShare) && !txn.holds_row(key, RowLockMode::NoKeyUpdate);
         txn.own(key).map(|value| value.is_none()).or_else(|| (!self.one_snapshot() && is_shared()).then_some(false))
     }
 
-    /// [`Self::lock_rows`] without asking for what is known.
+    /// Like [`Self::lock_rows`], but skips the keys whose state is already known.
     async fn lock_by_key(&self, txn: &Txn, keys: &[Bytes]) -> SqlResult<Vec<bool>> {
         let known = Vec::from_iter(keys.iter().map(|key| self.is_known_missing(txn, key)));
         let asked =
@@ -199,7 +202,8 @@ impl Integrity<'_> {
         Ok(known.into_iter().map(|known| known.or_else(|| answers.next()).unwrap_or(true)).collect())
     }
 
-    /// Locks rows by their keys; which of them are missing. Of rows that others have locked only those that are there are waited for.
+    /// Locks rows by key, and returns for each whether it is missing. Waits for another transaction's lock only if the
+    /// row exists.
     async fn lock_rows(&self, txn: &Txn, keys: &[Bytes]) -> SqlResult<Vec<bool>> {
         let mut rows = txn.lock_rows(keys, &self.key_share(OnLocked::Skip)).await?;
         let busy: Vec<usize> = (0..keys.len()).filter(|place| rows[*place].skipped).collect();
@@ -231,7 +235,8 @@ impl Integrity<'_> {
         Ok(missing)
     }
 
-    /// In a transaction with one snapshot a parent that came later is missing, and one that went is 40001.
+    /// Whether a locked parent counts as missing. At REPEATABLE READ and above, a parent inserted after the snapshot is
+    /// missing, and one deleted after it fails with 40001.
     async fn is_missing(&self, txn: &Txn, key: &Bytes, row: &LockedRow) -> SqlResult<bool> {
         if let Some(own) = txn.own(key) {
             return Ok(own.is_none());
@@ -246,7 +251,8 @@ impl Integrity<'_> {
         }
     }
 
-    /// The same by entries of a unique index: they say which rows to lock, and those whether they still have the values.
+    /// Like `lock_by_key`, through a unique index: reads the entries, locks their rows, and retries for rows that no
+    /// longer have the values.
     async fn lock_by_index(
         &self,
         txn: &Txn,
@@ -302,7 +308,7 @@ impl Integrity<'_> {
     }
 }
 
-/// 40001.
+/// Returns error 40001 for a referenced row that changed after the transaction's snapshot.
 pub(super) fn changed() -> SqlError {
     SqlError::serialization("Another transaction changed a referenced row since this one began.")
 }

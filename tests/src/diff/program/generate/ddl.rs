@@ -3,13 +3,13 @@
 use super::{Fact, Feature, Generator, RelationKind, Tree};
 
 impl Generator {
-    /// `scope` is `LOCAL ` or empty.
+    /// Generates SET TIME ZONE. `scope` is `LOCAL ` or empty.
     pub(super) fn set_time_zone(&self, scope: &str) -> Tree {
         sql!("SET {}TIME ZONE '{}'", scope, self.pick(&["UTC", "Asia/Tokyo", "America/Chicago"]))
             .with(Fact::ChangesResolution)
     }
 
-    /// Changes a setting that decides what statements mean, if the program has a feature with one.
+    /// Generates a SET of the time zone, role or search path, if the program has the matching feature.
     pub(super) fn setting(&self, in_block: bool) -> Option<Tree> {
         let scope = if in_block && self.chance(40) { "LOCAL " } else { "" };
         choose!(self;
@@ -21,7 +21,7 @@ impl Generator {
         )
     }
 
-    /// Creates an object whose name earlier definitions and statements use for another one.
+    /// Creates an object with the same name as one that earlier definitions and statements refer to.
     pub(super) fn namesake(&self) -> Vec<Tree> {
         let name = self.table().name;
         let table = |schema: &str| {
@@ -54,7 +54,7 @@ impl Generator {
         )
     }
 
-    /// One change of the schema. A change that would break most later statements comes with its repair.
+    /// Generates one schema change. A change that would break most later statements is followed by its repair.
     pub(super) fn schema_change(&self) -> Vec<Tree> {
         let table = self.table();
         let (name, other) = (&table.name, format!("other{}", self.fresh()));

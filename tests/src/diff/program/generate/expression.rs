@@ -47,7 +47,8 @@ impl Generator {
     /// An immutable expression without columns, as in a default or VALUES.
     pub(super) fn constant(&self, column: &str) -> Tree {
         let is_valid = self.chance(94);
-        // PostgreSQL checks the domains in a composite literal when it parses, and FlareDB when it runs. A cast makes both wait.
+        // PostgreSQL checks the domains in a composite literal at parse time, FlareDB at run time. A cast defers the
+        // check to run time in both.
         let literal = self.literal(column, is_valid) + if column == "pair" && !is_valid { "::text::pair" } else { "" };
         let has_functions = self.has(Feature::PureFunctions);
         choose!(self;
@@ -118,7 +119,7 @@ impl Generator {
         condition.or("true")
     }
 
-    /// A call that must happen once for each row. It stands only where SQL fixes the number of calls.
+    /// A call that must be evaluated once per row. Use it only where SQL fixes the number of calls.
     pub(super) fn volatile_call(&self, argument: Tree) -> Tree {
         let call = choose!(self;
             6 => sql!("note({})", argument),

@@ -1,8 +1,9 @@
 //! Generates a program from a seed.
 //!
-//! Each program draws a subset of the features, so that those few meet often (swarm testing). All its relations have the same columns,
-//! so any statement can name a table, a partition, a view or a later namesake. Values come from small ranges, so that statements collide.
-//! The model does not follow errors and rollbacks: a statement may name an object that is gone, and must then fail on both servers.
+//! Each program uses a random subset of the features, so that those few interact often (swarm testing). All its
+//! relations have the same columns, so any statement can name a table, a partition, a view or a later table of the same
+//! name. Values come from small ranges, so that statements collide. The generator does not track errors and rollbacks:
+//! a statement may name an object that no longer exists, and must then fail on both servers.
 
 /// A tree from a template with `{}` for each argument. An argument is a tree or anything that can be displayed.
 macro_rules! sql {
@@ -39,7 +40,7 @@ use super::{
 };
 use crate::diff::tree::Tree;
 
-/// The most tables of a program, without partitions, children and namesakes.
+/// The maximum number of tables in a program, not counting partitions, children and tables of the same name.
 pub const TABLES_MAX: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -142,14 +143,14 @@ struct Generator {
     steps: Vec<Step>,
 }
 
-/// The program of a seed.
-/// `columnar` is the value of `flaredb.columnar` in its sessions; with `auto` the seed decides.
+/// Generates the program for `seed`. `columnar` is the value of `flaredb.columnar` in its sessions; with `auto` the
+/// seed decides.
 pub fn generate(seed: u64, columnar: &'static str) -> Vec<Step> {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     let drawn = FEATURES.into_iter().filter(|(_, percent)| random.random_ratio(*percent, 100));
     let mut features: Vec<Feature> = drawn.map(|(feature, _)| feature).collect();
     if features.contains(&Feature::LargeTable) {
-        // A call for each row of a large table takes longer than many programs.
+        // A function call for each row of a large table would take longer than many whole programs.
         features
             .retain(|feature| !matches!(feature, Feature::Triggers | Feature::VolatileFunctions | Feature::Routines));
     }
@@ -192,17 +193,17 @@ impl Generator {
         self.pick(&Vec::from_iter(possible.flat_map(|(at, (weight, _))| std::iter::repeat_n(at, *weight))))
     }
 
-    /// A clause that is there in `percent` of all cases, and that shrinking may remove.
+    /// Generates a clause with a probability of `percent`. Shrinking may remove it.
     fn maybe<T: Into<Tree>>(&self, percent: u32, clause: impl FnOnce() -> T) -> Tree {
         if self.chance(percent) { clause().into().or("") } else { "".into() }
     }
 
-    /// `percent` in programs with the feature, and 0 in others.
+    /// Returns `percent` if the program has the feature, and 0 otherwise.
     fn share(&self, feature: Feature, percent: u32) -> u32 {
         if self.has(feature) { percent } else { 0 }
     }
 
-    /// Between one and `most` items, of which shrinking keeps one at least.
+    /// Generates a list of 1 to `most` items. Shrinking keeps at least one.
     fn several(&self, separator: &'static str, most: u32, item: impl Fn() -> Tree) -> Tree {
         Tree::list(separator, 1, (0..self.between(1, most)).map(|_| item()))
     }

@@ -3,14 +3,14 @@
 use super::{Fact, Feature, Generator, Relation, RelationKind, Tree};
 
 impl Generator {
-    /// A relation's name, perhaps with its schema.
+    /// A relation's name, sometimes qualified with its schema.
     pub(super) fn name(&self, relation: &Relation) -> Tree {
         let schema = self.maybe(self.share(Feature::Namesakes, 8), || "public.");
         let name = sql!("{}{}", schema, &relation.name).with(Fact::Uses(relation.name.clone()));
         if relation.kind == RelationKind::Partition { name.with(Fact::NamesPartition) } else { name }
     }
 
-    /// A relation's name, perhaps with ONLY.
+    /// A relation's name, sometimes with ONLY.
     pub(super) fn scan(&self, relation: &Relation) -> Tree {
         let percent = if relation.kind == RelationKind::Table { self.share(Feature::Inheritance, 30) } else { 0 };
         sql!("{}{}", self.maybe(percent, || "ONLY "), self.name(relation))
@@ -20,7 +20,7 @@ impl Generator {
         self.scan(relation).with(Fact::Reads(relation.table))
     }
 
-    /// Whether no two rows of the relation can have the same `id`.
+    /// Returns whether `id` is unique in the relation.
     pub(super) fn is_keyed(&self, relation: &Relation) -> bool {
         relation.keys.contains(&"id") && !self.has(Feature::Inheritance)
     }
@@ -101,7 +101,7 @@ impl Generator {
         )
     }
 
-    /// A query over distinct values that are left open. Its answer is certain nevertheless.
+    /// A query over an unspecified set of distinct values, whose answer is nevertheless fixed.
     fn invariant_query(&self, source: Tree) -> Tree {
         let values = choose!(self;
             1 => sql!("SELECT DISTINCT x.id AS v FROM {} x LIMIT 2", source),

@@ -3,7 +3,7 @@
 use super::{Fact, Feature, Generator, Relation, RelationKind, Tree};
 
 impl Generator {
-    /// The rest of CREATE FUNCTION for a function that returns one expression, in one of the languages.
+    /// The language and body of a CREATE FUNCTION that returns `result`, in a randomly chosen language.
     pub(super) fn function_body(&self, result: impl Into<Tree>) -> Tree {
         let result: Tree = result.into();
         choose!(self;
@@ -13,7 +13,8 @@ impl Generator {
         )
     }
 
-    /// Immutable functions and types. Calls do not match the parameter types exactly, so a later overload would match better.
+    /// Creates immutable functions and types. Calls do not match the parameter types exactly, so that an overload
+    /// created later can match better.
     pub(super) fn pure_functions(&mut self) {
         let has_functions = self.has(Feature::PureFunctions);
         if has_functions {
@@ -108,7 +109,8 @@ impl Generator {
         self.emit(trigger.with(Fact::AttachesTo(target.table)).with(Fact::Uses(name)));
     }
 
-    /// No action skips or redirects the work of a foreign key, since that leaves orphans in PostgreSQL too.
+    /// Generates one statement of a trigger function. It never skips or redirects a foreign key's action, since that
+    /// leaves orphans in PostgreSQL too.
     fn trigger_action(&self, target: &Relation, is_row: bool, is_before: bool) -> Tree {
         let log =
             |detail: Tree| sql!("INSERT INTO log VALUES (concat_ws(' ', TG_NAME, TG_OP, TG_TABLE_NAME), {});", detail);
@@ -128,7 +130,7 @@ impl Generator {
                 "IF {}{} THEN RETURN NULL; END IF;",
                 if self.has(Feature::ForeignKeys) { "TG_OP = 'INSERT' AND " } else { "" }, self.predicate("NEW.").or("true"),
             ),
-            // Only earlier tables are written, so triggers do not fire each other for ever.
+            // A trigger writes only to earlier tables, so triggers cannot fire each other endlessly.
             4 if is_row && target.table > 0 =>
                 sql!("UPDATE t{} SET n = n + 1 WHERE id = coalesce(NEW.ref, OLD.ref);", target.table - 1)
                     .with(Fact::Writes(target.table - 1)),
@@ -176,7 +178,7 @@ impl Generator {
                 sql!("SELECT x.id INTO result {}{}{};", ordered(), limit, self.maybe(locking, || self.locking_clause(&relation)))
             },
             1 => sql!("FOR r IN SELECT x.id, x.n {} LIMIT 3 LOOP INSERT INTO log VALUES ('loop', r); {}; END LOOP;", ordered(), self.write().or("NULL")),
-            // The handler takes every error that a row can cause, because any of them may come first.
+            // The handler catches every error that a row can cause, because any of them may come first.
             3 => sql!(
                 "BEGIN {}; {}EXCEPTION WHEN integrity_constraint_violation OR raise_exception OR cardinality_violation \
                  OR with_check_option_violation OR insufficient_privilege THEN result := -1; END;",

@@ -2,7 +2,7 @@
 
 use super::{Fact, Feature, Generator, Relation, RelationKind, TABLES_MAX, TableId, Tree};
 
-/// Rows of a large table. With their padding they pass the 1 MiB and the 1,000 rows from which FlareDB plans otherwise.
+/// The row count of a large table. With padding it exceeds 1 MiB and 1,000 rows, above which FlareDB plans differently.
 const LARGE_ROWS: u32 = 1_100;
 
 /// Adds one object to the schema.
@@ -71,7 +71,8 @@ impl Generator {
         sql!("{} {}{}{}", column, type_name, default, self.maybe(if column == "n" { 8 } else { 0 }, || " NOT NULL"))
     }
 
-    /// A check that the initial rows pass. It holds for the superuser whenever it held for the writer, as the integrity check needs.
+    /// A CHECK constraint that the initial rows satisfy. Any row that passed for its writer also passes for the
+    /// superuser, which the integrity check requires.
     pub(super) fn check(&self) -> Tree {
         let condition = choose!(self;
             3 => sql!("n BETWEEN 0 AND {}", self.between(5, 12)),

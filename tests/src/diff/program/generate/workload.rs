@@ -5,10 +5,10 @@ use std::collections::VecDeque;
 use super::{Fact, Feature, Generator, Tree};
 use crate::diff::program::step::{Action, Isolation, Step};
 
-/// No further episode begins after so many steps.
+/// No new episode begins once the workload has this many steps.
 const WORKLOAD_STEPS: usize = 24;
 
-/// What the generator knows of a session.
+/// The generator's model of a session's state.
 #[derive(Default)]
 struct SessionModel {
     name: char,
@@ -45,7 +45,7 @@ impl Generator {
         }
     }
 
-    /// The first session opens a block and runs a statement. Then the steps of all sessions mix.
+    /// The first session opens a block and runs a statement. Then the steps of all sessions interleave.
     fn interleaving(&self, sessions: &mut [SessionModel]) -> Vec<Step> {
         let mut first = VecDeque::from(self.transaction(&mut sessions[0], false));
         let mut steps = Vec::from_iter(first.drain(..2));
@@ -82,7 +82,7 @@ impl Generator {
         steps
     }
 
-    /// One statement, or a few that belong together. `is_alone` says that no other session has an open block.
+    /// One statement, or a few that belong together. `is_alone` means that no other session has an open block.
     fn operation(&self, session: &mut SessionModel, is_alone: bool) -> Vec<Step> {
         let (name, in_block) = (session.name, session.in_block);
         let all = |trees: Vec<Tree>| Vec::from_iter(trees.into_iter().map(|tree| Step::simple(name, tree)));
@@ -126,7 +126,7 @@ impl Generator {
         steps
     }
 
-    /// Prepares a statement by the protocol or by PREPARE, and runs it for the first time.
+    /// Prepares a statement with the extended protocol or with PREPARE, and runs it once.
     fn prepare(&self, session: &mut SessionModel) -> Vec<Step> {
         let (name, tree) = (format!("p{}", self.fresh()), self.with_parameter(|| self.statement()));
         let steps = match self.chance(50) {
@@ -169,7 +169,8 @@ impl Generator {
         sql!("FETCH {} FROM {}", direction, cursor).with(Fact::Uses(cursor.to_owned()))
     }
 
-    /// Sequences do not roll back, so they stay out of statements that may fail after an unspecified number of rows.
+    /// A statement that uses the sequence. Sequences do not roll back, so they are never used in statements that may
+    /// fail after an unspecified number of rows.
     fn sequence_statement(&self) -> Tree {
         choose!(self;
             3 => sql!("SELECT nextval('seq')"),
