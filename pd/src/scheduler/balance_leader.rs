@@ -2,15 +2,15 @@
 //! moves to a store that already has more load.
 //!
 //! Three kinds of leader stay: one that affinity binds to its store (`colocate_leader`); one in use on PD's store,
-//! where commits get timestamps without a message (only `hot_region` moves it); and one that would leave the stores
-//! that its placement policy prefers.
+//! where commits get timestamps without a message, unless that store is overloaded; and one that would leave the
+//! stores that its placement policy prefers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use proto::{PD_REGION, RegionId, StoreId};
 
 use crate::{
-    cluster::RegionView,
+    cluster::{Cpu, RegionView},
     operator::{Kind, Plan, Step},
     placement::plan as make,
     scheduler::hot_region,
@@ -37,8 +37,9 @@ pub fn plan(survey: &Survey<'_>) -> Vec<Plan> {
 
 fn transfers_of<'a>(survey: &Survey<'a>, from: StoreId) -> Transfers<'a> {
     let mut transfers = Transfers::new();
-    let is_pd = survey.region(PD_REGION).is_some_and(|pd| pd.is_led_by(from));
-    for view in survey.cluster.led_by(from).filter(|view| !is_pd || view.affinity.is_none()) {
+    let keeps_used = survey.region(PD_REGION).is_some_and(|pd| pd.is_led_by(from))
+        && survey.site(from).is_some_and(|site| site.cpu != Cpu::Overloaded);
+    for view in survey.cluster.led_by(from).filter(|view| !keeps_used || view.affinity.is_none()) {
         let followers = view.voters().map(|peer| peer.store).filter(|to| *to != from);
         let mut heirs = followers.filter(|to| survey.may_lead(view, *to)).peekable();
         if heirs.peek().is_some() && survey.is_movable(view) && !survey.is_bound(view) {

@@ -114,6 +114,8 @@ struct Open {
     read_only: bool,
     /// Start timestamps of the transactions that this DEFERRABLE transaction waits for to get a safe snapshot.
     blockers: Vec<u64>,
+    /// See `SessionStatus::xid`.
+    xid: u64,
 }
 
 impl Backends {
@@ -310,7 +312,7 @@ impl Backend {
     /// Records the start of a transaction.
     pub(crate) fn begins(&self, start_ts: Timestamp, (isolation, read_only): (Isolation, bool), started_us: u64) {
         self.activity.lock().transaction =
-            Some(Open { started_us, start_ts, isolation, read_only, blockers: Vec::new() });
+            Some(Open { started_us, start_ts, isolation, read_only, blockers: Vec::new(), xid: 0 });
     }
 
     /// Marks the open transaction as read-only.
@@ -330,11 +332,22 @@ impl Backend {
         self.activity.lock().transaction = None;
     }
 
+    /// The id of the open transaction; 0 if it has none.
+    pub(crate) fn xid(&self) -> u64 {
+        self.activity.lock().transaction.as_ref().map_or(0, |open| open.xid)
+    }
+
+    /// Publishes the id of the open transaction to the snapshots of other sessions.
+    pub(crate) fn set_xid(&self, xid: u64) {
+        self.activity.lock().transaction.iter_mut().for_each(|open| open.xid = xid);
+    }
+
     fn status(&self) -> SessionStatus {
         let activity = self.activity.lock();
         let open = activity.transaction.as_ref();
         SessionStatus {
             pid: self.pid,
+            xid: open.map_or(0, |open| open.xid),
             admission_wait: self.cancel.admission_wait(),
             progress: activity.progress.clone(),
             read_only: open.is_some_and(|open| open.read_only),

@@ -620,21 +620,22 @@ fn keys_missing(parent: &TableDescriptor, table: &TableDescriptor) -> Vec<index:
     let keys = |of: &TableDescriptor, all: bool| {
         let indexes = of.public_indexes().filter(|index| index.constraint || (all && index.unique)).map(|index| {
             let columns = Vec::from_iter(index.columns.iter().map(|column| column.at));
-            (names(of, &columns), index.nulls_distinct, index.deferral)
+            (names(of, &columns), index.nulls_distinct, index.deferral, index.hash_shards)
         });
-        Vec::from_iter(of.primary_key.iter().map(|_| (names(of, &of.key), true, Deferral::Never)).chain(indexes))
+        let primary_key = of.primary_key.iter().map(|_| (names(of, &of.key), true, Deferral::Never, of.hash_shards));
+        Vec::from_iter(primary_key.chain(indexes))
     };
     let own = keys(table, true);
     let missing =
         keys(parent, false).into_iter().filter(|key| !own.iter().any(|own| (&own.0, own.1) == (&key.0, key.1)));
-    let unique = |(columns, nulls_distinct, deferral): (Vec<String>, bool, Deferral)| index::Unique {
+    let unique = |(columns, nulls_distinct, deferral, hash_shards): (Vec<String>, bool, Deferral, u8)| index::Unique {
         name: None,
         columns: columns.iter().filter_map(|name| table.position(name)).collect(),
         included: Vec::new(),
         nulls_distinct,
         deferral,
         primary: false,
-        hash_shards: 0,
+        hash_shards,
     };
     missing.map(unique).collect()
 }

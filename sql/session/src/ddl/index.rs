@@ -211,7 +211,7 @@ pub async fn create(
     if special_index::is_special(create, &table) {
         if super::hint::hash_shards(&create.parameters)?.0 > 0 {
             return Err(SqlError::unsupported(
-                "a hash-sharded index other than a btree over plain columns of all rows",
+                "a hash-sharded index with an expression, a collation, a predicate or another method than btree",
             ));
         }
         let taken = create.name.clone().filter(|name| pending.catalog.has_relation(&table.schema, name));

@@ -30,7 +30,8 @@ use table::expression::Expression;
 pub fn is_special(create: &CreateIndex, table: &TableDescriptor) -> bool {
     let is_plain = |name: &str| {
         let of = table.position(name).map(|at| table.columns[at].column_type);
-        of.is_none_or(|of| !of.is_opaque() || create.unique || pg::types::is_of_extension(of.pg_type.oid()))
+        let has_column_keys = create.unique || super::hint::hash_shards(&create.parameters).is_ok_and(|(n, _)| n > 0);
+        of.is_none_or(|of| !of.is_opaque() || has_column_keys || pg::types::is_of_extension(of.pg_type.oid()))
     };
     create.predicate.is_some()
         || create.method != "btree"

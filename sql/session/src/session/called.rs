@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 use catalog::{
     access::SequenceUse,
     error::{Severity, SqlError, SqlResult, SqlState},
-    types::{Datum, FormatSettings, PgType, Text, opaque},
+    types::{Datum, PgType},
 };
 use proto::wire::SignalRequest;
 
@@ -22,9 +22,6 @@ use crate::{
 const MAX_WAIT: Duration = Duration::from_secs(365 * 24 * 3600);
 /// How often `pg_terminate_backend` checks whether the session has ended.
 const TERMINATION_POLL: Duration = Duration::from_millis(20);
-/// The `pg_type.oid` of `pg_snapshot` and `txid_snapshot`.
-const PG_SNAPSHOT: u32 = 5038;
-const TXID_SNAPSHOT: u32 = 2970;
 const MICROS_A_DAY: i64 = 24 * 3600 * 1_000_000;
 /// The settings that belong to the transaction, and that `set_config` cannot change.
 const OF_TRANSACTION: [&str; 3] = ["transaction_isolation", "transaction_read_only", "transaction_deferrable"];
@@ -83,9 +80,10 @@ impl Session {
             "pg_postmaster_start_time" | "pg_conf_load_time" => {
                 Ok(Datum::TimestampTz(self.gateway.started_us() as i64))
             }
-            "pg_current_xact_id" | "txid_current" | "pg_current_snapshot" | "txid_current_snapshot" => {
-                self.transaction_id(name).await
-            }
+            "txid_current" => Ok(Datum::Int8(self.xid().await?.cast_signed())),
+            "pg_current_xact_id" => Ok(Datum::Other(self.xid().await?.to_be_bytes().to_vec().into())),
+            "txid_current_snapshot" => self.xid_snapshot(super::xid::TXID_SNAPSHOT).await,
+            "pg_current_snapshot" => self.xid_snapshot(super::xid::PG_SNAPSHOT).await,
             _ if name.ends_with("_size") => self.size(name, arguments).await,
             "pg_sequence_last_value" => self.last_value(&arguments[0]).await,
             _ => match Locking::named(name) {
@@ -132,23 +130,6 @@ impl Session {
         let message = format!("backend with PID {pid} did not terminate within {timeout_ms} milliseconds");
         self.backend.notice(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
         Ok(Datum::Bool(false))
-    }
-
-    /// Returns the transaction's id or snapshot. The id is the start timestamp, and the snapshot lists no running
-    /// transactions.
-    async fn transaction_id(&mut self, name: &str) -> SqlResult<Datum> {
-        let (reader, _) = self.reader().await?;
-        let id = reader.main().start_ts().0;
-        let snapshot = |oid| match PgType::from_oid(oid) {
-            Some(of) => opaque::parse(&Text::from(format!("{id}:{id}:")), of.plain(), &FormatSettings::default()),
-            None => Err(SqlError::internal("a snapshot has no type")),
-        };
-        match name {
-            "pg_current_snapshot" => snapshot(PG_SNAPSHOT),
-            "txid_current_snapshot" => snapshot(TXID_SNAPSHOT),
-            "txid_current" => Ok(Datum::Int8(id as i64)),
-            _ => Ok(Datum::Other(id.to_be_bytes().to_vec().into())),
-        }
     }
 
     /// Returns the last value that a sequence has issued; NULL before the first one.

@@ -154,8 +154,13 @@ impl Session {
     fn set_isolation(&mut self, isolation: Isolation) -> SqlResult<()> {
         let open = self.open(false)?;
         if open.txn.is_some() && open.isolation != isolation {
-            let message = "SET TRANSACTION ISOLATION LEVEL must be called before any query";
-            return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+            if !open.unread {
+                let message = "SET TRANSACTION ISOLATION LEVEL must be called before any query";
+                return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+            }
+            if [open.isolation, isolation].contains(&Isolation::Serializable) {
+                return Err(SqlError::unsupported("changing to or from SERIALIZABLE after LOCK TABLE"));
+            }
         }
         open.isolation = isolation;
         Ok(())

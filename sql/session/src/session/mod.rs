@@ -87,6 +87,7 @@ mod temporary;
 mod transaction;
 mod triggers;
 mod write_host;
+mod xid;
 mod zone;
 
 use std::{collections::BTreeMap, sync::Arc};
