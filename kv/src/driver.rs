@@ -79,6 +79,8 @@ pub trait Pd: Send + Sync + 'static {
     async fn regions(&self, range: &KeyRange, limit: u32) -> Result<Vec<RegionStatus>, PdError>;
     /// All stores.
     async fn stores(&self) -> Result<Vec<StoreStatus>, PdError>;
+    /// The current cluster version, which says which formats may be written.
+    async fn cluster_version(&self) -> Result<proto::wire::ClusterVersion, PdError>;
     /// Returns PD's running operators, and with `finished` also the recently finished ones.
     async fn operators(&self, finished: bool) -> Result<Vec<OperatorStatus>, PdError>;
     /// Asks PD to split regions at `keys`. Returns the ids of the operators; none if all keys are already region

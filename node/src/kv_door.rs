@@ -10,6 +10,8 @@ use proto::{
     wire::{KvRequest, KvResponse, RegionError, kv_request::Body as Asked, kv_response::Body},
 };
 
+use tracing::Instrument;
+
 use crate::{
     AddressBook, CallError, NodeRpc,
     load::{Counted, LoadMeter},
@@ -102,6 +104,23 @@ impl KvDoor {
     }
 }
 
+/// The name of a call in a trace, such as `kv.Prewrite`.
+fn span_name(request: &KvRequest) -> String {
+    /// Keeps the first piece of a `Debug` output, which is the variant's name, and stops the rest.
+    struct VariantName(String);
+    impl std::fmt::Write for VariantName {
+        fn write_str(&mut self, name: &str) -> std::fmt::Result {
+            self.0.push_str(name);
+            Err(std::fmt::Error)
+        }
+    }
+    let mut name = VariantName("kv.".to_owned());
+    if let Some(body) = &request.body {
+        let _ = std::fmt::write(&mut name, format_args!("{body:?}"));
+    }
+    name.0
+}
+
 fn refused(error: RegionError) -> KvResponse {
     KvResponse { region_error: Some(error), ..KvResponse::default() }
 }
@@ -113,13 +132,15 @@ impl Rpc for KvDoor {
         header.cluster_id = self.cluster.0;
         header.protocol_version = PROTOCOL_VERSION;
         (header.caller_store, header.caller_boot) = (self.store.0, self.boot_id);
+        let region = header.region_id;
+        let span = raftstore::child_span!("kv.call", otel.name = span_name(&request), store = store.0, region);
         if store == self.store {
             let counted = Counted::of(&request);
-            let reply = self.service.call(request).await;
+            let reply = self.service.call(request).instrument(span).await;
             self.count(counted, &reply.response);
             return Ok(reply);
         }
-        Box::pin(self.remote(store, request)).await
+        Box::pin(self.remote(store, request)).instrument(span).await
     }
     fn local_store(&self) -> Option<StoreId> {
         Some(self.store)

@@ -45,6 +45,7 @@ pub mod runner;
 pub mod split_keys;
 pub mod steps;
 pub mod verify;
+pub mod version;
 pub mod warm_up;
 
 pub use ::pd::{GcRules, MERGE_PART, Rules};
@@ -55,3 +56,4 @@ pub use pd::{PdClient, heartbeat::DiskSpace};
 pub use public_kv::PublicKv;
 pub use rpc::{CallError, FrameSender, NodeRpc};
 pub use runner::{CpuProbe, DiskProbe, StoreRunner, StoreThreads};
+pub use version::NodeVersion;

@@ -15,7 +15,11 @@ use raftstore::engine::EngineError;
 
 use crate::{
     NodeRpc,
-    founding::{Answers, Founding, Step, record::Founder, show_uuid},
+    founding::{
+        Answers, Founding, Step,
+        record::{Founder, Proposal},
+        show_uuid,
+    },
     identity::Identity,
 };
 
@@ -83,10 +87,10 @@ enum Next {
 impl Membership {
     /// Creates the membership of a data directory at `address`. `cluster_id` and `user_regions` are used if this node
     /// composes the founding record.
-    pub fn new(identity: Identity, address: String, join: &[String], cluster_id: u64, user_regions: u32) -> Self {
+    pub fn new(identity: Identity, address: String, join: &[String], proposal: Proposal) -> Self {
         let me = Founder { address: address.clone(), uuid: identity.uuid.clone() };
         let (held, started) = (identity.record.clone(), identity.store.is_some());
-        let founding = Founding::new(me, join, (cluster_id, user_regions), held, started);
+        let founding = Founding::new(me, join, proposal, held, started);
         Membership { address, state: Mutex::new(State { founding, identity }) }
     }
 

@@ -115,6 +115,8 @@ pub struct Drivers {
     pub disk: DiskProbe,
     /// The CPU time of the process.
     pub cpu: CpuProbe,
+    /// The build, and the cluster version in the data directory.
+    pub version: Arc<crate::NodeVersion>,
 }
 
 /// Why a node did not start.
@@ -180,7 +182,12 @@ impl Node {
             );
         }
         let (address, cluster) = (config.address.clone(), config.fresh_cluster_id);
-        let membership = Membership::new(identity, address, &config.join, cluster, config.user_regions);
+        let proposal = record::Proposal {
+            cluster_id: cluster,
+            user_regions: config.user_regions,
+            max_version: drivers.version.build().max_version,
+        };
+        let membership = Membership::new(identity, address, &config.join, proposal);
         Ok(Arc::new(Node {
             config,
             drivers,
@@ -202,7 +209,11 @@ impl Node {
         let regions = record::regions(&record).map_err(StartError::Refused)?;
         let pd = self.find_pd(&record, &regions[0])?;
         let store = match founded {
-            Founded::As(store) => store,
+            Founded::As(store) => {
+                let founded = Some(wire::ClusterVersion::at(record.cluster_version));
+                self.drivers.version.learn(founded).map_err(StartError::Refused)?;
+                store
+            }
             Founded::Newcomer => self.register(&pd).await?,
         };
         let (engine, log) = (self.drivers.engine.clone(), self.drivers.log.clone());
@@ -241,6 +252,7 @@ impl Node {
         loop {
             match pd.register(self.record(0)).await {
                 Ok(registered) => {
+                    self.drivers.version.learn(registered.version).map_err(StartError::Refused)?;
                     let store = StoreId(registered.store_id);
                     self.membership.registered(store).map_err(FoundingError::Engine)?;
                     return Ok(store);
@@ -264,6 +276,7 @@ impl Node {
             http_address: self.config.http_address.clone(),
             boot_id: self.membership.boot_id(),
             labels: self.config.labels.clone().into_iter().collect(),
+            build: Some(self.drivers.version.build().clone()),
             ..wire::Store::default()
         }
     }
@@ -280,6 +293,7 @@ impl Node {
         let Drivers { clock, spawn, scan, rpc, engine, .. } = self.drivers.clone();
         let origin = Origin {
             cluster,
+            founded_version: record.cluster_version,
             founders: record.founders,
             founded,
             rules: self.config.rules.clone(),
@@ -343,7 +357,7 @@ impl Node {
         let running = self.running();
         let Drivers { engine, clock, spawn, .. } = self.drivers.clone();
         let serving = (running.store.clone(), running.door.service.clone(), running.client.clone());
-        let steps = Steps::new(serving, engine.clone(), running.load.clone(), clock.clone(), spawn);
+        let steps = Steps::new(serving, engine, running.load.clone(), clock.clone(), spawn);
         let heartbeat = Arc::new(Heartbeat {
             membership: self.membership.clone(),
             cluster: running.cluster,
@@ -352,9 +366,7 @@ impl Node {
             pd: running.pd.clone(),
             book: self.book.clone(),
             clock,
-            disk: self.drivers.disk.clone(),
-            cpu: self.drivers.cpu.clone(),
-            engine,
+            drivers: self.drivers.clone(),
             load: running.load.clone(),
             sizes: running.sizes.clone(),
             old_versions: running.old_versions.clone(),
@@ -461,6 +473,18 @@ impl Node {
     /// This node's store, once it runs.
     pub fn store(&self) -> Option<StoreId> {
         self.running.get().map(|r| r.sender.store)
+    }
+    /// The build of this node, and the cluster version that it knows.
+    pub fn version(&self) -> &crate::NodeVersion {
+        &self.drivers.version
+    }
+    /// The size and the free space of the store's disk.
+    pub fn disk_space(&self) -> crate::DiskSpace {
+        (self.drivers.disk)()
+    }
+    /// The state engine's own statistics.
+    pub fn engine_statistics(&self) -> Vec<raftstore::engine::Statistic> {
+        self.drivers.engine.statistics()
     }
     /// Returns the transaction client.
     pub fn client(&self) -> kv::Client {

@@ -11,6 +11,7 @@
 //! kind 5  id 0         the administrator's settings: wire::PdSettings
 //! kind 6  id 0         the GC safe point: u64 BE, a timestamp; older snapshots are refused
 //! kind 7  id 0         the placement rules: wire::PlacementRules
+//! kind 8  id 0         the cluster version: wire::ClusterVersion; without it, that of the founding record
 //! ```
 //!
 //! All keys have one length, so none is a prefix of another.
@@ -27,6 +28,7 @@ const KIND_STORE: u32 = 4;
 const KIND_SETTINGS: u32 = 5;
 const KIND_SAFE_POINT: u32 = 6;
 const KIND_PLACEMENT_RULES: u32 = 7;
+const KIND_CLUSTER_VERSION: u32 = 8;
 
 fn key(kind: u32, id: u64) -> Bytes {
     let mut key = BytesMut::with_capacity(LEN);
@@ -63,6 +65,10 @@ pub fn safe_point() -> Bytes {
 /// The key of the placement rules.
 pub fn placement_rules() -> Bytes {
     key(KIND_PLACEMENT_RULES, 0)
+}
+/// The key of the cluster version.
+pub fn cluster_version() -> Bytes {
+    key(KIND_CLUSTER_VERSION, 0)
 }
 /// The range of all of PD's keys.
 pub fn all() -> KeyRange {

@@ -60,6 +60,7 @@ pub mod scheduler;
 pub mod service;
 pub mod survey;
 pub mod tso;
+pub mod upgrade;
 pub mod violations;
 
 pub use catalog_lease::CatalogLeases;

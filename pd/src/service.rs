@@ -12,6 +12,7 @@ mod placement;
 mod safe_point;
 mod stores;
 mod timestamps;
+mod version;
 
 use std::{
     collections::BTreeMap,
@@ -54,6 +55,8 @@ pub struct Settings {
     pub founders: Vec<wire::Store>,
     /// The regions, as the founding record has them.
     pub founded: Vec<Region>,
+    /// The cluster version of the founding record.
+    pub founded_version: u32,
     /// The scheduling configuration. Schedulers that an administrator has disabled are added at start.
     pub rules: Rules,
     /// The bug to plant, for tests.
@@ -102,6 +105,14 @@ pub struct Counts {
     pub timestamp_requests: u64,
     /// Timestamps issued for those requests.
     pub timestamps: u64,
+    /// The current number of regions.
+    pub regions: u64,
+    /// Regions that have no leader at present.
+    pub regions_without_leader: u64,
+    /// Regions with fewer voters on connected stores than their policy asks for.
+    pub regions_under_replicated: u64,
+    /// The current number of stores in each state.
+    pub stores: BTreeMap<wire::StoreState, u64>,
 }
 
 /// All cores except the timestamp oracle. They share one lock, which is never held across an `await`.
@@ -117,6 +128,7 @@ struct State {
     operators: Operators,
     safe_point: SafePoint,
     rules: Rules,
+    version: wire::ClusterVersion,
     /// The time of the last planning round, on PD's monotonic clock.
     planned_ms: Option<u64>,
     /// The time and fingerprint of the last planning round, if it found nothing to do.
@@ -163,6 +175,7 @@ impl Service {
             operators: Operators::new(settings.term),
             safe_point: SafePoint::restore(rules.gc, safe_point, now.monotonic_ms),
             rules,
+            version: version::load(&durable, settings.founded_version)?,
             planned_ms: None,
             at_rest: None,
         };
@@ -202,13 +215,25 @@ impl Service {
         self.changed();
     }
     /// Returns PD's metrics since it became leader.
-    pub fn counts(&self) -> Counts {
+    pub fn counts(&self, now: Now) -> Counts {
         let state = self.state.lock();
         let mut running = BTreeMap::new();
         state.operators.running().for_each(|op| *running.entry(op.plan.rule).or_default() += 1);
         let (timestamp_requests, timestamps) = self.oracle.lock().tso.served();
         let operators_ended = state.operators.ended_by_rule().clone();
-        Counts { operators_running: running, operators_ended, timestamp_requests, timestamps }
+        let (cluster, mut stores) = (&state.cluster, BTreeMap::new());
+        let states = cluster.store_ids().filter_map(|id| cluster.store_state(now, id));
+        states.for_each(|store_state| *stores.entry(store_state).or_default() += 1);
+        Counts {
+            operators_running: running,
+            operators_ended,
+            timestamp_requests,
+            timestamps,
+            regions: cluster.region_count() as u64,
+            regions_without_leader: cluster.without_leader(now) as u64,
+            regions_under_replicated: violations::under_replicated(cluster, &state.rules, now) as u64,
+            stores,
+        }
     }
 
     fn changed(&self) {
@@ -269,6 +294,7 @@ impl Service {
             Body::GatewayAlive(r) => Out::GatewayAlive(self.gateway_alive(now, r.gateway_id)),
             Body::LiveGateways(_) => Out::LiveGateways(self.live_gateways(now).await?),
             Body::SetPlacementRules(r) => Out::SetPlacementRules(self.set_placement_rules(r).await?),
+            Body::FinalizeUpgrade(_) => Out::FinalizeUpgrade(self.finalize_upgrade(now).await?),
             Body::ReportWaits(_) => return Err(Failure::Refused("PD's role answers reports of waits".into())),
             Body::CatalogLease(_) | Body::CatalogPublish(_) => unreachable!("calls that wait go their own way"),
         })
@@ -319,6 +345,7 @@ impl Service {
             regions: state.cluster.region_count() as u64,
             regions_without_leader: state.cluster.without_leader(now) as u64,
             ready: state.cluster.is_ready(now),
+            version: Some(state.version),
             last_timestamp: self.oracle.lock().tso.last().0,
             ..ClusterStatusResponse::default()
         }

@@ -48,3 +48,19 @@ fn default_replicas(cluster: &Cluster, rules: &Rules) -> usize {
     let members = cluster.store_ids().filter(is_member).take(rules.replicas).count();
     (members.max(1) - 1) | 1
 }
+
+/// Counts the regions that have fewer voters on connected stores than their policy asks for.
+pub fn under_replicated(cluster: &Cluster, rules: &Rules, now: Now) -> usize {
+    let (placement_rules, default) = (cluster.placement_rules(), default_replicas(cluster, rules));
+    let is_lost = |store| {
+        matches!(
+            cluster.store_state(now, store),
+            None | Some(StoreState::Disconnected | StoreState::Down | StoreState::Removed)
+        )
+    };
+    let lacks_voters = |view: &&RegionView| {
+        let policy = &placement_rules.policies()[placement_rules.policy_at(&view.region.range.start)];
+        view.voters().filter(|peer| !is_lost(peer.store)).count() < policy.replicas.map_or(default, |n| n as usize)
+    };
+    cluster.views().filter(lacks_voters).count()
+}

@@ -35,6 +35,7 @@
 //! | **Namespace** | a named part of the key space for the public KV service, strong or eventual; see `kv::space` |
 //! | **Spare follower** | a follower that the leader's next quorum does not need; it gets its appends in batches |
 //! | **Segment** | a key range in the row cache, with the newest version of each key |
+//! | **Cluster version** | the number that says which formats nodes may write; see [`version`] |
 //! | **Key plan** | a statement compiled to key accesses; see `sql` |
 //!
 //! The messages are generated from `proto/proto/flaredb/v1/*.proto` into [`wire`]; types with rules of their
@@ -47,6 +48,7 @@ pub mod keyspace;
 pub mod placement;
 pub mod region;
 pub mod timestamp;
+pub mod version;
 
 /// Generated messages, as they go over the wire.
 #[allow(missing_docs, clippy::all)]

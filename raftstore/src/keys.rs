@@ -176,7 +176,7 @@ pub fn decode_apply(bytes: &[u8]) -> Result<ApplyState, BadRecord> {
     let applied = Position { index: LogIndex(rest.get_u64()), term: Term(rest.get_u64()) };
     let commit = LogIndex(rest.get_u64());
     if commit < applied.index {
-        return Err(bad("apply state", format!("applied {} is behind commit {commit}", applied.index)));
+        return Err(bad("apply state", format!("applied {} is ahead of commit {commit}", applied.index)));
     }
     Ok(ApplyState { applied, commit })
 }

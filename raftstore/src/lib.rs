@@ -50,6 +50,7 @@ mod raft_logger;
 pub mod region;
 pub mod snapshot;
 pub mod store;
+pub mod trace;
 pub mod transport;
 pub mod verify;
 

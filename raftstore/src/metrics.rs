@@ -80,6 +80,7 @@ pub struct Metrics {
     pub(crate) sent: Transfers,
     pub(crate) received: Transfers,
     instants: Instants,
+    pub(crate) traced: crate::trace::TracedProposals,
 }
 
 /// The facts about one replica that go into the gauges.
@@ -142,6 +143,7 @@ impl Metrics {
                 queues: made.gauges("queue_length", "What waits in the store.", &["queue"]),
             },
             registry,
+            traced: Default::default(),
         }
     }
 

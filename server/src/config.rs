@@ -11,6 +11,7 @@ use std::{
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use platform::{DEFAULT_LISTEN, tls::TlsFiles};
+use proto::wire::Build;
 use serde::Deserialize;
 
 use crate::memory::Budget;
@@ -69,6 +70,9 @@ pub struct StartOptions {
     /// While this node is PD, it compares one region's replicas at this interval; 0 disables that [default: 60]
     #[arg(long, value_name = "SECONDS")]
     pub verify_every: Option<u64>,
+    /// Behaves like a build that supports only these cluster versions, to rehearse an upgrade.
+    #[arg(long, value_name = "MIN-MAX", hide = true)]
+    pub cluster_versions: Option<String>,
     /// Replica placement.
     #[command(flatten)]
     #[serde(flatten)]
@@ -194,6 +198,8 @@ pub struct NodeSettings {
     pub memory: Budget,
     /// The interval between two regions' replica comparisons; zero disables them.
     pub verify_every: Duration,
+    /// The release, and the cluster versions that the node supports.
+    pub build: Build,
 }
 
 /// A node's placement settings: its own location, and the rules that it applies while it is PD.
@@ -260,6 +266,7 @@ impl StartOptions {
             max_connections: self.max_connections.or(base.max_connections),
             user_regions: self.user_regions.or(base.user_regions),
             verify_every: self.verify_every.or(base.verify_every),
+            cluster_versions: self.cluster_versions.or(base.cluster_versions),
             placement: self.placement.over(base.placement),
             sql_tls: self.sql_tls.over(base.sql_tls),
         })
@@ -310,8 +317,21 @@ impl StartOptions {
             security,
             memory: self.memory.unwrap_or_default(),
             verify_every: Duration::from_secs(self.verify_every.unwrap_or(VERIFY_EVERY_S)),
+            build: build(self.cluster_versions.as_deref())?,
         })
     }
+}
+
+/// The current build, with its cluster versions narrowed to `--cluster-versions`.
+fn build(versions: Option<&str>) -> anyhow::Result<Build> {
+    let current = Build::current();
+    let Some(text) = versions else { return Ok(current) };
+    let (oldest, latest) = (current.min_version, current.max_version);
+    let parsed = text.split_once('-').and_then(|(min, max)| min.parse().ok().zip(max.parse().ok()));
+    let (min_version, max_version) = parsed
+        .filter(|(min, max)| oldest <= *min && min <= max && *max <= latest)
+        .with_context(|| format!("--cluster-versions {text:?} is not a part of {oldest}-{latest}"))?;
+    Ok(Build { min_version, max_version, ..current })
 }
 
 /// Resolves `host:port` to its first address. `flag` names the option in error messages.

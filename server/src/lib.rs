@@ -31,6 +31,7 @@
 pub mod backup;
 pub mod cli;
 pub mod config;
+pub mod diagnostics;
 pub mod http;
 pub mod lobby;
 pub mod logging;
@@ -39,3 +40,4 @@ pub mod metrics;
 pub mod pgwire;
 pub mod process;
 pub mod rpc;
+pub mod telemetry;

@@ -4,7 +4,10 @@ use std::io::IsTerminal;
 
 use anyhow::Context;
 use clap::{Args, ValueEnum};
-use tracing_subscriber::{EnvFilter, fmt, layer::SubscriberExt, util::SubscriberInitExt};
+use session::session::SQL_LOG;
+use tracing_subscriber::{EnvFilter, Layer, fmt, layer::SubscriberExt, util::SubscriberInitExt};
+
+use crate::{diagnostics::RecentLog, telemetry};
 
 /// Flags of every command that runs a node.
 #[derive(Args, Clone, Debug)]
@@ -15,6 +18,9 @@ pub struct LogOptions {
     /// The format of log lines.
     #[arg(long, value_enum, default_value_t = LogFormat::Text)]
     pub log_format: LogFormat,
+    /// Sends traces to this OpenTelemetry collector over OTLP/gRPC. The SQL setting flaredb.trace_sample_rate chooses the statements.
+    #[arg(long, value_name = "http://HOST:PORT")]
+    pub otlp_endpoint: Option<String>,
 }
 
 /// The format of log lines.
@@ -32,10 +38,18 @@ pub fn start(options: &LogOptions) -> anyhow::Result<()> {
     // raft-engine warns about the normal end of each log file. Its real failures reach the store as errors anyway.
     let filter =
         if options.log.contains("raft_engine") { filter } else { filter.add_directive("raft_engine=error".parse()?) };
+    // SQL settings turn these lines on, whatever the level of the other lines is.
+    let filter =
+        if options.log.contains(SQL_LOG) { filter } else { filter.add_directive(format!("{SQL_LOG}=info").parse()?) };
     let lines = fmt::layer().with_writer(std::io::stderr).with_ansi(std::io::stderr().is_terminal());
-    let started = match options.log_format {
-        LogFormat::Text => tracing_subscriber::registry().with(filter).with(lines).try_init(),
-        LogFormat::Json => tracing_subscriber::registry().with(filter).with(lines.json()).try_init(),
+    let lines = match options.log_format {
+        LogFormat::Text => lines.boxed(),
+        LogFormat::Json => lines.json().boxed(),
     };
+    let mut layers = vec![lines.and_then(RecentLog).with_filter(filter).boxed()];
+    if let Some(endpoint) = &options.otlp_endpoint {
+        layers.push(telemetry::layer(endpoint)?.boxed());
+    }
+    let started = tracing_subscriber::registry().with(layers).try_init();
     started.context("logging is already started")
 }

@@ -5,7 +5,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use prometheus::{IntCounterVec, IntGaugeVec, Opts, Registry, TextEncoder, core::Collector};
+use prometheus::{Counter, IntCounterVec, IntGaugeVec, Opts, Registry, TextEncoder, core::Collector};
+use proto::wire::StoreState;
 
 use crate::{memory, process::Server};
 
@@ -13,6 +14,8 @@ use crate::{memory, process::Server};
 pub fn exposition(server: &Server) -> String {
     let look = Look::default();
     process(&look, server);
+    statements(&look, server);
+    storage(&look, server);
     if let Some(counts) = server.node.pd_counts() {
         pd(&look, &counts);
     }
@@ -78,7 +81,58 @@ fn process(look: &Look, server: &Server) {
     look.gauge("background_tasks", "Background tasks that run.", server.tasks.len() as u64);
 }
 
+fn statements(look: &Look, server: &Server) {
+    let (counters, gateway) = (server.door.counters(), server.door.gateway.get());
+    let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+    look.gauge("sql_sessions_limit", "The value of --max-connections.", server.settings.max_connections as u64);
+    look.counter("sql_connections_refused_total", "Logins that were refused.", load(&counters.refused_connections));
+    let help = "Statements that the server ran again after a conflict.";
+    look.counter("sql_retries_total", help, gateway.map_or(0, |gateway| gateway.retries()));
+    look.counter("sql_conflicts_total", "Statements that failed with 40001 or 40P01.", load(&counters.conflicts));
+    if let Some(waits) = server.node.kv_service().map(kv::Service::lock_wait_counts) {
+        let ended = [(vec!["granted"], load(&waits.granted)), (vec!["deadlock"], load(&waits.deadlocks))];
+        look.counters("lock_waits_total", "Waits in this store's lock queues that have ended.", &["outcome"], &ended);
+        let seconds = Counter::with_opts(opts("lock_wait_seconds_total", "Time spent in this store's lock queues."));
+        look.enter(seconds, |seconds| seconds.inc_by(load(&waits.waited_us) as f64 / 1e6));
+    }
+}
+
+fn storage(look: &Look, server: &Server) {
+    let (disk, version) = (server.node.disk_space(), server.node.version());
+    look.gauge("disk_capacity_bytes", "Size of the data directory's file system.", disk.capacity_bytes);
+    look.gauge("disk_available_bytes", "Free space of the data directory's file system.", disk.available_bytes);
+    look.gauges(
+        "build_info",
+        "Always 1; the label is the release.",
+        &["release"],
+        &[(vec![&version.build().release], 1)],
+    );
+    look.gauge("cluster_version", "The active cluster version.", version.current().active.into());
+    look.gauge(
+        "build_cluster_version",
+        "The highest cluster version of this build.",
+        version.build().max_version.into(),
+    );
+    for statistic in server.node.engine_statistics() {
+        let values = Vec::from_iter(statistic.values.iter().map(|(family, value)| (vec![*family], *value)));
+        look.gauges(statistic.name, statistic.help, &["cf"], &values);
+    }
+}
+
 fn pd(look: &Look, counts: &pd::Counts) {
+    look.gauge("pd_regions", "Regions of the cluster.", counts.regions);
+    look.gauge("pd_regions_without_leader", "Regions that have no leader.", counts.regions_without_leader);
+    let help = "Regions with fewer voters on connected stores than their policy asks for.";
+    look.gauge("pd_regions_under_replicated", help, counts.regions_under_replicated);
+    let states = [
+        ("up", StoreState::Up),
+        ("disconnected", StoreState::Disconnected),
+        ("down", StoreState::Down),
+        ("draining", StoreState::Draining),
+        ("full", StoreState::Full),
+    ];
+    let stores = states.map(|(name, state)| (vec![name], counts.stores.get(&state).copied().unwrap_or(0)));
+    look.gauges("pd_stores", "Stores of the cluster by state.", &["state"], &stores);
     let running: Vec<_> = counts.operators_running.iter().map(|(rule, n)| (vec![*rule], *n)).collect();
     look.gauges("pd_operators_running", "Operators under way.", &["rule"], &running);
     let ended: Vec<_> = counts.operators_ended.iter().map(|((rule, how), n)| (vec![*rule, *how], *n)).collect();
@@ -164,6 +218,7 @@ mod tests {
             operators_ended: [(("admin", "done"), 3)].into(),
             timestamp_requests: 4,
             timestamps: 90,
+            ..Default::default()
         };
         let look = Look::default();
         pd(&look, &counts);

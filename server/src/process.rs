@@ -82,7 +82,7 @@ pub struct Server {
     pub settings: NodeSettings,
     /// The columnar engine and the spill space, kept for the gateway.
     engines: (columnar::Engine, SpillSpace),
-    _data_dir: DataDir,
+    _data_dir: Arc<DataDir>,
 }
 
 struct Ports {
@@ -113,7 +113,7 @@ impl Server {
             tls_required: settings.security.sql_tls_required,
             message_bytes: settings.memory.messages(),
         });
-        let data_dir = DataDir::open(&settings.data_dir)?;
+        let data_dir = Arc::new(DataDir::open(&settings.data_dir, &settings.build)?);
         let engines = query_engines(&settings, &data_dir)?;
         let ports = Ports {
             grpc: bind("--listen", settings.listen).await?,
@@ -140,6 +140,7 @@ impl Server {
             scan: Some(Arc::new(RowScan::default())),
             disk,
             cpu: cpu_probe(),
+            version: node_version(&settings, &data_dir)?,
         };
         let node = Node::open(node_config(&settings), drivers)?;
         settings.memory.enforce(&node);
@@ -162,7 +163,12 @@ impl Server {
 
     fn serve(self: Arc<Self>, ports: Ports) {
         let Ports { grpc, sql, http } = ports;
-        let services = Services { node: self.node.clone(), door: self.door.clone(), tasks: self.tasks.clone() };
+        let services = Services {
+            node: self.node.clone(),
+            door: self.door.clone(),
+            tasks: self.tasks.clone(),
+            server: Arc::downgrade(&self),
+        };
         let (stopping, tls) = (self.stopping.subscribe(), self.tls.clone());
         self.tasks.run("gRPC port", async move {
             if let Err(error) = server::serve(services, grpc, tls, stopping).await {
@@ -171,6 +177,7 @@ impl Server {
         });
         self.tasks.run("SQL port", self.door.clone().serve(sql));
         self.tasks.run("statement probe", self.door.clone().probe());
+        self.tasks.run("log of lock waits", self.door.clone().log_lock_waits());
         self.tasks.run("HTTP port", http::serve(self.clone(), http));
     }
 
@@ -270,6 +277,16 @@ fn query_engines(settings: &NodeSettings, data_dir: &DataDir) -> anyhow::Result<
     let limits = Limits { folder, foreground: Some(bulk), background: Some(background), ..Limits::default() };
     let space = SPACE.get_or_init(|| SpillSpace::new(settings.memory.queries(), limits.folder.clone()));
     Ok((columnar::Engine::new(limits), space.clone()))
+}
+
+fn node_version(settings: &NodeSettings, data_dir: &Arc<DataDir>) -> anyhow::Result<Arc<node::NodeVersion>> {
+    // A weak reference, so that the directory is unlocked with the server, whatever tasks of the node are left.
+    let directory = Arc::downgrade(data_dir);
+    let sync = move |version| {
+        let directory = directory.upgrade().ok_or("the node has stopped")?;
+        directory.sync_version(version).map_err(|error| format!("{error:#}"))
+    };
+    Ok(node::NodeVersion::new(settings.build.clone(), data_dir.version()?, Arc::new(sync)))
 }
 
 async fn bind(flag: &str, address: SocketAddr) -> anyhow::Result<TcpListener> {

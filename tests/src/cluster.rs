@@ -307,6 +307,11 @@ impl Cluster {
         self.zones[index] = zone.into();
     }
 
+    /// Replaces the extra arguments of `flaredb start` for all later starts.
+    pub fn set_extra_args(&mut self, extra_args: &[&str]) {
+        self.extra_args = extra_args.iter().map(|&arg| arg.into()).collect();
+    }
+
     /// Starts the process of a node that does not run.
     pub fn start(&mut self, index: usize) {
         let join: Vec<_> = self.nodes[..self.founders].iter().map(Node::address).collect();

@@ -353,6 +353,10 @@ impl LocalPd {
 
 #[async_trait]
 impl Pd for LocalPd {
+    async fn cluster_version(&self) -> Result<proto::wire::ClusterVersion, PdError> {
+        Ok(proto::wire::ClusterVersion::at(proto::version::LATEST))
+    }
+
     async fn timestamp(&self) -> Result<Timestamp, PdError> {
         Ok(self.now())
     }

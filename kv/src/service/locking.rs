@@ -20,6 +20,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     pin::pin,
+    sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
 
@@ -70,6 +71,24 @@ enum Row {
     /// The caller must repeat the request.
     Waiting,
     Refused(Kind),
+}
+
+/// Counts of the waits in this store's lock queues since its start.
+#[derive(Debug, Default)]
+pub struct LockWaitCounts {
+    /// Waits that ended with the lock.
+    pub granted: AtomicU64,
+    /// Waits that ended because the waiter was the victim of a deadlock.
+    pub deadlocks: AtomicU64,
+    /// The time of all waits, in microseconds.
+    pub waited_us: AtomicU64,
+}
+
+impl super::Service {
+    /// Counts of the waits in this store's lock queues.
+    pub fn lock_wait_counts(&self) -> &LockWaitCounts {
+        &self.inner.rows.wait_counts
+    }
 }
 
 pub(super) fn place_of(snapshot: &RegionSnapshot) -> Place {
@@ -308,11 +327,20 @@ impl Call<'_> {
         }
         // Wait at most half the remaining time, so that the response arrives before the caller considers this store
         // down.
-        let slice = (self.deadline.since(clock.now()) / 2).min(patience);
+        let (began, counts) = (clock.now(), &self.inner.rows.wait_counts);
+        let slice = (self.deadline.since(began) / 2).min(patience);
         let woken = pin!(waiting.woken());
-        Ok(match select(woken, clock.sleep(slice)).await {
-            Either::Left((Some(Woken::Granted), _)) => Row::Held,
-            Either::Left((Some(Woken::Deadlock(deadlock)), _)) => Row::Refused(Kind::Deadlock(deadlock)),
+        let outcome = select(woken, clock.sleep(slice)).await;
+        counts.waited_us.fetch_add(clock.now().since(began).as_micros() as u64, Ordering::Relaxed);
+        Ok(match outcome {
+            Either::Left((Some(Woken::Granted), _)) => {
+                counts.granted.fetch_add(1, Ordering::Relaxed);
+                Row::Held
+            }
+            Either::Left((Some(Woken::Deadlock(deadlock)), _)) => {
+                counts.deadlocks.fetch_add(1, Ordering::Relaxed);
+                Row::Refused(Kind::Deadlock(deadlock))
+            }
             Either::Left((None, _)) | Either::Right(_) => Row::Waiting,
         })
     }

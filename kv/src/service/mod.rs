@@ -74,6 +74,7 @@ use crate::{
 
 use caches::Caches;
 use callers::{Caller, Callers};
+pub use locking::LockWaitCounts;
 pub use past::PastReads;
 use pd_time::PdTime;
 pub use quiesce::Quiesced;

@@ -28,6 +28,7 @@ pub(super) struct Rows {
     count: AtomicUsize,
     /// Whether a task is reporting waits to PD.
     reporting: AtomicBool,
+    pub(super) wait_counts: super::LockWaitCounts,
     pd: Arc<dyn Pd>,
     clock: Arc<dyn Clock>,
     spawn: Arc<dyn Spawn>,
@@ -86,7 +87,7 @@ pub(super) struct Freed {
 impl Rows {
     pub(super) fn new(pd: Arc<dyn Pd>, clock: Arc<dyn Clock>, spawn: Arc<dyn Spawn>) -> Arc<Self> {
         let (state, count, reporting) = (Mutex::default(), AtomicUsize::new(0), AtomicBool::new(false));
-        Arc::new(Rows { state, count, reporting, pd, clock, spawn })
+        Arc::new(Rows { state, count, reporting, wait_counts: Default::default(), pd, clock, spawn })
     }
 
     /// Changes the lock table, and wakes the requests that are granted as a result.

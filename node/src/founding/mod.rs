@@ -28,7 +28,7 @@ use proto::{
     wire::{FoundingRecord, ProbeRequest, ProbeResponse},
 };
 
-use record::Founder;
+use record::{Founder, Proposal};
 
 /// The results of one round of probes: each address, with its answer or the reason for the failure.
 pub type Answers = Vec<(String, Result<ProbeResponse, String>)>;
@@ -57,8 +57,7 @@ pub struct Founding {
     /// The addresses of `--join`, sorted and deduplicated. All founders must have the same list.
     founders: Vec<String>,
     /// The cluster id to use if this node composes the record.
-    cluster_id: u64,
-    user_regions: u32,
+    proposal: Proposal,
     held: Option<FoundingRecord>,
     started: bool,
     /// Set once another founder has probed with a conflicting list or UUID. It is remembered, because that founder may
@@ -69,17 +68,11 @@ pub struct Founding {
 impl Founding {
     /// Creates the state machine from the node's durable state: the record that it holds, and whether its store has
     /// started.
-    pub fn new(
-        me: Founder,
-        join: &[String],
-        (cluster_id, user_regions): (u64, u32),
-        held: Option<FoundingRecord>,
-        started: bool,
-    ) -> Self {
+    pub fn new(me: Founder, join: &[String], proposal: Proposal, held: Option<FoundingRecord>, started: bool) -> Self {
         let mut founders = join.to_vec();
         founders.sort();
         founders.dedup();
-        Founding { me, founders, cluster_id, user_regions, held, started, conflict: None }
+        Founding { me, founders, proposal, held, started, conflict: None }
     }
 
     /// The addresses to ask in a round.
@@ -131,6 +124,7 @@ impl Founding {
             record: self.held.clone(),
             refusal,
             started: self.started,
+            max_version: self.proposal.max_version,
             ..ProbeResponse::default()
         }
     }
@@ -238,7 +232,9 @@ impl Founding {
         if self.founders.first() != Some(&self.me.address) {
             return Step::Wait(format!("{} is to propose the founding record", self.founders[0]));
         }
-        Step::Sync(record::compose(self.cluster_id, &self.all_empty(answers), self.user_regions))
+        let others = answers.iter().filter_map(|(_, answer)| Some(answer.as_ref().ok()?.max_version));
+        let proposal = Proposal { max_version: others.fold(self.proposal.max_version, u32::min), ..self.proposal };
+        Step::Sync(record::compose(proposal, &self.all_empty(answers)))
     }
 
     /// All founders with the UUIDs of this round, in order of address.

@@ -22,9 +22,28 @@ pub struct Founder {
     pub uuid: Bytes,
 }
 
+/// The cluster that a node would found, if it is the one that composes the record.
+#[derive(Clone, Copy, Debug)]
+pub struct Proposal {
+    /// The cluster's id: random, and not 0.
+    pub cluster_id: u64,
+    /// The number of user regions, 1 to [`MAX_USER_REGIONS`].
+    pub user_regions: u32,
+    /// The highest cluster version that is supported.
+    pub max_version: u32,
+}
+
+#[cfg(test)]
+impl Proposal {
+    pub(crate) fn of(cluster_id: u64, user_regions: u32) -> Proposal {
+        Proposal { cluster_id, user_regions, max_version: 1 }
+    }
+}
+
 /// Builds the founding record. Founders become stores 1, 2, … in the given order. Region 1 is PD's, and `user_regions`
 /// regions share the remaining keys, split at the first user tables.
-pub fn compose(cluster_id: u64, founders: &[Founder], user_regions: u32) -> FoundingRecord {
+pub fn compose(proposal: Proposal, founders: &[Founder]) -> FoundingRecord {
+    let Proposal { cluster_id, user_regions, max_version: cluster_version } = proposal;
     assert!(!founders.is_empty() && (1..=MAX_USER_REGIONS).contains(&user_regions));
     let stores = founders.iter().zip(1..).map(|(f, id)| wire::Store {
         id,
@@ -44,7 +63,8 @@ pub fn compose(cluster_id: u64, founders: &[Founder], user_regions: u32) -> Foun
         let region = Region { id: RegionId(index as u64 + 1), range, epoch, peers: peers.collect() };
         (&region).into()
     });
-    FoundingRecord { format: RECORD_FORMAT, cluster_id, regions: regions.collect(), founders: stores.collect() }
+    let (regions, founders) = (regions.collect(), stores.collect());
+    FoundingRecord { format: RECORD_FORMAT, cluster_id, regions, founders, cluster_version }
 }
 
 /// Region 1's range, then the user regions': from keyspace 1 on, cut at tables 101, 102, …
@@ -94,7 +114,7 @@ mod tests {
 
     #[test]
     fn regions_cover_all_keys_and_are_cut_at_tables() {
-        let record = compose(7, &founders(3), 3);
+        let record = compose(Proposal::of(7, 3), &founders(3));
         let regions = regions(&record).expect("valid");
         assert_eq!(regions.len(), 4);
         assert_eq!(regions[0].range, keyspace::keyspace_range(0));
@@ -112,15 +132,15 @@ mod tests {
 
     #[test]
     fn many_founders_share_the_replicas_and_one_founds_alone() {
-        let five = regions(&compose(7, &founders(5), 4)).expect("valid");
+        let five = regions(&compose(Proposal::of(7, 4), &founders(5))).expect("valid");
         assert!(five.iter().all(|r| r.peers.len() == REPLICAS));
         assert_eq!(five[4].peers.iter().map(|p| p.store.0).collect::<Vec<_>>(), [5, 1, 2]);
-        assert!(regions(&compose(7, &founders(1), 1)).expect("valid").iter().all(|r| r.peers.len() == 1));
+        assert!(regions(&compose(Proposal::of(7, 1), &founders(1))).expect("valid").iter().all(|r| r.peers.len() == 1));
     }
 
     #[test]
     fn bad_records_are_refused() {
-        let good = compose(7, &founders(3), 1);
+        let good = compose(Proposal::of(7, 1), &founders(3));
         assert!(regions(&FoundingRecord { format: 9, ..good.clone() }).is_err());
         assert!(regions(&FoundingRecord { founders: good.founders[..2].to_vec(), ..good.clone() }).is_err());
         assert!(regions(&FoundingRecord { regions: vec![], ..good }).is_err());

@@ -32,7 +32,7 @@ impl World {
         self.made += 1;
         let me = Founder { address: address.into(), uuid: Bytes::copy_from_slice(&[self.made; 16]) };
         let list: Vec<String> = list.split(',').map(Into::into).collect();
-        let founding = Founding::new(me, &list, (0xC0 + u64::from(self.made), 1), None, false);
+        let founding = Founding::new(me, &list, Proposal::of(0xC0 + u64::from(self.made), 1), None, false);
         self.hosts.insert(address.into(), Host { founding, up: true });
     }
 
@@ -105,7 +105,7 @@ impl Runner for World {
             "relist" => {
                 let list: Vec<String> = args.take_key("join").ok_or("join=")?.split(',').map(Into::into).collect();
                 let old = self.hosts[&at].founding.clone();
-                *self.me(&at) = Founding::new(old.me, &list, (0, 1), old.held, old.started);
+                *self.me(&at) = Founding::new(old.me, &list, Proposal::of(0, 1), old.held, old.started);
                 String::new()
             }
             "down" | "up" => {
@@ -130,7 +130,7 @@ impl Runner for World {
                 let founder = |(at, id): (&str, u8)| Founder { address: at.into(), uuid: vec![id; 16].into() };
                 let ids = uuids.map(str::parse).collect::<Result<Vec<u8>, _>>()?;
                 let founders: Vec<_> = ["a", "b", "c"].into_iter().zip(ids).map(founder).collect();
-                self.hand(&at, &record::compose(cluster, &founders, 1))
+                self.hand(&at, &record::compose(Proposal::of(cluster, 1), &founders))
             }
             other => return Err(format!("unknown command {other}").into()),
         };

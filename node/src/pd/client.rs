@@ -334,6 +334,14 @@ impl PdClient {
         }
     }
 
+    /// Begins to finalize a rolling upgrade. Refused while a store is silent or runs the earlier release.
+    pub async fn finalize_upgrade(&self) -> Result<wire::ClusterVersion, PdError> {
+        match self.call(Body::FinalizeUpgrade(wire::FinalizeUpgradeRequest {}), self.deadline()).await? {
+            Out::FinalizeUpgrade(version) => Ok(version),
+            _ => Err(odd_answer()),
+        }
+    }
+
     /// Asks PD to change regions. Returns the operators that do so; none if no change is needed.
     pub async fn plan(&self, request: PlanRequest) -> Result<PlanResponse, PdError> {
         match self.call(Body::Plan(request), self.deadline()).await? {
@@ -428,6 +436,10 @@ fn odd_answer() -> PdError {
 
 #[async_trait]
 impl kv::Pd for PdClient {
+    async fn cluster_version(&self) -> Result<wire::ClusterVersion, PdError> {
+        Ok(wire::ClusterVersion::or_first(self.cluster_status().await?.version))
+    }
+
     async fn timestamp(&self) -> Result<Timestamp, PdError> {
         let at_once = self.inner.local.read().as_ref().and_then(|(_, role)| role.try_timestamps(1));
         if let Some(timestamp) = at_once {

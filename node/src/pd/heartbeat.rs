@@ -23,13 +23,12 @@ use proto::{
         StoreStatus,
     },
 };
-use raftstore::{Instant, ReplicaStatus, Role, StoreHandle, engine::Engine};
+use raftstore::{Instant, ReplicaStatus, Role, StoreHandle};
 use tokio::sync::watch;
 
 use super::PdClient;
 use crate::{
-    AddressBook, CpuProbe, DiskProbe, Membership, cpu::CpuMeter, gc::OldVersions, load::LoadMeter, measure::Sizes,
-    steps::Steps,
+    AddressBook, Drivers, Membership, cpu::CpuMeter, gc::OldVersions, load::LoadMeter, measure::Sizes, steps::Steps,
 };
 
 /// The interval between checks for changes to report.
@@ -216,12 +215,8 @@ pub struct Heartbeat {
     pub book: Arc<AddressBook>,
     /// The node's clock.
     pub clock: Arc<dyn Clock>,
-    /// Reports the space of the store's disk.
-    pub disk: DiskProbe,
-    /// Reports the CPU time of the process.
-    pub cpu: CpuProbe,
-    /// The state engine, for measuring regions.
-    pub engine: Arc<dyn Engine>,
+    /// The probes of disk and CPU, the state engine, and the cluster version.
+    pub drivers: Drivers,
     /// The load of the regions.
     pub load: Arc<LoadMeter>,
     /// The sizes of the regions.
@@ -254,9 +249,9 @@ impl Heartbeat {
             if let Some(due) = reporter.due(now, &look) {
                 if measuring {
                     let serving: Vec<_> = look.replicas.iter().filter(|r| r.view.serves).collect();
-                    measuring = self.sizes.round(&self.store, &*self.engine, &serving);
+                    measuring = self.sizes.round(&self.store, &*self.drivers.engine, &serving);
                 }
-                let request = self.request(now, &due, &look.replicas, cpu.percent(now, (self.cpu)()));
+                let request = self.request(now, &due, &look.replicas, cpu.percent(now, (self.drivers.cpu)()));
                 let (asked, answer) = (self.clock.now(), self.pd.heartbeat(request).await);
                 let said = match &answer {
                     Ok(answer) => answer.refusal.clone(),
@@ -271,7 +266,9 @@ impl Heartbeat {
                     self.old_versions.granted(asked, grant);
                 }
                 if answer.removed {
-                    self.must_end();
+                    self.must_end(self.removal_reason());
+                } else if let Err(reason) = self.drivers.version.learn(answer.version) {
+                    self.must_end(reason);
                 }
                 let again = reporter.taken(now, answer.pd_term, &due);
                 self.follow(answer, due.full).await;
@@ -312,9 +309,9 @@ impl Heartbeat {
     }
 
     fn request(&self, now: Instant, due: &Due<'_>, replicas: &[ReplicaStatus], cpu_percent: u32) -> HeartbeatRequest {
-        let disk = (self.disk)();
+        let disk = (self.drivers.disk)();
         let status = StoreStatus {
-            store: Some(self.record.clone()),
+            store: Some(wire::Store { synced_version: self.drivers.version.current().target, ..self.record.clone() }),
             regions: replicas.len() as u64,
             leaders: due.leaders as u64,
             capacity_bytes: disk.capacity_bytes,
@@ -353,11 +350,15 @@ impl Heartbeat {
 
     /// Stops the node because PD reports that its store was removed. Its data, if any, exists elsewhere, and the store
     /// id is never used again.
-    fn must_end(&self) {
-        let reason = format!(
+    fn removal_reason(&self) -> String {
+        format!(
             "store {} was removed from the cluster: this node ends. With an empty data directory it joins as a new store",
             self.record.id
-        );
+        )
+    }
+
+    /// Tells the process to stop this node.
+    fn must_end(&self, reason: String) {
         if self.end.send_replace(Some(reason.clone())).is_none() {
             tracing::error!(reason, "this node must stop");
         }

@@ -45,6 +45,8 @@ pub struct Origin {
     pub founders: Vec<wire::Store>,
     /// The initial regions, from the founding record.
     pub founded: Vec<Region>,
+    /// The cluster version of the founding record.
+    pub founded_version: u32,
     /// The scheduling rules.
     pub rules: pd::Rules,
     /// A planted bug.
@@ -92,7 +94,7 @@ impl PdRole {
 
     /// Returns PD's counters, if this node is PD.
     pub fn counts(&self) -> Option<pd::Counts> {
-        self.running.read().as_ref().map(|service| service.counts())
+        self.running.read().as_ref().map(|service| service.counts(now(&*self.clock)))
     }
 
     /// Subscribes to future changes of region 1's leader, as this store's replica sees them. Without a replica there is
@@ -152,6 +154,7 @@ impl PdRole {
             term: seen.term,
             founders: self.origin.founders.clone(),
             founded: self.origin.founded.clone(),
+            founded_version: self.origin.founded_version,
             rules: self.origin.rules.clone(),
             #[cfg(feature = "planted-bugs")]
             planted: self.origin.planted,

@@ -211,6 +211,7 @@ impl Host {
             scan: None,
             disk: probe,
             cpu: Arc::new(Default::default),
+            version: node::NodeVersion::in_memory(),
         };
         let node = Node::open(config, drivers).expect("the disk opens");
         net.0.write().nodes.insert(address.into(), node.clone());

@@ -17,6 +17,7 @@ impl Service {
             Some(reason) => (reason, vec![], None),
             None => {
                 self.follow_record(&request).await?;
+                self.activate_version().await?;
                 let stale = request.stale.clone();
                 let safe_point = self.safe_point_reported(now, store, request.safe_point.as_ref());
                 self.observe(now, request);
@@ -37,6 +38,7 @@ impl Service {
             store_count: state.cluster.store_count() as u64,
             removed,
             safe_point,
+            version: Some(state.version),
         })
     }
 
@@ -79,7 +81,8 @@ impl Service {
             ));
         }
         let Some(said) = said_by(request) else { return Some("a heartbeat without its store".into()) };
-        match self.state.lock().cluster.store(StoreId(said.id)) {
+        let state = self.state.lock();
+        match state.cluster.store(StoreId(said.id)) {
             None => Some(format!("store {} is not registered in this cluster", said.id)),
             Some(known) if known.uuid != said.uuid => Some(format!(
                 "store {} has another data directory: its UUID does not match the registered one",
@@ -88,7 +91,7 @@ impl Service {
             Some(known) if known.state() == proto::wire::StoreState::Removed => {
                 Some(format!("store {} was removed from the cluster", said.id))
             }
-            Some(_) => None,
+            Some(_) => said.reported_build().check(state.version).err(),
         }
     }
 
@@ -112,6 +115,8 @@ impl Service {
                 http_address: said.http_address.clone(),
                 labels: said.labels.clone(),
                 boot_id: said.boot_id,
+                build: said.build.clone(),
+                synced_version: said.synced_version,
                 ..known.clone()
             };
             (said.boot_id >= known.boot_id && new != *known).then_some(new)

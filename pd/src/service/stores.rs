@@ -52,6 +52,8 @@ impl Service {
             return Err(Failure::Refused(format!("a store registers with a UUID of {UUID_LEN} bytes and its address")));
         }
         let _writer = self.writer.lock().await;
+        let version = self.state.lock().version;
+        asked.reported_build().check(version).map_err(Failure::Refused)?;
         let known = self.state.lock().cluster.store_with_uuid(&asked.uuid).map(|s| s.id);
         let id = match known {
             Some(id) => id,
@@ -59,7 +61,12 @@ impl Service {
         };
         let state = self.state.lock();
         let pd_region = state.cluster.region(PD_REGION).map(|v| (&v.region).into());
-        Ok(RegisterStoreResponse { store_id: id, pd_region, cluster_id: self.settings.cluster.0 })
+        Ok(RegisterStoreResponse {
+            store_id: id,
+            pd_region,
+            cluster_id: self.settings.cluster.0,
+            version: Some(version),
+        })
     }
 
     async fn add_store(&self, now: Now, asked: wire::Store) -> Result<u64, Failure> {

@@ -88,6 +88,7 @@ async fn lead(region: &Arc<Region1>, term: u64, now: Now) -> Service {
         term: Term(term),
         founders: (1..=3).map(founder).collect(),
         founded: vec![pd_region, user],
+        founded_version: 1,
         rules: Rules::default(),
         #[cfg(feature = "planted-bugs")]
         planted: None,
@@ -397,4 +398,39 @@ async fn timestamps_do_not_wait_for_the_picture() {
     assert!(pd.timestamps(now(0), 1).await.is_ok(), "the window is extended");
     let _planning = pd.state.lock();
     assert!(pd.try_timestamps(now(1), 1).is_some());
+}
+
+/// Reports a store whose build supports cluster versions 1 to `max_version`, and which has synced `synced_version`.
+async fn report_build(pd: &Service, id: u64, max_version: u32, synced_version: u32) -> wire::HeartbeatResponse {
+    let build = Some(wire::Build { release: format!("0.{max_version}"), min_version: 1, max_version });
+    let mut request = beat(id, now(0));
+    request.store =
+        Some(StoreStatus { store: Some(Store { build, synced_version, ..founder(id) }), ..Default::default() });
+    pd.heartbeat(now(0), request).await.expect("leads")
+}
+
+#[tokio::test]
+async fn a_version_is_active_only_after_every_store_has_synced_it() {
+    let finalize = async |pd: &Service| ask(pd, now(0), Body::FinalizeUpgrade(wire::FinalizeUpgradeRequest {})).await;
+    let finalizing = wire::ClusterVersion { active: 1, target: 2 };
+    let region = Arc::new(Region1::default());
+    let first = lead(&region, 5, now(0)).await;
+    for (id, max_version) in [(1, 2), (2, 2), (3, 1)] {
+        report_build(&first, id, max_version, 1).await;
+    }
+    assert!(finalize(&first).await.refusal.contains("store 3 (n3:1) still runs release 0.1"));
+    report_build(&first, 3, 2, 1).await;
+    assert_eq!(finalize(&first).await.body, Some(pd_response::Body::FinalizeUpgrade(finalizing)));
+
+    // The next PD goes on with the second phase.
+    let second = lead(&region, 6, now(0)).await;
+    report_build(&second, 1, 2, 2).await;
+    assert_eq!(report_build(&second, 2, 2, 2).await.version, Some(finalizing));
+    let downgraded = report_build(&second, 3, 1, 1).await;
+    assert!(downgraded.refusal.contains("too old") && downgraded.version == Some(finalizing), "{downgraded:?}");
+    assert_eq!(report_build(&second, 3, 2, 2).await.version, Some(wire::ClusterVersion::at(2)));
+
+    let old = Store { id: 0, ..founder(4) };
+    let refused = ask(&second, now(0), Body::RegisterStore(wire::RegisterStoreRequest { store: Some(old) })).await;
+    assert!(refused.refusal.contains("too old"), "{refused:?}");
 }

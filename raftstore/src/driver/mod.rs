@@ -318,6 +318,10 @@ impl StoreLoop {
         let sync = self.writes.iter().any(|w| w.sync);
         let begun = self.clock.now();
         self.count_log_write();
+        let _spans = self.handle.counters().traced.log_write(sync, |region| {
+            let mut regions = self.writes.iter().flat_map(|write| &write.batch.regions);
+            regions.any(|(id, log)| *id == region && !log.entries.is_empty())
+        });
         let mut writes = self.writes.drain(..).map(|w| w.batch).peekable();
         while let Some(batch) = writes.next() {
             let sync = sync && writes.peek().is_none();

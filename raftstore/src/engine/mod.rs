@@ -61,6 +61,17 @@ pub type PutRecord<'a> = dyn FnMut(&[u8], &[u8]) -> Result<(), EngineError> + 'a
 /// A function that passes one or more records, in key order, to a `PutRecord` callback.
 pub type SortedRecords<'a> = dyn Fn(&mut PutRecord<'_>) -> Result<(), EngineError> + 'a;
 
+/// One gauge of an engine.
+#[derive(Clone, Debug)]
+pub struct Statistic {
+    /// The metric's name, with its unit.
+    pub name: &'static str,
+    /// A sentence that says what it measures.
+    pub help: &'static str,
+    /// The current value for each column family, by the family's name.
+    pub values: Vec<(&'static str, u64)>,
+}
+
 /// State of all regions of a store. Implemented by RocksDB and by memory (the simulator); both pass one contract suite.
 pub trait Engine: Send + Sync + 'static {
     /// Returns a snapshot, which later writes do not change.
@@ -76,6 +87,10 @@ pub trait Engine: Send + Sync + 'static {
     /// How far compaction is behind the writes: 0 while it keeps up, 100 where the engine begins to stall writes. May block.
     fn compaction_debt(&self) -> Result<u32, EngineError> {
         Ok(0)
+    }
+    /// The engine's own statistics, for metrics. Those that cannot be read are left out.
+    fn statistics(&self) -> Vec<Statistic> {
+        Vec::new()
     }
 
     /// Returns the folders that `export` writes to and `ingest` reads from.

@@ -75,6 +75,16 @@ const REWRITE_LATE: &str = "bottommost_file_compaction_delay=2592000";
 
 const CF_NAMES: [(Cf, &str); 3] = [(Cf::Data, "data"), (Cf::Lock, "lock"), (Cf::Meta, "meta")];
 
+/// RocksDB's properties that become metrics: the property, the metric's name and its help text.
+const STATISTICS: [(&str, &str, &str); 6] = [
+    ("rocksdb.total-sst-files-size", "rocksdb_sst_bytes", "Size of all SST files."),
+    ("rocksdb.estimate-live-data-size", "rocksdb_live_data_bytes", "Estimated size after a full compaction."),
+    ("rocksdb.size-all-mem-tables", "rocksdb_memtable_bytes", "Memory of all memtables."),
+    ("rocksdb.num-files-at-level0", "rocksdb_level0_files", "Files in level 0."),
+    ("rocksdb.estimate-pending-compaction-bytes", "rocksdb_pending_compaction_bytes", "Bytes that await compaction."),
+    ("rocksdb.block-cache-usage", "rocksdb_block_cache_bytes", "Memory of the block cache, which all families share."),
+];
+
 /// The state in RocksDB.
 #[derive(Clone)]
 pub struct RocksEngine {
@@ -265,6 +275,15 @@ impl Engine for RocksEngine {
 
     fn observer(&self) -> &ObserverSlot {
         &self.observer
+    }
+
+    fn statistics(&self) -> Vec<super::Statistic> {
+        let statistic = |(property, name, help): (&str, &'static str, &'static str)| {
+            let value = |cf| self.db.property_int_value_cf(self.family(cf).ok()?, property).ok()?;
+            let values = CF_NAMES.iter().filter_map(|(cf, family)| Some((*family, value(*cf)?))).collect();
+            super::Statistic { name, help, values }
+        };
+        STATISTICS.into_iter().map(statistic).collect()
     }
 
     fn compaction_debt(&self) -> Result<u32, EngineError> {

@@ -223,6 +223,7 @@ impl StoreHandle {
         let bytes = batch.ops.iter().map(Message::encoded_len).sum();
         let (target, ops) = (*target, batch.ops);
         let (counts, begun) = (self.shared.metrics.proposals(target.region), self.shared.clock.now());
+        let _span = self.shared.metrics.traced.start(target.region, bytes);
         let answer = self.shared.ask(|ticket| Event::Propose(ProposeRequest { ticket, target, ops, bytes }));
         let result = match answer.map_err(|reason| not_taken(reason, target.region)) {
             Err(error) => Err(error.into()),

@@ -35,6 +35,9 @@ pub struct Manifest {
     pub catalog: FileEntry,
     /// Rows and index entries, in key order.
     pub files: Vec<FileEntry>,
+    /// The cluster version, whose formats the files may hold. Left out for version 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_version: Option<u32>,
 }
 
 /// A file as the manifest lists it.
@@ -91,6 +94,11 @@ impl Manifest {
         let sealed: Sealed<serde_json::Value> = serde_json::from_slice(bytes).context("the manifest is damaged")?;
         let format = &sealed.manifest["format"];
         ensure!(*format == FORMAT, "the manifest has format {format}, and this build reads format {FORMAT}");
+        let (version, latest) = (sealed.manifest["cluster_version"].as_u64().unwrap_or(1), proto::version::LATEST);
+        ensure!(
+            version <= latest.into(),
+            "the backup has cluster version {version}, and this build reads up to {latest}"
+        );
         let manifest: Manifest = serde_json::from_value(sealed.manifest).context("the manifest is damaged")?;
         ensure!(manifest.checksum()? == sealed.sha256, "the manifest is damaged: its checksum is wrong");
         Ok(manifest)
@@ -150,6 +158,7 @@ mod tests {
 
         let entry = FileEntry::of(b"k", &file);
         let manifest = Manifest {
+            cluster_version: Some(2),
             format: FORMAT,
             id: 7,
             cluster: u64::MAX,

@@ -59,6 +59,13 @@ impl Nodes {
         Ok(Nodes { cluster: status.cluster_id, all: addresses.map(node).collect::<anyhow::Result<_>>()? })
     }
 
+    /// Asks PD for the active cluster version.
+    pub(super) async fn cluster_version(&self) -> anyhow::Result<u32> {
+        let request = proto::wire::ClusterStatusRequest {};
+        let status = self.call(None, async |node| AdminClient::new(node).cluster_status(request).await).await?;
+        Ok(proto::wire::ClusterVersion::or_first(status.version).active)
+    }
+
     /// The Backup service of every node. The named endpoint's node may come twice.
     pub(super) fn each(&self) -> impl Iterator<Item = BackupClient<Channel>> {
         self.all.iter().map(|node| service(node.channel.clone()))

@@ -4,6 +4,7 @@ use anyhow::{Context, ensure};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use proto::wire::{BeginRestoreRequest, RestoreRequest};
+use tools::progress;
 
 use super::{
     Nodes, Storage,
@@ -22,6 +23,11 @@ const BORDERS_AT_ONCE: usize = 64;
 
 /// Restores a backup into a new cluster, or resumes doing so. Returns `false` if it was already restored there.
 pub async fn restore(nodes: &Nodes, storage: &Storage, manifest: &Manifest) -> anyhow::Result<bool> {
+    let (needed, active) = (manifest.cluster_version.unwrap_or(1), nodes.cluster_version().await?);
+    ensure!(
+        needed <= active,
+        "the backup has cluster version {needed}, and the cluster only {active}: upgrade it first"
+    );
     let catalog = RestoreRequest { ts: manifest.id, content: storage.file(&manifest.catalog).await? };
     for borders in [&[][..]].into_iter().chain(borders(&manifest.files).chunks(BORDERS_AT_ONCE)) {
         let request = BeginRestoreRequest { ts: manifest.id, next_id: manifest.next_id, borders: borders.to_vec() };
@@ -34,7 +40,9 @@ pub async fn restore(nodes: &Nodes, storage: &Storage, manifest: &Manifest) -> a
         let leader = nodes.leader_of(&entry.start).await?;
         nodes.call(leader, async |node| service(node).restore_rows(request.clone()).await).await.map(drop)
     };
-    stream::iter(&manifest.files).map(load).buffer_unordered(WORKERS).try_collect::<()>().await?;
+    let progress = progress::bar("restoring", manifest.files.len(), "files");
+    let loads = stream::iter(&manifest.files).map(load).buffer_unordered(WORKERS);
+    loads.inspect(|_| progress.inc(1)).try_collect::<()>().await?;
     nodes.call(None, async |node| service(node).restore_catalog(catalog.clone()).await).await?;
     Ok(true)
 }
@@ -58,8 +66,9 @@ pub async fn verify(storage: &Storage, manifest: &Manifest) -> anyhow::Result<()
         ensure!(run.rows().count() as u64 == entry.rows, "{} has not the rows that the manifest says", entry.path());
         Ok(())
     };
+    let progress = progress::bar("verifying", manifest.all_files().count(), "files");
     let checked: Vec<anyhow::Result<()>> =
-        stream::iter(manifest.all_files()).map(check).buffered(WORKERS).collect().await;
+        stream::iter(manifest.all_files()).map(check).buffered(WORKERS).inspect(|_| progress.inc(1)).collect().await;
     let faults = Vec::from_iter(checked.into_iter().filter_map(Result::err).map(|fault| format!("{fault:#}")));
     ensure!(faults.is_empty(), "backup {} cannot be restored:\n{}", manifest.id, faults.join("\n"));
     Ok(())

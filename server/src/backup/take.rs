@@ -81,9 +81,10 @@ async fn borders(nodes: &Nodes, storage: &Storage) -> anyhow::Result<BTreeSet<By
 impl Taking<'_> {
     async fn run(&self, begun: BeginBackupResponse, borders: &BTreeSet<Bytes>) -> anyhow::Result<Manifest> {
         let catalog = self.store(&[], begun.catalog.context("the node has sent no catalog")?).await?;
-        let pieces = stream::iter(begun.ranges.into_iter().flat_map(|range| KeyRange::from(range).cut_at(borders)));
-        let mut files: Vec<FileEntry> =
-            pieces.map(|piece| self.export(piece)).buffer_unordered(WORKERS).try_concat().await?;
+        let pieces = Vec::from_iter(begun.ranges.into_iter().flat_map(|range| KeyRange::from(range).cut_at(borders)));
+        let progress = tools::progress::bar("backing up", pieces.len(), "ranges");
+        let exports = stream::iter(pieces).map(|piece| self.export(piece)).buffer_unordered(WORKERS);
+        let mut files: Vec<FileEntry> = exports.inspect(|_| progress.inc(1)).try_concat().await?;
         files.sort_by(|a, b| a.start.cmp(&b.start));
         // A successful renewal proves that the hold never lapsed, so no dropped table has lost its rows meanwhile.
         self.nodes.call(None, async |node| service(node).renew_backup(self.hold).await).await?;
@@ -94,6 +95,7 @@ impl Taking<'_> {
             next_id: begun.next_id,
             catalog,
             files,
+            cluster_version: Some(self.nodes.cluster_version().await?).filter(|version| *version > 1),
         };
         self.storage.put_manifest(&manifest).await?;
         Ok(manifest)

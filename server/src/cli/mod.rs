@@ -2,6 +2,7 @@
 
 mod backup;
 mod demo;
+mod generate;
 mod start;
 
 use clap::{Parser, Subcommand};
@@ -45,13 +46,20 @@ enum Command {
     Restore(backup::RestoreOptions),
     /// Load generators with built-in history checks.
     Workload(WorkloadOptions),
+    /// Collects diagnostics for a bug report.
+    Debug(tools::debug::DebugOptions),
+    /// Writes shell completions or manual pages.
+    #[command(subcommand)]
+    Generate(generate::GenerateVerb),
 }
 
 /// Runs a command to its end.
 pub fn run(cli: Cli) -> anyhow::Result<()> {
     match cli.command {
-        Command::Demo(options) => demo::run(options),
-        Command::Start(command) => start::run(*command),
+        Command::Demo(options) => demo::run(options).inspect(|()| crate::telemetry::flush()),
+        Command::Start(command) => start::run(*command).inspect(|()| crate::telemetry::flush()),
+        Command::Debug(options) => remote::print(tools::debug::run(options)),
+        Command::Generate(verb) => generate::run(verb),
         Command::Ctl(options) => remote::print(ctl::answer(&options)),
         Command::Cert(options) => cert::run(options),
         Command::Backup(options) => remote::print(backup::run(options)),
@@ -85,6 +93,10 @@ mod tests {
             "flaredb ctl --endpoint h:1 region verify --all",
             "flaredb ctl --endpoint h:1 store list",
             "flaredb ctl --endpoint h:1 pd leader",
+            "flaredb ctl cluster finalize-upgrade",
+            "flaredb debug bundle --endpoint h:1 --out f",
+            "flaredb generate completions bash",
+            "flaredb generate man --out d",
             "flaredb workload init bank --dsn h:1,i:1 --dsn host=h",
             "flaredb workload run append --dsn h:1 --sessions 4 --seconds 5 --isolation repeatable-read --rate 10 --history f",
             "flaredb workload check f --level strict",

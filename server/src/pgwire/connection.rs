@@ -26,7 +26,9 @@ use session::{Session, SqlError, SqlState, Step, TransactionStatus, types::Forma
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     sync::watch,
+    time::Instant,
 };
+use tracing::{Instrument, Span};
 
 use super::{
     door::{Counters, Phase},
@@ -34,6 +36,7 @@ use super::{
     guard::{BadFrame, Frame, Malformed},
     wire::{Wire, WireError},
 };
+use crate::telemetry;
 
 /// A client and its session.
 pub struct Connection<'a, S> {
@@ -195,9 +198,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
     async fn dispatch(&mut self, message: PgWireFrontendMessage) -> Result<(), Fault> {
         match message {
             PgWireFrontendMessage::Query(query) => {
-                self.counters.statements.fetch_add(1, Ordering::Relaxed);
-                self.session.simple(&query.query).await?;
-                return self.steps(&[]).await;
+                let (began, span) = (Instant::now(), telemetry::statement_span(&self.session));
+                let done = self.simple(&query.query).instrument(span.clone()).await;
+                return self.observe(None, (began, span), done);
             }
             PgWireFrontendMessage::Parse(parse) => {
                 self.session.parse(named(&parse.name), &parse.query, &parse.type_oids).await?;
@@ -272,10 +275,42 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
     async fn execute(&mut self, portal: &str, max_rows: u32) -> Result<(), Fault> {
         // If Sync is next, the statement is the last of its implicit transaction and may commit by itself.
         let last = self.wire.peek().await?.ok_or(Fault::Left)? == b'S';
+        let (began, span) = (Instant::now(), telemetry::statement_span(&self.session));
+        let done = self.run_portal(portal, max_rows, last).instrument(span.clone()).await;
+        self.observe(Some(portal), (began, span), done)
+    }
+
+    async fn run_portal(&mut self, portal: &str, max_rows: u32, last: bool) -> Result<(), Fault> {
         self.counters.statements.fetch_add(1, Ordering::Relaxed);
         self.session.execute(portal, max_rows, last).await?;
         let formats = self.session.portal_formats(portal);
         self.steps(&formats).await
+    }
+
+    async fn simple(&mut self, sql: &str) -> Result<(), Fault> {
+        self.counters.statements.fetch_add(1, Ordering::Relaxed);
+        self.session.simple(sql).await?;
+        self.steps(&[]).await
+    }
+
+    /// Records a Query or Execute message that has ended with `done` in the metrics, the log and its trace. Returns `done`.
+    fn observe(
+        &self,
+        portal: Option<&str>,
+        (began, span): (Instant, Span),
+        done: Result<(), Fault>,
+    ) -> Result<(), Fault> {
+        let elapsed = began.elapsed();
+        let error = if let Err(Fault::Statement(error)) = &done { Some(error) } else { None };
+        self.session.log_duration(portal, elapsed, error);
+        if error.is_some_and(|error| matches!(error.sqlstate.0, "40001" | "40P01")) {
+            self.counters.conflicts.fetch_add(1, Ordering::Relaxed);
+        }
+        if !span.is_none() {
+            span.record("db.query.text", self.session.statement_text());
+            span.record("db.response.status_code", error.map_or("00000", |error| error.sqlstate.0));
+        }
+        done
     }
 
     /// Sends the results of the session's current query or portal.

@@ -116,6 +116,10 @@ pub struct Counters {
     pub statements: AtomicU64,
     /// Messages that failed.
     pub errors: AtomicU64,
+    /// Statements that failed with a serialization failure or a deadlock, which the client has to retry.
+    pub conflicts: AtomicU64,
+    /// Connections that were refused before their session began.
+    pub refused_connections: AtomicU64,
 }
 
 impl SqlDoor {
@@ -154,6 +158,17 @@ impl SqlDoor {
                 *self.probed_at.lock() = Instant::now();
             }
             kv::Clock::sleep(&SystemClock, PROBE_PAUSE).await;
+        }
+    }
+
+    /// Logs long lock waits of the sessions that have `log_lock_waits`, until draining starts.
+    pub async fn log_lock_waits(self: Arc<Self>) {
+        let mut log = session::LockWaitLog::default();
+        while self.phase() == Phase::Serving {
+            if let Some(gateway) = self.gateway.get() {
+                log.poll(gateway).await;
+            }
+            kv::Clock::sleep(&SystemClock, session::LockWaitLog::INTERVAL).await;
         }
     }
 
@@ -245,7 +260,8 @@ impl SqlDoor {
             Ok(Ok(()) | Err(NoSession::Silent)) => {}
             Ok(Err(NoSession::Tls)) => return true,
             Ok(Err(NoSession::Refused(error))) => {
-                tracing::info!(from = %caller.guest.address, sqlstate = error.sqlstate.0, reason = error.message, "a SQL connection was refused");
+                self.counters.refused_connections.fetch_add(1, Ordering::Relaxed);
+                tracing::info!(target: session::session::SQL_LOG, from = %caller.guest.address, sqlstate = error.sqlstate.0, reason = error.message, "a SQL connection was refused");
                 wire.say().report(&error.fatal());
             }
             Err(panic) => {
@@ -288,6 +304,7 @@ impl SqlDoor {
             return Err(SqlError::new(SqlState::TOO_MANY_CONNECTIONS, message).into());
         }
         let session = greeting::welcome(gateway, hello, wire, caller.guest.address)?;
+        session.log_connection(&caller.guest.address.to_string(), if caller.tls.is_some() { "TLS" } else { "plain" });
         caller.guest.leave();
         let database = session.backend().database.id;
         let serving = Connection::new(wire, session, self.phase.subscribe(), &self.counters).run();

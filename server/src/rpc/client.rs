@@ -116,7 +116,8 @@ impl NodeRpc for GrpcRpc {
         let open = |sent| async move { self.pd_client(address)?.heartbeat(sent).await };
         ended(address, limit, self.heartbeats.call(address, request, open)).await
     }
-    async fn kv(&self, address: &str, request: KvRequest) -> Result<KvResponse, CallError> {
+    async fn kv(&self, address: &str, mut request: KvRequest) -> Result<KvResponse, CallError> {
+        crate::telemetry::inject(&mut request);
         if is_short(&request) {
             return within(address, limit(&request.header), self.short_kv.call(address, request)).await;
         }

@@ -12,7 +12,7 @@ use platform::{
     channels::Socket,
     tls::{
         Tls,
-        certificate::CertificateRole,
+        certificate::{CertificateRole, Subject},
         {self},
     },
 };
@@ -36,7 +36,7 @@ const LOBBY: usize = 512;
 /// An authenticated connection, with its certificate role.
 pub struct Admitted {
     socket: Box<dyn Socket>,
-    role: CertificateRole,
+    caller: Arc<Subject>,
     _slot: OwnedSemaphorePermit,
 }
 
@@ -46,8 +46,8 @@ pub struct Demand(pub CertificateRole);
 
 impl Interceptor for Demand {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
-        match request.extensions().get::<CertificateRole>() {
-            Some(role) if *role >= self.0 => Ok(request),
+        match request.extensions().get::<Arc<Subject>>() {
+            Some(caller) if caller.role >= self.0 => Ok(request),
             _ => Err(Status::permission_denied(format!(
                 "permission denied (42501): this service needs a certificate with the role {}",
                 self.0
@@ -66,33 +66,32 @@ pub fn admitted(listener: TcpListener, tls: Option<Arc<Tls>>) -> impl Stream<Ite
         async move {
             let identified =
                 guest.unless_evicted(async { timeout(lobby::DEADLINE, identify(stream, &guest, tls)).await? }).await;
-            let (socket, role) = identified
+            let (socket, caller) = identified
                 .inspect_err(|error| tracing::debug!(from = %guest.address, %error, "a gRPC connection was refused"))
                 .ok()?;
-            Some(Ok(Admitted { socket, role, _slot: slots[role as usize].clone().try_acquire_owned().ok()? }))
+            let _slot = slots[caller.role as usize].clone().try_acquire_owned().ok()?;
+            Some(Ok(Admitted { socket, caller: Arc::new(caller), _slot }))
         }
     });
     // Run more handshakes than `LOBBY`, or a new connection could never be accepted to evict a stalled one.
     handshakes.buffer_unordered(2 * LOBBY).filter_map(std::future::ready)
 }
 
-async fn identify(
-    stream: TcpStream,
-    guest: &Guest,
-    tls: Option<Arc<Tls>>,
-) -> io::Result<(Box<dyn Socket>, CertificateRole)> {
+async fn identify(stream: TcpStream, guest: &Guest, tls: Option<Arc<Tls>>) -> io::Result<(Box<dyn Socket>, Subject)> {
     guest.first_byte(&stream).await?;
-    let Some(tls) = tls else { return Ok((Box::new(stream), CertificateRole::Node)) };
+    let Some(tls) = tls else {
+        return Ok((Box::new(stream), Subject { name: String::new(), role: CertificateRole::Node, expires: i64::MAX }));
+    };
     let accepted = tls.accept(stream, tls::GRPC).await?;
     let subject = accepted.subject.ok_or_else(|| io::Error::other("the client has shown no certificate"))?;
-    Ok((Box::new(accepted.stream), subject.role))
+    Ok((Box::new(accepted.stream), subject))
 }
 
 impl Connected for Admitted {
-    type ConnectInfo = CertificateRole;
+    type ConnectInfo = Arc<Subject>;
 
-    fn connect_info(&self) -> CertificateRole {
-        self.role
+    fn connect_info(&self) -> Arc<Subject> {
+        self.caller.clone()
     }
 }
 

@@ -1,6 +1,6 @@
 //! The public KV service over gRPC: messages, deadlines, status codes.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::future::{Either, select};
@@ -9,14 +9,21 @@ use kv::{
     space::{Mode, Namespace, ScanQuery},
 };
 use node::PublicKv as Core;
-use platform::{clock::SystemClock, stubs::public_kv_server::PublicKv};
+use platform::{
+    clock::SystemClock,
+    stubs::public_kv_server::PublicKv,
+    tls::certificate::{CertificateRole, Subject},
+};
+use proto::version::Feature;
 use proto::wire::{
     CompareAndSwapRequest, CompareAndSwapResponse, CreateNamespaceRequest, CreateNamespaceResponse, KeyValue,
     ListNamespacesRequest, ListNamespacesResponse, ListRequest, ListResponse, NamespaceMode, ReadRequest, ReadResponse,
     WriteRequest, WriteResponse, {self},
 };
+use session::catalog::role::NamespaceGrant;
 use tonic::{Request, Response, Status, async_trait, metadata::MetadataMap};
 
+use self::Privilege::{Select, Update};
 use super::services::Services;
 
 /// Calls fail with DEADLINE_EXCEEDED this long before their deadline, at which the transport would report CANCELLED.
@@ -33,6 +40,39 @@ impl Services {
             Status::unavailable("this node has not found its cluster yet; its log says what it waits for")
         })
     }
+
+    /// Returns the privileges of a request's caller on a namespace. Certificates of admins and nodes have all of them.
+    fn privileges<T>(&self, request: &Request<T>, namespace: &str) -> Result<NamespaceGrant, Status> {
+        let caller = request.extensions().get::<Arc<Subject>>().ok_or_else(|| Status::internal("an unknown caller"))?;
+        // Before that version no privilege can be granted, and the nodes of the earlier release check none.
+        if caller.role >= CertificateRole::Admin || !self.node.version().current().allows(Feature::NamespaceGrants) {
+            return Ok(NamespaceGrant { select: true, update: true, ..NamespaceGrant::default() });
+        }
+        Ok(self.gateway()?.namespace_privileges(&caller.name, namespace).unwrap_or_default())
+    }
+
+    /// Fails with PERMISSION_DENIED unless the caller has all of `needed` on the namespace.
+    fn authorize<T>(&self, request: &Request<T>, namespace: &str, needed: &[Privilege]) -> Result<(), Status> {
+        // The node must know its cluster, and so the cluster version.
+        self.public_kv()?;
+        let held = self.privileges(request, namespace)?;
+        for (privilege, is_held, name) in [(Select, held.select, "SELECT"), (Update, held.update, "UPDATE")] {
+            if needed.contains(&privilege) && !is_held {
+                return Err(Status::permission_denied(format!(
+                    "permission denied (42501) for namespace {namespace:?}: the certificate's name must be a role that \
+                     may log in, with GRANT {name} ON NAMESPACE"
+                )));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A privilege on a namespace.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Privilege {
+    Select,
+    Update,
 }
 
 /// Returns the call's timeout from `grpc-timeout` (digits and a unit), at most `LONGEST_CALL`.
@@ -111,7 +151,8 @@ fn pairs(rows: Vec<(Bytes, Bytes)>) -> Vec<KeyValue> {
 impl PublicKv for Services {
     async fn create_namespace(&self, request: Request<CreateNamespaceRequest>) -> Answer<CreateNamespaceResponse> {
         let patience = patience(request.metadata())?;
-        let asked = request.into_inner().namespace.unwrap_or_default();
+        let asked = request.get_ref().namespace.clone().unwrap_or_default();
+        self.authorize(&request, &asked.name, &[Update])?;
         let mode = match asked.mode() {
             NamespaceMode::Strong => Mode::Strong,
             NamespaceMode::Eventual => Mode::Eventual,
@@ -125,11 +166,17 @@ impl PublicKv for Services {
 
     async fn list_namespaces(&self, request: Request<ListNamespacesRequest>) -> Answer<ListNamespacesResponse> {
         let found = within(patience(request.metadata())?, self.public_kv()?.list()).await?;
-        Ok(Response::new(ListNamespacesResponse { namespaces: found.into_iter().map(to_wire).collect() }))
+        let mut namespaces = Vec::new();
+        for namespace in found {
+            let held = self.privileges(&request, &namespace.name)?;
+            namespaces.extend((held.select || held.update).then(|| to_wire(namespace)));
+        }
+        Ok(Response::new(ListNamespacesResponse { namespaces }))
     }
 
     async fn read(&self, request: Request<ReadRequest>) -> Answer<ReadResponse> {
         let patience = patience(request.metadata())?;
+        self.authorize(&request, &request.get_ref().namespace, &[Select])?;
         let ReadRequest { namespace, keys } = request.into_inner();
         let values = within(patience, self.public_kv()?.get(&namespace, &keys)).await?;
         let found = keys.into_iter().zip(values).filter_map(|(key, value)| Some((key, value?)));
@@ -138,6 +185,7 @@ impl PublicKv for Services {
 
     async fn write(&self, request: Request<WriteRequest>) -> Answer<WriteResponse> {
         let patience = patience(request.metadata())?;
+        self.authorize(&request, &request.get_ref().namespace, &[Update])?;
         let WriteRequest { namespace, changes } = request.into_inner();
         let changes: Vec<_> = changes.into_iter().map(|c| (c.key, c.value)).collect();
         within(patience, self.public_kv()?.write(&namespace, &changes)).await?;
@@ -146,6 +194,7 @@ impl PublicKv for Services {
 
     async fn compare_and_swap(&self, request: Request<CompareAndSwapRequest>) -> Answer<CompareAndSwapResponse> {
         let patience = patience(request.metadata())?;
+        self.authorize(&request, &request.get_ref().namespace, &[Select, Update])?;
         let CompareAndSwapRequest { namespace, key, expected, value } = request.into_inner();
         let core = self.public_kv()?;
         let swap = core.compare_and_swap(&namespace, &key, expected.as_ref(), value.as_ref());
@@ -156,6 +205,7 @@ impl PublicKv for Services {
 
     async fn list(&self, request: Request<ListRequest>) -> Answer<ListResponse> {
         let patience = patience(request.metadata())?;
+        self.authorize(&request, &request.get_ref().namespace, &[Select])?;
         let ListRequest { namespace, start_key, end_key, limit, reverse, keys_only, token } = request.into_inner();
         let query = ScanQuery { start: start_key, end: end_key, limit: limit as usize, reverse, keys_only, token };
         let page = within(patience, self.public_kv()?.scan(&namespace, &query)).await?;

@@ -17,10 +17,11 @@ use proto::{
     KeyRange,
     wire::{
         AcceptRequest, AcceptResponse, CancelOperatorRequest, CancelOperatorResponse, CheckTablesRequest,
-        CheckTablesResponse, ClusterStatusRequest, ClusterStatusResponse, Done, FindRegionRequest, FindRegionResponse,
-        FindTableRequest, FindTableResponse, GetStoresRequest, GetStoresResponse, HeartbeatRequest, HeartbeatResponse,
-        KvRequest, KvRequestBatch, KvResponse, KvResponseBatch, OperatorsRequest, OperatorsResponse, PdRequest,
-        PdResponse, PlanRequest, PlanResponse, ProbeRequest, ProbeResponse, RaftFrame, RaftStreamClosed, RegionError,
+        CheckTablesResponse, ClusterStatusRequest, ClusterStatusResponse, ClusterVersion, DiagnoseRequest,
+        DiagnoseResponse, Done, FinalizeUpgradeRequest, FindRegionRequest, FindRegionResponse, FindTableRequest,
+        FindTableResponse, GetStoresRequest, GetStoresResponse, HeartbeatRequest, HeartbeatResponse, KvRequest,
+        KvRequestBatch, KvResponse, KvResponseBatch, OperatorsRequest, OperatorsResponse, PdRequest, PdResponse,
+        PlanRequest, PlanResponse, ProbeRequest, ProbeResponse, RaftFrame, RaftStreamClosed, RegionError,
         ResetLoginRulesRequest, ScanRegionsRequest, ScanRegionsResponse, SchedulersRequest, SchedulersResponse,
         SetPasswordRequest, SnapshotChunk, SnapshotReceived, StoreChangeRequest, StoreChangeResponse,
         VerifyRegionRequest, VerifyRegionResponse, VerifyRequest, VerifyResponse,
@@ -28,6 +29,7 @@ use proto::{
 };
 use session::{Gateway, SqlError, SqlResult, SqlState, Verifier, catalog::name::quoted};
 use tonic::{Request, Response, Status, Streaming, async_trait};
+use tracing::Instrument;
 
 use super::{
     batch_calls::answer_batches,
@@ -48,9 +50,17 @@ pub struct Services {
     pub door: Arc<SqlDoor>,
     /// The tasks in which kv calls run.
     pub tasks: platform::clock::Tasks,
+    /// The whole server, for diagnostics.
+    pub server: std::sync::Weak<crate::process::Server>,
 }
 
 pub(super) type Answer<T> = Result<Response<T>, Status>;
+
+/// Answers another node's request, inside that node's trace if there is one.
+fn serve_kv(node: &Node, request: KvRequest) -> impl Future<Output = KvResponse> {
+    let span = crate::telemetry::serving_span(&request);
+    node.kv(request).instrument(span)
+}
 
 #[async_trait]
 impl Kv for Services {
@@ -61,7 +71,7 @@ impl Kv for Services {
         Ok(answers(&Arc::new(self.clone()), requests.into_inner(), |services, request| {
             let (node, (mut done, response)) = (services.node.clone(), oneshot::channel());
             let work = async move {
-                let answer = select(done.cancellation(), Box::pin(node.kv(request))).await;
+                let answer = select(done.cancellation(), Box::pin(serve_kv(&node, request))).await;
                 if let Either::Right((answer, _)) = answer {
                     let _ = done.send(answer);
                 }
@@ -78,7 +88,7 @@ impl Kv for Services {
         let node = self.node.clone();
         Ok(Response::new(answer_batches(&self.tasks, batches.into_inner(), move |request| {
             let node = node.clone();
-            async move { node.kv(request).await }
+            async move { serve_kv(&node, request).await }
         })))
     }
 }
@@ -216,6 +226,13 @@ impl Admin for Services {
                 .await
                 .inspect(|()| tracing::info!("ctl has reset the login rules")),
         )
+    }
+    async fn finalize_upgrade(&self, _: Request<FinalizeUpgradeRequest>) -> Answer<ClusterVersion> {
+        Ok(Response::new(self.pd()?.finalize_upgrade().await.map_err(status)?))
+    }
+    async fn diagnose(&self, _: Request<DiagnoseRequest>) -> Answer<DiagnoseResponse> {
+        let server = self.server.upgrade().ok_or_else(|| Status::unavailable("this node has stopped"))?;
+        Ok(Response::new(DiagnoseResponse { files: crate::diagnostics::files(&server) }))
     }
     async fn schedulers(&self, request: Request<SchedulersRequest>) -> Answer<SchedulersResponse> {
         Ok(Response::new(self.pd()?.schedulers(request.into_inner()).await.map_err(status)?))

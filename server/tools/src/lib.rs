@@ -11,6 +11,8 @@
 
 pub mod cert;
 pub mod ctl;
+pub mod debug;
 pub mod output;
+pub mod progress;
 pub mod remote;
 pub mod workload;

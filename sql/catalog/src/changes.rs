@@ -57,6 +57,20 @@ fn conflict(what: &str) -> SqlError {
 }
 
 impl Changes {
+    /// The formats in these changes that not every cluster version has.
+    pub fn gated_features(&self) -> Vec<proto::version::Feature> {
+        use proto::version::Feature;
+        let is_sharded =
+            |table: &Table| table.hash_shards > 0 || table.indexes.iter().any(|index| index.hash_shards > 0);
+        let roles = self.roles.as_deref();
+        let uses = [
+            (Feature::HashShardedIndexes, self.put.iter().any(is_sharded)),
+            (Feature::SystemSettings, roles.is_some_and(|roles| !roles.system_settings.is_empty())),
+            (Feature::NamespaceGrants, roles.is_some_and(|roles| !roles.namespace_grants.is_empty())),
+        ];
+        uses.into_iter().filter_map(|(feature, is_used)| is_used.then_some(feature)).collect()
+    }
+
     /// Returns true if there are no changes.
     pub fn is_empty(&self) -> bool {
         self.garbage.is_empty() && self.records().next().is_none()

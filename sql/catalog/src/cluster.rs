@@ -30,6 +30,8 @@ pub enum View {
     Statements,
     /// Background work of all nodes.
     Jobs,
+    /// Privileges on the namespaces of the public KV service.
+    NamespaceGrants,
     /// `pg_locks`
     PgLocks,
     /// `pg_stat_activity`
@@ -56,6 +58,7 @@ impl View {
             (FLAREDB, "transactions") => View::Transactions,
             (FLAREDB, "statements") => View::Statements,
             (FLAREDB, "jobs") => View::Jobs,
+            (FLAREDB, "namespace_grants") => View::NamespaceGrants,
             ("pg_catalog", "pg_stat_progress_cluster") => View::RewriteProgress,
             ("pg_catalog", "pg_locks") => View::PgLocks,
             ("pg_catalog", "pg_stat_activity") => View::PgStatActivity,
@@ -111,6 +114,9 @@ impl View {
             View::Transactions => TRANSACTIONS,
             View::Statements => STATEMENTS,
             View::Jobs => JOBS,
+            View::NamespaceGrants => {
+                &[("namespace", Text), ("grantee", Text), ("may_select", Bool), ("may_update", Bool)]
+            }
             _ => &[],
         }
     }

@@ -91,6 +91,23 @@ pub struct SettingDefault {
     pub value: String,
 }
 
+/// The privileges of one role on one namespace of the public KV service.
+#[derive(Clone, PartialEq, Message)]
+pub struct NamespaceGrant {
+    /// The namespace's name. The namespace need not exist yet.
+    #[prost(string, tag = "1")]
+    pub namespace: String,
+    /// The grantee's oid; 0 for PUBLIC.
+    #[prost(uint32, tag = "2")]
+    pub role: u32,
+    /// SELECT: the role may read and list keys.
+    #[prost(bool, tag = "3")]
+    pub select: bool,
+    /// UPDATE: the role may create the namespace, and write and delete keys.
+    #[prost(bool, tag = "4")]
+    pub update: bool,
+}
+
 /// A role.
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]
@@ -166,6 +183,10 @@ pub struct Roles {
     pub database_comments: BTreeMap<u32, String>,
     /// The cluster's [placement parameters](crate::placement), by name.
     pub placement: BTreeMap<String, String>,
+    /// The session settings of ALTER SYSTEM, by name.
+    pub system_settings: BTreeMap<String, String>,
+    /// Privileges on the namespaces of the public KV service.
+    pub namespace_grants: Vec<NamespaceGrant>,
 }
 
 impl Default for Roles {
@@ -196,6 +217,8 @@ impl Default for Roles {
             database_limits: BTreeMap::new(),
             database_comments: BTreeMap::new(),
             placement: BTreeMap::new(),
+            system_settings: BTreeMap::new(),
+            namespace_grants: Vec::new(),
         }
     }
 }
@@ -280,6 +303,20 @@ impl Roles {
     pub fn database_limit(&self, database: u32) -> i32 {
         self.database_limits.get(&database).copied().unwrap_or(-1)
     }
+    /// All privileges that a role has on a KV namespace: as a superuser, by its own grants, by inheritance or as PUBLIC.
+    pub fn namespace_privileges(&self, role: u32, namespace: &str) -> NamespaceGrant {
+        let (roles, is_superuser) = (self.reached(role, true), self.is_superuser(role));
+        let grants = || {
+            let applies = |grant: &&NamespaceGrant| grant.role == 0 || roles.contains(&grant.role);
+            self.namespace_grants.iter().filter(|grant| grant.namespace == namespace).filter(applies)
+        };
+        NamespaceGrant {
+            namespace: namespace.to_owned(),
+            role,
+            select: is_superuser || grants().any(|grant| grant.select),
+            update: is_superuser || grants().any(|grant| grant.update),
+        }
+    }
     /// Returns true if any role has a password.
     pub fn has_passwords(&self) -> bool {
         self.all.iter().any(|role| role.verifier.is_some())
@@ -315,6 +352,10 @@ struct RolesRecord {
     database_comments: BTreeMap<u32, String>,
     #[prost(btree_map = "string, string", tag = "10")]
     placement: BTreeMap<String, String>,
+    #[prost(btree_map = "string, string", tag = "11")]
+    system_settings: BTreeMap<String, String>,
+    #[prost(message, repeated, tag = "12")]
+    namespace_grants: Vec<NamespaceGrant>,
 }
 
 impl fmt::Debug for RolesRecord {
@@ -336,6 +377,8 @@ pub fn encode(roles: &Roles) -> Bytes {
         database_limits,
         database_comments,
         placement,
+        system_settings,
+        namespace_grants,
     } = roles.clone();
     versioned(&RolesRecord {
         version,
@@ -348,6 +391,8 @@ pub fn encode(roles: &Roles) -> Bytes {
         database_limits,
         database_comments,
         placement,
+        system_settings,
+        namespace_grants,
     })
 }
 
@@ -364,6 +409,8 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Roles> {
         database_limits,
         database_comments,
         placement,
+        system_settings,
+        namespace_grants,
     } = record_of(bytes)?;
     Ok(Roles {
         version,
@@ -376,6 +423,8 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Roles> {
         database_limits,
         database_comments,
         placement,
+        system_settings,
+        namespace_grants,
     })
 }
 

@@ -24,6 +24,10 @@ pub(crate) fn merge(base: &Roles, ours: &Roles, theirs: &Roles) -> Option<Roles>
         database_comments: merge_maps(sides.map(|side| &side.database_comments))?,
         // Merged as one value, because each side has validated its parameters in combination.
         placement: merge_values(sides.map(|side| side.placement.clone()))?,
+        system_settings: merge_maps(sides.map(|side| &side.system_settings))?,
+        namespace_grants: merge_lists(sides.map(|side| side.namespace_grants.as_slice()), |grant| {
+            (grant.namespace.clone(), grant.role)
+        })?,
     };
     let admits_superuser = |roles: &Roles| roles.login_rules.is_some() || roles.let_somebody_in();
     (is_consistent(&merged) && (admits_superuser(&merged) || !admits_superuser(theirs))).then_some(merged)
@@ -35,6 +39,7 @@ fn is_consistent(roles: &Roles) -> bool {
     let members = roles.memberships.iter().flat_map(|entry| [entry.role, entry.member]);
     BTreeSet::from_iter(roles.all.iter().map(|role| &role.name)).len() == roles.all.len()
         && members.chain(roles.defaults.iter().filter_map(|entry| entry.role)).all(|oid| oids.contains(&oid))
+        && roles.namespace_grants.iter().all(|grant| grant.role == 0 || oids.contains(&grant.role))
         && roles.memberships.iter().all(|entry| !roles.reached(entry.role, false).contains(&entry.member))
 }
 

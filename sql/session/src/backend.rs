@@ -11,11 +11,12 @@
 //! signal without a secret reaches both.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc, OnceLock,
         atomic::{AtomicU32, Ordering},
     },
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -75,11 +76,13 @@ pub struct Backend {
     /// Cancels the session's statement or terminates the session.
     pub(crate) cancel: CancelToken,
     client_address: String,
-    started_us: u64,
+    pub(crate) started_us: u64,
+    /// The ignored settings about which the client has had a notice.
+    pub(crate) noted_settings: Mutex<BTreeSet<String>>,
     /// The LISTEN and NOTIFY actions of the open transaction, which take effect at commit.
     pub(crate) pending: Mutex<Pending>,
-    inbox: Mutex<Inbox>,
-    told: Notify,
+    /// The notifications, and the signal that there are some.
+    inbox: (Mutex<Inbox>, Notify),
     secret: OnceLock<Bytes>,
     notices: Mutex<Vec<SqlError>>,
     activity: Mutex<Activity>,
@@ -104,6 +107,8 @@ struct Activity {
     application_name: String,
     transaction: Option<Open>,
     progress: Option<Progress>,
+    /// A lock wait of the statement is logged when it lasts this long.
+    log_lock_waits_after: Option<Duration>,
 }
 
 #[derive(Debug)]
@@ -146,9 +151,9 @@ impl Backends {
             cancel: CancelToken::default(),
             client_address: startup.client_address.clone(),
             started_us: now_us,
+            noted_settings: Mutex::default(),
             pending: Mutex::default(),
-            inbox: Mutex::default(),
-            told: Notify::new(),
+            inbox: Default::default(),
             secret: OnceLock::new(),
             notices: Mutex::default(),
             activity: Mutex::new(Activity { state_changed_us: now_us, ..Activity::default() }),
@@ -164,6 +169,16 @@ impl Backends {
 
     pub(crate) fn list(&self) -> Vec<SessionStatus> {
         self.all.lock().values().map(|backend| backend.status()).collect()
+    }
+
+    /// The sessions with `log_lock_waits` whose statement began before `time_us`, with their `deadlock_timeout`.
+    pub(crate) fn logging_lock_waits(&self, time_us: u64) -> Vec<(SessionStatus, Duration)> {
+        let timeout = |backend: &Backend| {
+            let activity = backend.activity.lock();
+            let is_running = activity.state == SessionState::Active && activity.query_started_us <= time_us;
+            activity.log_lock_waits_after.filter(|_| is_running)
+        };
+        self.all.lock().values().filter_map(|backend| timeout(backend).map(|after| (backend.status(), after))).collect()
     }
 
     /// Returns the number of sessions.
@@ -227,7 +242,7 @@ impl Backend {
         if let Some(name) = database::own(self.database.id, &notification.channel) {
             notification.channel = name.to_owned();
         }
-        let mut inbox = self.inbox.lock();
+        let mut inbox = self.inbox.0.lock();
         inbox.bytes += notification.channel.len() + notification.payload.len() + size_of::<Notification>();
         if inbox.bytes > MAX_INBOX_BYTES {
             *inbox = Inbox::default();
@@ -236,19 +251,19 @@ impl Backend {
             return;
         }
         inbox.waiting.push(notification);
-        self.told.notify_one();
+        self.inbox.1.notify_one();
     }
 
     /// Completes when there are notifications.
     pub async fn told(&self) {
-        while self.inbox.lock().waiting.is_empty() {
-            self.told.notified().await;
+        while self.inbox.0.lock().waiting.is_empty() {
+            self.inbox.1.notified().await;
         }
     }
 
     /// Takes the queued notifications. They are sent to the client only between transactions.
     pub fn take_notifications(&self) -> Vec<Notification> {
-        std::mem::take(&mut *self.inbox.lock()).waiting
+        std::mem::take(&mut *self.inbox.0.lock()).waiting
     }
 
     /// Queues a notice that a function raised, for the client.
@@ -264,8 +279,9 @@ impl Backend {
     }
 
     /// Records the start of a statement.
-    pub(crate) fn runs(&self, query: &str, now_us: u64) {
+    pub(crate) fn runs(&self, query: &str, now_us: u64, log_lock_waits_after: Option<Duration>) {
         let mut activity = self.activity.lock();
+        activity.log_lock_waits_after = log_lock_waits_after;
         activity.full_query.clear();
         activity.full_query.shrink_to(MAX_QUERY_BYTES);
         activity.full_query.push_str(query);

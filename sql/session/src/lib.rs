@@ -47,6 +47,7 @@ pub use catalog::{
     error::{Report, Severity, SqlError, SqlResult, SqlState},
     planted, types,
 };
+pub use cluster::lock_waits::LockWaitLog;
 pub use config::{GatewayConfig, Startup};
 pub use field::Field;
 pub use gateway::Gateway;

@@ -30,11 +30,15 @@ type Key = (u32, u32, i64);
 
 /// The statement statistics of one gateway.
 #[derive(Debug)]
-pub struct Statements(Mutex<LruCache<Key, StatementStatus>>);
+pub struct Statements {
+    by_key: Mutex<LruCache<Key, StatementStatus>>,
+    /// How often a statement was run again after a conflict.
+    pub(crate) retries: std::sync::atomic::AtomicU64,
+}
 
 impl Default for Statements {
     fn default() -> Self {
-        Statements(Mutex::new(LruCache::new(MAX_STATEMENTS)))
+        Statements { by_key: Mutex::new(LruCache::new(MAX_STATEMENTS)), retries: Default::default() }
     }
 }
 
@@ -55,7 +59,7 @@ impl Statements {
             let query = pg::without_passwords(&text[..text.floor_char_boundary(MAX_TEXT_BYTES)]).to_string();
             StatementStatus { role_oid, database_oid, query_id, query, min_ms: ms, ..StatementStatus::default() }
         };
-        merge(self.0.lock().get_or_insert_mut((role_oid, database_oid, query_id), new), &run);
+        merge(self.by_key.lock().get_or_insert_mut((role_oid, database_oid, query_id), new), &run);
     }
 
     /// Returns the statistics that a request selects. A reset request deletes them instead, and returns none.
@@ -65,7 +69,7 @@ impl Statements {
                 && [0, *database].contains(&request.database_oid)
                 && [0, *query].contains(&request.query_id)
         };
-        let mut all = self.0.lock();
+        let mut all = self.by_key.lock();
         let named = all.iter().filter(|(key, _)| is_named(key));
         if !request.reset {
             return named.map(|(_, status)| status.clone()).collect();

@@ -261,3 +261,42 @@ async fn ten_thousand_silent_connections_keep_no_client_out() {
         assert!(open < 1_600, "the node holds {open} files");
     }
 }
+
+#[tokio::test]
+async fn a_client_certificate_needs_grants_on_kv_namespaces() {
+    let cluster = with_password(1);
+    let (certs, address) = (cluster.certs(), cluster.nodes()[0].address());
+    cert(certs, &["create-client", "ann"]).unwrap();
+    let tls = Tls::open(TlsFiles::in_dir(std::path::Path::new(certs), "client.ann")).unwrap();
+    let ann = stubs::public_kv_client::PublicKvClient::new(Channels::new(Some(tls)).open(&address, None).unwrap());
+    let allowed = async |name: &str| {
+        let (mut ann, namespace) = (ann.clone(), name.to_owned());
+        let described = wire::Namespace { name: namespace.clone(), mode: wire::NamespaceMode::Strong as i32 };
+        let (key, keys) = (bytes::Bytes::from_static(b"k"), vec![bytes::Bytes::from_static(b"k")]);
+        let changes = vec![wire::KeyChange { key: key.clone(), value: None }];
+        let swap = wire::CompareAndSwapRequest { namespace: namespace.clone(), key, expected: None, value: None };
+        let answers = [
+            ("create", ann.create_namespace(wire::CreateNamespaceRequest { namespace: Some(described) }).await.err()),
+            ("write", ann.write(wire::WriteRequest { namespace: namespace.clone(), changes }).await.err()),
+            ("read", ann.read(wire::ReadRequest { namespace: namespace.clone(), keys }).await.err()),
+            ("list", ann.list(wire::ListRequest { namespace, ..Default::default() }).await.err()),
+            ("swap", ann.compare_and_swap(swap).await.err()),
+        ];
+        assert!(answers.iter().flat_map(|(_, error)| error).all(|error| error.code() == tonic::Code::PermissionDenied));
+        Vec::from_iter(answers.iter().filter(|(_, error)| error.is_none()).map(|(call, _)| *call)).join(" ")
+    };
+    let run = |sql: &str| psql(&cluster, POSTGRES, sql).unwrap();
+    assert_eq!(allowed("carts").await, "");
+    run("CREATE ROLE staff; CREATE USER ann IN ROLE staff PASSWORD 'x'; GRANT UPDATE ON NAMESPACE carts TO staff");
+    assert_eq!((allowed("carts").await, allowed("other").await), ("create write".to_owned(), String::new()));
+    refused(psql(&cluster, "user=ann password=x", "GRANT SELECT ON NAMESPACE carts TO ann"), "42501");
+    run("GRANT ALL PRIVILEGES ON NAMESPACE carts TO PUBLIC");
+    assert_eq!(allowed("carts").await, "create write read list swap");
+    run("REVOKE UPDATE ON NAMESPACE carts FROM PUBLIC, staff");
+    assert_eq!(allowed("carts").await, "read list");
+    assert_eq!(run("TABLE flaredb.namespace_grants"), "carts|PUBLIC|t|f");
+    run("DROP ROLE ann");
+    assert_eq!(allowed("carts").await, "");
+    let listed = ann.clone().list_namespaces(wire::ListNamespacesRequest {}).await.unwrap();
+    assert!(listed.get_ref().namespaces.is_empty());
+}

@@ -27,7 +27,9 @@ pub(super) async fn run(remote: &Remote, options: &CheckOptions, output: Output)
     let channel = remote.channels()?.open(&remote.endpoint, None)?;
     let mut client = IntegrityClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let (database, table) = (options.database.clone().unwrap_or_default(), options.table.clone().unwrap_or_default());
+    let progress = crate::progress::spinner("checking tables");
     let response = client.check_tables(CheckTablesRequest { database, table }).await.map_err(said)?.into_inner();
+    drop(progress);
     let mut rows = Table::new(&["database", "table", "kind", "object", "detail"]);
     for TableFault { database, table, kind, object, detail } in &response.faults {
         rows.row([database, table, kind, object, detail].map(|text| json!(text)).to_vec());

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use clap::Subcommand;
 use kv::Clock;
 use platform::{channels::is_tls_fault, clock::SystemClock};
-use proto::wire::{ClusterStatusRequest, ClusterStatusResponse};
+use proto::wire::{ClusterStatusRequest, ClusterStatusResponse, ClusterVersion, FinalizeUpgradeRequest, StoreState};
 use raftstore::MonotonicClock;
 use serde_json::json;
 
@@ -20,6 +20,12 @@ pub(super) enum ClusterVerb {
     /// Waits until every region has a leader and the node at --endpoint serves SQL.
     WaitReady {
         /// The maximum time to wait, in seconds.
+        #[arg(long, default_value_t = 60)]
+        timeout: u64,
+    },
+    /// Ends a rolling upgrade: the cluster begins to use the new release's formats. This cannot be undone.
+    FinalizeUpgrade {
+        /// Gives up waiting after so many seconds; the cluster goes on.
         #[arg(long, default_value_t = 60)]
         timeout: u64,
     },
@@ -38,9 +44,38 @@ pub(super) async fn run(
     output: Output,
 ) -> anyhow::Result<String> {
     match verb {
-        ClusterVerb::Status => cluster_status(client, output).await,
+        ClusterVerb::Status => Ok(status_table(&status(client).await?).render_one(output)),
         ClusterVerb::WaitReady { timeout } => wait_ready(client, remote, Duration::from_secs(*timeout), output).await,
+        ClusterVerb::FinalizeUpgrade { timeout } => {
+            finalize_upgrade(client, Duration::from_secs(*timeout), output).await
+        }
     }
+}
+
+async fn finalize_upgrade(client: &mut Client, timeout: Duration, output: Output) -> anyhow::Result<String> {
+    let started = SystemClock.now();
+    let unfinished = "the upgrade cannot be finalized: a node still runs a release before 0.1";
+    ensure!(status(client).await?.version.is_some(), unfinished);
+    let target = client.finalize_upgrade(FinalizeUpgradeRequest {}).await.map_err(said)?.into_inner().target;
+    loop {
+        let waits_for = match status(client).await {
+            Ok(status) if ClusterVersion::or_first(status.version).active >= target => break,
+            Ok(status) => {
+                let stores = status.stores.into_iter().filter_map(|status| status.store);
+                let behind =
+                    stores.filter(|store| store.state() != StoreState::Removed && store.synced_version < target);
+                format!("stores {:?} have not synced it", Vec::from_iter(behind.map(|store| store.id)))
+            }
+            Err(error) => format!("{error:#}"),
+        };
+        if SystemClock.now().since(started) >= timeout {
+            bail!("cluster version {target} is not active after {} s: {waits_for}", timeout.as_secs());
+        }
+        SystemClock.sleep(LOOK_AGAIN_AFTER).await;
+    }
+    let mut table = Table::new(&["cluster_version"]);
+    table.row(vec![json!(target)]);
+    Ok(table.render_one(output))
 }
 
 pub(super) async fn run_pd(client: &mut Client, verb: &PdVerb, output: Output) -> anyhow::Result<String> {
@@ -53,8 +88,7 @@ async fn status(client: &mut Client) -> anyhow::Result<ClusterStatusResponse> {
     Ok(client.cluster_status(ClusterStatusRequest {}).await.map_err(said)?.into_inner())
 }
 
-async fn cluster_status(client: &mut Client, output: Output) -> anyhow::Result<String> {
-    let s = status(client).await?;
+pub(crate) fn status_table(s: &ClusterStatusResponse) -> Table {
     let mut table = Table::new(&[
         "cluster_id",
         "ready",
@@ -66,6 +100,7 @@ async fn cluster_status(client: &mut Client, output: Output) -> anyhow::Result<S
         "pd_term",
         "last_timestamp",
         "gc_safe_point",
+        "cluster_version",
     ]);
     table.row(vec![
         json!(format!("{:016x}", s.cluster_id)),
@@ -78,8 +113,9 @@ async fn cluster_status(client: &mut Client, output: Output) -> anyhow::Result<S
         json!(s.pd_term),
         json!(s.last_timestamp),
         json!(s.safe_point.map_or(0, |safe_point| safe_point.refuse_below)),
+        json!(ClusterVersion::or_first(s.version).active),
     ]);
-    Ok(table.render_one(output))
+    table
 }
 
 async fn wait_ready(
@@ -89,6 +125,7 @@ async fn wait_ready(
     output: Output,
 ) -> anyhow::Result<String> {
     let started = SystemClock.now();
+    let progress = crate::progress::spinner("waiting for the cluster");
     let mut why;
     loop {
         why = match client.cluster_status(ClusterStatusRequest {}).await.map(tonic::Response::into_inner) {
@@ -111,6 +148,7 @@ async fn wait_ready(
         if SystemClock.now().since(started) >= patience {
             bail!("not ready after {} s: {why}", patience.as_secs());
         }
+        progress.set_message(why.clone());
         SystemClock.sleep(LOOK_AGAIN_AFTER).await;
     }
 }

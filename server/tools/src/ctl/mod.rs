@@ -4,11 +4,11 @@
 //! can be repeated.
 
 mod check;
-mod cluster;
+pub(crate) mod cluster;
 mod login;
 mod operator;
-mod region;
-mod store;
+pub(crate) mod region;
+pub(crate) mod store;
 mod unsafe_recover;
 mod verify;
 
@@ -143,7 +143,7 @@ async fn one_ended(
     started: raftstore::Instant,
     patience: Patience,
 ) -> anyhow::Result<Option<OperatorStatus>> {
-    let mut pause = LOOK_FIRST_AFTER;
+    let (mut pause, progress) = (LOOK_FIRST_AFTER, crate::progress::spinner(&format!("operator {id}")));
     loop {
         let request = OperatorsRequest { id, finished: true, region_id: 0 };
         // A call can fail while PD's leadership moves; the next call reaches the new leader.
@@ -167,6 +167,7 @@ async fn one_ended(
         if SystemClock.now().since(started) >= patience.limit() {
             anyhow::bail!("operator {id} still runs after {} s: {trouble}", patience.timeout);
         }
+        progress.set_message(trouble);
         SystemClock.sleep(pause).await;
         pause = LOOK_AGAIN_AFTER.min(pause * 2);
     }

@@ -218,7 +218,7 @@ async fn list(client: &mut Client, filter: &Filter, output: Output) -> anyhow::R
     Ok(table.render(output))
 }
 
-pub(super) async fn scan(client: &mut Client, mut range: KeyRange) -> anyhow::Result<Vec<RegionStatus>> {
+pub(crate) async fn scan(client: &mut Client, mut range: KeyRange) -> anyhow::Result<Vec<RegionStatus>> {
     let mut regions = Vec::new();
     loop {
         let request = ScanRegionsRequest { range: Some(range.clone()), limit: REGIONS_PAGE };

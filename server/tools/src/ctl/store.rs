@@ -86,6 +86,7 @@ async fn drain(client: &mut Client, id: u64, patience: Patience) -> anyhow::Resu
     let started = SystemClock.now();
     // PD refuses a drain on the first call. Later errors can come from a change of the PD leader, and are retried.
     let mut now = Ok(change(client, id, StoreChange::Drain).await?);
+    let progress = crate::progress::spinner(&format!("draining store {id}"));
     loop {
         let left = match now {
             Ok(now) => match (now.replicas, now.store.as_ref().map_or(0, |s| s.leaders)) {
@@ -98,12 +99,13 @@ async fn drain(client: &mut Client, id: u64, patience: Patience) -> anyhow::Resu
         if SystemClock.now().since(started) >= patience.limit() {
             bail!("store {id} is not empty after {} s: {left}", patience.timeout);
         }
+        progress.set_message(left);
         SystemClock.sleep(LOOK_AGAIN_AFTER).await;
         now = change(client, id, StoreChange::None).await;
     }
 }
 
-fn stores_table(stores: &[StoreStatus]) -> Table {
+pub(crate) fn stores_table(stores: &[StoreStatus]) -> Table {
     let mut table = Table::new(&[
         "id",
         "address",
@@ -121,6 +123,7 @@ fn stores_table(stores: &[StoreStatus]) -> Table {
         "snapshots_sent",
         "snapshots_received",
         "snapshots_running",
+        "release",
     ]);
     for status in stores {
         let store = status.store.clone().unwrap_or_default();
@@ -145,6 +148,7 @@ fn stores_table(stores: &[StoreStatus]) -> Table {
             json!(snapshots.sent),
             json!(snapshots.received),
             json!(snapshots.sending + snapshots.receiving),
+            json!(store.reported_build().release),
         ]);
     }
     table

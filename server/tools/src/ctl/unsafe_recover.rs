@@ -101,7 +101,8 @@ struct Opened {
 fn open(path: &Path) -> anyhow::Result<Opened> {
     // Checked first, because `DataDir::open` would create a missing directory.
     ensure!(path.join("state").is_dir(), "{} is no data directory of a node", path.display());
-    let lock = DataDir::open(path).context("stop the node first")?;
+    let lock =
+        DataDir::open(path, &proto::wire::Build::current()).context("the node must be stopped, and of this release")?;
     let engine = Arc::new(RocksEngine::open(&lock.state(), RocksOptions::default())?);
     let log = Arc::new(FileLog::open(&lock.log())?);
     let store = Stopped::look(engine, log).with_context(|| format!("in {}", path.display()))?;

@@ -31,7 +31,7 @@ pub(super) async fn run(
     };
     let mut table = Table::new(&["region", "outcome", "epoch", "index", "records", "stores", "silent", "differences"]);
     let mut bad = 0;
-    for id in &ids {
+    for id in crate::progress::bar("comparing replicas", ids.len(), "regions").wrap_iter(ids.iter()) {
         let answer = ended(client, *id, patience).await?;
         bad += usize::from(answer.outcome() != VerifyOutcome::Equal);
         table.row(row(*id, &answer));

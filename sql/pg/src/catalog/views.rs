@@ -7,7 +7,7 @@
 //!
 //! The queries come from the scripts in `rupg-pgcatalog`, which are those of PostgreSQL 19. Each view is cut down to
 //! the columns of version 15, and `views.sql` overrides the views whose meaning differs. Views over server functions,
-//! such as `pg_stat_wal`, are treated as tables whose rows the caller supplies.
+//! such as `pg_stat_slru`, are treated as tables whose rows the caller supplies.
 
 use std::sync::{LazyLock, OnceLock};
 

@@ -147,6 +147,19 @@ pub enum RoleStatement {
         /// IF EXISTS.
         if_exists: bool,
     },
+    /// GRANT or REVOKE on namespaces of the public KV service. PostgreSQL has no such statement.
+    NamespaceGrant {
+        /// GRANT, not REVOKE.
+        grants: bool,
+        /// The privilege SELECT is named.
+        select: bool,
+        /// The privilege UPDATE is named.
+        update: bool,
+        /// The namespaces' names.
+        namespaces: Vec<String>,
+        /// The grantees; the name `public` stands for all roles.
+        roles: Vec<RoleName>,
+    },
 }
 
 impl RoleStatement {

@@ -62,6 +62,7 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
             let all = crate::statement_statistics::fetch(client).await?;
             all.iter().for_each(|status| super::statements::statement(&mut rows, catalog, status));
         }
+        View::NamespaceGrants => namespace_grants(&mut rows, catalog.roles()),
         View::Jobs => super::jobs::fetch(&mut rows, client, catalog, tables).await?,
         View::CopyProgress | View::IndexProgress | View::RewriteProgress => {
             for session in client.gateways().await?.iter().flat_map(|(_, gateway)| &gateway.sessions) {
@@ -91,6 +92,17 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
         }
     }
     Ok(rows)
+}
+
+fn namespace_grants(rows: &mut SystemTable, roles: &catalog::Roles) {
+    for grant in &roles.namespace_grants {
+        rows.push(&[
+            ("namespace", text(&grant.namespace)),
+            ("grantee", text(if grant.role == 0 { "PUBLIC".to_owned() } else { roles.name_of(grant.role) })),
+            ("may_select", truth(grant.select)),
+            ("may_update", truth(grant.update)),
+        ]);
+    }
 }
 
 async fn all_regions(pd: &dyn kv::Pd) -> Result<Vec<RegionStatus>, SqlError> {

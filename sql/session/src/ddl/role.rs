@@ -7,11 +7,11 @@ use catalog::{
     CatalogSnapshot, Role, Roles,
     access::{
         Securable, denied,
-        roles::{missing, resolve},
+        roles::{missing, resolve, resolve_grantee},
     },
     error::{Severity, SqlError, SqlResult, SqlState},
     placement,
-    role::{LAST_SYSTEM_OID, POSTGRES_OID, SettingDefault},
+    role::{LAST_SYSTEM_OID, NamespaceGrant, POSTGRES_OID, SettingDefault},
     types::{Datum, FormatSettings, PgType, Text, text},
 };
 use pg::{MembershipChange, Password, RoleName, RoleOptions, RoleStatement, settings::Assignment};
@@ -19,7 +19,13 @@ use postgres_protocol::password::scram_sha_256;
 use uuid::Uuid;
 
 use super::{Pending, membership, owner};
-use crate::login::{Verifier, parse_rules};
+use crate::{
+    login::{Verifier, parse_rules},
+    session::{
+        log_settings,
+        settings::{Settings, needs_superuser},
+    },
+};
 
 /// The prefix of role names that PostgreSQL reserves.
 const RESERVED: &str = "pg_";
@@ -38,17 +44,7 @@ pub async fn run(
         RoleStatement::Create { name, options } => {
             check_create(&catalog, options)?;
             create(client, &mut roles, name, (options, format), &mut notices).await?;
-            let own = vec![RoleName::Named(name.clone())];
-            for (granted, members, admin) in
-                [(&options.member_of, &own, false), (&own, &options.admins, true), (&own, &options.members, false)]
-            {
-                let change = MembershipChange {
-                    grants: true,
-                    roles: granted.clone(),
-                    members: members.clone(),
-                    admin,
-                    grantor: None,
-                };
+            for change in first_memberships(name, options) {
                 notices.extend(membership::change(&catalog, &mut roles, &change)?);
             }
             "CREATE ROLE"
@@ -84,6 +80,12 @@ pub async fn run(
             roles.login_rules.clone_from(text);
             "ALTER SYSTEM"
         }
+        RoleStatement::SystemSetting { name, value } if log_settings::NAMES.contains(&name.as_str()) => {
+            set_system_setting(&catalog, &mut roles, name, value.as_deref()).map(|()| "ALTER SYSTEM")?
+        }
+        RoleStatement::NamespaceGrant { grants, select, update, namespaces, roles: grantees } => {
+            grant_on_namespaces(&catalog, &mut roles, (*grants, *select, *update), namespaces, grantees)?
+        }
         RoleStatement::SystemSetting { name, value } => {
             return set_placement(pending, name, value.as_deref()).map(|()| ("ALTER SYSTEM", notices));
         }
@@ -99,10 +101,63 @@ pub async fn run(
     Ok((tag, notices))
 }
 
+/// The memberships that CREATE ROLE grants with IN ROLE, ADMIN and ROLE.
+fn first_memberships(name: &str, options: &RoleOptions) -> [MembershipChange; 3] {
+    let own = vec![RoleName::Named(name.to_owned())];
+    [(&options.member_of, &own, false), (&own, &options.admins, true), (&own, &options.members, false)].map(
+        |(roles, members, admin)| MembershipChange {
+            grants: true,
+            roles: roles.clone(),
+            members: members.clone(),
+            admin,
+            grantor: None,
+        },
+    )
+}
+
+/// ALTER SYSTEM for a session setting. Fails with 42501 unless the user is a superuser, and with 22023 for a bad value.
+fn set_system_setting(catalog: &CatalogSnapshot, roles: &mut Roles, name: &str, value: Option<&str>) -> SqlResult<()> {
+    refuse(catalog, &[(true, &format!("permission denied to set parameter \"{name}\""))])?;
+    let Some(value) = value else {
+        roles.system_settings.remove(name);
+        return Ok(());
+    };
+    let mut settings = Settings::default();
+    settings.set(name, value)?;
+    roles.system_settings.insert(name.to_owned(), settings.show(name)?.to_owned());
+    Ok(())
+}
+
+/// GRANT or REVOKE on KV namespaces; returns the command tag. Fails with 42501 unless the user is a superuser.
+fn grant_on_namespaces(
+    catalog: &CatalogSnapshot,
+    roles: &mut Roles,
+    (grants, select, update): (bool, bool, bool),
+    namespaces: &[String],
+    grantees: &[RoleName],
+) -> SqlResult<&'static str> {
+    refuse(catalog, &[(true, "must be superuser to change privileges on KV namespaces")])?;
+    let all = &mut roles.namespace_grants;
+    for namespace in namespaces {
+        kv::space::keys::check_name(namespace).map_err(|reason| SqlError::new(SqlState::INVALID_NAME, reason))?;
+        for grantee in grantees {
+            let role = resolve_grantee(catalog, grantee)?;
+            let known = all.iter().position(|grant| grant.role == role && grant.namespace == *namespace);
+            let new = || NamespaceGrant { namespace: namespace.clone(), role, select: false, update: false };
+            let mut grant = known.map_or_else(new, |at| all.remove(at));
+            grant.select = if select { grants } else { grant.select };
+            grant.update = if update { grants } else { grant.update };
+            all.extend((grant.select || grant.update).then_some(grant));
+        }
+    }
+    Ok(if grants { "GRANT" } else { "REVOKE" })
+}
+
 /// Sets or resets a placement parameter of the cluster. 0A000 for another setting, 42501 for others than superusers.
 fn set_placement(pending: &mut Pending, name: &str, value: Option<&str>) -> SqlResult<()> {
     if !placement::PARAMETERS.contains(&name) {
-        let hint = format!("ALTER SYSTEM sets hba, {}.", placement::PARAMETERS.join(", "));
+        let hint =
+            format!("ALTER SYSTEM sets hba, {}, {}.", placement::PARAMETERS.join(", "), log_settings::NAMES.join(", "));
         return Err(SqlError::unsupported(format!("ALTER SYSTEM for \"{name}\"")).with_hint(hint));
     }
     refuse(&pending.catalog, &[(true, &format!("permission denied to set parameter \"{name}\""))])?;
@@ -214,8 +269,14 @@ fn set_default(
         (None, None) => refuse(catalog, &[(true, "must be superuser to alter settings globally")])?,
     }
     let database = database.map(|database| database.id);
+    if let Some(name) = name {
+        refuse(catalog, &[(needs_superuser(name), &format!("permission denied to set parameter \"{name}\""))])?;
+    }
+    // RESET ALL by another user leaves the defaults that only a superuser may change.
     let is_meant = |known: &SettingDefault| {
-        (known.role, known.database) == (role, database) && name.as_ref().is_none_or(|name| *name == known.name)
+        (known.role, known.database) == (role, database)
+            && name.as_ref().is_none_or(|name| *name == known.name)
+            && (catalog.is_superuser() || !needs_superuser(&known.name))
     };
     match (name.clone().zip(value.clone()), roles.defaults.iter().position(is_meant)) {
         (Some((_, value)), Some(at)) => roles.defaults[at].value = value,
@@ -381,6 +442,7 @@ fn drop_role(
     roles.all.retain(|role| role.oid != oid);
     roles.memberships.retain(|known| known.role != oid && known.member != oid);
     roles.defaults.retain(|known| known.role != Some(oid));
+    roles.namespace_grants.retain(|grant| grant.role != oid);
     Ok(())
 }
 

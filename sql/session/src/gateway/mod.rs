@@ -259,6 +259,22 @@ impl Gateway {
         self.planner.runs()
     }
 
+    /// How often a statement was run again after a conflict, without the client's knowledge.
+    pub fn retries(&self) -> u64 {
+        self.statements().retries.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn count_retry(&self) {
+        self.statements().retries.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// A role's privileges on a KV namespace, by the last catalog that this node has seen. `None` if it may not log in.
+    pub fn namespace_privileges(&self, user: &str, namespace: &str) -> Option<catalog::role::NamespaceGrant> {
+        let catalog = self.known_catalog();
+        let role = login::admit(catalog.roles(), user).ok()?;
+        Some(catalog.roles().namespace_privileges(role.oid, namespace))
+    }
+
     /// Returns the key range of the table `name` or `schema.name`. Fails with 42P01 if it is unknown, and 57P03 before
     /// the start.
     pub fn table_range(&self, name: &str) -> SqlResult<KeyRange> {
@@ -326,7 +342,21 @@ impl Gateway {
         changes: &Changes,
         locks: Option<(SessionId, Vec<u32>)>,
     ) -> SqlResult<Version> {
+        self.check_cluster_version(&changes.gated_features()).await?;
         store::write((self.client(), txn), self.id(), &self.known_catalog(), changes, locks).await
+    }
+
+    /// Fails with 55000 if the cluster version does not allow one of the features yet.
+    async fn check_cluster_version(&self, features: &[proto::version::Feature]) -> SqlResult<()> {
+        if features.is_empty() {
+            return Ok(());
+        }
+        let version = self.config.pd.cluster_version().await?;
+        let Some(feature) = features.iter().find(|feature| !version.allows(**feature)) else { return Ok(()) };
+        let message = format!("{} needs cluster version {}", feature.name(), feature.since());
+        Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+            .with_detail(format!("The cluster is at version {}.", version.active))
+            .with_hint("Upgrade all nodes, then run `flaredb ctl cluster finalize-upgrade`."))
     }
 
     /// Has PD publish a committed catalog version, and waits until every live gateway uses it, including this one. An

@@ -97,6 +97,7 @@ impl Session {
                 }
                 Ok(None) => batch.stage = Stage::Over(Ok(())),
                 Err(error) if error.is_retryable() && batch.retries < MAX_RETRIES => {
+                    self.gateway.count_retry();
                     self.end_implicit();
                     self.notices.clear();
                     let (clock, pause) = (Arc::clone(&self.gateway.config().clock), batch.pause);

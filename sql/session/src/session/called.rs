@@ -58,6 +58,12 @@ impl Session {
         match name {
             "current_query" => Ok(Datum::text(self.backend.current_query())),
             "current_setting" => self.current_setting(arguments),
+            "pg_blocking_pids" => Box::pin(self.blocking_pids(&arguments[0])).await,
+            // ALTER SYSTEM takes effect at its commit, so nothing is left to reload.
+            "pg_reload_conf" => match self.snapshot().is_superuser() {
+                true => Ok(Datum::Bool(true)),
+                false => Err(catalog::access::denied("permission denied for function pg_reload_conf")),
+            },
             "pg_cancel_backend" => self.signal(arguments, false).await,
             "pg_terminate_backend" => self.signal(arguments, true).await,
             "pg_sleep" | "pg_sleep_for" | "pg_sleep_until" => {
@@ -183,6 +189,15 @@ impl Session {
         }
         self.assign(name, text(arguments, 1), is_true(arguments, 2))?;
         self.settings.show(name).map(Datum::text)
+    }
+
+    /// `pg_blocking_pids`: the sessions of all nodes that keep the session `pid` from getting a lock.
+    async fn blocking_pids(&mut self, pid: &Datum) -> SqlResult<Datum> {
+        let mut waits = crate::cluster::lock_waits::fetch(self.gateway.client()).await?;
+        let wait = pid.as_i64().and_then(|pid| waits.remove(&u32::try_from(pid).ok()?)).unwrap_or_default();
+        let list = format!("{{{}}}", Vec::from_iter(wait.blockers.iter().map(u32::to_string)).join(","));
+        let array = PgType::Int4.array().ok_or_else(|| SqlError::internal("integer has no array type"))?;
+        catalog::types::text::parse(&list.into(), array.plain(), &self.settings.format)
     }
 
     /// Returns the duration of a `pg_sleep` function, whose argument is seconds, an interval, or an end time.

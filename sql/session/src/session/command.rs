@@ -437,6 +437,7 @@ impl Session {
                 Ok(tag) => return Ok(Running::done(tag)),
                 Err(error) if single && error.is_retryable() && retries < MAX_DDL_RETRIES => {
                     retries += 1;
+                    self.gateway.count_retry();
                     self.rollback();
                     // Pause until the other change is published; an immediate retry would conflict again.
                     let clock = Arc::clone(&self.gateway.config().clock);

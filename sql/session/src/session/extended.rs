@@ -170,6 +170,7 @@ impl Session {
         };
         self.begin_statement(&portal.prepared.sql)?;
         if is_query {
+            self.log_statement(&portal);
             (portal.is_paged, portal.starts_at_bind) = (true, true);
             portal.progress = Progress::Running(Box::new(self.start(&mut portal, false).await?));
         } else if portal.plan.changes_rows() && self.transaction.open().is_some() {
@@ -267,6 +268,7 @@ impl Session {
             return Err(no_portal(portal));
         };
         if matches!(taken.progress, Progress::New) {
+            self.log_statement(&taken);
             taken.is_paged = max_rows > 0;
             taken.savepoints = self.transaction.savepoint_count();
             // A paged result outlives this message, so its transaction ends only with Sync.

@@ -14,7 +14,8 @@ use catalog::{
 
 use super::{
     Session,
-    settings::{Identity, REPLICATION_ROLE, ROLE, SEARCH_PATH, SESSION_AUTHORIZATION},
+    idle_settings::switch,
+    settings::{Identity, ROLE, SEARCH_PATH, SESSION_AUTHORIZATION, default_of_ignored, needs_superuser},
     start_options,
 };
 use crate::config::Startup;
@@ -22,15 +23,18 @@ use crate::config::Startup;
 impl Session {
     /// Initialises a new session's settings: the defaults of its database and role, then those of the startup packet.
     pub(super) fn begin_settings(&mut self, startup: &Startup) -> SqlResult<()> {
+        self.reload_system_settings();
         self.assign(SESSION_AUTHORIZATION, None, false)?;
         let roles = self.snapshot().roles().clone();
         for default in roles.defaults_of(self.backend.role, self.backend.database.id) {
-            if let Err(error) = self.assign(&default.name, Some(&default.value), false) {
+            // The privilege was checked when the default was made.
+            if let Err(error) = self.apply_setting(&default.name, Some(&default.value), false) {
                 self.notices.push(error.with_severity(Severity::Warning));
             }
         }
         for (name, value) in start_options::all(&startup.parameters)? {
-            self.assign(&name, Some(&value), false)?;
+            self.check_setting(&name, self.settings.actor().user)?;
+            self.apply_setting(&name, Some(&value), false)?;
         }
         self.settings.begin();
         self.changes = self.settings.reported();
@@ -40,10 +44,29 @@ impl Session {
     /// Changes a setting, for SET, RESET and `set_config`. A `value` of `None` resets it. With `local`, the change ends
     /// with the transaction.
     pub(super) fn assign(&mut self, name: &str, value: Option<&str>, local: bool) -> SqlResult<()> {
-        let of_identity = [ROLE, SESSION_AUTHORIZATION].into_iter().find(|known| known.eq_ignore_ascii_case(name));
-        if value.is_some() {
-            self.check_setting(name, self.settings.actor().user)?;
+        if super::tables::context_of(name).ends_with("backend") {
+            let message = format!("parameter \"{}\" cannot be set after connection start", name.to_lowercase());
+            return Err(SqlError::new(SqlState::CANT_CHANGE_RUNTIME_PARAM, message));
         }
+        self.check_setting(name, self.settings.actor().user)?;
+        self.apply_setting(name, value, local)?;
+        value.into_iter().for_each(|value| self.note_ignored_setting(name, value));
+        Ok(())
+    }
+
+    /// Sends a notice if the setting has no effect and `value` is not its default; once for each setting and session.
+    pub(super) fn note_ignored_setting(&mut self, name: &str, value: &str) {
+        let Some(default) = default_of_ignored(name) else { return };
+        let is_default = value == default || switch(value).is_some_and(|on| switch(default) == Some(on));
+        if !is_default && self.backend.noted_settings.lock().insert(name.to_lowercase()) {
+            let message = format!("parameter \"{}\" has no effect in FlareDB", name.to_lowercase());
+            self.notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
+        }
+    }
+
+    /// Changes a setting without a check of the user's privilege.
+    fn apply_setting(&mut self, name: &str, value: Option<&str>, local: bool) -> SqlResult<()> {
+        let of_identity = [ROLE, SESSION_AUTHORIZATION].into_iter().find(|known| known.eq_ignore_ascii_case(name));
         self.before_setting();
         let changes = match (of_identity, value) {
             (Some(setting), _) => {
@@ -65,8 +88,8 @@ impl Session {
 
     /// 42501 for a setting that only superusers may change.
     pub(super) fn check_setting(&self, name: &str, user: u32) -> SqlResult<()> {
-        match name.eq_ignore_ascii_case(REPLICATION_ROLE) && !self.snapshot().roles().is_superuser(user) {
-            true => Err(denied(format!("permission denied to set parameter \"{REPLICATION_ROLE}\""))),
+        match needs_superuser(name) && !self.snapshot().roles().is_superuser(user) {
+            true => Err(denied(format!("permission denied to set parameter \"{}\"", name.to_lowercase()))),
             false => Ok(()),
         }
     }

@@ -12,7 +12,7 @@ const SWITCHES: &str = "\
     enable_indexonlyscan=on enable_indexscan=on enable_material=on enable_memoize=on enable_mergejoin=on enable_nestloop=on \
     enable_parallel_append=on enable_parallel_hash=on enable_partition_pruning=on enable_partitionwise_aggregate=off \
     enable_partitionwise_join=off enable_seqscan=on enable_sort=on enable_tidscan=on exit_on_error=off jit_dump_bitcode=off \
-    jit_expressions=on jit_tuple_deforming=on log_duration=off log_executor_stats=off log_lock_waits=off log_parser_stats=off \
+    jit_expressions=on jit_tuple_deforming=on log_executor_stats=off log_parser_stats=off \
     log_planner_stats=off log_replication_commands=off log_statement_stats=off parallel_leader_participation=on trace_notify=off \
     trace_sort=off track_activities=on track_counts=on track_io_timing=off track_wal_io_timing=off update_process_title=on \
     wal_init_zero=on wal_recycle=on";
@@ -20,11 +20,11 @@ const SWITCHES: &str = "\
 /// Numeric settings with an optional unit, as `name=default`.
 const AMOUNTS: &str = "\
     backend_flush_after=0 client_connection_check_interval=0 commit_delay=0 commit_siblings=5 cpu_index_tuple_cost=0.005 \
-    cpu_operator_cost=0.0025 cpu_tuple_cost=0.01 cursor_tuple_fraction=0.1 deadlock_timeout=1s default_statistics_target=100 \
+    cpu_operator_cost=0.0025 cpu_tuple_cost=0.01 cursor_tuple_fraction=0.1 default_statistics_target=100 \
     effective_cache_size=4GB effective_io_concurrency=1 from_collapse_limit=8 geqo_effort=5 geqo_generations=0 geqo_pool_size=0 \
     geqo_seed=0 geqo_selection_bias=2 geqo_threshold=12 gin_pending_list_limit=4MB hash_mem_multiplier=2 jit_above_cost=100000 \
     jit_inline_above_cost=500000 jit_optimize_above_cost=500000 join_collapse_limit=8 log_min_duration_sample=-1 \
-    log_min_duration_statement=-1 log_parameter_max_length=-1 log_parameter_max_length_on_error=0 log_statement_sample_rate=1 \
+    log_parameter_max_length_on_error=0 log_statement_sample_rate=1 \
     log_temp_files=-1 log_transaction_sample_rate=0 logical_decoding_work_mem=64MB maintenance_io_concurrency=10 \
     maintenance_work_mem=64MB max_parallel_maintenance_workers=2 max_parallel_workers=8 max_parallel_workers_per_gather=2 \
     max_stack_depth=100kB min_parallel_index_scan_size=512kB min_parallel_table_scan_size=8MB parallel_setup_cost=1000 \
@@ -40,7 +40,7 @@ const WORDS: &str = "\
     default_toast_compression=pglz:pglz,lz4 force_parallel_mode=off:off,on,regress log_error_verbosity=default:terse,default,verbose \
     log_min_error_statement=error:debug5,debug4,debug3,debug2,debug1,info,notice,warning,error,log,fatal,panic \
     log_min_messages=warning:debug5,debug4,debug3,debug2,debug1,info,notice,warning,error,log,fatal,panic \
-    log_statement=none:none,ddl,mod,all password_encryption=scram-sha-256:md5,scram-sha-256 \
+    password_encryption=scram-sha-256:md5,scram-sha-256 \
     stats_fetch_consistency=cache:none,cache,snapshot \
     track_functions=none:none,pl,all wal_compression=off:pglz,lz4,zstd,on,off";
 

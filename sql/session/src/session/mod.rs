@@ -58,6 +58,7 @@ mod identity;
 mod idle_settings;
 mod integrity;
 mod local;
+pub(crate) mod log_settings;
 mod nested;
 mod old_snapshot;
 mod output;
@@ -79,6 +80,7 @@ mod sizes;
 mod snapshots;
 mod staging;
 mod start_options;
+mod statement_log;
 pub mod step;
 mod table_locks;
 mod tables;
@@ -115,6 +117,7 @@ use crate::{
 };
 
 pub use local::LocalSession;
+pub use statement_log::SQL_LOG;
 pub use step::{CopyFormat, RowBatch, RowShape, Step};
 
 /// How long a closing session waits for the locks that it needs to drop its temporary objects.
@@ -314,7 +317,7 @@ impl Session {
             self.settings.typed.lock_timeout = None;
             self.deadline = Some(self.gateway.config().clock.now() + CLEANUP_TIMEOUT);
             self.drop_temporary().await;
-            tracing::debug!(user = %self.backend.user, gateway = self.gateway.id(), "session closed");
+            self.log_disconnection();
         })
     }
 }

@@ -89,7 +89,9 @@ impl Session {
         if let Some(clock) = &self.settings.format.clock {
             clock.start_statement();
         }
-        self.backend.runs(sql, *self.transaction.message_us.insert(self.gateway.now_us()));
+        self.reload_system_settings();
+        let now_us = *self.transaction.message_us.insert(self.gateway.now_us());
+        self.backend.runs(sql, now_us, self.settings.typed.log.lock_waits_after);
         self.backend.cancel.reset();
         self.backend.sequences.forget_ahead();
         self.transaction.was_ended_by_procedure = false;
@@ -209,6 +211,7 @@ impl Session {
                 return Err(error);
             }
             retries += 1;
+            self.gateway.count_retry();
             let clock = Arc::clone(&self.gateway.config().clock);
             guarded(self, async {
                 clock.sleep(pause).await;

@@ -13,6 +13,7 @@ use proto::wire::SessionStatus;
 use table::write::Isolation;
 
 use super::{Session, own::OwnStatement, portal::Running, transaction::Open};
+use crate::session::log_settings::LogClass;
 use crate::statement::parse::transaction_control;
 
 /// The first pause between polls of the transactions that a safe snapshot waits for. It doubles each time.
@@ -44,6 +45,9 @@ pub(super) async fn read_enum_definitions(txn: &Txn, ids: &BTreeSet<u32>) -> Sql
 
 /// Runs a statement with `[NOT] DEFERRABLE`, which sqlparser's tree cannot represent.
 impl OwnStatement for TransactionModes {
+    fn log_class(&self) -> LogClass {
+        LogClass::All
+    }
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<Running>> {
         Box::pin(async move {
             let running = session.command(&Arc::new(transaction_control(self)), single).await?;

@@ -21,6 +21,7 @@ use table::write::Isolation;
 
 use super::{
     idle_settings::{self, Idle},
+    log_settings::{self, LogSettings, TRACE_SAMPLE_RATE},
     zone,
 };
 use crate::statement::encoding::encoding;
@@ -54,6 +55,12 @@ enum Kind {
     SearchPath,
     /// A text search configuration.
     TextSearch,
+    /// Like `Duration`, or -1 for "off".
+    DurationOrOff,
+    /// Bytes with an optional unit, or -1 for "no limit".
+    BytesOrUnlimited,
+    /// A number from 0 to 1.
+    Fraction,
 }
 
 struct Row {
@@ -64,7 +71,7 @@ struct Row {
 }
 
 /// `replica` turns rules, foreign keys and ordinary triggers off.
-pub(super) const REPLICATION_ROLE: &str = "session_replication_role";
+const REPLICATION_ROLE: &str = "session_replication_role";
 
 const BOOL: Kind = Kind::OneOf(&["on", "off", "true", "false", "yes", "no", "1", "0"]);
 
@@ -142,7 +149,41 @@ const ROWS: &[Row] = &[
     row(READ_FROM, "leader", Kind::OneOf(&["leader", "nearest"]), false),
     row(COLUMNAR, "auto", Kind::OneOf(&["auto", "force", "off"]), false),
     row("plan_cache_mode", "auto", Kind::OneOf(&["auto", "force_generic_plan", "force_custom_plan"]), false),
+    row("deadlock_timeout", "1s", Kind::Duration, false),
+    row("log_connections", "off", BOOL, false),
+    row("log_disconnections", "off", BOOL, false),
+    row("log_duration", "off", BOOL, false),
+    row("log_lock_waits", "off", BOOL, false),
+    row("log_min_duration_statement", "-1", Kind::DurationOrOff, false),
+    row("log_parameter_max_length", "-1", Kind::BytesOrUnlimited, false),
+    row("log_statement", "none", Kind::OneOf(&["none", "ddl", "mod", "all"]), false),
+    row(TRACE_SAMPLE_RATE, "0", Kind::Fraction, false),
 ];
+
+/// The settings of [`ROWS`] that have no effect, beside those of `idle_settings`.
+const IGNORED: [&str; 7] = [
+    "geqo",
+    "jit",
+    "tcp_keepalives_count",
+    "tcp_keepalives_idle",
+    "tcp_keepalives_interval",
+    "tcp_user_timeout",
+    "work_mem",
+];
+
+/// Returns the default of a setting that FlareDB accepts and ignores; `None` for any other name.
+pub(super) fn default_of_ignored(name: &str) -> Option<&'static str> {
+    match place(name).ok()? {
+        Place::Row(at) => IGNORED.contains(&ROWS[at].name).then_some(ROWS[at].default),
+        Place::Idle(idle) => Some(idle.default),
+        Place::Own(_) => None,
+    }
+}
+
+/// Whether only a superuser may change the setting.
+pub(crate) fn needs_superuser(name: &str) -> bool {
+    name.eq_ignore_ascii_case(TRACE_SAMPLE_RATE) || super::tables::context_of(name).starts_with("superuser")
+}
 
 /// The settings that show an [`Identity`]. Only [`Settings::assume`] changes them.
 pub(super) const ROLE: &str = "role";
@@ -182,6 +223,8 @@ pub struct Settings {
     pub(super) analysis_key: Arc<str>,
     /// Incremented at each change that may affect `format`, other than of its time.
     pub(super) generation: u64,
+    /// The committed record with the values of ALTER SYSTEM. They apply where the session's own value is empty.
+    system: Option<Arc<Roles>>,
 }
 
 /// Settings that are parsed when they change.
@@ -198,6 +241,7 @@ pub(super) struct Typed {
     pub reads_nearest: bool,
     pub columnar: ColumnarMode,
     pub plan_cache_mode: PlanCacheMode,
+    pub log: LogSettings,
     row_security: bool,
     replica: bool,
 }
@@ -323,7 +367,8 @@ fn unrecognized(name: &str) -> SqlError {
 
 impl Default for Settings {
     fn default() -> Self {
-        let rows = ROWS.iter().map(|row| row.default.to_owned()).collect();
+        let first_value = |row: &Row| if log_settings::NAMES.contains(&row.name) { "" } else { row.default };
+        let rows = ROWS.iter().map(|row| first_value(row).to_owned()).collect();
         let values = Arc::new(Held {
             rows,
             own: BTreeMap::new(),
@@ -342,6 +387,7 @@ impl Default for Settings {
             reads_nearest: false,
             columnar: ColumnarMode::Auto,
             plan_cache_mode: PlanCacheMode::Auto,
+            log: LogSettings::default(),
             row_security: true,
             replica: false,
         };
@@ -354,6 +400,7 @@ impl Default for Settings {
             typed,
             frames: Vec::new(),
             generation: 0,
+            system: None,
         }
     }
 }
@@ -424,7 +471,7 @@ impl Settings {
     /// SHOW: the setting's value. 42704 for an unknown one.
     pub fn show(&self, name: &str) -> SqlResult<&str> {
         match place(name)? {
-            Place::Row(at) => Ok(&self.values.rows[at]),
+            Place::Row(at) => Ok(self.value(at)),
             Place::Own(own) => {
                 let said = self.values.own.get(&own).map(String::as_str);
                 said.or_else(|| pg::extensions::default_setting(&own)).ok_or_else(|| unrecognized(name))
@@ -434,7 +481,7 @@ impl Settings {
     }
     /// Returns the settings for SHOW ALL. As in PostgreSQL, custom settings are omitted.
     pub fn all(&self) -> impl Iterator<Item = (&'static str, &str)> {
-        let rows = ROWS.iter().zip(&self.values.rows).map(|(row, value)| (row.name, value.as_str()));
+        let rows = ROWS.iter().enumerate().map(|(at, row)| (row.name, self.value(at)));
         let idle =
             |idle: &'static Idle| (idle.name, self.values.own.get(idle.name).map_or(idle.default, String::as_str));
         let mut all: Vec<_> = rows.chain(idle_settings::all().iter().map(idle)).collect();
@@ -566,6 +613,27 @@ impl Settings {
         }
     }
 
+    /// The value in force of the setting at this place of [`ROWS`].
+    fn value(&self, at: usize) -> &str {
+        let (row, own) = (&ROWS[at], &self.values.rows[at]);
+        if !own.is_empty() || !log_settings::NAMES.contains(&row.name) {
+            return own;
+        }
+        self.system.as_ref().and_then(|roles| roles.system_settings.get(row.name)).map_or(row.default, String::as_str)
+    }
+
+    /// Takes the values of ALTER SYSTEM from the newest committed record of roles.
+    pub(super) fn reload(&mut self, roles: &Arc<Roles>) {
+        if !self.system.as_ref().is_some_and(|known| Arc::ptr_eq(known, roles)) {
+            self.system = Some(Arc::clone(roles));
+            self.parse_log_settings();
+        }
+    }
+
+    fn parse_log_settings(&mut self) {
+        self.typed.log = LogSettings::parse(|name| self.value(PLACES[name]));
+    }
+
     fn store(&mut self, at: usize, value: String) -> Option<(String, String)> {
         if self.values.rows[at] == value {
             return None;
@@ -605,6 +673,7 @@ impl Settings {
             TEXT_SEARCH => self.format.text_search = pg::languages::named(value).unwrap_or(pg::languages::DEFAULT),
             "bytea_output" => self.format.bytea_escape = value == "escape",
             "extra_float_digits" => self.format.extra_float_digits = value.parse().unwrap_or(1),
+            name if log_settings::NAMES.contains(&name) => self.parse_log_settings(),
             _ => {}
         }
         ROWS[at].reported.then(|| (ROWS[at].name.to_owned(), value.clone()))
@@ -651,7 +720,10 @@ impl Settings {
                 }
                 number.to_string()
             }
-            Kind::Duration => shown_duration(duration(value).ok_or_else(invalid)?),
+            Kind::DurationOrOff | Kind::BytesOrUnlimited if value.trim() == "-1" => "-1".to_owned(),
+            Kind::Duration | Kind::DurationOrOff => shown_duration(duration(value).ok_or_else(invalid)?),
+            Kind::BytesOrUnlimited => log_settings::shown_bytes(log_settings::byte_count(value).ok_or_else(invalid)?),
+            Kind::Fraction => check_threshold(row.name, value).map(|()| value.trim().to_owned())?,
             Kind::TimeZone => zone::kept(value)?,
             Kind::Encoding => encoding(value)
                 .ok_or_else(|| invalid().with_hint("Text is sent and received in UTF8; clients convert it."))?,
@@ -740,7 +812,7 @@ fn timeout(value: &str) -> Option<Duration> {
 }
 
 /// Parses a duration such as `250`, `250ms`, `2s`, `1min`, `1h` or `1d` into milliseconds.
-fn duration(value: &str) -> Option<u64> {
+pub(super) fn duration(value: &str) -> Option<u64> {
     let value = value.trim();
     let digits = value.find(|c: char| !c.is_ascii_digit()).unwrap_or(value.len());
     let number: u64 = value[..digits].parse().ok()?;

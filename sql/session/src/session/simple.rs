@@ -150,6 +150,7 @@ impl Session {
                 }
             };
             if matches!(portal.progress, Progress::New) {
+                self.log_statement(&portal);
                 let running = match self.start(&mut portal, queue.single).await {
                     Err(error)
                         if portal.is_streaming

@@ -87,6 +87,11 @@ fn in_unit(value: &str, unit: &str) -> String {
     }
 }
 
+/// `pg_settings.context` of a setting, which says who may change it and when; empty for a setting that PostgreSQL lacks.
+pub(super) fn context_of(name: &str) -> &'static str {
+    DESCRIBED.get(&name.to_lowercase()).map_or("", |known| known.rest[0].1)
+}
+
 fn optional(value: &str) -> Datum {
     if value.is_empty() { Datum::Null } else { text(value) }
 }
@@ -115,7 +120,11 @@ fn pg_settings(now: &Settings) -> SystemTable {
             ("reset_val", value_in(&start)),
             ("pending_restart", truth(false)),
         ];
-        row.extend(known.rest.iter().map(|(column, value)| (*column, optional(value))));
+        let is_ignored = super::settings::default_of_ignored(name).is_some();
+        row.extend(known.rest.iter().map(|(column, value)| match *column {
+            "extra_desc" if is_ignored => (*column, text("This parameter has no effect in FlareDB.")),
+            _ => (*column, optional(value)),
+        }));
         rows.push(&row);
     }
     rows

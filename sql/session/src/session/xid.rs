@@ -26,8 +26,9 @@ impl Session {
     /// Returns the id of the open transaction, and assigns it at the first call.
     pub(super) async fn xid(&mut self) -> SqlResult<u64> {
         self.txn().await?;
-        if let xid @ 1..PENDING_XID = self.backend.xid() {
-            return Ok(xid);
+        let known = self.backend.xid();
+        if known != 0 && known != PENDING_XID {
+            return Ok(known);
         }
         self.backend.set_xid(PENDING_XID);
         let xid = self.gateway.config().pd.timestamp().await.map(|timestamp| timestamp.0);
@@ -58,6 +59,10 @@ impl Session {
         let own = self.backend.xid();
         let others = Vec::from_iter(running.iter().filter(|xid| **xid != own).map(u64::to_string));
         let of = PgType::from_oid(type_oid).ok_or_else(|| SqlError::internal("a snapshot has no type"))?;
-        opaque::parse(&Text::from(format!("{xmin}:{xmax}:{}", others.join(","))), of.plain(), &FormatSettings::default())
+        opaque::parse(
+            &Text::from(format!("{xmin}:{xmax}:{}", others.join(","))),
+            of.plain(),
+            &FormatSettings::default(),
+        )
     }
 }

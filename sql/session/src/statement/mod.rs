@@ -9,6 +9,7 @@ pub mod encoding;
 pub mod identifier;
 pub mod inner;
 pub mod locate;
+pub mod namespace_grant;
 pub mod normalise;
 pub mod parse;
 pub mod regrouped;

@@ -175,6 +175,7 @@ impl<T: Tenant> Software for Nodes<T> {
             scan: Some(Arc::new(blocks::PairScan)),
             disk: Arc::new(move || DiskSpace { capacity_bytes: DISK_BYTES, available_bytes: disk.free() }),
             cpu: Arc::new(Default::default),
+            version: node::NodeVersion::in_memory(),
         };
         NodeLife { node: Node::open(config, drivers).expect("a node opens what it left"), clock }
     }

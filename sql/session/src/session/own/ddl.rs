@@ -14,6 +14,7 @@ use pg::{
 };
 
 use super::{OwnStatement, Read, materialized::CreateMaterializedView, shared};
+use crate::session::log_settings::LogClass;
 use crate::{
     ddl::{alter_table, definition},
     session::{Session, command::SchemaStatement, portal::Running},
@@ -75,12 +76,18 @@ impl OwnStatement for Refusal {
 }
 
 impl OwnStatement for WithText<Lock> {
+    fn log_class(&self) -> LogClass {
+        LogClass::All
+    }
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<Running>> {
         Box::pin(session.lock_tables(&self.statement, &self.sql, single))
     }
 }
 
 impl OwnStatement for WithText<Ddl> {
+    fn log_class(&self) -> LogClass {
+        if matches!(self.statement, Ddl::Truncate(_)) { LogClass::Mod } else { LogClass::Ddl }
+    }
     fn has_steps(&self) -> bool {
         matches!(&self.statement, Ddl::CreateTable(create) if !create.likes.is_empty())
     }

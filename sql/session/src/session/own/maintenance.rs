@@ -14,6 +14,7 @@ use futures::future::BoxFuture;
 use pg::maintenance::{Kept, Maintenance, RelationName};
 
 use super::{OwnStatement, shared};
+use crate::session::log_settings::LogClass;
 use crate::{
     session::{Session, TransactionStatus, portal::Running},
     table_locks::Ask,
@@ -27,6 +28,9 @@ pub(super) fn read(sql: &str, _: &str) -> SqlResult<Option<Arc<dyn OwnStatement>
 }
 
 impl OwnStatement for Maintenance {
+    fn log_class(&self) -> LogClass {
+        if self.tag == CLUSTER { LogClass::Ddl } else { LogClass::All }
+    }
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<Running>> {
         Box::pin(async move {
             if let Some(what) = self.alone.filter(|_| session.transaction.status() == TransactionStatus::InTransaction)

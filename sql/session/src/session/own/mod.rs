@@ -19,8 +19,10 @@ use pg::{
     settings::{Assignment, SetRole},
 };
 
-use super::{Session, command::SchemaStatement, portal::Running, settings::ROLE};
-use crate::statement::{Command, SplitStatement, borders, parse::check_size, parse_one, split::skip_blank};
+use super::{Session, command::SchemaStatement, log_settings::LogClass, portal::Running, settings::ROLE};
+use crate::statement::{
+    Command, SplitStatement, borders, namespace_grant, parse::check_size, parse_one, split::skip_blank,
+};
 
 /// A utility statement that the session runs directly.
 pub trait OwnStatement: fmt::Debug + Send + Sync {
@@ -30,6 +32,10 @@ pub trait OwnStatement: fmt::Debug + Send + Sync {
     /// all of them.
     fn has_steps(&self) -> bool {
         false
+    }
+    /// The lowest value of `log_statement` that logs the statement.
+    fn log_class(&self) -> LogClass {
+        LogClass::Ddl
     }
 }
 
@@ -72,11 +78,17 @@ pub(super) fn read(sql: &str, database: &str) -> SqlResult<Read> {
         Err(error) if error.sqlstate == SqlState::SYNTAX_ERROR && matches!(&*word, "CREATE" | "ALTER") => {
             borders::parse(sql, database)?.map(|split| Read::Own(shared(split))).ok_or(error)
         }
+        Err(error) if error.sqlstate == SqlState::SYNTAX_ERROR && matches!(&*word, "GRANT" | "REVOKE") => {
+            namespace_grant::parse(sql).map(|grant| Read::Own(shared(grant))).ok_or(error)
+        }
         other => other.map(Read::Command),
     }
 }
 
 impl OwnStatement for SetConstraints {
+    fn log_class(&self) -> LogClass {
+        LogClass::All
+    }
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<Running>> {
         Box::pin(session.set_constraints(self, single))
     }
@@ -97,6 +109,7 @@ impl OwnStatement for pg::RoleStatement {
             {
                 session.check_setting(name, session.snapshot().user())?;
                 session.settings.clone().set(name, value)?;
+                session.note_ignored_setting(name, value);
             }
             session.schema_change(SchemaStatement::Role(self), single).await
         })
@@ -110,6 +123,9 @@ impl OwnStatement for AlterDomain {
 }
 
 impl OwnStatement for SetRole {
+    fn log_class(&self) -> LogClass {
+        LogClass::All
+    }
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<Running>> {
         Box::pin(async move {
             if !single {

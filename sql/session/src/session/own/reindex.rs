@@ -15,6 +15,7 @@ use futures::future::BoxFuture;
 use pg::maintenance::{Reindex, ReindexScope};
 
 use super::{OwnStatement, shared};
+use crate::session::log_settings::LogClass;
 use crate::{
     ddl::{
         Pending, foreign_key,
@@ -35,6 +36,9 @@ pub(super) fn read(sql: &str, _: &str) -> SqlResult<Option<Arc<dyn OwnStatement>
 }
 
 impl OwnStatement for Reindex {
+    fn log_class(&self) -> LogClass {
+        LogClass::All
+    }
     fn has_steps(&self) -> bool {
         true
     }

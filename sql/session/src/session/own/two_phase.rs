@@ -6,6 +6,7 @@ use catalog::error::{SqlError, SqlResult};
 use futures::future::BoxFuture;
 
 use super::{OwnStatement, shared};
+use crate::session::log_settings::LogClass;
 use crate::session::{Session, portal::Running};
 
 /// As in PostgreSQL, a PREPARE TRANSACTION that fails ends the transaction.
@@ -24,6 +25,9 @@ pub(super) fn read(_: &str, body: &str) -> SqlResult<Option<Arc<dyn OwnStatement
 }
 
 impl OwnStatement for PrepareTransaction {
+    fn log_class(&self) -> LogClass {
+        LogClass::All
+    }
     fn run<'a>(&'a self, session: &'a mut Session, _: bool) -> BoxFuture<'a, SqlResult<Running>> {
         Box::pin(async move {
             session.end_portals();

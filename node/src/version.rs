@@ -1,0 +1,75 @@
+//! What a node knows of the cluster version, and the record of it in the node's data directory.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use proto::wire::{Build, ClusterVersion};
+
+/// Syncs a cluster version to the data directory. The error says why that failed.
+pub type SyncVersion = Arc<dyn Fn(ClusterVersion) -> Result<(), String> + Send + Sync>;
+
+/// The cluster version as one node knows it. It has been synced to the data directory, and it never goes back.
+pub struct NodeVersion {
+    build: Build,
+    /// `None` until a new data directory has found its cluster.
+    synced: Mutex<Option<ClusterVersion>>,
+    sync: SyncVersion,
+}
+
+impl NodeVersion {
+    /// `synced` is the version that the data directory holds.
+    pub fn new(build: Build, synced: Option<ClusterVersion>, sync: SyncVersion) -> Arc<NodeVersion> {
+        Arc::new(NodeVersion { build, synced: Mutex::new(synced), sync })
+    }
+
+    /// For a node of the current build whose engines have no directory.
+    pub fn in_memory() -> Arc<NodeVersion> {
+        NodeVersion::new(Build::current(), None, Arc::new(|_| Ok(())))
+    }
+
+    /// The build that this node runs.
+    pub fn build(&self) -> &Build {
+        &self.build
+    }
+
+    /// The latest version that this node has learned.
+    pub fn current(&self) -> ClusterVersion {
+        ClusterVersion::or_first(*self.synced.lock())
+    }
+
+    /// Takes a version from the founding record or from PD, and syncs it if it is new.
+    ///
+    /// After an error the node must stop: its build does not support the version, or the disk has failed.
+    pub fn learn(&self, version: Option<ClusterVersion>) -> Result<(), String> {
+        let mut synced = self.synced.lock();
+        let latest = ClusterVersion::or_first(version).merge(synced.unwrap_or_default());
+        if *synced != Some(latest) {
+            self.build.check(latest)?;
+            (self.sync)(latest)?;
+            *synced = Some(latest);
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_new_and_supported_versions_are_synced() {
+        let writes = Arc::new(Mutex::new(Vec::new()));
+        let recorded = writes.clone();
+        let sync = move |version: ClusterVersion| {
+            recorded.lock().push(version.target);
+            Ok(())
+        };
+        let build = Build { min_version: 1, max_version: 2, ..Build::current() };
+        let node = NodeVersion::new(build, None, Arc::new(sync));
+        for version in [None, Some(ClusterVersion::at(1)), Some(ClusterVersion::at(2)), None] {
+            node.learn(version).unwrap();
+        }
+        assert!(node.learn(Some(ClusterVersion { active: 2, target: 3 })).unwrap_err().contains("too old"));
+        assert_eq!((writes.lock().clone(), node.current()), (vec![1, 2], ClusterVersion::at(2)));
+    }
+}

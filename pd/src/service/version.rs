@@ -1,0 +1,60 @@
+//! Makes the cluster version durable, when `upgrade` allows a change of it.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use prost::Message;
+use proto::wire::ClusterVersion;
+
+use super::{Failure, Service};
+use crate::{MetaError, Now, keys, upgrade};
+
+/// Returns the stored version, or `founded` if no upgrade has changed it.
+pub(super) fn load(durable: &BTreeMap<Bytes, Bytes>, founded: u32) -> Result<ClusterVersion, MetaError> {
+    let key = keys::cluster_version();
+    let Some(value) = durable.get(&key) else { return Ok(ClusterVersion::at(founded)) };
+    ClusterVersion::decode(value.clone()).map_err(|error| MetaError::Corrupt { key, reason: error.to_string() })
+}
+
+impl Service {
+    /// Begins to finalize an upgrade, and returns the version. Repeating the call changes nothing.
+    pub(super) async fn finalize_upgrade(&self, now: Now) -> Result<ClusterVersion, Failure> {
+        let _writer = self.writer.lock().await;
+        let (before, raised) = {
+            let state = self.state.lock();
+            let is_reported = |id| state.cluster.is_live(now, id);
+            if !state.cluster.has_settled(now) && !state.cluster.member_ids().into_iter().all(is_reported) {
+                return Err(Failure::Busy("a new PD, which waits for the reports of the stores".to_owned()));
+            }
+            (state.version, upgrade::raise_target(state.version, &state.cluster, now).map_err(Failure::Refused)?)
+        };
+        if raised != before {
+            self.set_version(raised).await?;
+        }
+        Ok(raised)
+    }
+
+    /// Activates the target version if the last store has just synced it.
+    pub(super) async fn activate_version(&self) -> Result<(), MetaError> {
+        let activated = || {
+            let state = self.state.lock();
+            upgrade::activate(state.version, &state.cluster)
+        };
+        if activated().is_none() {
+            return Ok(());
+        }
+        let _writer = self.writer.lock().await;
+        match activated() {
+            Some(version) => self.set_version(version).await,
+            None => Ok(()),
+        }
+    }
+
+    /// The caller holds `writer`.
+    async fn set_version(&self, version: ClusterVersion) -> Result<(), MetaError> {
+        self.write(vec![(keys::cluster_version(), Some(version.encode_to_vec().into()))]).await?;
+        tracing::info!(active = version.active, target = version.target, "the cluster version has changed");
+        self.state.lock().version = version;
+        Ok(())
+    }
+}

@@ -1,0 +1,40 @@
+//! Decides when the cluster version may be raised. PURE. `proto::version` describes the two phases.
+
+use proto::wire::{ClusterVersion, Store, StoreState};
+
+use crate::{Cluster, Now};
+
+/// The stores that have not been removed.
+fn members(cluster: &Cluster) -> impl Iterator<Item = &Store> {
+    cluster.store_ids().filter_map(|id| cluster.store(id)).filter(|store| store.state() != StoreState::Removed)
+}
+
+/// Phase 1: returns the version with its target raised to the highest version that all stores support.
+///
+/// The version stays as it is when no store supports a higher one. The error names the stores that are silent or lag behind.
+pub fn raise_target(version: ClusterVersion, cluster: &Cluster, now: Now) -> Result<ClusterVersion, String> {
+    let max_versions = || members(cluster).map(|store| store.reported_build().max_version);
+    let (lowest, highest) = (max_versions().min().unwrap_or(0), max_versions().max().unwrap_or(0));
+    if highest <= version.target {
+        return Ok(version);
+    }
+    let obstacle = |store: &Store| {
+        let build = store.reported_build();
+        if !cluster.is_live(now, proto::StoreId(store.id)) {
+            return Some(format!("store {} ({}) does not answer: start it or remove it", store.id, store.address));
+        }
+        (build.max_version <= version.target)
+            .then(|| format!("store {} ({}) still runs release {}: upgrade it", store.id, store.address, build.release))
+    };
+    let obstacles = Vec::from_iter(members(cluster).filter_map(obstacle));
+    if !obstacles.is_empty() {
+        return Err(format!("the upgrade cannot be finalized: {}", obstacles.join("; ")));
+    }
+    Ok(ClusterVersion { target: lowest, ..version })
+}
+
+/// Phase 2: returns the version with its target active, once every store has synced that target.
+pub fn activate(version: ClusterVersion, cluster: &Cluster) -> Option<ClusterVersion> {
+    let is_synced = |store: &Store| store.synced_version >= version.target;
+    (version.active < version.target && members(cluster).all(is_synced)).then(|| ClusterVersion::at(version.target))
+}

@@ -1,0 +1,128 @@
+//! Cluster versions, which let two neighbouring releases run in one cluster.
+//!
+//! A build supports a range of cluster versions. It writes a format only when the cluster's active version includes that
+//! format, so each node can return to the earlier build until an operator finalizes the upgrade. Finalizing has two phases:
+//!
+//! ```text
+//!   PD raises `target` ──► every store syncs it to its data directory ──► PD raises `active` ──► new formats are written
+//! ```
+//!
+//! So no data directory holds a new format before it refuses the builds that cannot read that format.
+//!
+//! To add a format: raise [`LATEST`] unless it is still unreleased, add a [`Feature`], and check it before the first write.
+
+use crate::wire::{Build, ClusterVersion, Store};
+
+/// The oldest cluster version that this build supports.
+pub const OLDEST: u32 = 1;
+/// The newest cluster version that this build supports.
+pub const LATEST: u32 = 2;
+
+/// A format or a behaviour that builds of an earlier cluster version do not know.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Feature {
+    /// Keys that begin with the number of a hash shard.
+    HashShardedIndexes,
+    /// Settings of ALTER SYSTEM in the record of roles.
+    SystemSettings,
+    /// Grants on KV namespaces in the record of roles, and their enforcement.
+    NamespaceGrants,
+}
+
+impl Feature {
+    /// The first cluster version that has the feature.
+    pub fn since(self) -> u32 {
+        match self {
+            Feature::HashShardedIndexes | Feature::SystemSettings | Feature::NamespaceGrants => 2,
+        }
+    }
+
+    /// The feature's name in error messages.
+    pub fn name(self) -> &'static str {
+        match self {
+            Feature::HashShardedIndexes => "a hash-sharded index",
+            Feature::SystemSettings => "ALTER SYSTEM for this setting",
+            Feature::NamespaceGrants => "a grant on a KV namespace",
+        }
+    }
+}
+
+impl ClusterVersion {
+    /// A cluster at `version` in which no upgrade is being finalized. Version 0 stands for 1.
+    pub fn at(version: u32) -> ClusterVersion {
+        ClusterVersion { active: version.max(1), target: version.max(1) }
+    }
+
+    /// The version in a message. A message without one comes from a build before release 0.1, and means version 1.
+    pub fn or_first(version: Option<ClusterVersion>) -> ClusterVersion {
+        version.unwrap_or_default().merge(ClusterVersion::at(1))
+    }
+
+    /// The later of two states of one cluster.
+    pub fn merge(self, other: ClusterVersion) -> ClusterVersion {
+        let active = self.active.max(other.active);
+        ClusterVersion { active, target: self.target.max(other.target).max(active) }
+    }
+
+    /// Whether nodes may write what `feature` needs.
+    pub fn allows(self, feature: Feature) -> bool {
+        self.active >= feature.since()
+    }
+}
+
+impl Build {
+    /// The build of this program.
+    pub fn current() -> Build {
+        Build { release: env!("CARGO_PKG_VERSION").to_owned(), min_version: OLDEST, max_version: LATEST }
+    }
+
+    /// Checks that this build can run in a cluster at `version`. The error tells an operator what to do.
+    pub fn check(&self, version: ClusterVersion) -> Result<(), String> {
+        let Build { release, min_version, max_version } = self;
+        let supports = format!("release {release} supports cluster versions {min_version} to {max_version}");
+        if *max_version < version.target {
+            return Err(format!(
+                "this build is too old: {supports}, and the cluster is at version {}. Start a newer release; a finalized \
+                 upgrade cannot be undone",
+                version.target
+            ));
+        }
+        if *min_version > version.active {
+            return Err(format!(
+                "this build is too new: {supports}, and the cluster is at version {}. Upgrade one release at a time, and \
+                 run `flaredb ctl cluster finalize-upgrade` after each",
+                version.active
+            ));
+        }
+        Ok(())
+    }
+}
+
+impl Store {
+    /// The build that the store last reported.
+    pub fn reported_build(&self) -> Build {
+        self.build.clone().unwrap_or(Build { release: "0.0.0".to_owned(), min_version: 1, max_version: 1 })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_build_needs_both_the_active_version_and_the_target() {
+        let build = |min_version, max_version| Build { release: "x".to_owned(), min_version, max_version };
+        let finalizing = ClusterVersion { active: 1, target: 2 };
+        assert_eq!(build(1, 2).check(finalizing), Ok(()));
+        assert!(build(1, 1).check(finalizing).unwrap_err().contains("too old"));
+        assert!(build(2, 3).check(finalizing).unwrap_err().contains("too new"));
+        assert_eq!(build(2, 3).check(ClusterVersion::at(2)), Ok(()));
+        assert!(!finalizing.allows(Feature::NamespaceGrants) && ClusterVersion::at(2).allows(Feature::NamespaceGrants));
+    }
+
+    #[test]
+    fn a_stale_message_does_not_lower_the_version() {
+        assert_eq!(ClusterVersion::or_first(None), ClusterVersion::at(1));
+        assert_eq!(ClusterVersion::at(2).merge(ClusterVersion { active: 1, target: 2 }), ClusterVersion::at(2));
+    }
+}

@@ -1,0 +1,71 @@
+//! Spans for distributed traces. The process decides which statements are traced, and exports the spans.
+//!
+//! A span is made only below another one, so work that is not traced costs one atomic load.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use parking_lot::Mutex;
+use proto::RegionId;
+use tracing::{Span, level_filters::LevelFilter};
+
+/// The target of all spans of traces. Their level is TRACE.
+pub const TARGET: &str = "flaredb_trace";
+
+/// Whether the caller runs inside a span of a trace.
+pub fn is_traced() -> bool {
+    LevelFilter::current() == LevelFilter::TRACE && !Span::current().is_none()
+}
+
+/// Makes a child of the current span, with the arguments of `tracing::trace_span!`; `Span::none()` outside a trace.
+#[macro_export]
+macro_rules! child_span {
+    ($($arguments:tt)+) => {
+        match $crate::trace::is_traced() {
+            true => tracing::trace_span!(target: $crate::trace::TARGET, $($arguments)+),
+            false => tracing::Span::none(),
+        }
+    };
+}
+
+/// The spans of the traced proposals that are in flight, so that the store's loop can show its log writes below them.
+#[derive(Default)]
+pub(crate) struct TracedProposals {
+    count: AtomicUsize,
+    spans: Mutex<Vec<(RegionId, Span)>>,
+}
+
+/// Removes a proposal from [`TracedProposals`] when it is dropped.
+pub(crate) struct TracedProposal<'a> {
+    all: &'a TracedProposals,
+    span: Span,
+}
+
+impl TracedProposals {
+    /// Starts the span of a proposal to `region`, if the caller is traced.
+    pub(crate) fn start(&self, region: RegionId, bytes: usize) -> Option<TracedProposal<'_>> {
+        let span = child_span!("raft.propose", region = region.0, bytes);
+        span.id()?;
+        self.spans.lock().push((region, span.clone()));
+        self.count.fetch_add(1, Ordering::Relaxed);
+        Some(TracedProposal { all: self, span })
+    }
+
+    /// Starts a span below each traced proposal to a region that `has_entries` in the next log write. Drop them after the write.
+    pub(crate) fn log_write(&self, sync: bool, has_entries: impl Fn(RegionId) -> bool) -> Vec<Span> {
+        if self.count.load(Ordering::Relaxed) == 0 {
+            return Vec::new();
+        }
+        let spans = self.spans.lock();
+        let parents = spans.iter().filter(|(region, _)| has_entries(*region));
+        parents
+            .map(|(_, parent)| tracing::trace_span!(target: TARGET, parent: parent, "raft.log_write", sync))
+            .collect()
+    }
+}
+
+impl Drop for TracedProposal<'_> {
+    fn drop(&mut self) {
+        self.all.count.fetch_sub(1, Ordering::Relaxed);
+        self.all.spans.lock().retain(|(_, span)| span.id() != self.span.id());
+    }
+}

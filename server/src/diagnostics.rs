@@ -1,0 +1,113 @@
+//! A node's part of `flaredb debug bundle`: its settings, metrics, replicas, jobs and recent log.
+//!
+//! Nothing here may hold a secret, a key, a row or a statement. So each file is made of chosen fields, and of a log line
+//! only the constant message and the numeric fields are kept.
+
+use std::{
+    collections::{HashMap, VecDeque},
+    fmt::{self, Write},
+};
+
+use kv::Clock;
+use parking_lot::Mutex;
+use platform::clock::SystemClock;
+use serde_json::{Value, json};
+use tracing::{
+    Event, Subscriber,
+    field::{Field, Visit},
+};
+use tracing_subscriber::{Layer, layer::Context};
+
+use crate::process::Server;
+
+/// How many log lines are kept: some hundred kB.
+const LOG_LINES: usize = 2000;
+
+/// The crates whose log messages are constant texts. Those of libraries may have values in them.
+const OWN_TARGETS: [&str; 10] =
+    ["catalog", "columnar", "executor", "kv", "node", "pd", "raftstore", "server", "session", "table"];
+
+static RECENT_LOG: Mutex<VecDeque<String>> = Mutex::new(VecDeque::new());
+
+/// A layer that keeps the process's last log lines in memory, without their text fields.
+pub struct RecentLog;
+
+impl<S: Subscriber> Layer<S> for RecentLog {
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        let (level, target) = (event.metadata().level(), event.metadata().target());
+        if !OWN_TARGETS.contains(&target.split("::").next().unwrap_or_default()) {
+            return;
+        }
+        let now = time::OffsetDateTime::from_unix_timestamp_nanos(i128::from(SystemClock.wall_ms()) * 1_000_000);
+        let mut line = RedactedLine(format!("{} {level} {target}:", now.unwrap_or(time::OffsetDateTime::UNIX_EPOCH)));
+        event.record(&mut line);
+        let mut lines = RECENT_LOG.lock();
+        if lines.len() == LOG_LINES {
+            lines.pop_front();
+        }
+        lines.push_back(line.0 + "\n");
+    }
+}
+
+/// A log line in which every field that is no number or boolean is replaced by `?`.
+struct RedactedLine(String);
+
+impl Visit for RedactedLine {
+    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
+        let _ = if field.name() == "message" { write!(self.0, " {value:?}") } else { write!(self.0, " {field}=?") };
+    }
+    fn record_u64(&mut self, field: &Field, value: u64) {
+        let _ = write!(self.0, " {field}={value}");
+    }
+    fn record_i64(&mut self, field: &Field, value: i64) {
+        let _ = write!(self.0, " {field}={value}");
+    }
+    fn record_bool(&mut self, field: &Field, value: bool) {
+        let _ = write!(self.0, " {field}={value}");
+    }
+}
+
+/// Returns the node's files by name.
+pub fn files(server: &Server) -> HashMap<String, String> {
+    let pretty = |value: Value| format!("{value:#}\n");
+    let files = [
+        ("node.json", pretty(node(server))),
+        ("replicas.json", pretty(replicas(server))),
+        ("jobs.json", pretty(jobs(server))),
+        ("metrics.txt", crate::metrics::exposition(server)),
+        ("log.txt", RECENT_LOG.lock().iter().map(String::as_str).collect()),
+    ];
+    files.into_iter().map(|(name, text)| (name.to_owned(), text)).collect()
+}
+
+fn node(server: &Server) -> Value {
+    let (settings, version) = (&server.settings, server.node.version().current());
+    json!({
+        "release": settings.build.release,
+        "cluster_version": {"active": version.active, "target": version.target},
+        "kernel": rustix::system::uname().release().to_string_lossy(),
+        "cores": std::thread::available_parallelism().map_or(0, usize::from),
+        "readiness": server.readiness().err().unwrap_or("ready"),
+        "is_pd": server.node.is_pd(),
+        "advertise": settings.advertise,
+        "join": settings.join,
+        "labels": settings.placement.labels,
+        "memory_bytes": settings.memory.bytes(),
+        "max_connections": settings.max_connections,
+        "down_after_s": settings.placement.down_after,
+        "split_size_mib": settings.placement.split_size,
+        "gc_retention_s": settings.placement.gc_retention,
+        "tls": settings.security.node_tls.is_some(),
+        "insecure": settings.security.insecure,
+    })
+}
+
+fn replicas(server: &Server) -> Value {
+    server.node.replicas().iter().map(tools::debug::region).collect()
+}
+
+fn jobs(server: &Server) -> Value {
+    let jobs = server.node.store().map(|_| server.node.client().jobs().list()).unwrap_or_default();
+    let job = |job: proto::wire::JobStatus| json!({"id": job.id, "kind": job.kind, "done": job.done, "total": job.total, "failures": job.failures});
+    jobs.into_iter().map(job).collect()
+}

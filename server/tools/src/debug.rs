@@ -1,0 +1,159 @@
+//! `flaredb debug bundle`: one archive with what a maintainer needs to understand a cluster's trouble.
+//!
+//! The archive holds no secrets, keys, rows or statements. Of a region's borders it has only the ids of table and index.
+
+use std::{collections::BTreeMap, fs::File, path::PathBuf, time::Duration};
+
+use anyhow::{Context, ensure};
+use clap::{Args, Subcommand};
+use futures::future::join_all;
+use kv::Clock;
+use platform::{MESSAGE_BYTES_MAX, clock::SystemClock, stubs::admin_client::AdminClient};
+use proto::{
+    keyspace::PREFIX_LEN,
+    wire::{
+        ClusterStatusRequest, DiagnoseRequest, KeyRange, OperatorStatus, OperatorsRequest, RegionStatus, StoreState,
+    },
+};
+use serde_json::{Value, json};
+use tonic::transport::Channel;
+
+use crate::{
+    ctl,
+    output::Output,
+    remote::{Remote, said},
+};
+
+/// A call that takes longer is reported in `errors.txt`. It is longer than a node's own search for PD.
+const CALL_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Flags and verbs of `flaredb debug`.
+#[derive(Args, Debug)]
+pub struct DebugOptions {
+    #[command(flatten)]
+    remote: Remote,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Collects the state, metrics and recent log of all nodes into one archive, without secrets or rows.
+    Bundle {
+        /// The archive to write. It must not exist.
+        #[arg(long, value_name = "FILE.tar.zst", default_value = "flaredb-debug.tar.zst")]
+        out: PathBuf,
+    },
+}
+
+/// The files of the archive by path, and the parts that could not be collected.
+#[derive(Default)]
+struct Bundle {
+    files: BTreeMap<String, String>,
+    errors: Vec<String>,
+}
+
+/// Runs a verb. A node that does not answer is named in the archive; it is an error only if nothing answers.
+pub async fn run(options: DebugOptions) -> anyhow::Result<String> {
+    let (remote, Verb::Bundle { out }) = (&options.remote, &options.verb);
+    ensure!(!out.exists(), "{} exists already", out.display());
+    let channels = remote.channels()?;
+    let connect = |address: &str| {
+        anyhow::Ok(
+            AdminClient::new(channels.open(address, Some(CALL_TIMEOUT))?).max_decoding_message_size(MESSAGE_BYTES_MAX),
+        )
+    };
+    let mut bundle = Bundle::default();
+    let nodes = match bundle.add_cluster(&mut connect(&remote.endpoint)?).await {
+        Ok(nodes) => nodes,
+        Err(error) => {
+            bundle.errors.push(format!("cluster: {:#}", remote.explain(error).await));
+            vec![("endpoint".to_owned(), remote.endpoint.clone())]
+        }
+    };
+    let diagnose =
+        async |address: &str| anyhow::Ok(connect(address)?.diagnose(DiagnoseRequest {}).await.map_err(said)?);
+    for ((name, address), answer) in nodes.iter().zip(join_all(nodes.iter().map(|(_, at)| diagnose(at))).await) {
+        match answer {
+            Ok(answer) => {
+                let files = answer.into_inner().files.into_iter();
+                bundle.files.extend(files.map(|(file, text)| (format!("nodes/{name}/{file}"), text)));
+            }
+            Err(error) => bundle.errors.push(format!("{name} ({address}): {error:#}")),
+        }
+    }
+    let errors: String = bundle.errors.iter().map(|error| format!("missing: {error}\n")).collect();
+    ensure!(!bundle.files.is_empty(), "nothing could be collected\n{}", errors.trim_end());
+    bundle.files.insert("errors.txt".to_owned(), errors.clone());
+    bundle.write(File::create_new(out)?).with_context(|| format!("{} cannot be written", out.display()))?;
+    Ok(format!("{errors}{} files written to {}\n", bundle.files.len(), out.display()))
+}
+
+impl Bundle {
+    /// Adds what PD knows. Returns a folder name and the address of each store that has not been removed.
+    async fn add_cluster(&mut self, client: &mut AdminClient<Channel>) -> anyhow::Result<Vec<(String, String)>> {
+        let status = client.cluster_status(ClusterStatusRequest {}).await.map_err(said)?.into_inner();
+        let regions = ctl::region::scan(client, KeyRange::default()).await?;
+        let request = OperatorsRequest { finished: true, ..OperatorsRequest::default() };
+        let operators = client.list_operators(request).await.map_err(said)?.into_inner().operators;
+        let files = [
+            ("status", ctl::cluster::status_table(&status).render_one(Output::Json)),
+            ("stores", ctl::store::stores_table(&status.stores).render(Output::Json)),
+            ("regions", format!("{:#}\n", Value::from_iter(regions.iter().map(region)))),
+            ("operators", format!("{:#}\n", Value::from_iter(operators.iter().map(operator)))),
+        ];
+        self.files.extend(files.map(|(name, text)| (format!("cluster/{name}.json"), text)));
+        let stores = status.stores.into_iter().filter_map(|status| status.store);
+        let members = stores.filter(|store| store.state() != StoreState::Removed);
+        Ok(members.map(|store| (format!("store-{}", store.id), store.address)).collect())
+    }
+
+    fn write(&self, file: File) -> std::io::Result<()> {
+        let mut archive = tar::Builder::new(zstd::Encoder::new(file, 0)?);
+        for (path, text) in &self.files {
+            let mut header = tar::Header::new_gnu();
+            header.set_size(text.len() as u64);
+            header.set_mode(0o644);
+            header.set_mtime(SystemClock.wall_ms() / 1000);
+            archive.append_data(&mut header, format!("flaredb-debug/{path}"), text.as_bytes())?;
+        }
+        archive.into_inner()?.finish().map(drop)
+    }
+}
+
+/// A region as JSON. Its start key is cut after the ids of keyspace, table and index, because the rest is a row's key.
+pub fn region(status: &RegionStatus) -> Value {
+    let region = status.region.clone().unwrap_or_default();
+    let (start, epoch) = (region.range.unwrap_or_default().start_key, region.epoch.unwrap_or_default());
+    let peer = |peer: &proto::wire::Peer| {
+        let progress = status.progress.iter().find(|progress| progress.peer_id == peer.id);
+        json!({"id": peer.id, "store": peer.store_id, "role": peer.role().as_str_name(), "matched": progress.map(|p| p.matched)})
+    };
+    json!({
+        "id": region.id,
+        "start_prefix": hex::encode(&start[..start.len().min(PREFIX_LEN)]),
+        "epoch": format!("{}/{}", epoch.conf_ver, epoch.version),
+        "peers": Value::from_iter(region.peers.iter().map(peer)),
+        "leader_store": status.leader.map(|leader| leader.store_id),
+        "term": status.term,
+        "applied_index": status.applied_index,
+        "committed_index": status.committed_index,
+        "approximate_bytes": status.approximate_bytes,
+        "requests_per_s": status.load.map(|load| load.reads_per_s + load.writes_per_s),
+        "violations": status.placement.as_ref().map(|placement| &placement.violations),
+    })
+}
+
+/// An operator as JSON, without its texts, which may name split keys.
+fn operator(status: &OperatorStatus) -> Value {
+    json!({
+        "id": status.id,
+        "region": status.region_id,
+        "rule": status.rule,
+        "state": status.state().as_str_name(),
+        "steps": status.steps.len(),
+        "steps_done": status.done,
+        "age_ms": status.age_ms,
+        "ran_ms": status.ran_ms,
+    })
+}

@@ -1,0 +1,106 @@
+//! Which sessions of the cluster wait for a lock, and for whom: `pg_blocking_pids` and `log_lock_waits`.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use catalog::{
+    error::SqlResult,
+    table_locks::{Modes, record::table_of_queue},
+};
+use proto::wire::{RowLockStatus, SessionStatus, TableUse};
+
+use crate::{advisory::Name, gateway::Gateway, session::SQL_LOG};
+
+/// What one session waits for.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct LockWait {
+    /// The kind of lock, as in `pg_locks.locktype`: `tuple`, `advisory` or `relation`.
+    pub lock_type: &'static str,
+    /// The process ids of the sessions that hold a conflicting lock, or wait for one further ahead in the queue.
+    pub blockers: BTreeSet<u32>,
+}
+
+/// Asks all nodes for their sessions and locks. Returns the waits by process id.
+pub(crate) async fn fetch(client: &kv::Client) -> SqlResult<BTreeMap<u32, LockWait>> {
+    let (gateways, locks) = (client.gateways().await?, client.row_locks().await?);
+    let sessions = gateways.iter().flat_map(|(_, gateway)| &gateway.sessions);
+    let uses = Vec::from_iter(gateways.iter().flat_map(|(_, gateway)| &gateway.uses));
+    Ok(waits(sessions, locks.iter().map(|(_, lock)| lock), &uses))
+}
+
+fn waits<'a>(
+    sessions: impl Iterator<Item = &'a SessionStatus>,
+    locks: impl Iterator<Item = &'a RowLockStatus>,
+    uses: &[&TableUse],
+) -> BTreeMap<u32, LockWait> {
+    let owners = sessions.flat_map(|session| [session.transaction, session.advisory_owner].map(|ts| (ts, session.pid)));
+    let pids = BTreeMap::from_iter(owners.filter(|(ts, _)| *ts != 0));
+    let mut waits = BTreeMap::<u32, LockWait>::new();
+    for lock in locks.filter(|lock| !lock.granted) {
+        let Some(pid) = pids.get(&lock.owner) else { continue };
+        let wait = waits.entry(*pid).or_default();
+        wait.lock_type = match (Name::of_queue(&lock.key), table_of_queue(&lock.key)) {
+            (Some(_), _) => "advisory",
+            (None, Some(_)) => "relation",
+            (None, None) => "tuple",
+        };
+        wait.blockers.extend(lock.waits_for.iter().filter_map(|ts| pids.get(ts)).filter(|other| *other != pid));
+    }
+    let modes = |used: &TableUse| Modes::from_bits(used.modes as u8);
+    for wanted in uses.iter().filter(|used| used.waits) {
+        let holders = uses.iter().filter(|used| !used.waits && used.table == wanted.table && used.pid != wanted.pid);
+        let wait = waits.entry(wanted.pid).or_default();
+        wait.lock_type = "relation";
+        wait.blockers.extend(holders.filter(|held| modes(held).exclude_any(modes(wanted))).map(|held| held.pid));
+    }
+    waits
+}
+
+/// The state of `log_lock_waits` on one node. A task calls [`LockWaitLog::poll`] every [`LockWaitLog::INTERVAL`].
+///
+/// Statements pay nothing for it. The cluster is asked only while a session with the setting has run for a whole interval.
+#[derive(Debug, Default)]
+pub struct LockWaitLog {
+    /// By process id and start of the statement: when the wait was first seen in µs, and whether it has been logged.
+    waits: BTreeMap<(u32, u64), (u64, bool)>,
+}
+
+impl LockWaitLog {
+    /// The time between two polls, and so the precision of the logged times.
+    pub const INTERVAL: Duration = Duration::from_millis(250);
+
+    /// Logs the waits of the gateway's sessions that have lasted their `deadlock_timeout`, and the end of such waits.
+    pub async fn poll(&mut self, gateway: &Gateway) {
+        let now_us = gateway.now_us();
+        let sessions = gateway.backends().logging_lock_waits(now_us.saturating_sub(Self::INTERVAL.as_micros() as u64));
+        let current = if sessions.is_empty() { Ok(BTreeMap::new()) } else { fetch(gateway.client()).await };
+        let Ok(current) = current else { return };
+        let mut ended = std::mem::take(&mut self.waits);
+        for (session, timeout) in &sessions {
+            let Some(wait) = current.get(&session.pid) else { continue };
+            let key = (session.pid, session.query_started_us);
+            let (since_us, was_logged) = ended.remove(&key).unwrap_or((now_us, false));
+            let waited = Duration::from_micros(now_us.saturating_sub(since_us));
+            let is_due = !was_logged && waited >= *timeout;
+            if is_due {
+                tracing::info!(
+                    target: SQL_LOG,
+                    pid = session.pid,
+                    user = session.user,
+                    database = session.database,
+                    lock_type = wait.lock_type,
+                    waited_ms = waited.as_millis() as u64,
+                    blocking_pids = ?wait.blockers,
+                    statement = &*String::from_utf8_lossy(&session.query),
+                    "still waiting for a lock"
+                );
+            }
+            self.waits.insert(key, (since_us, was_logged || is_due));
+        }
+        for ((pid, _), (since_us, _)) in ended.into_iter().filter(|(_, (_, was_logged))| *was_logged) {
+            tracing::info!(target: SQL_LOG, pid, waited_ms = now_us.saturating_sub(since_us) / 1000, "lock wait ended");
+        }
+    }
+}

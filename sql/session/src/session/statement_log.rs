@@ -1,0 +1,137 @@
+//! Writes a session's logins, statements and their durations to the server's log, as `log_settings` ask for.
+
+use std::{fmt::Write, time::Duration};
+
+use catalog::{
+    error::SqlError,
+    types::{Datum, PgType, text},
+};
+use sqlparser::ast::Statement;
+
+use super::{
+    Session,
+    log_settings::LogClass,
+    portal::{Portal, Prepared},
+};
+use crate::{plan::PlanKind, statement::identifier::relation_name};
+
+/// The target of the log lines that SQL settings turn on. They may hold statements and values.
+pub const SQL_LOG: &str = "sql_log";
+
+/// Logs a line with the fields that identify the session.
+macro_rules! sql_log {
+    ($session:expr, $($fields:tt)+) => {{
+        let backend = &$session.backend;
+        tracing::info!(target: SQL_LOG, pid = backend.pid, user = backend.user, database = backend.database.name, $($fields)+)
+    }};
+}
+
+impl Session {
+    /// Takes over the settings of ALTER SYSTEM if they have changed since the last statement.
+    pub(super) fn reload_system_settings(&mut self) {
+        self.settings.reload(self.catalog.current().roles());
+    }
+
+    /// Logs the login for `log_connections`. `transport` is "TLS" or "plain".
+    pub fn log_connection(&self, client: &str, transport: &str) {
+        if self.settings.is_on("log_connections") {
+            let application_name = self.settings.show("application_name").unwrap_or_default();
+            sql_log!(self, client, transport, application_name, "connection authorized");
+        }
+    }
+
+    /// Logs the end of the session for `log_disconnections`.
+    pub(super) fn log_disconnection(&self) {
+        if self.settings.is_on("log_disconnections") {
+            let session_ms = self.gateway.now_us().saturating_sub(self.backend.started_us) / 1000;
+            sql_log!(self, session_ms, "disconnection");
+        }
+    }
+
+    /// The fraction of this session's statements that should be traced, 0 to 1.
+    pub fn trace_sample_rate(&self) -> f64 {
+        self.settings.typed.log.trace_sample_rate
+    }
+
+    /// The running statement as `pg_stat_activity` shows it: cut short, and without passwords.
+    pub fn statement_text(&self) -> String {
+        String::from_utf8_lossy(&self.backend.label()).into_owned()
+    }
+
+    /// Logs a client's statement before it starts, if `log_statement` covers it.
+    pub(super) fn log_statement(&self, portal: &Portal) {
+        let setting = self.settings.typed.log.statement;
+        if setting != LogClass::None && self.log_class(&portal.prepared) <= setting {
+            let (statement, parameters) = (pg::without_passwords(&portal.prepared.sql).trim(), self.parameters(portal));
+            sql_log!(self, statement, parameters, "statement");
+        }
+    }
+
+    /// Logs a Query or Execute message that has ended after `elapsed`, if it was slow, or failed while statements are logged.
+    ///
+    /// `portal` is the name in the Execute message.
+    pub fn log_duration(&self, portal: Option<&str>, elapsed: Duration, error: Option<&SqlError>) {
+        let settings = &self.settings.typed.log;
+        let duration_ms = elapsed.as_micros() as f64 / 1000.0;
+        let is_slow = settings.min_duration.is_some_and(|limit| elapsed >= limit);
+        if !(is_slow || (error.is_some() && settings.statement != LogClass::None)) {
+            if settings.duration {
+                sql_log!(self, duration_ms, "duration");
+            }
+            return;
+        }
+        let query = self.backend.current_query();
+        let statement = pg::without_passwords(&query).trim();
+        let parameters = portal.and_then(|name| self.parameters(self.portals.get(name)?));
+        match error {
+            Some(error) => {
+                sql_log!(self, duration_ms, sqlstate = error.sqlstate.0, statement, parameters, "statement failed")
+            }
+            None => sql_log!(self, duration_ms, statement, parameters, "duration"),
+        }
+    }
+
+    /// Classifies a statement as PostgreSQL's `GetCommandLogLevel` does.
+    fn log_class(&self, prepared: &Prepared) -> LogClass {
+        let of_rows = |changes_rows| if changes_rows { LogClass::Mod } else { LogClass::All };
+        match &prepared.plan.kind {
+            PlanKind::Key(_) | PlanKind::Query(_) => of_rows(prepared.plan.changes_rows()),
+            PlanKind::Copy(copy) => of_rows(copy.what.from),
+            PlanKind::Define(_) | PlanKind::CreateAs(_) => LogClass::Ddl,
+            PlanKind::Utility => prepared.utility.as_ref().map_or(LogClass::Ddl, |utility| utility.log_class()),
+            // The inner statement is not planned yet, and it may write.
+            PlanKind::Explain(explain) => of_rows(explain.options.analyze),
+            PlanKind::Command(command) => match &**command {
+                Statement::Execute { name: Some(name), .. } => {
+                    let executed = relation_name(name).ok().and_then(|name| self.statements.get(&name.name));
+                    of_rows(executed.is_some_and(|executed| executed.plan.changes_rows()))
+                }
+                _ => LogClass::All,
+            },
+            PlanKind::Empty | PlanKind::Declare(_) | PlanKind::Prepare(_) | PlanKind::Fetch(_) => LogClass::All,
+        }
+    }
+
+    /// Formats the parameters of a Bind message as `$1 = 'x', $2 = NULL`; `None` if there are none, or they are not logged.
+    fn parameters(&self, portal: &Portal) -> Option<String> {
+        let limit = self.settings.typed.log.parameter_max_length.unwrap_or(usize::MAX);
+        // The parameters of a simple statement are its own literals.
+        if portal.prepared.simple || portal.params.is_empty() || limit == 0 {
+            return None;
+        }
+        let shown = |datum: &Datum, pg_type: PgType| {
+            if datum.is_null() {
+                return "NULL".to_owned();
+            }
+            let mut value = String::new();
+            text::format(datum, pg_type.plain(), &self.settings.format, &mut value);
+            let head = &value[..value.floor_char_boundary(limit)];
+            format!("'{}{}'", head.replace('\'', "''"), if head.len() < value.len() { "..." } else { "" })
+        };
+        let mut all = String::new();
+        for ((datum, pg_type), number) in portal.params.iter().zip(&portal.prepared.plan.param_types).zip(1..) {
+            let _ = write!(all, "{}${number} = {}", if number > 1 { ", " } else { "" }, shown(datum, *pg_type));
+        }
+        Some(all)
+    }
+}

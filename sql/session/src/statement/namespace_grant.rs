@@ -1,0 +1,43 @@
+//! Parses GRANT and REVOKE on namespaces of the public KV service, which PostgreSQL's grammar does not have. PURE.
+//!
+//! ```text
+//!   GRANT  { SELECT | UPDATE | ALL [PRIVILEGES] } [, …] ON NAMESPACE name [, …] TO   { role | PUBLIC } [, …]
+//!   REVOKE { SELECT | UPDATE | ALL [PRIVILEGES] } [, …] ON NAMESPACE name [, …] FROM { role | PUBLIC } [, …]
+//! ```
+
+use pg::{RoleName, RoleStatement};
+use sqlparser::{
+    dialect::PostgreSqlDialect,
+    keywords::Keyword,
+    parser::{Parser, ParserError},
+    tokenizer::Token,
+};
+
+use super::identifier::folded;
+
+/// Returns the statement, or `None` if the text does not have this form.
+pub fn parse(sql: &str) -> Option<RoleStatement> {
+    statement(&mut Parser::new(&PostgreSqlDialect {}).try_with_sql(sql).ok()?).ok()
+}
+
+fn statement(parser: &mut Parser<'_>) -> Result<RoleStatement, ParserError> {
+    let grants = parser.expect_one_of_keywords(&[Keyword::GRANT, Keyword::REVOKE])? == Keyword::GRANT;
+    let privileges = parser.parse_comma_separated(|parser| {
+        let privilege = parser.expect_one_of_keywords(&[Keyword::SELECT, Keyword::UPDATE, Keyword::ALL])?;
+        let _ = privilege == Keyword::ALL && parser.parse_keyword(Keyword::PRIVILEGES);
+        Ok(privilege)
+    })?;
+    let has = |privilege| privileges.contains(&privilege) || privileges.contains(&Keyword::ALL);
+    parser.expect_keyword(Keyword::ON)?;
+    let kind = parser.parse_identifier()?;
+    if kind.quote_style.is_some() || folded(&kind) != "namespace" {
+        return Err(ParserError::ParserError("expected NAMESPACE".to_owned()));
+    }
+    let namespaces = parser.parse_comma_separated(|parser| Ok(folded(&parser.parse_identifier()?)))?;
+    parser.expect_keyword(if grants { Keyword::TO } else { Keyword::FROM })?;
+    let roles = parser.parse_comma_separated(|parser| Ok(RoleName::Named(folded(&parser.parse_identifier()?))))?;
+    let _ = parser.consume_token(&Token::SemiColon);
+    parser.expect_token(&Token::EOF)?;
+    let (select, update) = (has(Keyword::SELECT), has(Keyword::UPDATE));
+    Ok(RoleStatement::NamespaceGrant { grants, select, update, namespaces, roles })
+}

@@ -1,0 +1,105 @@
+//! Rolling upgrades of real processes. `--cluster-versions` makes this build stand in for its neighbours.
+//!
+//! `./dev faults upgrade` does the same with two real builds.
+
+use std::{collections::BTreeMap, fs, path::Path, time::SystemTime};
+
+use anyhow::{Context, ensure};
+use tests::{
+    cluster::{Cluster, READY_LIMIT, refusal, rows},
+    wait,
+};
+
+const OLD: &str = "--cluster-versions=1-1";
+const NEW: &str = "--cluster-versions=1-2";
+const NEXT: &str = "--cluster-versions=2-2";
+
+/// One statement for each format of cluster version 2.
+const GATED: [&str; 3] = [
+    "CREATE INDEX ON t (v) WITH (hash_shards = 4)",
+    "ALTER SYSTEM SET log_statement = 'ddl'",
+    "GRANT SELECT ON NAMESPACE n TO PUBLIC",
+];
+
+/// Restarts a node as another build, and writes a row through it.
+async fn restart_as(cluster: &mut Cluster, index: usize, build: &str) {
+    assert!(cluster.terminate(index).success());
+    cluster.set_extra_args(&[build]);
+    cluster.start(index);
+    let node = &cluster.nodes()[index];
+    node.ctl(&["cluster", "wait-ready"]).expect("the node serves");
+    rows(&node.connect().await.expect("a session"), "INSERT INTO t (v) VALUES (1)").await;
+}
+
+/// Returns the times at which the files below `directory` were last changed.
+fn modification_times(directory: &Path) -> BTreeMap<std::path::PathBuf, SystemTime> {
+    let of_entry = |entry: std::io::Result<fs::DirEntry>| {
+        let path = entry.expect("an entry").path();
+        let own = (path.clone(), path.metadata().and_then(|metadata| metadata.modified()).expect("a time"));
+        if path.is_dir() { modification_times(&path) } else { BTreeMap::from([own]) }
+    };
+    fs::read_dir(directory).expect("a directory").flat_map(of_entry).collect()
+}
+
+/// Starts a stopped node as `build`, and expects it to end with `reason` in its log.
+async fn assert_refuses(cluster: &mut Cluster, index: usize, build: &str, reason: &str) {
+    cluster.set_extra_args(&[build]);
+    cluster.start(index);
+    let status =
+        wait::until("the node has ended", READY_LIMIT, || std::future::ready(cluster.ended(index).context("it runs")))
+            .await;
+    assert!(!status.success() && cluster.nodes()[index].log().contains(reason), "{}", cluster.nodes()[index].log());
+}
+
+#[tokio::test]
+async fn an_upgrade_can_be_undone_until_it_is_finalized() {
+    let mut cluster = Cluster::launch_with(3, &[OLD], false);
+    cluster.wait_ready().await;
+    let finalize = |cluster: &Cluster| cluster.nodes()[0].ctl(&["cluster", "finalize-upgrade"]);
+    cluster.nodes()[0].ctl(&["cluster", "wait-ready"]).expect("the node serves");
+    rows(&cluster.nodes()[0].connect().await.unwrap(), "CREATE TABLE t (k serial PRIMARY KEY, v int)").await;
+
+    restart_as(&mut cluster, 0, NEW).await;
+    wait::until("PD knows the mixed builds", READY_LIMIT, || async {
+        let refusal = format!("{:#}", finalize(&cluster).err().context("PD knows no new build yet")?);
+        ensure!(refusal.contains("still runs release"), "{refusal}");
+        Ok(())
+    })
+    .await;
+    restart_as(&mut cluster, 0, OLD).await;
+
+    assert!(cluster.terminate(1).success());
+    let before = modification_times(cluster.nodes()[1].data_dir());
+    assert_refuses(&mut cluster, 1, NEXT, "this build is too new").await;
+    assert_eq!(modification_times(cluster.nodes()[1].data_dir()), before);
+    cluster.set_extra_args(&[NEW]);
+    cluster.start(1);
+    cluster.nodes()[1].ctl(&["cluster", "wait-ready"]).expect("the node serves");
+    restart_as(&mut cluster, 0, NEW).await;
+    restart_as(&mut cluster, 2, NEW).await;
+
+    let client = cluster.nodes()[0].connect().await.unwrap();
+    for statement in GATED {
+        assert_eq!(refusal(&client, statement).await, "55000", "{statement}");
+    }
+    wait::until("the upgrade is finalized", READY_LIMIT, || async {
+        ensure!(finalize(&cluster)?["cluster_version"] == 2, "PD knows no new build yet");
+        Ok(())
+    })
+    .await;
+    for statement in GATED {
+        rows(&client, statement).await;
+    }
+    assert_eq!(rows(&client, "SELECT count(*) FROM t WHERE v = 1").await, "4");
+
+    cluster.kill(2);
+    let before = modification_times(cluster.nodes()[2].data_dir());
+    assert_refuses(&mut cluster, 2, OLD, "this build is too old").await;
+    assert_eq!(modification_times(cluster.nodes()[2].data_dir()), before);
+
+    let newcomer = cluster.join();
+    let ended = || std::future::ready(cluster.ended(newcomer).context("it runs"));
+    assert!(!wait::until("an old build has been turned away", READY_LIMIT, ended).await.success());
+    assert!(cluster.nodes()[newcomer].log().contains("this build is too old"));
+    assert_eq!(rows(&client, "SELECT count(*) FROM flaredb.stores").await, "3");
+}
