@@ -1,11 +1,10 @@
-#!/usr/bin/env python3
-"""FlareDB beside PostgreSQL with two synchronous standbys, in turns, on this machine.
+"""pgbench on FlareDB and on PostgreSQL with two synchronous standbys, in alternating rounds on one machine.
 
-    ./dev bench [--scale 10] [--seconds 3] [--rounds 5] [--clients 1,8,32] [--mode prepared] [--only NAME,…] [--baseline BINARY]
+    ./dev bench pgbench [--scale 10] [--seconds 3] [--rounds 5] [--clients 1,8,32] [--mode prepared] [--only NAME,…] [--baseline BINARY]
 
-FlareDB runs as a user gets it: PD places the leaders, and clients connect to the first node. The column `pinned` is a second cluster, whose first
-node leads everything from the start. Prints medians, FlareDB's speed as a multiple of PostgreSQL's, and the servers' CPU time for a transaction.
-Fails when a speed is below its wall.
+FlareDB runs with default placement: PD places the leaders, and clients connect to the first node. The column `pinned` is a second
+cluster, whose first node leads all regions. Prints medians, FlareDB's speed as a multiple of PostgreSQL's, and the servers' CPU time
+per transaction. Fails when a speed is below its limit.
 """
 
 import argparse
@@ -15,16 +14,15 @@ import statistics
 import tempfile
 import time
 
-import floor
-import large
-import pgbench
-from servers import FlareDB, Postgres
-from table import Table
+from bench import hardware_latency, large_table
+from tests.harness import pgbench
+from tests.harness.comparison import Table
+from tests.harness.servers import FlareDB, Postgres
 
 AID = "\\set aid random(1, 100000 * :scale - 100)\n"
 ID = "\\set id random(1, 9000000000000000) * 100\n"
 HUNDRED = ", ".join(f"(:id::bigint + {n}, {n}, 'some text')" for n in range(100))
-# The script, the wall, and the clients where --clients does not say them.
+# For each workload: the script, the limit, and fixed client counts (None follows --clients).
 WORKLOADS = {
     "tpcb-like": ("tpcb-like", 0.6, None),
     "simple-update": ("simple-update", None, [8]),
@@ -40,14 +38,14 @@ WARM_UP = 10
 
 
 def arguments():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(prog="./dev bench pgbench", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--scale", type=int, default=10)
     parser.add_argument("--seconds", type=int, default=3)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--clients", type=lambda text: [int(count) for count in text.split(",")], default=[1, 8, 32])
     parser.add_argument("--mode", default="prepared", choices=["simple", "extended", "prepared"])
     parser.add_argument("--only", type=lambda text: text.split(","), default=SECTIONS, help=", ".join(SECTIONS))
-    parser.add_argument("--rows", type=int, default=1_000_000, help="of the large table")
+    parser.add_argument("--rows", type=int, default=1_000_000, help="rows of the large table")
     parser.add_argument("--baseline", help="the binary of another build of FlareDB, which takes the place of the pinned cluster")
     parser.add_argument("--dir", help="where data goes; must be a disk, not memory")
     options = parser.parse_args()
@@ -79,18 +77,18 @@ def main():
             if third.pinned:
                 two_regions(third)
         if "large" in options.only:
-            large.compare(systems, table, options.rows, options.rounds)
+            large_table.compare(systems, table, options.rows, options.rounds)
     table.end()
 
 
 def compare(systems, table, name, options):
-    script, wall, own_clients = WORKLOADS[name]
+    script, limit, own_clients = WORKLOADS[name]
     for clients in own_clients or options.clients:
 
         def measure(system):
             return pgbench.run(system, script, options.mode, clients, options.seconds, options.scale)
 
-        pgbench.compare(systems, table, f"{name}, {clients} client{'s' * (clients > 1)}", wall, options.rounds, measure)
+        pgbench.compare(systems, table, f"{name}, {clients} client{'s' * (clients > 1)}", limit, options.rounds, measure)
 
 
 def planning(systems):
@@ -111,7 +109,7 @@ def planning(systems):
 
 
 def latency(systems, folder):
-    sync, trip = floor.fdatasync_ms(folder), floor.round_trip_ms()
+    sync, trip = hardware_latency.fdatasync_ms(folder), hardware_latency.round_trip_ms()
     print("\none-row commit of a single connection (median), -M prepared")
     print(f"  floor      {sync + trip:9.3f} ms = fdatasync while three processes sync {sync:.3f} + loopback round trip {trip:.3f}")
     for system in systems:
@@ -126,8 +124,7 @@ def latency(systems, folder):
 
 
 def two_regions(flaredb):
-    """Two rows updated in one transaction block: in one region, in two led by one store, in two led by two; and in one that
-    another store leads than the client's."""
+    """The latency of a two-row transaction: in one region, in two regions of one store, in regions of two stores, and in one remote region."""
     pgbench.execute(
         flaredb,
         "DROP TABLE IF EXISTS bench_pair",

@@ -1,1 +1,1 @@
-"""The parts of `./dev cluster`: a cluster under overload, with age, and through all its nodes."""
+"""Benchmarks of a cluster under overload, with many dead rows, and with clients on all nodes."""

@@ -1,17 +1,16 @@
-"""A cluster under overload, with age, and through all its nodes, beside PostgreSQL in turns.
+"""Benchmarks of a cluster under load, compared with PostgreSQL in alternating rounds.
 
-    ./dev cluster PART… [--seconds N] [--only flaredb] [--kinds NAME,…]
+    ./dev bench NAME… [--seconds N] [--only flaredb] [--kinds KIND,…]
 
     overload    a light session beside 16 heavy ones on one node with 1 GiB, also beside busy loops
     truncates   a node after a large INSERT and 400 TRUNCATEs, also beside busy loops
     clients     throughput with 512 clients ÷ the best with fewer
-    queue       the rate of a job queue or a counter behind its dead rows ÷ at the start, also beside an open snapshot
+    queue       the rate of a job queue or a counter with many dead rows ÷ its initial rate, also beside an open snapshot
     gateways    clients on all three nodes ÷ PostgreSQL with two standbys
     tpcc        TPC-C through three nodes ÷ PostgreSQL with two standbys, and the latency of each statement
     scale       the CPU time of a TPC-C transaction on 9 nodes ÷ on 3, and the busiest node's share of it
-    soak        TPC-C, a queue, histories, DDL, splits, moves and kill -9 together, for --minutes
 
-Prints each figure with its wall and its aim. Fails when a wall is missed.
+Prints each figure with its limit and its aim. Fails when a limit is missed.
 """
 
 import argparse
@@ -21,11 +20,11 @@ import signal
 import sys
 import tempfile
 
-sys.path[0] = str(pathlib.Path(__file__).resolve().parent.parent)
-from cluster import job_queue, overload, soak, throughput, tpcc  # noqa: E402
-from cluster.report import Report  # noqa: E402
+from bench.cluster import job_queue, overload, throughput, tpcc
+from tests.harness.arguments import positive
+from tests.harness.report import Report
 
-# The function of each part, the seconds of one measurement unless --seconds says them, and what --kinds may name.
+# For each benchmark: its function, the default of --seconds, and the values that --kinds accepts.
 PARTS = {
     "overload": (overload.overload, 30, overload.KINDS),
     "truncates": (overload.truncates, 60, ()),
@@ -34,14 +33,7 @@ PARTS = {
     "gateways": (throughput.gateways, 3, throughput.KINDS),
     "tpcc": (tpcc.tpcc, 20, ()),
     "scale": (tpcc.scale, 20, ()),
-    "soak": (soak.soak, None, ()),
 }
-
-
-def positive(text):
-    if int(text) < 1:
-        raise argparse.ArgumentTypeError(f"{text} is less than 1")
-    return int(text)
 
 
 def counts(text):
@@ -49,25 +41,23 @@ def counts(text):
 
 
 def arguments():
-    parser = argparse.ArgumentParser(prog="./dev cluster", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(prog="./dev bench", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     kinds = "; ".join(f"{name}: {', '.join(kinds)}" for name, (_, _, kinds) in PARTS.items() if kinds)
-    parser.add_argument("parts", nargs="+", choices=PARTS, metavar="PART")
-    parser.add_argument("--seconds", type=positive, help="of one measurement")
+    parser.add_argument("parts", nargs="+", choices=PARTS, metavar="NAME")
+    parser.add_argument("--seconds", type=positive, help="the duration of one measurement")
     parser.add_argument("--rounds", type=positive, default=3, help="measurements of which the median counts")
-    parser.add_argument("--only", choices=["flaredb"], help="leaves PostgreSQL out, and the walls that are ratios to it")
+    parser.add_argument("--only", choices=["flaredb"], help="leaves PostgreSQL out, and the limits that are ratios to it")
     parser.add_argument("--kinds", type=lambda text: text.split(","), help=kinds)
     parser.add_argument("--busy", type=counts, default=[0, 16], help="overload, truncates: numbers of busy loops [0,16]")
-    parser.add_argument("--rows", type=positive, default=500_000, help="overload: of the large table")
+    parser.add_argument("--rows", type=positive, default=500_000, help="overload: rows of the large table")
     parser.add_argument("--jobs", type=positive, default=500_000, help="queue: finished jobs; a counter gets a tenth as many updates")
     parser.add_argument("--snapshot", choices=["without", "with", "both"], default="both", help="queue: an open snapshot")
     parser.add_argument("--scale", type=positive, default=10, help="clients, gateways: pgbench's scale")
     parser.add_argument("--clients", type=positive, default=3, help="gateways: clients of each node")
-    parser.add_argument("--warehouses", type=positive, help="tpcc [4], scale [9], soak [2]")
-    parser.add_argument("--sessions", type=positive, help="terminals: tpcc [12], scale [18], soak [8]")
-    parser.add_argument("--shrink", type=positive, default=1, help="tpcc, scale, soak: divides TPC-C's items and customers")
-    parser.add_argument("--split", action="store_true", help="tpcc: a region for each warehouse and table, as scale and soak have")
-    parser.add_argument("--minutes", type=positive, default=60, help="soak: its duration, unless --seconds says it")
-    parser.add_argument("--seed", type=int, default=1, help="soak: of its faults and changes")
+    parser.add_argument("--warehouses", type=positive, help="tpcc [4], scale [9]")
+    parser.add_argument("--sessions", type=positive, help="terminals: tpcc [12], scale [18]")
+    parser.add_argument("--shrink", type=positive, default=1, help="tpcc, scale: divides TPC-C's items and customers")
+    parser.add_argument("--split", action="store_true", help="tpcc: a region for each warehouse and table, as in scale")
     parser.add_argument("--warm-up", type=positive, default=10, help="seconds of load in which caches fill and PD moves leaders")
     parser.add_argument("--dir", help="where data goes; must be a disk, not memory")
     options = parser.parse_args()
@@ -92,4 +82,5 @@ def main():
     report.end()
 
 
-main()
+if __name__ == "__main__":
+    main()

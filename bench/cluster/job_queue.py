@@ -1,7 +1,6 @@
-"""The part `queue`: whether dead rows slow down a job queue or a counter.
+"""The benchmark `queue`: whether dead rows slow down a job queue or a counter.
 
-An old table and a new one of the same kind are measured in turns, so that a change of the machine's speed meets both. The new one, made
-anew for each round, gives the rate at the start.
+An aged table and a fresh one are measured in alternating rounds, so that changes of the machine's speed affect both.
 """
 
 import contextlib
@@ -9,11 +8,11 @@ import dataclasses
 import itertools
 import statistics
 
-import pgbench
-from cluster.systems import systems
+from tests.harness import pgbench
+from tests.harness.systems import systems
 
 WORKERS = 4
-# Jobs that wait. A worker adds one before it takes one, so it always finds a job.
+# The number of waiting jobs. A worker adds one before it takes one, so it always finds a job.
 BACKLOG = 100
 # Jobs that one statement adds or finishes while a table ages.
 BATCH = 1_000
@@ -79,7 +78,7 @@ KINDS = {
 
 @contextlib.contextmanager
 def open_snapshot(system, table):
-    """A REPEATABLE READ transaction that has seen the table empty, and must still see it so in the end."""
+    """Holds a REPEATABLE READ snapshot of the empty table, and checks at the end that it still sees no rows."""
     with contextlib.closing(pgbench.connect(system)) as session:
         count = f"SELECT count(*) FROM {table}"
         session.execute("BEGIN ISOLATION LEVEL REPEATABLE READ")

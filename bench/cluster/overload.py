@@ -1,4 +1,4 @@
-"""The parts `overload` and `truncates`: whether one node keeps serving beside heavy statements and background work."""
+"""The benchmarks `overload` and `truncates`: whether one node keeps serving beside heavy statements and background work."""
 
 import collections
 import itertools
@@ -7,9 +7,9 @@ import time
 
 import psycopg
 
-import pgbench
-from cluster.systems import HealthMonitor, busy_loops, error_kind, flaredb, systems
-from lives.bars import percentile
+from tests.harness import pgbench
+from tests.harness.checks import percentile
+from tests.harness.systems import HealthMonitor, busy_loops, error_kind, flaredb, systems
 
 HEAVY_SESSIONS = 16
 # `{seat}` is the number of the session, so no two sessions write the same rows. Kinds that write come last: they leave dead rows behind.
@@ -24,13 +24,13 @@ HEAVY = {
 }
 KINDS = (*HEAVY, "mix")
 LIGHT = ["UPDATE small SET n = n + 1 WHERE id = 7", "SELECT n FROM small WHERE id = 7", "SELECT id % 7, sum(n) FROM small GROUP BY 1"]
-# Between two rounds of the light session, and after an error.
+# The pause between two rounds of the light session, and after an error.
 PAUSE_SECONDS = 0.01
-# For all sessions to end once they are cancelled.
+# The time in which all sessions must end after they are cancelled.
 CANCEL_DEADLINE_SECONDS = 120
 QUERY_CANCELED = "57014"
 TRUNCATES = 400
-# For a new session to connect, write and read.
+# The time in which a new session must connect, write and read.
 ANSWER_SECONDS = 10
 
 

@@ -1,16 +1,16 @@
-"""The parts `clients` and `gateways`: pgbench with very many clients, and through all nodes."""
+"""The benchmarks `clients` and `gateways`: pgbench with very many clients, and through all nodes."""
 
 import concurrent.futures
 import math
 import statistics
 import types
 
-import pgbench
-from cluster.systems import gateway_ports, systems
+from tests.harness import pgbench
+from tests.harness.systems import gateway_ports, systems
 
 NODES = 3
 UPDATE = "\\set aid random(1, 100000 * :scale)\nUPDATE pgbench_accounts SET abalance = abalance + 1 WHERE aid = :aid"
-# The script, and its wall and aim in `gateways`.
+# For each kind: the pgbench script, and its limit and aim in `gateways`.
 KINDS = {"tpcb-like": ("tpcb-like", 0.8, 1.1), "update": ({UPDATE: 1}, 0.65, 1.0), "read": ("select-only", 0.55, 0.8)}
 FEWER_CLIENTS = (8, 32, 128)
 MOST_CLIENTS = 512
@@ -59,7 +59,7 @@ def gateways(options, report):
             through_all_nodes(system, "tpcb-like", options.warm_up, options)
         report.head(f"gateways, {NODES} × {options.clients} clients")
         for kind in options.kinds:
-            script, wall, aim = KINDS[kind]
+            script, limit, aim = KINDS[kind]
             runs = {system: [] for system in started}
             for system in started * options.rounds:
                 runs[system].append(through_all_nodes(system, script, options.seconds, options))
@@ -68,4 +68,4 @@ def gateways(options, report):
             if options.only:
                 report.line(f"{kind}, tps", round(rates[0]), f"CPU µs {cpu}")
             else:
-                report.at_least(f"{kind} ÷ PostgreSQL", rates[0] / rates[1], wall, aim, f"tps {rates[0]:,.0f} : {rates[1]:,.0f}, CPU µs {cpu}")
+                report.at_least(f"{kind} ÷ PostgreSQL", rates[0] / rates[1], limit, aim, f"tps {rates[0]:,.0f} : {rates[1]:,.0f}, CPU µs {cpu}")

@@ -1,49 +1,26 @@
-"""The parts `tpcc` and `scale`: `flaredb workload tpcc` beside PostgreSQL, and on 3 and 9 nodes."""
+"""The benchmarks `tpcc` and `scale`: `flaredb workload tpcc` beside PostgreSQL, and on 3 and 9 nodes."""
 
 import collections
 import contextlib
 import json
-import os
 import statistics
 import subprocess
 import time
 
-from cluster.systems import flaredb, gateway_ports, systems
-from servers import FlareDB, cpu_seconds
+from tests.harness.servers import FlareDB, cpu_seconds
+from tests.harness.systems import flaredb, systems
+from tests.harness.tpcc import check, load, run_verb, workload_command
 
-ITEMS, CUSTOMERS = 100_000, 3_000
 SCALE_NODES = (3, 9)
-# PD is at rest when it has had no operator for so long: longer than a region with few requests takes to show its gateway.
+# PD counts as settled after this long without an operator: longer than it needs to find the gateway of a rarely used region.
 REST_SECONDS = 15
 REST_DEADLINE_SECONDS = 300
-# Until PD knows which gateway uses a region with few requests, and trusts that enough for a move.
+# The time that PD needs before it moves a rarely used region towards its gateway.
 AFFINITY_SECONDS = 25
 
 
-def workload_command(system, *words):
-    """`flaredb workload` through all nodes of a system. FLAREDB_WORKLOAD_BIN names another build than the servers' for it."""
-    binary = os.environ.get("FLAREDB_WORKLOAD_BIN") or os.environ.get("FLAREDB_BIN") or "target/fast/flaredb"
-    ports = gateway_ports(system, len(system.sql) if isinstance(system, FlareDB) else 1)
-    return [binary, "workload", *map(str, words), "--dsn", ",".join(f"127.0.0.1:{port}" for port in ports)]
-
-
-def run_verb(system, *words):
-    done = subprocess.run(workload_command(system, "tpcc", *words), capture_output=True, text=True)
-    if done.returncode != 0:
-        raise SystemExit(f"{system.name}: workload tpcc {words[0]} failed:\n{done.stdout[-1000:]}{done.stderr[-2000:]}")
-    return done.stdout
-
-
-def load(system, warehouses, options, is_split):
-    """Returns the seconds that it took."""
-    began = time.monotonic()
-    size = ["--warehouses", warehouses, "--items", ITEMS // options.shrink, "--customers", CUSTOMERS // options.shrink]
-    run_verb(system, "init", *size, *["--split"] * is_split)
-    return time.monotonic() - began
-
-
 def node_cpu_seconds(system):
-    """Of each node; of all processes together for PostgreSQL."""
+    """The CPU seconds of each FlareDB node, or one total for PostgreSQL."""
     return [cpu_seconds({process.pid}) for process in system.processes] if isinstance(system, FlareDB) else [system.cpu_seconds()]
 
 
@@ -78,13 +55,6 @@ def errors(runs):
     return sum((collections.Counter(run["errors"]) for run in runs), collections.Counter())
 
 
-def check(system, report, name):
-    began = time.monotonic()
-    done = subprocess.run(workload_command(system, "tpcc", "check"), capture_output=True, text=True)
-    report.holds(name, done.returncode == 0, f"checked in {time.monotonic() - began:.1f} s")
-    report.details(line for line in (done.stdout + done.stderr).splitlines() if not line.startswith("ok"))
-
-
 def latencies(started, results):
     """Prints the mean, the median and the p99 of each transaction and statement: the medians of the rounds."""
     print(f"\n  {'mean, p50, p99 in ms':<36}", *(f"{system.name:>26}" for system in started), "  p50 ÷ p50" * (len(started) > 1))
@@ -114,7 +84,7 @@ def tpcc(options, report):
 
 
 def wait_for_rest(cluster):
-    """The seconds until PD has nothing to do; None if that does not come."""
+    """Returns the seconds until PD has no more operators, or None after the deadline."""
     began = busy = time.monotonic()
     while time.monotonic() - busy < REST_SECONDS:
         if time.monotonic() - began > REST_DEADLINE_SECONDS:

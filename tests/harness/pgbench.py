@@ -1,4 +1,4 @@
-"""Runs pgbench and reads what it prints."""
+"""Runs pgbench and parses its output."""
 
 import dataclasses
 import os
@@ -41,7 +41,7 @@ def initialise(system, scale):
 
 
 def run(system, workload, mode, clients, seconds, scale=1, flags=()):
-    """`workload` is the name of one of pgbench's scripts, or the texts of scripts with their weights. These read `scale` as `:scale`."""
+    """`workload` is the name of a built-in script, or a dict of script texts to weights. Scripts read `scale` as `:scale`."""
     before = system.cpu_seconds()
     with tempfile.TemporaryDirectory() as folder:
         scripts = ["-b", workload] if isinstance(workload, str) else ["-s", str(scale)]
@@ -67,13 +67,13 @@ def connection_seconds(system, clients):
     return _number(r"initial connection time = ([\d.]+) ms", out) / 1000
 
 
-def compare(systems, table, name, wall, rounds, measure):
-    """Adds a line to `table`, of the results of `measure(system)` in turns."""
+def compare(systems, table, name, limit, rounds, measure):
+    """Calls `measure(system)` for the systems in alternating rounds, and adds the results to `table` as one line."""
     runs = {system.name: [] for system in systems}
     for system in systems * rounds:
         runs[system.name].append(measure(system))
     cpu = " : ".join(f"{statistics.median(run.cpu_us for run in results):.0f}" for results in runs.values())
-    table.line(name, wall, {system: [run.tps for run in results] for system, results in runs.items()}, note=f"  CPU µs {cpu}")
+    table.line(name, limit, {system: [run.tps for run in results] for system, results in runs.items()}, note=f"  CPU µs {cpu}")
 
 
 def execute(system, *statements):
@@ -90,8 +90,10 @@ def connect(system):
 
 
 def latency_ms(system, *statements, **numbers):
-    """Median milliseconds of a transaction of one connection, from pgbench's own log of each. `numbers` are its variables: drawn
-    from these ranges."""
+    """The median latency of `statements` on one connection, from pgbench's transaction log.
+
+    `numbers` maps pgbench variables to the ranges from which they are drawn.
+    """
     with tempfile.TemporaryDirectory() as folder:
         script = os.path.join(folder, "script.sql")
         with open(script, "w") as file:

@@ -34,8 +34,8 @@ fn documents_are_there() {
 #[test]
 fn crates_open_with_an_essay() {
     let mut findings = Vec::new();
-    for file in source::rust_files().iter().filter(|f| f.path.ends_with("src/lib.rs") && !f.path.starts_with("bench/"))
-    {
+    let is_ours = |path: &str| path.ends_with("src/lib.rs") && !path.starts_with("tests/compat/");
+    for file in source::rust_files().iter().filter(|f| is_ours(&f.path)) {
         let essay = file.text.lines().take_while(|l| l.starts_with("//!")).count();
         if essay < ESSAY_LINES_MIN {
             findings.push(format!("{}: {essay} lines of essay, at least {ESSAY_LINES_MIN}", file.path));

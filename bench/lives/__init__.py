@@ -1,1 +1,0 @@
-"""What `bench/regions` measures, a file each."""

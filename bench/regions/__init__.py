@@ -1,0 +1,1 @@
+"""Benchmarks of region operations: splits, moves, failover, idle regions and membership changes."""

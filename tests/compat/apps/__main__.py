@@ -1,0 +1,166 @@
+"""Runs public applications on FlareDB: each migrates an empty database, then performs a typical action.
+
+    ./dev compat apps [--only NAME,…] [--postgres] [--dir FOLDER]
+
+Pinned package versions are installed into a temporary folder, or into --dir for reuse. Each application gets its own server and log.
+The last lines list the results. Fails when an application does not work.
+"""
+
+import argparse
+import contextlib
+import glob
+import os
+import pathlib
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import venv
+
+from tests.compat.apps.applications import APPLICATIONS
+from tests.harness.servers import FlareDB, Postgres, free_ports
+
+HERE = pathlib.Path(__file__).parent.resolve()
+UV = "uv==0.13.15"
+# Dependencies released after this date are not installed, so that new releases cannot change the results.
+PACKAGES_BEFORE = "2026-12-20"
+# A time limit, many times what any migration or action takes on PostgreSQL.
+STEP_SECONDS = 900
+# Matches the error line in the output of psql, Node and Python.
+ERROR = re.compile(r"^(?:psql: )?(?:error|ERROR): .+|^.+(?=\n(?:DETAIL|HINT|CONTEXT): )|^ .*\n[\w.]+: .+", re.MULTILINE)
+
+
+def arguments():
+    names = [application.name for application in APPLICATIONS]
+    parser = argparse.ArgumentParser(prog="./dev compat apps", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--only", default=",".join(names), help="names, with commas between (%(default)s)")
+    parser.add_argument("--postgres", action="store_true", help="on PostgreSQL instead, which shows whether a command is right")
+    parser.add_argument("--dir", type=pathlib.Path, help="where the applications are kept")
+    options = parser.parse_args()
+    options.only = options.only.split(",")
+    if unknown := set(options.only) - set(names):
+        parser.error(f"unknown applications: {', '.join(sorted(unknown))}")
+    return options
+
+
+def install(folder, application):
+    """Installs an application. Returns the folder with its executables."""
+    target = folder / application.name
+    done = target / "installed"
+    if not done.exists():
+        target.mkdir(parents=True, exist_ok=True)
+        if application.node:
+            quiet = ["--silent", "--no-audit", "--no-fund", "--before", PACKAGES_BEFORE]
+            subprocess.run(["npm", "install", *quiet, "--prefix", target, *application.packages], check=True)
+        else:
+            # pip needs minutes for some of the applications.
+            uv = folder / "uv/bin/uv"
+            if not uv.exists():
+                venv.create(folder / "uv", with_pip=True)
+                subprocess.run([folder / "uv/bin/pip", "install", "--quiet", UV], check=True)
+            subprocess.run([uv, "venv", "--quiet", "--clear", "--python", sys.executable, target], check=True)
+            quiet = ["--quiet", "--exclude-newer", PACKAGES_BEFORE, "--python", target]
+            subprocess.run([uv, "pip", "install", *quiet, *application.packages], check=True)
+        done.touch()
+    return target / ("node_modules/.bin" if application.node else "bin")
+
+
+def environment(programs, home, server):
+    """The environment variables for an application's commands."""
+    port = server.sql_port()
+    address = f"postgres:password@127.0.0.1:{port}/postgres"
+    own = {
+        "PATH": f"{programs}:{os.environ['PATH']}",
+        "NODE_PATH": str(programs.parent),
+        "HOME": str(home),
+        "PORT": str(free_ports(1)[0]),
+        "PGHOST": "127.0.0.1",
+        "PGPORT": str(port),
+        "PGUSER": "postgres",
+        "PGPASSWORD": "password",
+        "PGDATABASE": "postgres",
+        "URL": f"postgresql://{address}",
+        "URL_PSYCOPG2": f"postgresql+psycopg2://{address}",
+        "DAGSTER_HOME": str(home),
+        "DJANGO_SUPERUSER_PASSWORD": "password",
+        "KINTO_STORAGE_URL": f"postgresql://{address}",
+        "KINTO_CACHE_URL": f"postgresql://{address}",
+        "KINTO_PERMISSION_URL": f"postgresql://{address}",
+        "PREFECT_API_DATABASE_CONNECTION_URL": f"postgresql+asyncpg://{address}",
+        "PREFECT_SERVER_ANALYTICS_ENABLED": "false",
+        "PREFECT_SERVER_EPHEMERAL_STARTUP_TIMEOUT_SECONDS": str(STEP_SECONDS),
+    }
+    return {**os.environ, **own}
+
+
+def end(home):
+    """Kills the processes that an application left behind. They are recognised by having its folder as HOME."""
+    mark, found = f"HOME={home}\0".encode(), True
+    while found:
+        found = False
+        for file in glob.glob("/proc/[0-9]*/environ"):
+            with contextlib.suppress(OSError):
+                if mark in pathlib.Path(file).read_bytes():
+                    os.kill(int(file.split("/")[2]), signal.SIGKILL)
+                    found = True
+
+
+def reason(output):
+    """The first line that names an error, and else the last one."""
+    found = ERROR.search(output)
+    return (found[0] if found else output.strip() or "no output").splitlines()[-1]
+
+
+def problem(commands, home, variables, log):
+    """Runs the commands. Returns the reason for their failure, or a false value if they succeed."""
+    begin = log.stat().st_size
+    with log.open("a") as output:
+        streams = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": output}
+        try:
+            done = subprocess.run(["bash", "-euxo", "pipefail", "-c", commands], cwd=home, env=variables, timeout=STEP_SECONDS, **streams)
+        except subprocess.TimeoutExpired:
+            return f"no end within {STEP_SECONDS} s"
+        finally:
+            end(home)
+    return reason(log.read_bytes()[begin:].decode(errors="replace")) if done.returncode else ""
+
+
+def outcome(application, server, programs, home, log):
+    shutil.copytree(HERE / application.name, home)
+    variables = environment(programs, home, server)
+    if why := problem(application.migrate, home, variables, log):
+        return False, f"does not migrate: {why}"
+    if why := problem(application.work, home, variables, log):
+        return False, f"migrates, does not work: {why}"
+    return True, "migrates, works"
+
+
+def main():
+    options = arguments()
+    logs = pathlib.Path(tempfile.mkdtemp(prefix="flaredb-apps-logs-"))
+    print(f"logs: {logs}", flush=True)
+    applications = [application for application in APPLICATIONS if application.name in options.only]
+    good = True
+    with tempfile.TemporaryDirectory(prefix="flaredb-apps-") as folder:
+        folder = pathlib.Path(folder)
+        # PostgreSQL runs as another user, who must be able to enter the folder.
+        folder.chmod(0o755)
+        programs = [install((options.dir or folder / "installed").resolve(), application) for application in applications]
+        for application, program in zip(applications, programs):
+            name = application.name
+            log = logs / f"{name}.log"
+            log.touch()
+            place = folder / f"server-{name}"
+            with Postgres(place, standbys=0) if options.postgres else FlareDB(place, pinned=False, count=1) as server:
+                works, said = outcome(application, server, program, folder / name, log)
+            shutil.rmtree(place)
+            good &= works
+            print(f"{name} {application.version}: {said}", flush=True)
+    if not good:
+        raise SystemExit(1)
+
+
+if __name__ == "__main__":
+    main()

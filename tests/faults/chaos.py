@@ -1,0 +1,186 @@
+"""Workloads with history checks under kill -9, pauses, partitions and disk faults.
+
+    ./dev faults chaos [--seconds 300] [--faults kill,pause,isolate,mute,part,kill_all,slow,stall,fill]
+                       [--only bank,register,append,glance,write-skew,unique,sequence] [--isolation LEVEL] [--seed N] [--dir DIR]
+
+All workloads run at once against all three nodes, while faults are injected one at a time. Each check prints PASS or MISSED,
+and a missed check fails the command. Invalid histories are kept, and their paths are printed.
+"""
+
+import argparse
+import contextlib
+import pathlib
+import random
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+
+import psycopg
+
+from tests.faults.disks import FaultyDiskCluster, WriteProbe
+from tests.faults.invariants import check_cluster, check_history
+from tests.harness.checks import Checks
+
+WORKLOADS = ["bank", "register", "append", "glance", "write-skew", "unique", "sequence"]
+SESSIONS = 6
+# Seconds between faults, and the duration of a fault. Both ranges span the election timeout and a lock's time to live.
+QUIET = (2, 8)
+LASTS = (0.5, 9)
+# A node with a full disk transfers its leaderships, so clients do not wait for an election timeout.
+FULL_DISK_PAUSE_SECONDS = 3
+# The delay of every sync on a slow disk.
+SLOW_MS = 150
+# The fault-free time at the end, in which the workloads make their final reads.
+CALM_SECONDS = 5
+
+
+def arguments():
+    parser = argparse.ArgumentParser(prog="./dev faults chaos", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--seconds", type=int, default=300, help="how long each workload runs")
+    parser.add_argument("--only", help="workloads, separated by commas", default=",".join(WORKLOADS))
+    parser.add_argument("--isolation", help="the isolation level of all workloads; without it each runs at its usual level")
+    parser.add_argument("--rate", type=int, default=0, help="transactions a second of each workload; 0: no limit")
+    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--dir", help="where data goes; must be a disk, not memory")
+    parser.add_argument("--faults", help="what happens, separated by commas", default=",".join(FAULTS))
+    options = parser.parse_args()
+    options.only, options.faults = options.only.split(","), options.faults.split(",")
+    unknown = set(options.faults) - set(FAULTS)
+    if unknown:
+        parser.error(f"no such fault: {', '.join(sorted(unknown))}")
+    unknown = set(options.only) - set(WORKLOADS)
+    if unknown:
+        parser.error(f"no such workload: {', '.join(sorted(unknown))}")
+    return options
+
+
+def main():
+    options, checks = arguments(), Checks()
+    with contextlib.ExitStack() as stack:
+        folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="flaredb-faults-", dir=options.dir)))
+        cluster = stack.enter_context(FaultyDiskCluster(folder / "flaredb", pinned=False))
+        runs = {name: start(cluster, folder, name, options) for name in options.only}
+        happened = faults(cluster, options, checks)
+        print("faults: " + ", ".join(f"{count} × {kind}" for kind, count in sorted(happened.items())), flush=True)
+        for name, run in runs.items():
+            check_history(folder, checks, name, run)
+        check_cluster(cluster, checks)
+        if checks.missed:
+            for log in sorted(cluster.folder.glob("*.log")):
+                print(f"  {log.name}: {log.read_text()[-1000:]}", file=sys.stderr)
+    checks.end()
+
+
+def start(cluster, folder, name, options):
+    dsns = ",".join(f"127.0.0.1:{port}" for port in cluster.sql)
+    command = [cluster.binary, "workload", "run", name, "--dsn", dsns, "--sessions", SESSIONS, "--seconds", options.seconds]
+    command += ["--seed", options.seed, "--rate", options.rate, "--history", folder / f"{name}.history"]
+    if options.isolation:
+        command += ["--isolation", options.isolation]
+    output = open(folder / f"{name}.out", "w")
+    return subprocess.Popen([str(word) for word in command], stdout=output, stderr=output)
+
+
+def faults(cluster, options, checks):
+    """Injects one fault after another until the time is up. Returns the count of each kind."""
+    chance, happened, kinds = random.Random(options.seed), {}, list(options.faults)
+    cluster.pauses = {}
+    with psycopg.connect(host="127.0.0.1", port=cluster.sql[0], user="postgres", dbname="postgres", autocommit=True) as session:
+        WriteProbe.prepare(session)
+    if "fill" in kinds and not cluster.may_fill:
+        checks.say("       no disk fills up: only root may mount small ones")
+        kinds.remove("fill")
+    end = time.monotonic() + options.seconds - CALM_SECONDS
+    while time.monotonic() + QUIET[1] + LASTS[1] < end:
+        time.sleep(chance.uniform(*QUIET))
+        kind = chance.choices(kinds, [FAULTS[kind][1] for kind in kinds])[0]
+        happened[kind] = happened.get(kind, 0) + 1
+        FAULTS[kind][0](cluster, chance, chance.uniform(*LASTS))
+        for n, process in enumerate(cluster.processes):
+            if process.poll() is not None:
+                checks.holds(f"node {n + 1} goes on", False, f"it ended by itself: {process.returncode}")
+                cluster.restart(n)
+    for kind, pauses in sorted(cluster.pauses.items()):
+        if kind != "fill":
+            checks.say(f"       longest pause while a disk is bad ({kind}): {max(pauses):.2f} s")
+    if "fill" in cluster.pauses:
+        checks.at_most("longest pause after a full disk", max(cluster.pauses["fill"]), FULL_DISK_PAUSE_SECONDS, "s")
+    time.sleep(max(0, end - time.monotonic()))
+    return happened
+
+
+def kill(cluster, chance, seconds):
+    n = chance.randrange(3)
+    cluster.kill(n)
+    time.sleep(seconds)
+    cluster.restart(n)
+
+
+def kill_all(cluster, chance, seconds):
+    cluster.kill(0, 1, 2)
+    cluster.restart(0, 1, 2)
+    time.sleep(seconds)
+
+
+def pause(cluster, chance, seconds):
+    process = cluster.processes[chance.randrange(3)]
+    process.send_signal(signal.SIGSTOP)
+    time.sleep(seconds)
+    process.send_signal(signal.SIGCONT)
+
+
+def isolate(cluster, chance, seconds):
+    """Cuts one node off from both others."""
+    n = chance.randrange(3)
+    others = [m for m in range(3) if m != n]
+    cut_for(cluster, seconds, [(n, m) for m in others] + [(m, n) for m in others])
+
+
+def mute(cluster, chance, seconds):
+    """Blocks one node's outgoing traffic; it still receives."""
+    n = chance.randrange(3)
+    cut_for(cluster, seconds, [(n, m) for m in range(3) if m != n])
+
+
+def part(cluster, chance, seconds):
+    """Cuts the link between two nodes; both still reach the third."""
+    a, b = chance.sample(range(3), 2)
+    cut_for(cluster, seconds, [(a, b), (b, a)])
+
+
+def cut_for(cluster, seconds, links):
+    cluster.cut(*links)
+    time.sleep(seconds)
+    cluster.heal()
+
+
+def slow(cluster, chance, seconds):
+    on_a_disk("slow", cluster, chance, lambda n: cluster.suffer(n, f"slow {SLOW_MS}", seconds))
+
+
+def stall(cluster, chance, seconds):
+    on_a_disk("stall", cluster, chance, lambda n: cluster.suffer(n, "stall", seconds))
+
+
+def fill(cluster, chance, seconds):
+    on_a_disk("fill", cluster, chance, lambda n: cluster.fill(n, seconds))
+
+
+def on_a_disk(kind, cluster, chance, harm):
+    """Applies `harm` to the disk of PD's leader or of a random node, and records the longest write pause seen through another node."""
+    n = chance.choice([cluster.pd_leader(), chance.randrange(3)])
+    with WriteProbe(cluster, (n + 1) % 3) as pulse:
+        harm(n)
+    cluster.pauses.setdefault(kind, []).append(pulse.longest)
+
+
+# Each fault's function and relative frequency, by name.
+FAULTS = {kind.__name__: (kind, weight) for kind, weight in [
+    (kill, 2), (pause, 2), (isolate, 2), (mute, 1), (part, 1), (kill_all, 1), (slow, 1), (stall, 1), (fill, 2),
+]}
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,94 @@
+"""A cluster whose nodes talk through proxies, which can block each link in either direction."""
+
+import asyncio
+import os
+import pathlib
+import threading
+
+from tests.harness.servers import FlareDB, free_ports
+
+CHUNK_BYTES = 1 << 16
+
+
+class ProxiedCluster(FlareDB):
+    """A cluster with network faults. A link is (sender, receiver); a proxy identifies the connecting node by the owner of its socket."""
+
+    def reached_at(self):
+        self.proxies = free_ports(len(self.grpc))
+        self.loop = asyncio.new_event_loop()
+        threading.Thread(target=self.loop.run_forever, daemon=True).start()
+        # One event for each link. Bytes pass while it is set.
+        self.links = {}
+        for n in range(len(self.grpc)):
+            asyncio.run_coroutine_threadsafe(self.serve(n), self.loop).result()
+        return list(self.proxies)
+
+    def advertised(self, n):
+        return ["--advertise", f"127.0.0.1:{self.proxies[n]}"]
+
+    def pd_leader(self):
+        address = self.ctl("pd", "leader")["address"]
+        return self.proxies.index(int(address.rsplit(":", 1)[1]))
+
+    def __exit__(self, *stack):
+        self.heal()
+        super().__exit__(*stack)
+        self.loop.call_soon_threadsafe(self.loop.stop)
+
+    def cut(self, *links):
+        """Holds back all bytes on these (sender, receiver) links until `heal`, as a partition does to TCP."""
+        for link in links:
+            self.loop.call_soon_threadsafe(self.link(*link).clear)
+
+    def heal(self):
+        for event in list(self.links.values()):
+            self.loop.call_soon_threadsafe(event.set)
+
+    def link(self, sender, receiver):
+        if (sender, receiver) not in self.links:
+            event = asyncio.Event()
+            event.set()
+            self.links[sender, receiver] = event
+        return self.links[sender, receiver]
+
+    async def serve(self, n):
+        await asyncio.start_server(lambda reader, writer: self.connection(n, reader, writer), "127.0.0.1", self.proxies[n])
+
+    async def connection(self, n, reader, writer):
+        dialler = self.owner(writer.get_extra_info("peername")[1])
+        try:
+            # A node whose outgoing link is cut cannot open a connection either.
+            if dialler is not None:
+                await self.link(dialler, n).wait()
+            back, forth = await asyncio.open_connection("127.0.0.1", self.grpc[n])
+        except OSError:
+            writer.close()
+            return
+        ways = [self.pump(reader, forth, dialler, n), self.pump(back, writer, n, dialler)]
+        await asyncio.gather(*ways, return_exceptions=True)
+
+    async def pump(self, reader, writer, sender, receiver):
+        try:
+            while chunk := await reader.read(CHUNK_BYTES):
+                if sender is not None and receiver is not None:
+                    await self.link(sender, receiver).wait()
+                writer.write(chunk)
+                await writer.drain()
+        finally:
+            writer.close()
+
+    def owner(self, port):
+        """The number of the node that owns the socket with this local port, or None."""
+        inode = None
+        for line in pathlib.Path("/proc/net/tcp").read_text().splitlines()[1:]:
+            fields = line.split()
+            if int(fields[1].rsplit(":", 1)[1], 16) == port:
+                inode = fields[9]
+        for n, process in enumerate(self.processes):
+            try:
+                for fd in os.scandir(f"/proc/{process.pid}/fd"):
+                    if os.readlink(fd.path) == f"socket:[{inode}]":
+                        return n
+            except OSError:
+                continue  # The process has exited, or has closed the descriptor.
+        return None

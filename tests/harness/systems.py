@@ -1,0 +1,116 @@
+"""Starts the servers that a benchmark compares, and monitors FlareDB's health under load."""
+
+import collections
+import contextlib
+import http.client
+import pathlib
+import re
+import subprocess
+import threading
+
+from tests.harness.servers import FlareDB, Postgres
+
+# A load balancer gives up on /readyz after a few seconds.
+PROBE_TIMEOUT_SECONDS = 5
+PROBE_INTERVAL_SECONDS = 0.25
+LOST_LEASE = "the catalog lease ran out"
+
+
+@contextlib.contextmanager
+def flaredb(folder, nodes, flags=()):
+    """A cluster with default placement. It is stopped with SIGKILL, because a hung node may ignore SIGTERM."""
+    cluster = FlareDB(folder, flags, pinned=False, count=nodes)
+    try:
+        yield cluster.__enter__()
+    finally:
+        cluster.kill(*range(len(cluster.processes)))
+
+
+@contextlib.contextmanager
+def systems(options, nodes, flags=(), connections=100):
+    """FlareDB and, unless `--only` leaves it out, PostgreSQL with as many copies of the data."""
+    with contextlib.ExitStack() as stack:
+        started = [stack.enter_context(flaredb(options.folder / "flaredb", nodes, flags))]
+        if not options.only:
+            started.append(stack.enter_context(Postgres(options.folder / "postgres", nodes - 1, connections)))
+        yield started
+
+
+def gateway_ports(system, count):
+    """The ports of `count` groups of clients: one node after the other, or always PostgreSQL's primary."""
+    ports = system.sql if isinstance(system, FlareDB) else [system.sql_port()]
+    return [ports[n % len(ports)] for n in range(count)]
+
+
+@contextlib.contextmanager
+def busy_loops(count):
+    """Processes that only use CPU. Each ends by itself when this program is gone."""
+    loops = []
+    try:
+        for _ in range(count):
+            loops.append(subprocess.Popen(["sh", "-c", "while kill -0 $PPID 2>/dev/null; do :; done"], start_new_session=True))
+        yield
+    finally:
+        for loop in loops:
+            loop.kill()
+        for loop in loops:
+            loop.wait()
+
+
+def error_kind(error):
+    """The SQLSTATE and the message without its numbers, so that errors of one kind are counted together."""
+    message = re.sub(r"\d+", "N", str(error).strip().split("\n")[0])
+    return f"{error.sqlstate or 'connection'} {message}"
+
+
+class HealthMonitor:
+    """Observes a cluster of one node during a `with` block: /readyz, lost catalog leases, elections and the peak of memory."""
+
+    def __init__(self, cluster):
+        self.cluster, self.stop, self.probes, self.failures = cluster, threading.Event(), 0, collections.Counter()
+        self.thread = threading.Thread(target=self.probe, daemon=True)
+
+    def __enter__(self):
+        self.terms_before, self.lost_before = self.terms() or {}, self.lost_leases()
+        # Resets the kernel's high-water mark of resident memory; see proc(5).
+        pathlib.Path(f"/proc/{self.cluster.processes[0].pid}/clear_refs").write_text("5")
+        self.thread.start()
+        return self
+
+    def __exit__(self, *_):
+        self.stop.set()
+        self.thread.join()
+
+    def probe(self):
+        while not self.stop.wait(PROBE_INTERVAL_SECONDS):
+            self.probes += 1
+            connection = http.client.HTTPConnection("127.0.0.1", self.cluster.http[0], timeout=PROBE_TIMEOUT_SECONDS)
+            try:
+                connection.request("GET", "/readyz")
+                response = connection.getresponse()
+                if response.status != 200:
+                    self.failures[f"{response.status} {response.read().decode().strip()}"] += 1
+            except (OSError, http.client.HTTPException) as error:
+                self.failures[str(error)] += 1
+            finally:
+                connection.close()
+
+    def terms(self):
+        """The Raft term of each region; None when the node does not tell."""
+        regions, _ = self.cluster.ask(0, "region", "list")
+        return regions and {region["id"]: region["term"] for region in regions if region["term"]}
+
+    def lost_leases(self):
+        return (self.cluster.folder / "node1.log").read_text().count(LOST_LEASE)
+
+    def report(self, report):
+        if (code := self.cluster.processes[0].poll()) is not None:
+            raise SystemExit(f"FlareDB ended with code {code}:\n{(self.cluster.folder / 'node1.log').read_text()[-2000:]}")
+        report.none("lost catalog leases", self.lost_leases() - self.lost_before)
+        if terms := self.terms():
+            # A region that was split off meanwhile has had its first election, which is no fault.
+            report.none("elections", sum(term - self.terms_before.get(region, term) for region, term in terms.items()))
+        else:
+            report.line("elections", None, "the node does not list its regions", "none", is_missed=True)
+        report.errors(f"failures of /readyz, of {self.probes} probes", self.failures)
+        report.line("peak of resident memory, MiB", self.cluster.peak_bytes()[0] >> 20)
