@@ -1,104 +1,153 @@
-"""Runs pgbench and reads what it prints."""
+"""pgbench on FlareDB and on PostgreSQL with two synchronous standbys, in alternating rounds on one machine.
 
-import dataclasses
-import os
+    ./dev bench pgbench [--scale 10] [--seconds 3] [--rounds 5] [--clients 1,8,32] [--mode prepared] [--only NAME,…] [--baseline BINARY]
+
+FlareDB runs with default placement: PD places the leaders, and clients connect to the first node. The column `pinned` is a second
+cluster, whose first node leads all regions. Prints medians, FlareDB's speed as a multiple of PostgreSQL's, and the servers' CPU time
+per transaction. Fails when a speed is below its limit.
+"""
+
+import argparse
+import contextlib
 import pathlib
-import re
 import statistics
-import subprocess
 import tempfile
 import time
 
-COMMITS = 2000
+from bench import hardware_latency, large_table
+from tests.harness import pgbench
+from tests.harness.comparison import Table
+from tests.harness.servers import FlareDB, Postgres
+
+AID = "\\set aid random(1, 100000 * :scale - 100)\n"
+ID = "\\set id random(1, 9000000000000000) * 100\n"
+HUNDRED = ", ".join(f"(:id::bigint + {n}, {n}, 'some text')" for n in range(100))
+# For each workload: the script, the limit, and fixed client counts (None follows --clients).
+WORKLOADS = {
+    "tpcb-like": ("tpcb-like", 0.6, None),
+    "simple-update": ("simple-update", None, [8]),
+    "update-one": ({AID + "UPDATE pgbench_accounts SET abalance = abalance + 1 WHERE aid = :aid": 1}, 0.8, None),
+    "insert-one": ({ID + "INSERT INTO bench_inserts VALUES (:id, 1, 'some text')": 1}, 0.8, None),
+    "insert-100": ({ID + f"INSERT INTO bench_inserts VALUES {HUNDRED}": 1}, None, [8]),
+    "select-only": ("select-only", 0.9, None),
+    "range-100": ({AID + "\\set end :aid + 99\nSELECT aid, abalance FROM pgbench_accounts WHERE aid BETWEEN :aid AND :end": 1}, None, [8]),
+}
+SECTIONS = [*WORKLOADS, "planning", "latency", "large"]
+# Seconds of load before the first measurement. Caches fill, and PD moves the leaders.
+WARM_UP = 10
 
 
-@dataclasses.dataclass
-class Result:
-    tps: float
-    cpu_us: float  # of all server processes, per transaction
+def arguments():
+    parser = argparse.ArgumentParser(prog="./dev bench pgbench", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--scale", type=int, default=10)
+    parser.add_argument("--seconds", type=int, default=3)
+    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--clients", type=lambda text: [int(count) for count in text.split(",")], default=[1, 8, 32])
+    parser.add_argument("--mode", default="prepared", choices=["simple", "extended", "prepared"])
+    parser.add_argument("--only", type=lambda text: text.split(","), default=SECTIONS, help=", ".join(SECTIONS))
+    parser.add_argument("--rows", type=int, default=1_000_000, help="rows of the large table")
+    parser.add_argument("--baseline", help="the binary of another build of FlareDB, which takes the place of the pinned cluster")
+    parser.add_argument("--dir", help="where data goes; must be a disk, not memory")
+    options = parser.parse_args()
+    if unknown := set(options.only) - set(SECTIONS):
+        parser.error(f"no such section: {', '.join(sorted(unknown))}")
+    return options
 
 
-def _run(system, *arguments):
-    command = ["pgbench", "-h", "127.0.0.1", "-p", str(system.sql_port()), "-U", "postgres", *arguments, "postgres"]
-    environment = {**os.environ, "PGOPTIONS": ""}
-    done = subprocess.run(command, capture_output=True, text=True, env=environment)
-    if done.returncode != 0:
-        raise SystemExit(f"{system.name}: {' '.join(command)} failed:\n{done.stderr[-2000:]}")
-    return done.stdout
+def main():
+    options = arguments()
+    with contextlib.ExitStack() as stack:
+        folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="flaredb-bench-", dir=options.dir)))
+        folder.chmod(0o755)
+        third = FlareDB(folder / "third", pinned=not options.baseline, name="baseline" if options.baseline else "pinned", binary=options.baseline)
+        systems = [stack.enter_context(system) for system in (FlareDB(folder / "flaredb", pinned=False), Postgres(folder / "postgres"), third)]
+        for system in systems:
+            pgbench.initialise(system, options.scale)
+            pgbench.execute(system, "CREATE TABLE bench_inserts (id bigint PRIMARY KEY, n int, body text)", "ANALYZE")
+        table = Table(systems)
+        if "planning" in options.only:
+            planning(systems)
+        for system in systems:
+            pgbench.run(system, "tpcb-like", options.mode, 8, WARM_UP)
+        table.head(f"tps, median of {options.rounds} × {options.seconds} s")
+        for name in (name for name in WORKLOADS if name in options.only):
+            compare(systems, table, name, options)
+        if "latency" in options.only:
+            latency(systems, folder)
+            if third.pinned:
+                two_regions(third)
+        if "large" in options.only:
+            large_table.compare(systems, table, options.rows, options.rounds)
+    table.end()
 
 
-def _number(pattern, text, default=None):
-    found = re.search(pattern, text)
-    if found is None and default is None:
-        raise SystemExit(f"pgbench did not print {pattern!r}:\n{text}")
-    return float(found.group(1)) if found else default
+def compare(systems, table, name, options):
+    script, limit, own_clients = WORKLOADS[name]
+    for clients in own_clients or options.clients:
+
+        def measure(system):
+            return pgbench.run(system, script, options.mode, clients, options.seconds, options.scale)
+
+        pgbench.compare(systems, table, f"{name}, {clients} client{'s' * (clients > 1)}", limit, options.rounds, measure)
 
 
-def initialise(system, scale):
-    started = time.monotonic()
-    _run(system, "-i", "-q", "-s", str(scale))
-    return time.monotonic() - started
+def planning(systems):
+    """A join of five tables, by EXPLAIN. Each statement has another text, so that no cached plan is found."""
+    print("\nEXPLAIN of a 5-way join (median of 200), with its round trip")
+    joins = "pgbench_accounts a JOIN pgbench_branches b ON b.bid = a.bid JOIN pgbench_tellers t ON t.bid = b.bid"
+    joins += " JOIN pgbench_history h ON h.tid = t.tid JOIN pgbench_accounts o ON o.aid = h.aid"
+    with contextlib.ExitStack() as stack:
+        sessions = {system.name: (stack.enter_context(pgbench.connect(system)), []) for system in systems}
+        for first in range(0, 200, 40):
+            for session, times in sessions.values():
+                for number in range(first, first + 40):
+                    began = time.monotonic()
+                    session.execute(f"EXPLAIN SELECT a.aid AS c{number}, t.tbalance, o.abalance FROM {joins} WHERE h.delta > {number}")
+                    times.append(time.monotonic() - began)
+    for name, (_, times) in sessions.items():
+        print(f"  {name:<10} {statistics.median(times) * 1000:9.3f} ms", flush=True)
 
 
-def run(system, workload, mode, clients, seconds, scale=1, flags=()):
-    """`workload` is the name of one of pgbench's scripts, or the texts of scripts with their weights. These read `scale` as `:scale`."""
-    before = system.cpu_seconds()
-    with tempfile.TemporaryDirectory() as folder:
-        scripts = ["-b", workload] if isinstance(workload, str) else ["-s", str(scale)]
-        for at, (text, weight) in enumerate({}.items() if isinstance(workload, str) else workload.items()):
-            path = pathlib.Path(folder, f"{at}.sql")
-            path.write_text(text.rstrip(";\n") + ";\n")
-            scripts += ["-f", f"{path}@{weight}"]
-        out = _run(system, "-n", *scripts, *flags, "-M", mode, "-c", str(clients), "-j", str(min(clients, 2)), "-T", str(seconds))
-    cpu = system.cpu_seconds() - before
-    transactions = _number(r"number of transactions actually processed: (\d+)", out)
-    failed = _number(r"number of failed transactions: (\d+)", out, 0)
-    if failed:
-        raise SystemExit(f"{system.name}: {failed:.0f} transactions failed in {workload}")
-    return Result(
-        tps=_number(r"tps = ([\d.]+) \(without initial connection time\)", out),
-        cpu_us=cpu * 1e6 / transactions,
+def latency(systems, folder):
+    sync, trip = hardware_latency.fdatasync_ms(folder), hardware_latency.round_trip_ms()
+    print("\none-row commit of a single connection (median), -M prepared")
+    print(f"  floor      {sync + trip:9.3f} ms = fdatasync while three processes sync {sync:.3f} + loopback round trip {trip:.3f}")
+    for system in systems:
+        pgbench.execute(
+            system,
+            "DROP TABLE IF EXISTS bench_commit",
+            "CREATE TABLE bench_commit (id int PRIMARY KEY, n int)",
+            "INSERT INTO bench_commit VALUES (1, 0)",
+        )
+        took = pgbench.latency_ms(system, "UPDATE bench_commit SET n = n + 1 WHERE id = :one", one=(1, 1))
+        print(f"  {system.name:<10} {took:9.3f} ms = {took / (sync + trip):.2f} × the floor", flush=True)
+
+
+def two_regions(flaredb):
+    """The latency of a two-row transaction: in one region, in two regions of one store, in regions of two stores, and in one remote region."""
+    pgbench.execute(
+        flaredb,
+        "DROP TABLE IF EXISTS bench_pair",
+        "CREATE TABLE bench_pair (id int PRIMARY KEY, n int)",
+        "INSERT INTO bench_pair SELECT id, 0 FROM generate_series(1, 20000) AS id",
+        "ALTER TABLE bench_pair SPLIT AT VALUES (10001)",
     )
+    updates = [f"UPDATE bench_pair SET n = n + 1 WHERE id = :{id}" for id in ("a", "b")]
+
+    def took(second):
+        return pgbench.latency_ms(flaredb, "BEGIN", *updates, "COMMIT", a=(1, 5000), b=second)
+
+    regions = flaredb.ctl("region", "list", "--table", "bench_pair")
+    print("\ntwo rows updated in one transaction of a single connection (median), -M prepared")
+    one, beside = took((5001, 10000)), took((10001, 20000))
+    flaredb.ctl("region", "transfer-leader", str(regions[-1]["id"]), str(flaredb.store(1)))
+    apart = took((10001, 20000))
+    away = pgbench.latency_ms(flaredb, "BEGIN", *updates, "COMMIT", a=(10001, 15000), b=(15001, 20000))
+    print(f"  one region                  {one:9.3f} ms")
+    print(f"  two regions, one store      {beside:9.3f} ms = {beside / one:.2f} × one region")
+    print(f"  two regions, two stores     {apart:9.3f} ms = {apart / one:.2f} × one region")
+    print(f"  one region, another store   {away:9.3f} ms", flush=True)
 
 
-def connection_seconds(system, clients):
-    """How long pgbench needs to connect so many clients."""
-    out = _run(system, "-n", "-S", "-c", str(clients), "-j", str(min(clients, 2)), "-t", "1")
-    return _number(r"initial connection time = ([\d.]+) ms", out) / 1000
-
-
-def compare(systems, table, name, wall, rounds, measure):
-    """Adds a line to `table`, of the results of `measure(system)` in turns."""
-    runs = {system.name: [] for system in systems}
-    for system in systems * rounds:
-        runs[system.name].append(measure(system))
-    cpu = " : ".join(f"{statistics.median(run.cpu_us for run in results):.0f}" for results in runs.values())
-    table.line(name, wall, {system: [run.tps for run in results] for system, results in runs.items()}, note=f"  CPU µs {cpu}")
-
-
-def execute(system, *statements):
-    psql = ["psql", "-h", "127.0.0.1", "-p", str(system.sql_port()), "-U", "postgres", "-qc"]
-    for statement in statements:
-        subprocess.run([*psql, statement], check=True, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-
-
-def connect(system):
-    """A session in autocommit."""
-    import psycopg
-
-    return psycopg.connect(host="127.0.0.1", port=system.sql_port(), user="postgres", autocommit=True, prepare_threshold=None)
-
-
-def latency_ms(system, *statements, **numbers):
-    """Median milliseconds of a transaction of one connection, from pgbench's own log of each. `numbers` are its variables: drawn
-    from these ranges."""
-    with tempfile.TemporaryDirectory() as folder:
-        script = os.path.join(folder, "script.sql")
-        with open(script, "w") as file:
-            drawn = (f"\\set {name} random({first}, {last})" for name, (first, last) in numbers.items())
-            file.write("\n".join([*drawn, *(f"{statement};" for statement in statements), ""]))
-        prefix = os.path.join(folder, "log")
-        _run(system, "-n", "-f", script, "-M", "prepared", "-c", "1", "-t", str(COMMITS), "-l", f"--log-prefix={prefix}")
-        [name] = [name for name in os.listdir(folder) if name.startswith("log")]
-        with open(os.path.join(folder, name)) as log:
-            return statistics.median(int(line.split()[2]) for line in log) / 1000
+if __name__ == "__main__":
+    main()
