@@ -2,9 +2,11 @@
 \set VERBOSITY sqlstate
 \pset format unaligned
 \pset tuples_only on
+set client_min_messages = warning;
 set enable_seqscan = off;
 set enable_sort = off;
 set enable_bitmapscan = off;
+reset client_min_messages;
 create type level as enum ('low', 'high', 'asap');
 alter type level add value 'mid' before 'high';
 create type pair as (a int, gone int, b text);

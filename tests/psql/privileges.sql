@@ -78,7 +78,7 @@ drop schema public cascade;
 create schema own;
 create extension pgcrypto;
 create database own;
-alter database shop set work_mem = '1MB';
+alter database shop set lock_timeout = '1min';
 grant select on item to clerk;
 grant staff to clerk;
 create role other;

@@ -2,7 +2,9 @@
 \set VERBOSITY sqlstate
 \pset format unaligned
 \pset tuples_only on
+SET client_min_messages = warning;
 SET enable_seqscan = off;
+RESET client_min_messages;
 CREATE TABLE p (id int PRIMARY KEY, a point, b point);
 INSERT INTO p SELECT g, point(g % 21 - 10, g / 21 - 10), point(g % 21 - 10, g / 21 - 10) FROM generate_series(0, 440) g;
 CREATE INDEX p_a ON p USING gist (a);
