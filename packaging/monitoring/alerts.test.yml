@@ -1,0 +1,284 @@
+# Unit tests for `promtool test rules`. Each alert is silent at first and fires later.
+# Where a test has two nodes, "a" has the fault and "b" must not raise the alert.
+rule_files: [alerts.yml]
+evaluation_interval: 1m
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="flaredb",instance="a"}', values: 0x60}
+      - {series: 'up{job="flaredb",instance="b"}', values: 1x60}
+    alert_rule_test:
+      - {alertname: FlareDBNodeDown, eval_time: 1m}
+      - alertname: FlareDBNodeDown
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: flaredb, instance: a, severity: critical}
+            exp_annotations:
+              summary: a does not answer.
+              description: Look at its log. Exit code 74 means that its disk failed.
+
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="flaredb",instance="a"}', values: 1x60}
+      - {series: 'flaredb_pd_regions{job="flaredb",instance="a"}', values: 4 stale}
+    alert_rule_test:
+      - {alertname: FlareDBNoPlacementDriver, eval_time: 1m}
+      - alertname: FlareDBNoPlacementDriver
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: flaredb, severity: critical}
+            exp_annotations:
+              summary: No node reports that it is PD.
+              description: Without PD no transaction starts. Bring back a majority of the nodes.
+
+  - interval: 1m
+    input_series:
+      - {series: 'flaredb_pd_regions_without_leader{job="flaredb",instance="a"}', values: 2x60}
+    alert_rule_test:
+      - {alertname: FlareDBRegionsWithoutLeader, eval_time: 1m}
+      - alertname: FlareDBRegionsWithoutLeader
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: flaredb, severity: critical}
+            exp_annotations:
+              summary: Some regions have no leader.
+              description: Their rows cannot be read or written. Run flaredb ctl cluster status.
+
+  - interval: 1m
+    input_series:
+      - {series: 'flaredb_pd_regions_under_replicated{job="flaredb",instance="a"}', values: 2x60}
+    alert_rule_test:
+      - {alertname: FlareDBRegionsUnderReplicated, eval_time: 14m}
+      - alertname: FlareDBRegionsUnderReplicated
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: flaredb, severity: warning}
+            exp_annotations:
+              summary: Some regions have too few replicas.
+              description: Bring back the missing node or add one. Run flaredb ctl operator list to see the repairs.
+
+  - interval: 1m
+    input_series:
+      - {series: 'flaredb_pd_stores{job="flaredb",instance="a",state="disconnected"}', values: 1x2 0x58}
+      - {series: 'flaredb_pd_stores{job="flaredb",instance="a",state="down"}', values: 0x2 1x58}
+      - {series: 'flaredb_pd_stores{job="flaredb",instance="a",state="up"}', values: 2x60}
+    alert_rule_test:
+      - {alertname: FlareDBStoreUnreachable, eval_time: 4m}
+      - alertname: FlareDBStoreUnreachable
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {job: flaredb, severity: warning}
+            exp_annotations:
+              summary: PD does not hear from a store.
+              description: Run flaredb ctl store list. Remove a store that is lost for good.
+
+  - interval: 1m
+    input_series:
+      - {series: 'flaredb_verify_regions_total{job="flaredb",instance="a",outcome="differs"}', values: 0x4 1x56}
+      - {series: 'flaredb_verify_regions_total{job="flaredb",instance="b",outcome="differs"}', values: 0x60}
+    alert_rule_test:
+      - {alertname: FlareDBReplicasDiffer, eval_time: 0m}
+      - alertname: FlareDBReplicasDiffer
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {job: flaredb, instance: a, outcome: differs, severity: critical}
+            exp_annotations:
+              summary: PD on a has found replicas that differ.
+              description: Nothing is repaired automatically. Its log names the region. The alert lasts until PD moves or restarts.
+
+  - interval: 1m
+    input_series:
+      - {series: 'flaredb_disk_available_bytes{job="flaredb",instance="a"}', values: 10x60}
+      - {series: 'flaredb_disk_available_bytes{job="flaredb",instance="b"}', values: 20x60}
+      - {series: 'flaredb_disk_capacity_bytes{job="flaredb",instance="a"}', values: 100x60}
+      - {series: 'flaredb_disk_capacity_bytes{job="flaredb",instance="b"}', values: 100x60}
+    alert_rule_test:
+      - {alertname: FlareDBDiskFilling, eval_time: 9m}
+      - alertname: FlareDBDiskFilling
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: flaredb, instance: a, severity: warning}
+            exp_annotations:
+              summary: Less than 15 % of the disk of a is free.
+              description: Enlarge the disk or add a node.
+
+  - interval: 1m
+    input_series:
+      - {series: 'flaredb_store_disk_room{job="flaredb",instance="a"}', values: 1x60}
+      - {series: 'flaredb_store_disk_room{job="flaredb",instance="b"}', values: 0x60}
+    alert_rule_test:
+      - {alertname: FlareDBDiskFull, eval_time: 0m}
+      - alertname: FlareDBDiskFull
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {job: flaredb, instance: a, severity: critical}
+            exp_annotations:
+              summary: The disk of a is full.
+              description: The store leads no region until it has space again. Free some, or enlarge the disk.
+
+  - interval: 1m
+    input_series:
+      - {series: 'flaredb_store_slow_score{job="flaredb",instance="a"}', values: 50x60}
+      - {series: 'flaredb_store_slow_score{job="flaredb",instance="b"}', values: 49x60}
+    alert_rule_test:
+      - {alertname: FlareDBDiskSlow, eval_time: 4m}
+      - alertname: FlareDBDiskSlow
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {job: flaredb, instance: a, severity: warning}
+            exp_annotations:
+              summary: The Raft log of a is written slowly.
+              description: PD moves leaders away from it. Look at the disk and at what else uses it.
+
+  - interval: 1m
+    input_series:
+      - {series: 'flaredb_store_compaction_debt{job="flaredb",instance="a"}', values: 70x60}
+      - {series: 'flaredb_store_compaction_debt{job="flaredb",instance="b"}', values: 10x60}
+    alert_rule_test:
+      - {alertname: FlareDBCompactionBehind, eval_time: 14m}
+      - alertname: FlareDBCompactionBehind
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: flaredb, instance: a, severity: warning}
+            exp_annotations:
+              summary: Compaction on a does not keep up.
+              description: Writes are delayed. Write less, or add nodes or faster disks.
+
+  - interval: 1m
+    input_series:
+      - {series: 'flaredb_memory_resident_bytes{job="flaredb",instance="a"}', values: 90x60}
+      - {series: 'flaredb_memory_resident_bytes{job="flaredb",instance="b"}', values: 80x60}
+      - {series: 'flaredb_memory_limit_bytes{job="flaredb",instance="a"}', values: 100x60}
+      - {series: 'flaredb_memory_limit_bytes{job="flaredb",instance="b"}', values: 100x60}
+    alert_rule_test:
+      - {alertname: FlareDBMemoryHigh, eval_time: 9m}
+      - alertname: FlareDBMemoryHigh
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: flaredb, instance: a, severity: warning}
+            exp_annotations:
+              summary: a is near its memory limit.
+              description: From 7/8 of the limit on, large statements fail with 53200. Raise --memory.
+
+  - interval: 1m
+    input_series:
+      - {series: 'flaredb_sql_sessions{job="flaredb",instance="a"}', values: 95x60}
+      - {series: 'flaredb_sql_sessions{job="flaredb",instance="b"}', values: 50x60}
+      - {series: 'flaredb_sql_sessions_limit{job="flaredb",instance="a"}', values: 100x60}
+      - {series: 'flaredb_sql_sessions_limit{job="flaredb",instance="b"}', values: 100x60}
+    alert_rule_test:
+      - {alertname: FlareDBSessionsNearLimit, eval_time: 4m}
+      - alertname: FlareDBSessionsNearLimit
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {job: flaredb, instance: a, severity: warning}
+            exp_annotations:
+              summary: a has over 90 % of its sessions in use.
+              description: Look for idle sessions in pg_stat_activity, or raise --max-connections.
+
+  - interval: 1m
+    input_series:
+      - {series: 'flaredb_sql_connections_refused_total{job="flaredb",instance="a"}', values: 0+5x60}
+      - {series: 'flaredb_sql_connections_refused_total{job="flaredb",instance="b"}', values: 0 7x59}
+    alert_rule_test:
+      - {alertname: FlareDBConnectionsRefused, eval_time: 9m}
+      - alertname: FlareDBConnectionsRefused
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: flaredb, instance: a, severity: warning}
+            exp_annotations:
+              summary: a keeps refusing logins.
+              description: Look for wrong passwords in its log, and at its number of sessions.
+
+  - interval: 1m
+    input_series:
+      - {series: 'flaredb_sql_statement_seconds_bucket{job="flaredb",instance="a",le="0.01"}', values: 0x60}
+      - {series: 'flaredb_sql_statement_seconds_bucket{job="flaredb",instance="b",le="0.01"}', values: 0+600x60}
+      - {series: 'flaredb_sql_statement_seconds_bucket{job="flaredb",instance="a",le="5"}', values: 0+600x60}
+      - {series: 'flaredb_sql_statement_seconds_bucket{job="flaredb",instance="b",le="5"}', values: 0+600x60}
+      - {series: 'flaredb_sql_statement_seconds_bucket{job="flaredb",instance="a",le="+Inf"}', values: 0+600x60}
+      - {series: 'flaredb_sql_statement_seconds_bucket{job="flaredb",instance="b",le="+Inf"}', values: 0+600x60}
+    alert_rule_test:
+      - {alertname: FlareDBStatementsSlow, eval_time: 14m}
+      - alertname: FlareDBStatementsSlow
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: flaredb, instance: a, severity: warning}
+            exp_annotations:
+              summary: More than 1 % of the statements on a take over a second.
+              description: Look at the top statements and the lock waits in the console.
+
+  - interval: 1m
+    input_series:
+      - {series: 'flaredb_sql_conflicts_total{job="flaredb",instance="a"}', values: 0+120x60}
+      - {series: 'flaredb_sql_conflicts_total{job="flaredb",instance="b"}', values: 0+120x60}
+      - {series: 'flaredb_sql_statements_total{job="flaredb",instance="a"}', values: 0+600x60}
+      - {series: 'flaredb_sql_statements_total{job="flaredb",instance="b"}', values: 0+6000x60}
+    alert_rule_test:
+      - {alertname: FlareDBConflictsFrequent, eval_time: 14m}
+      - alertname: FlareDBConflictsFrequent
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: flaredb, instance: a, severity: warning}
+            exp_annotations:
+              summary: More than 5 % of the statements on a meet a conflict.
+              description: Transactions compete for the same rows. Make them shorter, or spread their writes.
+
+  - interval: 1m
+    input_series:
+      - {series: 'flaredb_lock_waits_total{job="flaredb",instance="a",outcome="deadlock"}', values: 0+10x60}
+      - {series: 'flaredb_lock_waits_total{job="flaredb",instance="b",outcome="deadlock"}', values: 0 1x59}
+    alert_rule_test:
+      - {alertname: FlareDBDeadlocksFrequent, eval_time: 9m}
+      - alertname: FlareDBDeadlocksFrequent
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: flaredb, instance: a, outcome: deadlock, severity: warning}
+            exp_annotations:
+              summary: a keeps finding deadlocks.
+              description: Make transactions lock rows in the same order.
+
+  - interval: 1m
+    input_series:
+      - {series: 'flaredb_certificate_expiry_timestamp_seconds{job="flaredb",instance="a"}', values: 864000x60}
+      - {series: 'flaredb_certificate_expiry_timestamp_seconds{job="flaredb",instance="b"}', values: 8640000x60}
+    alert_rule_test:
+      - {alertname: FlareDBCertificateExpiring, eval_time: 9m}
+      - alertname: FlareDBCertificateExpiring
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: flaredb, instance: a, severity: warning}
+            exp_annotations:
+              summary: The certificate of a expires within 30 days.
+              description: Renew it with flaredb cert create-node --overwrite. The node needs no restart.
+
+  - interval: 1m
+    input_series:
+      - {series: 'flaredb_build_info{job="flaredb",instance="a",release="0.1.0"}', values: 1x400}
+      - {series: 'flaredb_build_info{job="flaredb",instance="b",release="0.2.0"}', values: 1x400}
+    alert_rule_test:
+      - {alertname: FlareDBReleasesMixed, eval_time: 359m}
+      - alertname: FlareDBReleasesMixed
+        eval_time: 370m
+        exp_alerts:
+          - exp_labels: {job: flaredb, severity: warning}
+            exp_annotations:
+              summary: The nodes have run different releases for six hours.
+              description: Finish the upgrade or undo it.
+
+  # The day begins when the last node runs the new release, an hour after the first.
+  - interval: 1m
+    input_series:
+      - {series: 'flaredb_build_cluster_version{job="flaredb",instance="a"}', values: 2x1600}
+      - {series: 'flaredb_build_cluster_version{job="flaredb",instance="b"}', values: 1x59 2x1540}
+      - {series: 'flaredb_cluster_version{job="flaredb",instance="a"}', values: 1x1600}
+      - {series: 'flaredb_cluster_version{job="flaredb",instance="b"}', values: 1x1600}
+    alert_rule_test:
+      - {alertname: FlareDBUpgradeNotFinalized, eval_time: 1470m}
+      - alertname: FlareDBUpgradeNotFinalized
+        eval_time: 1510m
+        exp_alerts:
+          - exp_labels: {job: flaredb, severity: warning}
+            exp_annotations:
+              summary: All nodes have run a newer release for a day, and the upgrade is not finalized.
+              description: Run flaredb ctl cluster finalize-upgrade. After that, the upgrade cannot be undone.

@@ -1,0 +1,155 @@
+# Prometheus alert rules for FlareDB. They expect the job name "flaredb" of prometheus.yml, and one cluster in that job.
+# The thresholds for statements, conflicts and deadlocks suit short transactions: adapt them to your load.
+groups:
+  - name: flaredb
+    rules:
+      - alert: FlareDBNodeDown
+        expr: up{job="flaredb"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} does not answer."
+          description: Look at its log. Exit code 74 means that its disk failed.
+
+      - alert: FlareDBNoPlacementDriver
+        expr: count by (job) (up{job="flaredb"}) unless count by (job) (flaredb_pd_regions)
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "No node reports that it is PD."
+          description: Without PD no transaction starts. Bring back a majority of the nodes.
+
+      - alert: FlareDBRegionsWithoutLeader
+        expr: max by (job) (flaredb_pd_regions_without_leader) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Some regions have no leader."
+          description: Their rows cannot be read or written. Run flaredb ctl cluster status.
+
+      - alert: FlareDBRegionsUnderReplicated
+        expr: max by (job) (flaredb_pd_regions_under_replicated) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Some regions have too few replicas."
+          description: Bring back the missing node or add one. Run flaredb ctl operator list to see the repairs.
+
+      - alert: FlareDBStoreUnreachable
+        expr: max by (job) (sum by (job, instance) (flaredb_pd_stores{state=~"disconnected|down"})) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "PD does not hear from a store."
+          description: Run flaredb ctl store list. Remove a store that is lost for good.
+
+      - alert: FlareDBReplicasDiffer
+        expr: flaredb_verify_regions_total{outcome="differs"} > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "PD on {{ $labels.instance }} has found replicas that differ."
+          description: Nothing is repaired automatically. Its log names the region. The alert lasts until PD moves or restarts.
+
+      - alert: FlareDBDiskFilling
+        expr: flaredb_disk_available_bytes / flaredb_disk_capacity_bytes < 0.15
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Less than 15 % of the disk of {{ $labels.instance }} is free."
+          description: Enlarge the disk or add a node.
+
+      - alert: FlareDBDiskFull
+        expr: flaredb_store_disk_room > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is full."
+          description: The store leads no region until it has space again. Free some, or enlarge the disk.
+
+      - alert: FlareDBDiskSlow
+        expr: flaredb_store_slow_score >= 50
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The Raft log of {{ $labels.instance }} is written slowly."
+          description: PD moves leaders away from it. Look at the disk and at what else uses it.
+
+      - alert: FlareDBCompactionBehind
+        expr: flaredb_store_compaction_debt >= 50
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Compaction on {{ $labels.instance }} does not keep up."
+          description: Writes are delayed. Write less, or add nodes or faster disks.
+
+      - alert: FlareDBMemoryHigh
+        expr: flaredb_memory_resident_bytes / flaredb_memory_limit_bytes > 0.85
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is near its memory limit."
+          description: From 7/8 of the limit on, large statements fail with 53200. Raise --memory.
+
+      - alert: FlareDBSessionsNearLimit
+        expr: flaredb_sql_sessions / flaredb_sql_sessions_limit > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has over 90 % of its sessions in use."
+          description: Look for idle sessions in pg_stat_activity, or raise --max-connections.
+
+      - alert: FlareDBConnectionsRefused
+        expr: rate(flaredb_sql_connections_refused_total[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps refusing logins."
+          description: Look for wrong passwords in its log, and at its number of sessions.
+
+      - alert: FlareDBStatementsSlow
+        expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(flaredb_sql_statement_seconds_bucket[5m]))) > 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "More than 1 % of the statements on {{ $labels.instance }} take over a second."
+          description: Look at the top statements and the lock waits in the console.
+
+      - alert: FlareDBConflictsFrequent
+        expr: rate(flaredb_sql_conflicts_total[5m]) > 1 and rate(flaredb_sql_conflicts_total[5m]) > 0.05 * rate(flaredb_sql_statements_total[5m])
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "More than 5 % of the statements on {{ $labels.instance }} meet a conflict."
+          description: Transactions compete for the same rows. Make them shorter, or spread their writes.
+
+      - alert: FlareDBDeadlocksFrequent
+        expr: increase(flaredb_lock_waits_total{outcome="deadlock"}[5m]) > 5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps finding deadlocks."
+          description: Make transactions lock rows in the same order.
+
+      - alert: FlareDBCertificateExpiring
+        expr: flaredb_certificate_expiry_timestamp_seconds - time() < 30 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} expires within 30 days."
+          description: Renew it with flaredb cert create-node --overwrite. The node needs no restart.
+
+      - alert: FlareDBReleasesMixed
+        expr: count by (job) (count by (job, release) (flaredb_build_info)) > 1
+        for: 6h
+        labels: {severity: warning}
+        annotations:
+          summary: "The nodes have run different releases for six hours."
+          description: Finish the upgrade or undo it.
+
+      - alert: FlareDBUpgradeNotFinalized
+        expr: min by (job) (flaredb_build_cluster_version) > max by (job) (flaredb_cluster_version)
+        for: 24h
+        labels: {severity: warning}
+        annotations:
+          summary: "All nodes have run a newer release for a day, and the upgrade is not finalized."
+          description: Run flaredb ctl cluster finalize-upgrade. After that, the upgrade cannot be undone.
