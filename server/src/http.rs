@@ -1,6 +1,6 @@
-//! The HTTP port: probes (`/healthz`, `/readyz`), numbers for Prometheus (`/metrics`), a page for people (`/`).
+//! The HTTP port: probes (`/healthz`, `/readyz`), numbers for Prometheus (`/metrics`), and the web console ([`crate::console`]).
 //!
-//! The probes answer every client. With `--certs-dir` the other paths need HTTPS and a certificate: an admin's, a node's, or that of a role with `pg_monitor`.
+//! The probes answer every client. With `--certs-dir`, `/metrics` needs HTTPS and a certificate: an admin's, a node's, or that of a role with `pg_monitor`.
 
 use std::{io, sync::Arc};
 
@@ -11,7 +11,7 @@ use axum::{
     middleware::{
         Next, {self},
     },
-    response::{Html, IntoResponse, Response},
+    response::{IntoResponse, Response},
     routing::get,
 };
 use hyper_util::{
@@ -20,18 +20,19 @@ use hyper_util::{
 };
 use platform::{
     channels::Socket,
+    clock::Tasks,
     tls::{
-        certificate::{CertificateRole, Subject},
+        certificate::CertificateRole,
         {self},
     },
 };
-use proto::wire::{ClusterStatusResponse, RegionStatus, StoreStatus};
 use tokio::{
     net::{TcpListener, TcpStream},
     time::timeout,
 };
 
 use crate::{
+    console::{self, Peer},
     lobby::{
         Guest, Lobby, {self},
     },
@@ -48,15 +49,20 @@ const HEAD_BYTES: usize = 32 << 10;
 pub async fn serve(server: Arc<Server>, listener: TcpListener) {
     let router = Router::new()
         .route("/metrics", get(numbers))
-        .route("/", get(page))
         .route_layer(middleware::from_fn_with_state(server.clone(), authorize))
         .route("/healthz", get(async || "ok\n"))
         .route("/readyz", get(ready))
+        .merge(console::router(&server))
         .with_state(server.clone());
+    accept(listener, router, server.tls.clone(), &server.tasks).await;
+}
+
+/// Serves `router` to each client of `listener`. Requests carry the client's [`Peer`] as an extension.
+pub async fn accept(listener: TcpListener, router: Router, tls: Option<Arc<tls::Tls>>, tasks: &Tasks) {
     let mut lobby = Lobby::new(listener, CONNECTIONS);
     loop {
-        let ((stream, guest), tls, router) = (lobby.accept().await, server.tls.clone(), router.clone());
-        server.tasks.run("HTTP connection", async move {
+        let ((stream, guest), tls, router) = (lobby.accept().await, tls.clone(), router.clone());
+        tasks.run("HTTP connection", async move {
             if let Err(error) = guest.unless_evicted(talk(stream, &guest, tls, router)).await {
                 tracing::debug!(%error, "an HTTP connection ended");
             }
@@ -66,14 +72,16 @@ pub async fn serve(server: Arc<Server>, listener: TcpListener) {
 
 async fn talk(stream: TcpStream, guest: &Guest, tls: Option<Arc<tls::Tls>>, router: Router) -> io::Result<()> {
     let first = timeout(lobby::DEADLINE, guest.first_byte(&stream)).await??;
-    let (socket, subject): (Box<dyn Socket>, _) = match tls.filter(|_| first == tls::HANDSHAKE) {
+    let tls = tls.filter(|_| first == tls::HANDSHAKE);
+    let (socket, subject): (Box<dyn Socket>, _) = match &tls {
         Some(tls) => {
             let accepted = timeout(lobby::DEADLINE, tls.accept(stream, b"http/1.1")).await??;
             (Box::new(accepted.stream), accepted.subject)
         }
         None => (Box::new(stream), None),
     };
-    let service = TowerToHyperService::new(router.layer(Extension(subject)));
+    let peer = Peer { address: guest.address, tls: tls.is_some(), subject };
+    let service = TowerToHyperService::new(router.layer(Extension(peer)));
     let mut http = hyper::server::conn::http1::Builder::new();
     http.timer(TokioTimer::new())
         .max_buf_size(HEAD_BYTES)
@@ -84,7 +92,7 @@ async fn talk(stream: TcpStream, guest: &Guest, tls: Option<Arc<tls::Tls>>, rout
 
 async fn authorize(
     State(server): State<Arc<Server>>,
-    Extension(subject): Extension<Option<Subject>>,
+    Extension(Peer { subject, .. }): Extension<Peer>,
     request: Request,
     next: Next,
 ) -> Response {
@@ -104,67 +112,4 @@ async fn ready(State(server): State<Arc<Server>>) -> impl IntoResponse {
 
 async fn numbers(State(server): State<Arc<Server>>) -> impl IntoResponse {
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], metrics::exposition(&server))
-}
-
-async fn page(State(server): State<Arc<Server>>) -> Html<String> {
-    let cluster = server.cluster_status().await;
-    Html(render(cluster.as_ref().map_err(String::clone), &server.node.replicas()))
-}
-
-fn render(cluster: Result<&ClusterStatusResponse, String>, regions: &[RegionStatus]) -> String {
-    let mut out = String::from(
-        "<!doctype html><meta charset=utf-8><title>FlareDB</title>\
-         <style>body{font:14px sans-serif;margin:2em}td,th{padding:2px 12px 2px 0;text-align:left}</style><h1>FlareDB</h1>",
-    );
-    match cluster {
-        Err(reason) => out += &format!("<p>The cluster cannot be asked right now: {}</p>", escape(&reason)),
-        Ok(status) => {
-            out += &format!(
-                "<p>Cluster {:016x}: {} regions, {} without a leader. PD: store {}, term {}.</p>",
-                status.cluster_id,
-                status.regions,
-                status.regions_without_leader,
-                status.pd_leader.unwrap_or_default().store_id,
-                status.pd_term
-            );
-            out += &stores_table(&status.stores);
-        }
-    }
-    out += "<h2>Replicas on this node</h2><table><tr><th>region<th>leader's store<th>term<th>applied<th>committed";
-    for r in regions {
-        let (id, leader) = (r.region.as_ref().map_or(0, |r| r.id), r.leader.unwrap_or_default().store_id);
-        out += &format!("<tr><td>{id}<td>{leader}<td>{}<td>{}<td>{}", r.term, r.applied_index, r.committed_index);
-    }
-    out + "</table>"
-}
-
-fn stores_table(stores: &[StoreStatus]) -> String {
-    let rows = stores.iter().map(|status| {
-        let store = status.store.clone().unwrap_or_default();
-        let (address, sql) = (escape(&store.address), escape(&store.sql_address));
-        let silent = status.silent_ms;
-        format!("<tr><td>{}<td>{address}<td>{sql}<td>{}<td>{}<td>{silent} ms", store.id, status.regions, status.leaders)
-    });
-    let head = "<h2>Stores</h2><table><tr><th>id<th>address<th>SQL<th>replicas<th>leaders<th>silent for";
-    format!("{head}{}</table>", rows.collect::<String>())
-}
-
-fn escape(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use proto::wire::Store;
-
-    #[test]
-    fn the_page_shows_what_there_is_and_escapes_it() {
-        let store = Store { id: 1, address: "<b>".into(), ..Default::default() };
-        let stores = vec![StoreStatus { store: Some(store), silent_ms: 5, ..Default::default() }];
-        let status = ClusterStatusResponse { stores, regions: 4, ..Default::default() };
-        let page = render(Ok(&status), &[RegionStatus { term: 3, ..Default::default() }]);
-        assert!(page.contains("&lt;b&gt;") && page.contains("4 regions") && page.contains("<td>3<td>"), "{page}");
-        assert!(render(Err("no PD".into()), &[]).contains("no PD"));
-    }
 }

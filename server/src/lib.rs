@@ -31,6 +31,7 @@
 pub mod backup;
 pub mod cli;
 pub mod config;
+pub mod console;
 pub mod http;
 pub mod lobby;
 pub mod logging;

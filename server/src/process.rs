@@ -38,6 +38,7 @@ use uuid::Uuid;
 
 use crate::{
     config::NodeSettings,
+    console::{self, Console},
     http, lobby,
     pgwire::{DoorConfig, Phase, SqlDoor},
     rpc::{client::GrpcRpc, server, services::Services, streams::RaftStreams},
@@ -69,6 +70,8 @@ pub struct Server {
     pub node: Arc<Node>,
     /// The SQL port.
     pub door: Arc<SqlDoor>,
+    /// The state of the web console.
+    pub console: Arc<Console>,
     /// Raft traffic on its way out.
     pub streams: Arc<RaftStreams>,
     /// Background work of the node.
@@ -121,6 +124,7 @@ impl Server {
         };
         let (tasks, channels) = (Tasks::default(), Arc::new(Channels::new(tls.clone())));
         let streams = Arc::new(RaftStreams::new(channels.clone(), tasks.clone()));
+        let console = Arc::new(Console::new(channels.clone()));
         let engine = Arc::new(RocksEngine::open(&data_dir.state(), settings.memory.rocks())?);
         let log = Arc::new(FileLog::open(&data_dir.log())?);
         let clock: Arc<dyn Clock> = Arc::new(SystemClock);
@@ -146,6 +150,7 @@ impl Server {
         let server = Arc::new(Server {
             node,
             door,
+            console,
             tls,
             streams,
             tasks,
@@ -161,7 +166,12 @@ impl Server {
 
     fn serve(self: Arc<Self>, ports: Ports) {
         let Ports { grpc, sql, http } = ports;
-        let services = Services { node: self.node.clone(), door: self.door.clone(), tasks: self.tasks.clone() };
+        let services = Services {
+            node: self.node.clone(),
+            door: self.door.clone(),
+            console: self.console.clone(),
+            tasks: self.tasks.clone(),
+        };
         let (stopping, tls) = (self.stopping.subscribe(), self.tls.clone());
         self.tasks.run("gRPC port", async move {
             if let Err(error) = server::serve(services, grpc, tls, stopping).await {
@@ -170,6 +180,7 @@ impl Server {
         });
         self.tasks.run("SQL port", self.door.clone().serve(sql));
         self.tasks.run("statement probe", self.door.clone().probe());
+        console::start_recording(&self);
         self.tasks.run("HTTP port", http::serve(self.clone(), http));
     }
 

@@ -31,7 +31,7 @@ pub struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// A whole cluster in one process, to try things out.
+    /// A whole cluster on this machine, with a web console, to try things out.
     Demo(DemoOptions),
     /// One node of a cluster.
     Start(Box<StartCommand>),
@@ -49,6 +49,7 @@ enum Command {
 
 /// Runs a command to its end.
 pub fn run(cli: Cli) -> anyhow::Result<()> {
+    demo::end_with_supervisor()?;
     match cli.command {
         Command::Demo(options) => demo::run(options),
         Command::Start(command) => start::run(*command),
@@ -74,6 +75,7 @@ mod tests {
     fn the_contract_of_the_design_parses() {
         for line in [
             "flaredb demo",
+            "flaredb demo --workload tpcc --warehouses 2 --rate 10",
             "flaredb demo --nodes 3 --data-dir d --sql-listen 127.0.0.1:5433",
             "flaredb start --data-dir d --listen h:1 --sql-listen h:2 --http-listen h:3 --join h:1,i:1 --advertise h:1 --insecure --config f",
             "flaredb start --data-dir d --join h:1 --certs-dir c --log info --log-format json",

@@ -196,6 +196,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         match message {
             PgWireFrontendMessage::Query(query) => {
                 self.counters.statements.fetch_add(1, Ordering::Relaxed);
+                let _timer = self.counters.statement_seconds.start_timer();
                 self.session.simple(&query.query).await?;
                 return self.steps(&[]).await;
             }
@@ -272,6 +273,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         // Nothing more to come but Sync: the statement may commit by itself.
         let last = self.wire.peek().await?.ok_or(Fault::Left)? == b'S';
         self.counters.statements.fetch_add(1, Ordering::Relaxed);
+        let _timer = self.counters.statement_seconds.start_timer();
         self.session.execute(portal, max_rows, last).await?;
         let formats = self.session.portal_formats(portal);
         self.steps(&formats).await

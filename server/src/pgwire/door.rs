@@ -16,6 +16,7 @@ use platform::{
     clock::{SystemClock, Tasks, panic_message, thread_cpu_time},
     tls::{self, Tls},
 };
+use prometheus::{Histogram, HistogramOpts};
 use raftstore::driver::{become_worker, cease_to_be_worker};
 use session::{
     Gateway, SqlError, SqlState,
@@ -108,7 +109,7 @@ pub struct SqlDoor {
 }
 
 /// Since the start.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Counters {
     /// Connections accepted.
     pub connections: AtomicU64,
@@ -116,6 +117,17 @@ pub struct Counters {
     pub statements: AtomicU64,
     /// Messages that failed.
     pub errors: AtomicU64,
+    /// The duration of each Query and Execute message, including the time to send its rows.
+    pub statement_seconds: Histogram,
+}
+
+impl Default for Counters {
+    fn default() -> Self {
+        let options = HistogramOpts::new("flaredb_sql_statement_seconds", "Duration of Query and Execute messages.");
+        let histogram = Histogram::with_opts(options.buckets(web_console::history::latency_bounds()));
+        let [connections, statements, errors] = Default::default();
+        Counters { connections, statements, errors, statement_seconds: histogram.expect("the bounds ascend") }
+    }
 }
 
 impl SqlDoor {
@@ -193,6 +205,10 @@ impl SqlDoor {
     /// What has happened since the start.
     pub fn counters(&self) -> &Counters {
         &self.counters
+    }
+    /// The failed logins, which the SQL port and the console count together.
+    pub fn throttle(&self) -> &Mutex<Throttle> {
+        &self.throttle
     }
     /// Sessions that are open.
     pub fn open_sessions(&self) -> usize {

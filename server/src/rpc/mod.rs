@@ -19,6 +19,7 @@ mod call_streams;
 pub mod client;
 mod incoming;
 mod public_kv;
+mod samples;
 pub mod server;
 pub mod services;
 mod snapshots;

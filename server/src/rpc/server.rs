@@ -15,6 +15,7 @@ use platform::{
 };
 use tokio::{net::TcpListener, sync::watch};
 use tonic::{service::interceptor::InterceptedService, transport::Server};
+use web_console::wire::samples_server::SamplesServer;
 
 use super::{
     incoming::{Demand, admitted},
@@ -64,6 +65,7 @@ pub async fn serve(
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
     let backup = BackupServer::new(services.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let integrity = IntegrityServer::new(services.clone());
+    let samples = SamplesServer::new(services.clone());
     let admin = AdminServer::new(services).max_encoding_message_size(MESSAGE_BYTES_MAX);
     Server::builder()
         .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
@@ -75,6 +77,7 @@ pub async fn serve(
         .add_service(InterceptedService::new(raft, Demand(CertificateRole::Node)))
         .add_service(InterceptedService::new(pd, Demand(CertificateRole::Node)))
         .add_service(InterceptedService::new(founding, Demand(CertificateRole::Node)))
+        .add_service(InterceptedService::new(samples, Demand(CertificateRole::Node)))
         .add_service(InterceptedService::new(admin, Demand(CertificateRole::Admin)))
         .add_service(InterceptedService::new(integrity, Demand(CertificateRole::Admin)))
         .add_service(InterceptedService::new(backup, Demand(CertificateRole::Admin)))

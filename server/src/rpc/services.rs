@@ -46,6 +46,8 @@ pub struct Services {
     pub node: Arc<Node>,
     /// Has the gateway, once SQL is served.
     pub door: Arc<SqlDoor>,
+    /// Has the samples for the console's charts.
+    pub console: Arc<crate::console::Console>,
     /// Runs the kv calls.
     pub tasks: platform::clock::Tasks,
 }

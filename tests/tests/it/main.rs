@@ -2,6 +2,7 @@
 
 mod backup;
 mod bulk;
+mod console;
 mod diff;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod disks;

@@ -181,12 +181,14 @@ fn http_pages_need_an_admin_or_pg_monitor() {
             ],
         )
     };
-    for path in ["/", "/metrics"] {
-        refused(node.get("http", path, &[]), "42501");
-        refused(node.get("https", path, &["--cacert", &ca]), "42501");
-        refused(get("ann", path), "42501");
-        get("admin", path).unwrap();
-    }
+    refused(node.get("http", "/metrics", &[]), "42501");
+    refused(node.get("https", "/metrics", &["--cacert", &ca]), "42501");
+    refused(get("ann", "/metrics"), "42501");
+    get("admin", "/metrics").unwrap();
+    // The console's login form needs HTTPS but no certificate.
+    refused(node.get("http", "/", &[]), "42501");
+    node.get("https", "/", &["--cacert", &ca]).unwrap();
+    refused(node.get("https", "/api/cluster", &["--cacert", &ca, "-H", "X-FlareDB-Token: none"]), "log in first");
     psql(&cluster, POSTGRES, "GRANT pg_monitor TO ann").unwrap();
     get("ann", "/metrics").unwrap();
     node.get("https", "/healthz", &["--cacert", &ca]).unwrap();

@@ -301,7 +301,7 @@ impl Gateway {
     }
 
     /// The newest catalog of all databases that this gateway knows.
-    pub(crate) fn known_catalog(&self) -> Arc<CatalogSnapshot> {
+    pub fn known_catalog(&self) -> Arc<CatalogSnapshot> {
         self.catalog.get().map(|catalog| catalog.current()).unwrap_or_default()
     }
 

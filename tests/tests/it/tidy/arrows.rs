@@ -27,7 +27,11 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("history", &[]),
     ("platform", &["proto", "raftstore", "kv", "node"]),
     ("tools", &["proto", "raftstore", "kv", "pd", "node", "history", "platform"]),
-    ("server", &["proto", "raftstore", "kv", "pd", "node", "table", "columnar", "session", "platform", "tools"]),
+    ("web-console", &["proto"]),
+    (
+        "server",
+        &["proto", "raftstore", "kv", "pd", "node", "table", "columnar", "session", "platform", "tools", "web-console"],
+    ),
     ("scripts", &["server", "tests"]),
     ("sim", &["proto", "raftstore", "kv", "pd", "node", "catalog", "table", "session", "history"]),
     ("tests", &["proto", "raftstore", "kv", "pd", "node", "history", "platform", "sim"]),
@@ -40,7 +44,7 @@ const WALLS: &[(&str, &[&str], &str)] = &[
     ("pgwire", &["platform", "server"], "only server knows the PostgreSQL wire, and platform its channel binding"),
     (
         "tonic",
-        &["platform", "tools", "server", "tests"],
+        &["platform", "tools", "web-console", "server", "tests"],
         "only the crates under server/ have sockets, and tests are clients",
     ),
     ("axum", &["server"], "only server has sockets"),

@@ -65,6 +65,7 @@ const PURE: &[&str] = &[
     "sql/planner/src/",
     "sql/session/src/login/",
     "sql/session/src/thread/run_queue.rs",
+    "server/console/src/",
     "server/src/backup/format.rs",
     "sql/table/src/statistics/sample.rs",
     "sql/catalog/src/access/",

@@ -1,0 +1,83 @@
+// Calls the console's API, and polls it.
+
+import { button, dialog, h, toast } from "./dom.js";
+
+/** The key of the session's token in localStorage, which no other origin can read. */
+const TOKEN_KEY = "flaredb-token";
+
+/** What all pages share: the logged-in role, the latest snapshot, and the demo's nodes (null outside of the demo). */
+export const state = { session: null, snapshot: null, events: [], demo: null };
+
+/** Sends a GET request, or a POST request when there is a body. A failure throws an Error with the HTTP `status`. */
+export async function call(path, body) {
+  const response = await fetch(`/api/${path}`, {
+    method: body ? "POST" : "GET",
+    headers: { "X-FlareDB-Token": localStorage.getItem(TOKEN_KEY) ?? "none", "Content-Type": "application/json" },
+    body: body && JSON.stringify(body),
+  }).catch(() => Promise.reject(new Error("this node does not answer")));
+  const answer = await response.json().catch(() => ({ error: response.statusText }));
+  if (!response.ok) throw Object.assign(new Error(answer.error), { status: response.status });
+  return answer;
+}
+
+export async function logIn(user, password, database) {
+  localStorage.setItem(TOKEN_KEY, (await call("login", { user, password, database })).token);
+}
+
+export async function logOut() {
+  await call("logout", {}).catch((error) => toast(error.message, "bad"));
+  localStorage.removeItem(TOKEN_KEY);
+}
+
+/**
+ * Runs `step` now, and again `pause()` milliseconds after each run, until `signal` aborts. A hidden tab does not poll.
+ * Each outcome is announced as a "polled" event. Returns a function that runs the step at once.
+ */
+export function poll(signal, pause, step) {
+  let timer;
+  let running = false;
+  let again = false;
+  async function run() {
+    clearTimeout(timer);
+    if (signal.aborted || document.hidden) return;
+    if (running) return void (again = true);
+    running = true;
+    const error = await step().then(
+      () => null,
+      (error) => error,
+    );
+    running = false;
+    if (!signal.aborted) dispatchEvent(new CustomEvent("polled", { detail: { step, error } }));
+    timer = setTimeout(run, again ? 0 : pause());
+    again = false;
+  }
+  document.addEventListener("visibilitychange", run, { signal });
+  // The first run waits until the caller has put its elements on the page.
+  queueMicrotask(run);
+  return run;
+}
+
+/** Calls `listener` with the current snapshot and with each later one, until `signal` aborts. */
+export function onSnapshot(signal, listener) {
+  const notify = () => state.snapshot && listener(state.snapshot);
+  addEventListener("snapshot", notify, { signal });
+  addEventListener("resize", notify, { signal });
+  queueMicrotask(notify);
+}
+
+/** Sends a request that changes something, and shows its outcome. */
+export function act(path, body, success) {
+  return call(path, body).then(
+    () => toast(success),
+    (error) => toast(error.message, "bad"),
+  );
+}
+
+/** Asks the user before an action of `POST /api/action`. */
+export function confirmAction(title, explanation, body, success) {
+  const confirm = () => {
+    question.close();
+    act("action", body, success);
+  };
+  const question = dialog(title, h("p", explanation), h(".actions", button(title, confirm, "danger")));
+}

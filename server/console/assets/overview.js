@@ -1,0 +1,62 @@
+// The page "Overview": key figures, the map, two charts, what needs attention, and the latest events.
+
+import { call, onSnapshot, poll } from "./api.js";
+import { chartCards } from "./charts.js";
+import { card, fill, format, h } from "./dom.js";
+import { RegionMap } from "./region_map.js";
+import { eventList } from "./regions.js";
+import { isLost } from "./stores.js";
+
+const ATTENTION_POLL_MS = 5000;
+const CHART_WINDOW_MS = 300000;
+/** The number of events on this page. */
+const EVENTS = 12;
+
+function findingList(findings) {
+  if (findings.length === 0) return h(".finding.good", "Nothing needs attention");
+  return findings.map(({ severity, text, page }) =>
+    h(`a.finding.${severity === "critical" ? "bad" : "warn"}`, { href: `#${page}` }, text),
+  );
+}
+
+export function overviewPage(signal) {
+  const titles = ["Stores up", "Regions", "Data", "Statements per second", "Latency p50", "Latency p99"];
+  const figures = titles.map(() => h(".figure", "–"));
+  const [stores, regions, data, throughput, median, tail] = figures;
+  const [attention, events] = [h(".findings", { id: "attention" }), h(".scroll.short", { id: "events" })];
+  const map = new RegionMap(signal, (id) => (location.hash = `regions/${id}`));
+  onSnapshot(signal, (snapshot) => {
+    const up = snapshot.stores.filter((store) => !isLost(store)).length;
+    fill(stores, `${up} of ${snapshot.stores.length}`);
+    stores.classList.toggle("bad", up < snapshot.stores.length);
+    fill(regions, format.count(snapshot.regions.length));
+    fill(data, format.bytes(snapshot.regions.reduce((total, region) => total + region.bytes, 0)));
+    fill(events, eventList(EVENTS));
+  });
+  const { cards } = chartCards(
+    signal,
+    ["throughput", "latency"],
+    () => CHART_WINDOW_MS,
+    ([statements, latency]) => {
+      const latest = ({ series, unit }, line) =>
+        series[line].values.at(-1) == null ? "–" : format[unit](series[line].values.at(-1));
+      fill(throughput, latest(statements, 0));
+      fill(median, latest(latency, 0));
+      fill(tail, latest(latency, 1));
+    },
+  );
+  poll(
+    signal,
+    () => ATTENTION_POLL_MS,
+    async () => fill(attention, findingList(await call("attention"))),
+  );
+  return [
+    h(
+      ".figures",
+      figures.map((figure, at) => h(".card", h(".muted", titles[at]), figure)),
+    ),
+    attention,
+    card("Regions by store", map.tools, map.element),
+    h(".columns.three", cards, card("Splits, moves and elections", h("a", { href: "#regions" }, "All"), events)),
+  ];
+}

@@ -1,0 +1,143 @@
+// The page "Regions": the map, the details and actions of one region, the busiest regions, and the events.
+
+import { act, call, onSnapshot, state } from "./api.js";
+import { badge, button, card, empty, fill, format, h, storeName, table } from "./dom.js";
+import { RegionMap } from "./region_map.js";
+
+/** The number of regions in the list of the busiest. */
+const BUSIEST = 8;
+const OPERATOR_TONES = { running: "accent", failed: "bad", timed_out: "bad" };
+
+const regionLink = (id) => h("a", { href: `#regions/${id}` }, `Region ${id}`);
+
+/** The latest `count` events, with PD's reasons. */
+export function eventList(count) {
+  if (state.events.length === 0) return empty("No region has split or moved lately.");
+  return state.events.slice(0, count).map(({ at_ms, kind, region, text, reason, state, outcome }) => {
+    const unusual = state && state !== "done" && badge(state.replace("_", " "), OPERATOR_TONES[state]);
+    const details = h(
+      "",
+      h("", region > 0 && [regionLink(region), ": "], text, " ", unusual),
+      h(".muted", [reason, outcome].filter(Boolean).join(" · ")),
+    );
+    return h(
+      ".event",
+      h("time.muted", format.time(at_ms)),
+      h("", badge(kind, region > 0 ? "plain" : "accent")),
+      details,
+    );
+  });
+}
+
+function replicaTable(region, stores) {
+  const { id, leader, voters, learners } = region;
+  const free = stores.filter(
+    (store) => store.state === "up" && !voters.includes(store.id) && !learners.includes(store.id),
+  );
+  const lead = (to) =>
+    act("action", { action: "transfer_leader", region: id, to }, `PD moves the leader of region ${id} to store ${to}.`);
+  const move = (from, to) =>
+    act("action", { action: "move", region: id, from, to }, `PD moves region ${id} from store ${from} to store ${to}.`);
+  const actions = (store) =>
+    h(
+      ".actions",
+      state.session.admin &&
+        voters.includes(store) && [
+          store !== leader && button("Make leader", () => lead(store)),
+          free.map((target) => button(`Move to store ${target.id}`, () => move(store, target.id))),
+        ],
+    );
+  const role = (store) =>
+    store === leader ? badge("leader", "good") : badge(voters.includes(store) ? "follower" : "learner");
+  return table(
+    [
+      ["Replica", storeName],
+      ["Role", role],
+      ["", actions],
+    ],
+    [...voters, ...learners].sort((a, b) => a - b),
+    "",
+  );
+}
+
+function facts(region, { tables, start, end, violations }) {
+  const rows = {
+    Tables: tables.join(", ") || region.label,
+    From: start || "the first key",
+    To: end || "the last key",
+    Size: format.bytes(region.bytes),
+    Load: `${format.count(region.reads)} reads/s, ${format.count(region.writes)} writes/s`,
+    Placement: violations.join("; ") || "as the policy demands",
+  };
+  return h(
+    "dl",
+    Object.entries(rows).map(([name, value]) => [h("dt", name), h("dd", value)]),
+  );
+}
+
+function busiest(regions) {
+  const top = regions.toSorted((a, b) => b.reads + b.writes - a.reads - a.writes).slice(0, BUSIEST);
+  return table(
+    [
+      ["Region", (region) => regionLink(region.id)],
+      ["Table", (region) => region.label, "wrap"],
+      ["Leader", (region) => (region.leader ? storeName(region.leader) : "none")],
+      ["Size", (region) => format.bytes(region.bytes), "number"],
+      ["Reads/s", (region) => format.count(region.reads), "number"],
+      ["Writes/s", (region) => format.count(region.writes), "number"],
+    ],
+    top,
+    "PD knows no regions yet.",
+  );
+}
+
+export function regionsPage(signal, argument) {
+  let selected = Number(argument) || null;
+  const [details, top, events] = [h("", { id: "region" }), h(""), h(".scroll.tall", { id: "events" })];
+  function select(id) {
+    selected = id;
+    history.replaceState(null, "", `#regions/${id}`);
+    map.select(id);
+    showDetails();
+  }
+  async function showDetails() {
+    const region = state.snapshot.regions.find((region) => region.id === selected);
+    if (!region)
+      return fill(
+        details,
+        selected && card(`Region ${selected}`, null, empty("There is no such region. It may have been merged.")),
+      );
+    const borders = await call(`region?id=${region.id}`).catch(() => null);
+    if (!borders || region.id !== selected) return;
+    const split = () => act("action", { action: "split", region: region.id }, `PD splits region ${region.id}.`);
+    const tools = state.session.admin && button("Split in half", split);
+    fill(
+      details,
+      card(`Region ${region.id}`, tools, facts(region, borders), replicaTable(region, state.snapshot.stores)),
+    );
+  }
+  function find({ target: { value } }) {
+    const { regions } = state.snapshot;
+    const found = regions.find((region) => String(region.id) === value || region.label === value);
+    const match = found ?? (value && regions.find((region) => region.label.includes(value)));
+    if (match) select(match.id);
+  }
+  const map = new RegionMap(signal, select);
+  const search = h("input", {
+    type: "search",
+    placeholder: "Table or region id",
+    ariaLabel: "Find a region",
+    onchange: find,
+  });
+  onSnapshot(signal, ({ regions }) => {
+    if (selected && map.selected !== selected) map.select(selected);
+    fill(top, busiest(regions));
+    fill(events, eventList(Infinity));
+    showDetails();
+  });
+  const left = h(".stack", details, card("Busiest regions", null, top));
+  return [
+    card("Regions by store", [map.tools, search], map.element),
+    h(".columns", left, card("Splits, moves and elections", null, events)),
+  ];
+}

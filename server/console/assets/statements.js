@@ -1,0 +1,72 @@
+// The page "Statements": the statements that take the most time, and their plans.
+
+import { call, poll } from "./api.js";
+import { bar, button, card, choice, dialog, fill, format, h, table } from "./dom.js";
+
+const POLL_MS = 5000;
+/** The number of statements that are shown. */
+const SHOWN = 50;
+const ORDERS = { "Total time": "total_ms", "Mean time": "mean_ms", Calls: "calls", Rows: "rows" };
+const NOTHING_COUNTED =
+  "No statement has been counted. Counting starts with CREATE EXTENSION pg_stat_statements, in any database.";
+
+async function showPlan({ query, query_id, role_oid, database_oid }) {
+  const plan = h("pre", { id: "plan" }, "Planning…");
+  const note = h("p.muted", "The generic plan, for unknown parameters. The statement is not executed.");
+  dialog("Plan", h("pre.statement", query), plan, note).classList.add("wide");
+  const answer = call("plan", { query_id, role_oid, database_oid });
+  plan.textContent = await answer.then(
+    ({ plan }) => plan.join("\n"),
+    (error) => `No plan: ${error.message}`,
+  );
+}
+
+export function statementsPage(signal) {
+  let [statements, order] = [[], ORDERS["Total time"]];
+  const list = h("", { id: "statements" });
+  function show() {
+    const top = statements.toSorted((a, b) => b[order] - a[order]).slice(0, SHOWN);
+    const duration = (field) => (row) => format.seconds(row[field] / 1000);
+    fill(
+      list,
+      table(
+        [
+          [
+            "Statement",
+            (row) => [h("code.clamp", row.query), h(".muted", `${row.role} · ${row.datname ?? "a dropped database"}`)],
+            "wrap",
+          ],
+          ["", (row) => bar(row[order] / top[0][order])],
+          ["Total", duration("total_ms"), "number"],
+          ["Mean", duration("mean_ms"), "number"],
+          ["Max", duration("max_ms"), "number"],
+          ["Calls", (row) => format.count(row.calls), "number"],
+          ["Rows", (row) => format.count(row.rows), "number"],
+          [
+            "",
+            (row) =>
+              h(
+                ".actions",
+                button("Plan", () => showPlan(row)),
+              ),
+          ],
+        ],
+        top,
+        NOTHING_COUNTED,
+      ),
+    );
+  }
+  poll(
+    signal,
+    () => POLL_MS,
+    async () => {
+      ({ statements } = await call("statements"));
+      show();
+    },
+  );
+  const orders = choice(ORDERS, order, (chosen) => {
+    order = chosen;
+    show();
+  });
+  return [card("Top statements of all nodes", orders, list)];
+}

@@ -1,0 +1,133 @@
+//! The conditions that an operator should look at.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    cluster::{RegionView, Snapshot, StoreView},
+    history::History,
+};
+
+/// A disk with less free space, in percent of its size, is reported.
+const DISK_FREE_PERCENT_MIN: u64 = 10;
+/// A disk is reported as slow from this score on. At 100 a write takes an election timeout.
+const SLOW_SCORE_MIN: u32 = 50;
+/// A process is reported from this share of its memory limit on, in percent. Nodes refuse large statements at 87.5 %.
+const MEMORY_PERCENT_MIN: u64 = 80;
+/// A statement that has run for so many seconds and waits for a lock is reported.
+pub const LOCK_WAIT_SECONDS: u64 = 5;
+/// A transaction is reported at this age, because it keeps old versions from being deleted.
+pub const TRANSACTION_MINUTES: u64 = 10;
+
+/// How urgent a finding is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    /// Clients are affected, or one more failure will affect them.
+    Critical,
+    /// The cluster serves, but something is wrong.
+    Warning,
+}
+
+/// One condition.
+#[derive(Debug, Serialize)]
+pub struct Finding {
+    /// How urgent it is.
+    pub severity: Severity,
+    /// A sentence for people.
+    pub text: String,
+    /// The page of the console that has the details.
+    pub page: &'static str,
+}
+
+/// Counts from the SQL views of sessions and jobs.
+#[derive(Debug, Default, Deserialize)]
+pub struct Activity {
+    /// Statements that wait for a lock; see [`LOCK_WAIT_SECONDS`].
+    pub blocked: usize,
+    /// Transactions older than [`TRANSACTION_MINUTES`].
+    pub old_transactions: usize,
+    /// Background jobs that repeat a failed batch.
+    pub failing_jobs: usize,
+}
+
+/// All findings, the most urgent first. `activity` is the reason if the SQL views could not be read.
+pub fn findings(snapshot: &Snapshot, history: &History, activity: Result<Activity, String>) -> Vec<Finding> {
+    let mut all: Vec<_> = snapshot.stores.iter().flat_map(|store| store_findings(store, history)).collect();
+    let activity = activity.unwrap_or_else(|reason| {
+        let text = format!("Sessions and jobs cannot be read: {reason}");
+        all.push(Finding { severity: Severity::Warning, text, page: "sessions" });
+        Activity::default()
+    });
+    let lost: Vec<u64> = snapshot.stores.iter().filter(|s| s.is_unreachable()).map(|store| store.id).collect();
+    let missing = |region: &RegionView| region.voters.iter().filter(|store| lost.contains(store)).count();
+    let has_quorum = |region: &RegionView| 2 * missing(region) < region.voters.len();
+    let regions = |test: &dyn Fn(&RegionView) -> bool| snapshot.regions.iter().filter(|region| test(region)).count();
+    let leaderless = regions(&|r| has_quorum(r) && (r.leader == 0 || lost.contains(&r.leader)));
+    let misplaced = regions(&|r| missing(r) == 0 && !r.violations.is_empty());
+    let blocked = format!("blocked for over {LOCK_WAIT_SECONDS} s");
+    let old = format!("open for over {TRANSACTION_MINUTES} minutes");
+    for (severity, count, noun, condition, page) in [
+        (Severity::Critical, regions(&|r| !has_quorum(r)), "region", "without a quorum", "regions"),
+        (Severity::Critical, leaderless, "region", "without a leader", "regions"),
+        (Severity::Warning, regions(&|r| has_quorum(r) && missing(r) > 0), "region", "under-replicated", "regions"),
+        (Severity::Warning, misplaced, "region", "not placed as the policy demands", "regions"),
+        (Severity::Warning, activity.blocked, "statement", &blocked, "sessions"),
+        (Severity::Warning, activity.old_transactions, "transaction", &old, "sessions"),
+        (Severity::Warning, activity.failing_jobs, "job", "retrying after an error", "jobs"),
+    ] {
+        let verb = if count == 1 { " is" } else { "s are" };
+        all.extend((count > 0).then(|| Finding { severity, text: format!("{count} {noun}{verb} {condition}"), page }));
+    }
+    all.sort_by_key(|finding| finding.severity);
+    all
+}
+
+fn store_findings(store: &StoreView, history: &History) -> Vec<Finding> {
+    let finding =
+        |severity, condition: &str, page| Finding { severity, text: format!("Store {} {condition}", store.id), page };
+    if store.is_unreachable() {
+        return vec![finding(Severity::Critical, &format!("is {}", store.state), "stores")];
+    }
+    let is_full = store.state == "full";
+    let is_nearly_full = store.available_bytes < store.capacity_bytes / 100 * DISK_FREE_PERCENT_MIN;
+    let memory = history.latest(store.id);
+    let lacks_memory =
+        memory.is_some_and(|last| last.resident_bytes > last.memory_limit_bytes / 100 * MEMORY_PERCENT_MIN);
+    let conditions = [
+        (is_full, Severity::Critical, "has a full disk", "stores"),
+        (is_nearly_full && !is_full, Severity::Warning, "has little free disk space", "stores"),
+        (store.slow_score >= SLOW_SCORE_MIN, Severity::Warning, "has a slow disk", "stores"),
+        (store.state == "draining", Severity::Warning, "is draining", "stores"),
+        (lacks_memory, Severity::Warning, "is near its memory limit", "metrics"),
+    ];
+    let holding = conditions.into_iter().filter(|(holds, ..)| *holds);
+    holding.map(|(_, severity, condition, page)| finding(severity, condition, page)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::example;
+
+    fn texts(snapshot: &Snapshot, activity: Activity) -> Vec<String> {
+        findings(snapshot, &History::default(), Ok(activity)).into_iter().map(|finding| finding.text).collect()
+    }
+
+    #[test]
+    fn lost_stores_are_reported_with_their_effect_on_regions() {
+        let mut snapshot = example(0, &[1, 2, 2]);
+        assert!(texts(&snapshot, Activity::default()).is_empty());
+        snapshot.stores[0].state = "disconnected".into();
+        assert_eq!(
+            texts(&snapshot, Activity { blocked: 1, ..Activity::default() }),
+            [
+                "Store 1 is disconnected",
+                "1 region is without a leader",
+                "3 regions are under-replicated",
+                "1 statement is blocked for over 5 s"
+            ]
+        );
+        snapshot.stores[1].state = "down".into();
+        assert_eq!(texts(&snapshot, Activity::default())[2..], ["3 regions are without a quorum"]);
+    }
+}

@@ -1,0 +1,234 @@
+//! A snapshot of the cluster's stores and regions, as the console shows them.
+
+use std::{collections::HashMap, sync::Arc};
+
+use proto::{
+    KeyRange, keyspace,
+    wire::{ClusterStatusResponse, PeerRole, RegionStatus, StoreState, StoreStatus},
+};
+use serde::{Serialize, Serializer};
+
+/// The shortest time between two snapshots for open consoles, in milliseconds.
+const REFRESH_MS_MIN: u64 = 1_000;
+/// The open consoles of one node make PD list at most so many regions a second.
+const REFRESH_REGIONS_PER_S: u64 = 2_000;
+/// Without an open console, all nodes together make PD list at most so many regions a second.
+const BACKGROUND_REGIONS_PER_S: u64 = 500;
+
+/// A store.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct StoreView {
+    /// The store's id.
+    pub id: u64,
+    /// The address of its gRPC port.
+    pub address: String,
+    /// The address of its SQL port.
+    pub sql_address: String,
+    /// `up`, `disconnected`, `down`, `draining` or `full`.
+    pub state: String,
+    /// Its labels as `key=value`, sorted.
+    pub labels: Vec<String>,
+    /// The number of replicas on it.
+    pub replicas: u64,
+    /// The number of regions that it leads.
+    pub leaders: u64,
+    /// The size of its disk.
+    pub capacity_bytes: u64,
+    /// The free space on its disk.
+    pub available_bytes: u64,
+    /// The time since its last heartbeat.
+    pub silent_ms: u64,
+    /// The CPU use of its process, in percent of all cores.
+    pub cpu_percent: u32,
+    /// How slow its disk is, from 0 to 100.
+    pub slow_score: u32,
+}
+
+impl StoreView {
+    fn new(status: &StoreStatus) -> Option<StoreView> {
+        let store = status.store.as_ref().filter(|store| store.state() != StoreState::Removed)?;
+        let mut labels: Vec<_> = store.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        labels.sort_unstable();
+        Some(StoreView {
+            id: store.id,
+            address: store.address.clone(),
+            sql_address: store.sql_address.clone(),
+            state: store.state().as_str_name().trim_start_matches("STORE_STATE_").to_lowercase(),
+            labels,
+            replicas: status.regions,
+            leaders: status.leaders,
+            capacity_bytes: status.capacity_bytes,
+            available_bytes: status.available_bytes,
+            silent_ms: status.silent_ms,
+            cpu_percent: status.cpu_percent,
+            slow_score: status.slow_score,
+        })
+    }
+
+    /// Whether PD has stopped hearing from the store.
+    pub fn is_unreachable(&self) -> bool {
+        matches!(self.state.as_str(), "disconnected" | "down")
+    }
+}
+
+/// A region. Its JSON is the array `[id, label, leader, voters, learners, bytes, reads, writes]`, because a cluster has many regions.
+#[derive(Clone, Debug, Default)]
+pub struct RegionView {
+    /// The region's id.
+    pub id: u64,
+    /// Its keys.
+    pub range: KeyRange,
+    /// An index into [`Snapshot::labels`].
+    pub label: usize,
+    /// The store of its leader, or 0.
+    pub leader: u64,
+    /// The stores of its voters.
+    pub voters: Vec<u64>,
+    /// The stores of its learners.
+    pub learners: Vec<u64>,
+    /// Its approximate size.
+    pub bytes: u64,
+    /// Read requests a second.
+    pub reads: u64,
+    /// Write requests a second.
+    pub writes: u64,
+    /// How the region differs from its placement policy.
+    pub violations: Vec<String>,
+}
+
+impl Serialize for RegionView {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let RegionView { id, label, leader, voters, learners, bytes, reads, writes, .. } = self;
+        (id, label, leader, voters, learners, bytes, reads, writes).serialize(serializer)
+    }
+}
+
+/// The names of tables in the order of their keys.
+#[derive(Debug, Default)]
+pub struct TableNames(Vec<(KeyRange, String)>);
+
+impl TableNames {
+    /// Takes the storage id and the name of each table.
+    pub fn new(tables: impl Iterator<Item = (u32, String)>) -> TableNames {
+        let mut tables: Vec<_> = tables.collect();
+        tables.sort_unstable();
+        TableNames(Vec::from_iter(
+            tables.into_iter().map(|(id, name)| (keyspace::table_range(keyspace::SQL_KEYSPACE, id), name)),
+        ))
+    }
+
+    /// The tables that have keys in `range`.
+    pub fn within<'a>(&'a self, range: &KeyRange) -> impl Iterator<Item = &'a str> {
+        let first = self.0.partition_point(|(table, _)| table.end <= range.start);
+        let inside = self.0[first..].iter().take_while(|(table, _)| table.intersect(range).is_some());
+        inside.map(|(_, name)| name.as_str())
+    }
+
+    /// The first table in `range`, or else the kind of data that the range holds.
+    fn label(&self, range: &KeyRange) -> &str {
+        self.within(range).next().unwrap_or_else(|| match &range.start {
+            start if start.is_empty() => "(PD)",
+            start if *start < keyspace::table_prefix(keyspace::SQL_KEYSPACE, keyspace::FIRST_USER_TABLE) => "(catalog)",
+            _ => "(no table)",
+        })
+    }
+}
+
+/// The stores and regions at one time.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Snapshot {
+    /// When the snapshot was taken, in milliseconds since 1970.
+    pub at_ms: u64,
+    /// The store whose node is PD.
+    pub pd_store: u64,
+    /// The Raft term of PD's region.
+    pub pd_term: u64,
+    /// All stores that have not been removed.
+    pub stores: Vec<StoreView>,
+    /// The names that regions are shown under.
+    pub labels: Vec<Arc<str>>,
+    /// All regions, in the order of their keys.
+    pub regions: Vec<RegionView>,
+}
+
+impl Snapshot {
+    /// Builds a snapshot from PD's answers.
+    pub fn new(at_ms: u64, status: &ClusterStatusResponse, regions: Vec<RegionStatus>, tables: &TableNames) -> Self {
+        let (mut labels, mut numbers) = (Vec::new(), HashMap::new());
+        let view = |status: RegionStatus| {
+            let (region, load) = (status.region?, status.load.unwrap_or_default());
+            let range = KeyRange::from(region.range?);
+            let label = *numbers.entry(tables.label(&range)).or_insert_with_key(|label| {
+                labels.push(Arc::from(*label));
+                labels.len() - 1
+            });
+            let stores = |learners: bool| {
+                let peers = region.peers.iter().filter(|peer| (peer.role() == PeerRole::Learner) == learners);
+                peers.map(|peer| peer.store_id).collect()
+            };
+            Some(RegionView {
+                id: region.id,
+                range,
+                label,
+                leader: status.leader.map_or(0, |leader| leader.store_id),
+                voters: stores(false),
+                learners: stores(true),
+                bytes: status.approximate_bytes,
+                reads: load.reads_per_s,
+                writes: load.writes_per_s,
+                violations: status.placement.map(|placement| placement.violations).unwrap_or_default(),
+            })
+        };
+        let regions = regions.into_iter().filter_map(view).collect();
+        let mut stores: Vec<_> = status.stores.iter().filter_map(StoreView::new).collect();
+        stores.sort_by_key(|store| store.id);
+        let pd_store = status.pd_leader.map_or(0, |leader| leader.store_id);
+        Snapshot { at_ms, pd_store, pd_term: status.pd_term, stores, labels, regions }
+    }
+
+    /// How long open consoles reuse this snapshot, in milliseconds.
+    pub fn refresh_ms(&self) -> u64 {
+        REFRESH_MS_MIN.max(self.regions.len() as u64 * 1_000 / REFRESH_REGIONS_PER_S)
+    }
+
+    /// The time until the next snapshot when no console is open, in milliseconds.
+    pub fn background_refresh_ms(&self) -> u64 {
+        let listed = (self.regions.len() * self.stores.len()) as u64;
+        crate::heat_map::COLUMN_MS.max(listed * 1_000 / BACKGROUND_REGIONS_PER_S)
+    }
+}
+
+/// Three stores that are up, and a region with one key byte for each of `leaders`.
+#[cfg(test)]
+pub(crate) fn example(at_ms: u64, leaders: &[u64]) -> Snapshot {
+    let store = |id| StoreView { id, state: "up".into(), ..StoreView::default() };
+    let region = |(n, leader): (usize, &u64)| {
+        let key = |n: usize| (n as u32).to_be_bytes().to_vec().into();
+        let range = KeyRange { start: key(n), end: key(n + 1) };
+        RegionView { id: n as u64 + 1, range, leader: *leader, voters: vec![1, 2, 3], ..RegionView::default() }
+    };
+    let regions = leaders.iter().enumerate().map(region).collect();
+    Snapshot { at_ms, pd_store: 1, pd_term: 1, stores: [1, 2, 3].map(store).into(), labels: vec!["t".into()], regions }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_range_is_labelled_by_its_first_table() {
+        let tables = TableNames::new([(105, "b".to_owned()), (101, "a".to_owned())].into_iter());
+        let prefix = |id| keyspace::table_prefix(keyspace::SQL_KEYSPACE, id);
+        let range = |from, to| KeyRange { start: prefix(from), end: prefix(to) };
+        assert_eq!(Vec::from_iter(tables.within(&range(100, 200))), ["a", "b"]);
+        let labels = [range(0, 101), range(101, 102), range(102, 105), range(102, 106)].map(|r| tables.label(&r));
+        assert_eq!(labels, ["(catalog)", "a", "(no table)", "b"]);
+    }
+
+    #[test]
+    fn large_clusters_are_listed_less_often() {
+        let (small, large) = (example(0, &[1; 10]), example(0, &[1; 10_000]));
+        assert_eq!((small.refresh_ms(), small.background_refresh_ms()), (1_000, 10_000));
+        assert_eq!((large.refresh_ms(), large.background_refresh_ms()), (5_000, 60_000));
+    }
+}

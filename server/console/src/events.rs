@@ -1,0 +1,163 @@
+//! The log of splits, merges, moves, elections and changes of stores.
+//!
+//! A new PD does not know the operators of the previous one, so each node keeps its own log.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+
+use proto::wire::{OperatorState, OperatorStatus};
+use serde::Serialize;
+
+use crate::cluster::Snapshot;
+
+/// The number of events that are kept.
+const EVENTS_MAX: usize = 200;
+
+/// Something that happened to a region or a store.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Event {
+    /// When it began, in milliseconds since 1970.
+    pub at_ms: u64,
+    /// The rule that made PD's operator, or `store`, `election` or `pd`.
+    pub kind: String,
+    /// The region concerned, or 0.
+    pub region: u64,
+    /// What happened.
+    pub text: String,
+    /// PD's reason for an operator.
+    pub reason: String,
+    /// The state of an operator, as in `flaredb.operators`. Empty for other events.
+    pub state: String,
+    /// Why an operator did not succeed.
+    pub outcome: String,
+    /// PD's term and the operator's id.
+    #[serde(skip)]
+    operator: Option<(u64, u64)>,
+}
+
+/// The latest events, and the state that the next snapshot is compared with.
+#[derive(Debug, Default)]
+pub struct EventLog {
+    /// Newest first.
+    events: VecDeque<Event>,
+    pd_store: u64,
+    store_states: HashMap<u64, String>,
+    /// The last known leader's store of each region.
+    leaders: HashMap<u64, u64>,
+    previous_ms: u64,
+}
+
+impl EventLog {
+    /// The events, newest first.
+    pub fn events(&self) -> &VecDeque<Event> {
+        &self.events
+    }
+
+    /// Logs the differences from the previous snapshot, and PD's running and finished operators.
+    pub fn record(&mut self, snapshot: &Snapshot, operators: &[OperatorStatus]) {
+        self.record_stores(snapshot);
+        self.record_elections(snapshot, operators);
+        self.record_operators(snapshot, operators);
+        self.events.make_contiguous().sort_by_key(|event| std::cmp::Reverse(event.at_ms));
+        self.events.truncate(EVENTS_MAX);
+        self.previous_ms = snapshot.at_ms;
+    }
+
+    fn push(&mut self, snapshot: &Snapshot, kind: &str, text: String) {
+        self.events.push_front(Event { at_ms: snapshot.at_ms, kind: kind.to_owned(), text, ..Event::default() });
+    }
+
+    fn record_stores(&mut self, snapshot: &Snapshot) {
+        let states = snapshot.stores.iter().map(|store| (store.id, store.state.clone())).collect();
+        let before = std::mem::replace(&mut self.store_states, states);
+        let pd_before = std::mem::replace(&mut self.pd_store, snapshot.pd_store);
+        if before.is_empty() {
+            return;
+        }
+        for store in snapshot.stores.iter().filter(|store| before.get(&store.id) != Some(&store.state)) {
+            self.push(snapshot, "store", format!("Store {} is {}", store.id, store.state));
+        }
+        if pd_before != snapshot.pd_store {
+            self.push(snapshot, "pd", format!("PD moved from store {pd_before} to store {}", snapshot.pd_store));
+        }
+    }
+
+    /// Logs the changes of leaders that no operator since the previous snapshot explains.
+    fn record_elections(&mut self, snapshot: &Snapshot, operators: &[OperatorStatus]) {
+        let since_ms = snapshot.at_ms.saturating_sub(self.previous_ms) + snapshot.refresh_ms();
+        let is_recent = |operator: &&OperatorStatus| {
+            operator.state() == OperatorState::Running || operator.age_ms.saturating_sub(operator.ran_ms) <= since_ms
+        };
+        let planned: BTreeSet<u64> = operators.iter().filter(is_recent).map(|operator| operator.region_id).collect();
+        let before = std::mem::take(&mut self.leaders);
+        let mut moves = BTreeMap::<(u64, u64), usize>::new();
+        for region in &snapshot.regions {
+            let old = before.get(&region.id).copied().unwrap_or(region.leader);
+            let new = if region.leader == 0 { old } else { region.leader };
+            self.leaders.insert(region.id, new);
+            if old != 0 && old != new && !planned.contains(&region.id) {
+                *moves.entry((old, new)).or_default() += 1;
+            }
+        }
+        for ((from, to), count) in moves {
+            let leaders = if count == 1 { "leader" } else { "leaders" };
+            self.push(snapshot, "election", format!("{count} {leaders} moved from store {from} to store {to}"));
+        }
+    }
+
+    fn record_operators(&mut self, snapshot: &Snapshot, operators: &[OperatorStatus]) {
+        let listed: BTreeSet<_> = operators.iter().map(|operator| (snapshot.pd_term, operator.id)).collect();
+        self.events.retain(|event| event.operator.is_none_or(|key| !listed.contains(&key)));
+        // An operator that PD no longer lists has ended in an unknown way.
+        self.events.iter_mut().filter(|event| event.state == "running").for_each(|event| event.state.clear());
+        self.events.extend(operators.iter().map(|operator| Event {
+            at_ms: snapshot.at_ms.saturating_sub(operator.age_ms),
+            kind: operator.rule.clone(),
+            region: operator.region_id,
+            text: operator.steps.join("; "),
+            reason: operator.reason.clone(),
+            state: operator.state().as_str_name().trim_start_matches("OPERATOR_STATE_").to_lowercase(),
+            outcome: operator.outcome.clone(),
+            operator: Some((snapshot.pd_term, operator.id)),
+        }));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::example;
+
+    #[test]
+    fn a_failover_is_logged_although_the_new_pd_first_knows_no_leaders() {
+        let mut log = EventLog::default();
+        log.record(&example(1, &[1, 1, 2]), &[]);
+        log.record(&Snapshot { pd_store: 3, ..example(2, &[0, 0, 0]) }, &[]);
+        let mut after = Snapshot { pd_store: 3, ..example(3, &[3, 3, 2]) };
+        after.stores[0].state = "disconnected".into();
+        log.record(&after, &[]);
+        assert_eq!(
+            Vec::from_iter(log.events().iter().map(|event| event.text.as_str())),
+            ["2 leaders moved from store 1 to store 3", "Store 1 is disconnected", "PD moved from store 1 to store 3"]
+        );
+    }
+
+    #[test]
+    fn an_operator_is_logged_once_and_outlives_its_pd() {
+        let running = OperatorStatus { id: 7, region_id: 1, reason: "balance".into(), ..OperatorStatus::default() };
+        let done = OperatorStatus { state: OperatorState::Done.into(), ..running.clone() };
+        let mut log = EventLog::default();
+        log.record(&example(1, &[1]), &[running]);
+        log.record(&example(2, &[2]), &[done]);
+        log.record(&Snapshot { pd_term: 2, ..example(3, &[2]) }, &[]);
+        let logged = Vec::from_iter(log.events().iter().map(|event| (event.reason.as_str(), event.state.as_str())));
+        assert_eq!(logged, [("balance", "done")]);
+    }
+
+    #[test]
+    fn the_log_is_bounded() {
+        let operators = Vec::from_iter((0..1_000).map(|id| OperatorStatus { id, ..OperatorStatus::default() }));
+        let mut log = EventLog::default();
+        log.record(&example(1, &[1]), &operators);
+        assert_eq!(log.events().len(), EVENTS_MAX);
+    }
+}

@@ -1,0 +1,110 @@
+//! The demo's console port. It serves the pages itself and forwards the API to a running node, so it answers whichever node is stopped.
+
+use std::{net::SocketAddr, sync::Arc, time::Duration};
+
+use axum::{
+    Router,
+    body::{Body, to_bytes},
+    extract::{Request, State},
+    http::{HeaderMap, header},
+    middleware,
+    response::Response,
+    routing::{any, get, post},
+};
+use bytes::Bytes;
+use hyper_util::rt::TokioIo;
+use serde::Deserialize;
+use serde_json::json;
+use tokio::{net::TcpStream, time::timeout};
+
+use super::nodes::Nodes;
+use crate::console::{
+    guard::{self, Site},
+    reply::{ApiError, Reply, json, read_body, read_json},
+};
+
+/// How long a node may take to answer. The node's own timeouts are shorter.
+const NODE_TIMEOUT: Duration = Duration::from_secs(20);
+/// The maximum size of a node's response, in bytes.
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
+
+/// The routes of the console port at `address`.
+pub(super) fn router(nodes: Arc<Nodes>, address: SocketAddr) -> Router {
+    let site = Site { advertised: address.to_string().into(), requires_tls: false };
+    Router::new()
+        .route("/api/demo", get(list))
+        .route("/api/demo/start", post(start))
+        .route("/api/demo/stop", post(stop))
+        .route("/api/{*path}", any(forward))
+        .fallback(guard::asset)
+        .layer(middleware::from_fn_with_state(site, guard::protect))
+        .with_state(nodes)
+}
+
+/// Sends a request to a node on a new connection, and reads the whole response.
+pub(super) async fn send(node: SocketAddr, request: Request) -> anyhow::Result<Response<Bytes>> {
+    let exchange = async {
+        let stream = TokioIo::new(TcpStream::connect(node).await?);
+        let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
+        let response = async move {
+            let (head, body) = sender.send_request(request).await?.into_parts();
+            anyhow::Ok(Response::from_parts(head, to_bytes(Body::new(body), RESPONSE_BYTES_MAX).await?))
+        };
+        // The connection ends when `sender` is dropped. Its errors also fail the response.
+        tokio::join!(response, connection).0
+    };
+    timeout(NODE_TIMEOUT, exchange).await?
+}
+
+async fn ask_node(nodes: &Nodes, request: Request) -> Result<Response<Bytes>, ApiError> {
+    let node = nodes.oldest().ok_or_else(|| ApiError::unavailable("all nodes are stopped"))?;
+    send(node.http, request).await.map_err(|error| ApiError::unavailable(format!("the node does not answer: {error}")))
+}
+
+async fn forward(State(nodes): State<Arc<Nodes>>, request: Request) -> Reply {
+    let (head, body) = request.into_parts();
+    let request = Request::from_parts(head, Body::from(read_body(body).await?));
+    Ok(ask_node(&nodes, request).await?.map(Body::from))
+}
+
+/// `GET /api/demo`. It needs no login, because no login is possible while most nodes are stopped.
+async fn list(State(nodes): State<Arc<Nodes>>) -> Reply {
+    let node = |(index, ports): (usize, &super::Ports)| json!({ "node": index + 1, "address": ports.grpc, "running": nodes.running_since(index).is_some() });
+    json(&Vec::from_iter(nodes.ports().iter().enumerate().map(node)))
+}
+
+#[derive(Deserialize)]
+struct Target {
+    /// Counts from 1.
+    node: usize,
+}
+
+async fn read_index(nodes: &Nodes, body: Body) -> Result<usize, ApiError> {
+    let Target { node } = read_json(body).await?;
+    let index = node.checked_sub(1).filter(|index| *index < nodes.ports().len());
+    index.ok_or_else(|| ApiError::bad_request(format!("the demo has no node {node}")))
+}
+
+/// `POST /api/demo/start`. It needs no login, for the same reason as [`list`].
+async fn start(State(nodes): State<Arc<Nodes>>, body: Body) -> Reply {
+    nodes.start(read_index(&nodes, body).await?).map_err(|error| ApiError::unavailable(format!("{error:#}")))?;
+    json(&json!({}))
+}
+
+/// `POST /api/demo/stop`, for clients whom a node knows as superusers.
+async fn stop(State(nodes): State<Arc<Nodes>>, mut headers: HeaderMap, body: Body) -> Reply {
+    let index = read_index(&nodes, body).await?;
+    let mut request = Request::get("/api/session").body(Body::empty()).map_err(ApiError::bad_request)?;
+    headers.remove(header::CONTENT_LENGTH);
+    headers.remove(header::TRANSFER_ENCODING);
+    *request.headers_mut() = headers;
+    let session = ask_node(&nodes, request).await?;
+    if !session.status().is_success() {
+        return Ok(session.map(Body::from));
+    }
+    if !serde_json::from_slice::<serde_json::Value>(session.body()).is_ok_and(|session| session["admin"] == true) {
+        return Err(ApiError::forbidden("only a superuser may stop a node, and only while the cluster has a quorum"));
+    }
+    nodes.stop(index);
+    json(&json!({}))
+}

@@ -1,0 +1,226 @@
+//! Logins to the console. They follow the SQL port's login rules, verifiers and throttle, and need `pg_monitor`.
+
+use std::sync::Arc;
+
+use axum::{
+    Extension,
+    body::Body,
+    extract::{FromRequestParts, State},
+    http::{HeaderMap, StatusCode, header, request::Parts},
+    response::IntoResponse,
+};
+use hmac::{Hmac, KeyInit, Mac};
+use kv::{Clock, MonotonicClock};
+use pgwire::api::auth::sasl::scram::gen_salted_password;
+use platform::clock::{SystemClock, on_thread};
+use serde::Deserialize;
+use serde_json::json;
+use session::{Applicant, Gateway, Proof, SqlError, SqlState, Verifier};
+use sha2::{Digest, Sha256};
+use uuid::Uuid;
+use web_console::{logins::Secrets, security::RequestHead};
+
+use super::{
+    Peer,
+    guard::request_head,
+    reply::{ApiError, Reply, json, read_json},
+    sql::{self, Identity},
+};
+use crate::process::Server;
+
+/// A verifier with more iterations matches no password. The node hashes the password itself, and a role can choose its own verifier.
+const ITERATIONS_MAX: usize = 100_000;
+
+/// A successful login.
+pub(super) struct Login {
+    user: String,
+    /// The role's oid, which tells it from a later role of the same name.
+    role_oid: u32,
+    database: String,
+    /// What the login rules demanded. The login ends when they demand something else, as after a change of the password.
+    proof: Proof,
+}
+
+/// The logged-in role of a request. As an extractor it refuses the request unless the login is still valid.
+pub(super) struct Viewer {
+    pub gateway: Arc<Gateway>,
+    pub identity: Identity,
+}
+
+impl Viewer {
+    /// Whether the role is a superuser, by a catalog that is known to be current.
+    pub fn is_admin(&self) -> bool {
+        self.gateway.lease_age().is_some() && self.gateway.is_superuser(&self.identity.user)
+    }
+}
+
+fn gateway(server: &Server) -> Result<&Arc<Gateway>, ApiError> {
+    server.door.gateway.get().ok_or_else(|| ApiError::unavailable("this node has not found its cluster yet"))
+}
+
+fn applicant<'a>(user: &'a str, database: &'a str, peer: &'a Peer) -> Applicant<'a> {
+    let certificate = peer.subject.as_ref().map(|subject| subject.name.as_str());
+    Applicant { user, database, address: peer.address.ip(), tls: peer.tls, certificate }
+}
+
+fn secrets<'a>(head: &RequestHead<'a>) -> Option<Secrets<'a>> {
+    Some(Secrets { cookie: head.session_cookie()?, token: head.token? })
+}
+
+fn role_oid(gateway: &Gateway, user: &str) -> Option<u32> {
+    gateway.known_catalog().roles().named(user).map(|role| role.oid)
+}
+
+impl Login {
+    /// Without a catalog lease the last known roles decide, so that an operator can go on watching a cluster that has lost its quorum.
+    async fn is_valid(&self, gateway: &Gateway, peer: &Peer) -> Result<bool, SqlError> {
+        if !gateway.may_monitor(&self.user) || role_oid(gateway, &self.user) != Some(self.role_oid) {
+            return Ok(false);
+        }
+        if gateway.lease_age().is_none() {
+            return Ok(true);
+        }
+        match gateway.proof(&applicant(&self.user, &self.database, peer)).await {
+            Ok(proof) => Ok(proof == self.proof),
+            Err(error) if error.sqlstate == SqlState::CANNOT_CONNECT_NOW => Err(error),
+            Err(_) => Ok(false),
+        }
+    }
+}
+
+impl FromRequestParts<Arc<Server>> for Viewer {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, server: &Arc<Server>) -> Result<Viewer, ApiError> {
+        let logged_out = || ApiError::new(StatusCode::UNAUTHORIZED, "log in first");
+        let peer = parts.extensions.get::<Peer>().ok_or_else(logged_out)?;
+        let secrets = secrets(&request_head(&parts.headers, peer)).ok_or_else(logged_out)?;
+        let login = server.console.logins.lock().get(secrets, SystemClock.now().0).cloned().ok_or_else(logged_out)?;
+        let gateway = gateway(server)?.clone();
+        if !login.is_valid(&gateway, peer).await? {
+            server.console.logins.lock().remove(secrets);
+            return Err(ApiError::new(
+                StatusCode::UNAUTHORIZED,
+                "the role or its login rule has changed: log in again",
+            ));
+        }
+        let identity = Identity { user: login.user.clone(), database: login.database.clone(), address: peer.address };
+        Ok(Viewer { gateway, identity })
+    }
+}
+
+#[derive(Deserialize)]
+struct Credentials {
+    user: String,
+    #[serde(default)]
+    password: String,
+    database: String,
+}
+
+/// `POST /api/login`: sets the session cookie and answers with the token.
+pub(super) async fn log_in(
+    State(server): State<Arc<Server>>,
+    Extension(peer): Extension<Peer>,
+    headers: HeaderMap,
+    body: Body,
+) -> Reply {
+    let credentials: Credentials = read_json(body).await?;
+    let (user, from) = (credentials.user.clone(), peer.address);
+    let login = authenticate(&server, &peer, credentials)
+        .await
+        .inspect_err(|error| tracing::info!(%from, reason = error.message, "a console login was refused"))?;
+    tracing::info!(%from, user, "a role has logged in to the console");
+    let [cookie, token] = [(); 2].map(|()| Uuid::new_v4().simple().to_string());
+    let secrets = Secrets { cookie: &cookie, token: &token };
+    server.console.logins.lock().insert(secrets, &user, Arc::new(login), SystemClock.now().0);
+    let set_cookie = request_head(&headers, &peer).set_cookie(Some(&cookie));
+    Ok(([(header::SET_COOKIE, set_cookie)], json(&json!({ "token": token }))?).into_response())
+}
+
+async fn authenticate(server: &Server, peer: &Peer, credentials: Credentials) -> Result<Login, ApiError> {
+    let Credentials { user, password, database } = credentials;
+    if server.door.config().tls_required && !peer.tls {
+        return Err(ApiError::forbidden(
+            "this node accepts no login without TLS; the console gets TLS from --certs-dir",
+        ));
+    }
+    let gateway = gateway(server)?;
+    let proof = gateway.proof(&applicant(&user, &database, peer)).await?;
+    if let Proof::Password(verifier) = &proof {
+        check_password(server, peer, &user, (password, verifier.clone())).await?;
+    }
+    // Opening a session checks LOGIN, CONNECT and the connection limits.
+    sql::run(
+        server,
+        gateway,
+        &Identity { user: user.clone(), database: database.clone(), address: peer.address },
+        sql::Work::Connect,
+    )
+    .await?;
+    let role_oid = role_oid(gateway, &user).filter(|_| gateway.may_monitor(&user));
+    let role_oid = role_oid.ok_or_else(|| ApiError::forbidden("the console needs the privileges of pg_monitor"))?;
+    Ok(Login { user, role_oid, database, proof })
+}
+
+async fn check_password(
+    server: &Server,
+    peer: &Peer,
+    user: &str,
+    (password, verifier): (String, Verifier),
+) -> Result<(), ApiError> {
+    let permit = server.console.password_checks.clone().acquire_owned().await.map_err(ApiError::unavailable)?;
+    // The thread holds the permit, because it goes on when the client hangs up.
+    let (is_right, _) = on_thread(move || (matches_verifier(&password, &verifier), permit)).await;
+    let wait = server.door.throttle().lock().attempt(SystemClock.now(), peer.address.ip(), user, is_right);
+    let too_many = || ApiError::new(StatusCode::TOO_MANY_REQUESTS, "too many failed logins, try again later");
+    SystemClock.sleep(wait.ok_or_else(too_many)?).await;
+    let message = format!("password authentication failed for user \"{user}\"");
+    if is_right { Ok(()) } else { Err(SqlError::new(SqlState::INVALID_PASSWORD, message).into()) }
+}
+
+/// Derives SCRAM's StoredKey from the password (RFC 5802, section 3), and compares it with the verifier's.
+fn matches_verifier(password: &str, verifier: &Verifier) -> bool {
+    if verifier.iterations > ITERATIONS_MAX {
+        return false;
+    }
+    let salted = gen_salted_password(password, &verifier.salt, verifier.iterations);
+    let Ok(mac) = Hmac::<Sha256>::new_from_slice(&salted) else { return false };
+    let stored_key = Sha256::digest(mac.chain_update("Client Key").finalize().into_bytes());
+    // Hashes are compared, so that the time of the comparison reveals nothing about the key.
+    Sha256::digest(stored_key) == Sha256::digest(&verifier.stored_key)
+}
+
+/// `POST /api/logout`.
+pub(super) async fn log_out(
+    State(server): State<Arc<Server>>,
+    Extension(peer): Extension<Peer>,
+    headers: HeaderMap,
+) -> Reply {
+    let head = request_head(&headers, &peer);
+    if let Some(secrets) = secrets(&head) {
+        server.console.logins.lock().remove(secrets);
+    }
+    Ok(([(header::SET_COOKIE, head.set_cookie(None))], json(&json!({}))?).into_response())
+}
+
+/// `GET /api/session`: who is logged in.
+pub(super) async fn current(viewer: Viewer) -> Reply {
+    let Identity { user, database, .. } = &viewer.identity;
+    let version = env!("CARGO_PKG_VERSION");
+    json(&json!({ "user": user, "database": database, "admin": viewer.is_admin(), "version": version }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_is_checked_against_postgresqls_verifier() {
+        let pencil = "SCRAM-SHA-256$4096:j1uwClq3o7JskftfXS0AzQ==$wDceMF7ZhrRHVpQ8j6tes4Ev56tSrCdx8RmAxseFWmU=:\
+                      v+bZGalKcASN9X/wU6D6XqenxD3hwQVt5efgQJkqtVI=";
+        let verifier: Verifier = pencil.parse().unwrap();
+        assert!(matches_verifier("pencil", &verifier));
+        assert!(!matches_verifier("pen", &verifier) && !matches_verifier("", &verifier));
+        assert!(!matches_verifier("pencil", &Verifier { iterations: ITERATIONS_MAX + 1, ..verifier }));
+    }
+}

@@ -1,0 +1,108 @@
+//! The web console's HTTP API, and the background tasks that record its history. The crate `web_console` has the pages and the rules.
+//!
+//! ```text
+//!   request ── guard ── login ─┬─ views, charts   what PD and the nodes report; needs pg_monitor
+//!                              ├─ queries         SQL views and plans, in a session of the role (sql)
+//!                              └─ actions         cancel by SQL; drain, split and move for superusers
+//!   snapshots, sampler         record the heat map, the events and the charts, also while no console is open
+//! ```
+
+mod actions;
+pub mod guard;
+mod login;
+mod queries;
+pub mod reply;
+mod sampler;
+mod snapshots;
+mod sql;
+mod views;
+
+use std::{net::SocketAddr, sync::Arc};
+
+use axum::{
+    Router, middleware,
+    routing::{get, post},
+};
+use parking_lot::Mutex;
+use platform::{channels::Channels, tls::certificate::Subject};
+use tokio::sync::Semaphore;
+use web_console::{history::History, logins::Logins, wire::Sample};
+
+use self::{guard::Site, login::Login, snapshots::Snapshots};
+use crate::process::Server;
+
+/// The number of SQL sessions that the console has open at once. They do not count towards `--max-connections`.
+const SQL_SESSIONS_MAX: usize = 8;
+/// The number of passwords that are hashed at once, so that logins cannot take all cores.
+const PASSWORD_CHECKS_MAX: usize = 2;
+
+/// The client of an HTTP connection.
+#[derive(Clone, Debug)]
+pub struct Peer {
+    /// The client's address.
+    pub address: SocketAddr,
+    /// Whether the connection uses TLS.
+    pub tls: bool,
+    /// The client's verified certificate.
+    pub subject: Option<Subject>,
+}
+
+/// The console's state on one node.
+pub struct Console {
+    logins: Mutex<Logins<Arc<Login>>>,
+    history: Mutex<History>,
+    /// The sample time up to which the other nodes have been asked. Locked while they are asked.
+    collected_ms: tokio::sync::Mutex<u64>,
+    snapshots: tokio::sync::Mutex<Snapshots>,
+    channels: Arc<Channels>,
+    sql_sessions: Arc<Semaphore>,
+    password_checks: Arc<Semaphore>,
+}
+
+impl Console {
+    /// A console without logins or history. It reaches other nodes through `channels`.
+    pub fn new(channels: Arc<Channels>) -> Console {
+        Console {
+            logins: Mutex::default(),
+            history: Mutex::default(),
+            collected_ms: Default::default(),
+            snapshots: Default::default(),
+            channels,
+            sql_sessions: Arc::new(Semaphore::new(SQL_SESSIONS_MAX)),
+            password_checks: Arc::new(Semaphore::new(PASSWORD_CHECKS_MAX)),
+        }
+    }
+
+    /// The samples of a store that are newer than `after_ms`, in milliseconds since 1970.
+    pub fn samples_after(&self, store: u64, after_ms: u64) -> Vec<Sample> {
+        self.history.lock().after(store, after_ms)
+    }
+}
+
+/// Starts the tasks that record the console's history while the node serves.
+pub fn start_recording(server: &Arc<Server>) {
+    server.tasks.run("console sampler", sampler::measure(server.clone()));
+    server.tasks.run("console collector", sampler::collect_regularly(server.clone()));
+    server.tasks.run("console snapshots", snapshots::refresh_regularly(server.clone()));
+}
+
+/// The console's pages and API. The router answers every path that no other route of the port takes.
+pub fn router(server: &Server) -> Router<Arc<Server>> {
+    let site = Site { advertised: server.settings.advertise.as_str().into(), requires_tls: server.tls.is_some() };
+    Router::new()
+        .route("/api/login", post(login::log_in))
+        .route("/api/logout", post(login::log_out))
+        .route("/api/session", get(login::current))
+        .route("/api/cluster", get(views::cluster))
+        .route("/api/region", get(views::region))
+        .route("/api/heat_map", get(views::heat_map))
+        .route("/api/charts", get(views::charts))
+        .route("/api/attention", get(views::attention))
+        .route("/api/sessions", get(queries::sessions))
+        .route("/api/statements", get(queries::statements))
+        .route("/api/jobs", get(queries::jobs))
+        .route("/api/plan", post(queries::plan))
+        .route("/api/action", post(actions::run))
+        .fallback(guard::asset)
+        .layer(middleware::from_fn_with_state(site, guard::protect))
+}

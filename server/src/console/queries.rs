@@ -1,0 +1,163 @@
+//! The parts of the API that read SQL views: sessions, locks, statements, plans and jobs.
+
+use std::sync::Arc;
+
+use axum::{body::Body, extract::State};
+use serde::Deserialize;
+use web_console::attention::{Activity, LOCK_WAIT_SECONDS, TRANSACTION_MINUTES};
+
+use super::{
+    login::Viewer,
+    reply::{ApiError, Reply, json, json_text, read_json},
+    sql::{self, Identity, Work},
+};
+use crate::process::Server;
+
+/// The maximum number of rows of a list.
+const ROWS_MAX: usize = 500;
+/// `flaredb.statements` keeps 1,024 bytes of a text and cuts between characters, so a text of this length may be incomplete.
+const CUT_TEXT_BYTES: usize = 1_021;
+/// The first words of the statements that have a plan.
+const PLANNED_COMMANDS: [&str; 8] = ["select", "insert", "update", "delete", "merge", "with", "values", "table"];
+
+/// Sessions that wait for a lock come first, then those in a transaction, so that the row limit cuts off idle sessions.
+const SESSIONS: &str = "\
+    SELECT pid, usename, datname, application_name, client_addr, state, wait_event_type, wait_event, left(query, 1024) AS query, \
+      extract(epoch FROM now() - xact_start) AS transaction_seconds, extract(epoch FROM now() - query_start) AS statement_seconds, \
+      CASE WHEN wait_event_type = 'Lock' THEN pg_blocking_pids(pid) END AS blocked_by \
+    FROM pg_stat_activity WHERE pid <> pg_backend_pid() \
+    ORDER BY wait_event_type IS DISTINCT FROM 'Lock', xact_start NULLS LAST, pid";
+
+const LOCK_WAITS: &str = "SELECT pid, table_name, left(\"row\", 200) AS key, mode FROM flaredb.locks WHERE NOT granted";
+
+/// A query id is sent as text, because JavaScript's numbers have only 53 bits.
+const STATEMENTS: &str = "\
+    SELECT query_id::text, role_oid::int8, database_oid::int8, pg_get_userbyid(role_oid) AS role, datname, query, calls, rows, \
+      total_ms, mean_ms, max_ms \
+    FROM flaredb.statements LEFT JOIN pg_database d ON d.oid = database_oid ORDER BY total_ms DESC";
+
+const JOBS: &str = "\
+    SELECT store_id, kind, table_name, state, done, total, unit, failures, left(last_error, 1024) AS last_error, \
+      extract(epoch FROM started) * 1000 AS started_ms, extract(epoch FROM coalesce(finished, now()) - started) AS seconds \
+    FROM flaredb.jobs ORDER BY finished DESC NULLS FIRST";
+
+/// The row estimate of the table serves as the total of a command, except for COPY FROM.
+const COMMANDS: &str = "\
+    SELECT pid, p.datname, command, relname, done, CASE WHEN command <> 'COPY FROM' AND reltuples > 0 THEN reltuples END AS total \
+    FROM (SELECT pid, datname, command, relid, tuples_done AS done FROM pg_stat_progress_create_index \
+      UNION ALL SELECT pid, datname, command, relid, heap_tuples_written FROM pg_stat_progress_cluster \
+      UNION ALL SELECT pid, datname, command, relid, tuples_processed FROM pg_stat_progress_copy) p \
+    LEFT JOIN pg_class c ON c.oid = relid ORDER BY pid";
+
+/// Runs a query that returns one value.
+pub(super) async fn value(server: &Server, viewer: &Viewer, query: String) -> Result<String, ApiError> {
+    Ok(sql::run(server, &viewer.gateway, &viewer.identity, Work::Query(query)).await?.concat())
+}
+
+/// Answers with a JSON object that has the rows of each query under the query's name.
+async fn lists(server: &Server, viewer: &Viewer, queries: &[(&str, &str)]) -> Reply {
+    let member = |(name, query): &(&str, &str)| {
+        format!("'{name}', (SELECT coalesce(json_agg(r), '[]') FROM ({query} LIMIT {ROWS_MAX}) r)")
+    };
+    let members = Vec::from_iter(queries.iter().map(member)).join(", ");
+    value(server, viewer, format!("SELECT json_build_object({members})")).await.map(json_text)
+}
+
+/// `GET /api/sessions`.
+pub(super) async fn sessions(State(server): State<Arc<Server>>, viewer: Viewer) -> Reply {
+    lists(&server, &viewer, &[("sessions", SESSIONS), ("waits", LOCK_WAITS)]).await
+}
+
+/// `GET /api/statements`.
+pub(super) async fn statements(State(server): State<Arc<Server>>, viewer: Viewer) -> Reply {
+    lists(&server, &viewer, &[("statements", STATEMENTS)]).await
+}
+
+/// `GET /api/jobs`.
+pub(super) async fn jobs(State(server): State<Arc<Server>>, viewer: Viewer) -> Reply {
+    lists(&server, &viewer, &[("jobs", JOBS), ("commands", COMMANDS)]).await
+}
+
+/// Counts the sessions and jobs that need attention.
+pub(super) async fn activity(server: &Server, viewer: &Viewer) -> Result<Activity, ApiError> {
+    let query = format!(
+        "SELECT json_build_object(\
+           'blocked', count(*) FILTER (WHERE wait_event_type = 'Lock' \
+             AND extract(epoch FROM now() - query_start) > {LOCK_WAIT_SECONDS}), \
+           'old_transactions', count(*) FILTER (WHERE extract(epoch FROM now() - xact_start) > 60 * {TRANSACTION_MINUTES}), \
+           'failing_jobs', (SELECT count(*) FROM flaredb.jobs WHERE state = 'retrying')) \
+         FROM pg_stat_activity"
+    );
+    serde_json::from_str(&value(server, viewer, query).await?).map_err(ApiError::unavailable)
+}
+
+/// A row of `flaredb.statements`. The browser never sends a statement's text.
+#[derive(Deserialize)]
+struct StatementKey {
+    role_oid: u32,
+    database_oid: u32,
+    query_id: String,
+}
+
+#[derive(Deserialize)]
+struct Statement {
+    role: String,
+    database: String,
+    query: String,
+}
+
+/// `POST /api/plan`: the generic plan of a recorded statement.
+///
+/// The planner evaluates immutable functions, and the statement's author may have written them. So the plan is made in a session of the
+/// author's role and never of the viewer's. A plan can contain what those functions return, so only that role and superusers get it.
+pub(super) async fn plan(State(server): State<Arc<Server>>, viewer: Viewer, body: Body) -> Reply {
+    let StatementKey { role_oid, database_oid, query_id } = read_json(body).await?;
+    let query_id: i64 = query_id.parse().map_err(ApiError::bad_request)?;
+    let lookup = format!(
+        "SELECT json_build_object('role', rolname, 'database', datname, 'query', query) \
+         FROM flaredb.statements JOIN pg_roles r ON r.oid = role_oid JOIN pg_database d ON d.oid = database_oid \
+         WHERE role_oid::int8 = {role_oid} AND database_oid::int8 = {database_oid} AND query_id::text = '{query_id}'"
+    );
+    let Statement { role, database, query } = serde_json::from_str(&value(&server, &viewer, lookup).await?)
+        .map_err(|_| ApiError::bad_request("the statement, its role or its database no longer exists"))?;
+    if role != viewer.identity.user && !viewer.is_admin() {
+        return Err(ApiError::forbidden("only superusers and the statement's own role see its plan"));
+    }
+    check_plannable(&query).map_err(ApiError::bad_request)?;
+    let author = Identity { user: role, database, address: viewer.identity.address };
+    // Status 401 would log the viewer out, although it is the author who may not log in.
+    let lines = sql::run(&server, &viewer.gateway, &author, Work::Plan(query)).await;
+    json(&serde_json::json!({ "plan": lines.map_err(|error| ApiError::bad_request(error.message))? }))
+}
+
+fn check_plannable(statement: &str) -> Result<(), &'static str> {
+    if statement.len() >= CUT_TEXT_BYTES {
+        return Err("only the beginning of this statement's text was kept");
+    }
+    let mut rest = statement;
+    loop {
+        rest = rest.trim_start_matches(|c: char| c.is_whitespace() || c == '(');
+        let comment_end =
+            [("/*", "*/"), ("--", "\n")].iter().find_map(|(open, close)| rest.strip_prefix(open)?.split_once(close));
+        let Some((_, after)) = comment_end else { break };
+        rest = after;
+    }
+    let command = rest.split(|c: char| !c.is_ascii_alphabetic()).next().unwrap_or_default();
+    let is_planned = PLANNED_COMMANDS.iter().any(|planned| planned.eq_ignore_ascii_case(command));
+    if is_planned { Ok(()) } else { Err("this kind of statement has no plan") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_complete_queries_and_writes_are_planned() {
+        for statement in ["SELECT $1", "/* app */ -- note\n (select 1)", "UPDATE t SET a = $1"] {
+            assert_eq!(check_plannable(statement), Ok(()), "{statement}");
+        }
+        for statement in ["", "/* select", "ANALYZE t", "EXPLAIN ANALYZE SELECT 1", &"SELECT 1".repeat(200)] {
+            assert!(check_plannable(statement).is_err(), "{statement}");
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Measures this node for the charts, and collects the samples of the other nodes.
+//!
+//! Every node collects also while no console is open, so that the charts keep the history of a node that has died.
+
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use futures::{StreamExt, stream};
+use kv::{Clock, Instant, MonotonicClock};
+use platform::clock::{SystemClock, cpu_probe, on_thread};
+use prometheus::core::Metric;
+use tokio::time::timeout;
+use web_console::{
+    history::SAMPLE_MS,
+    wire::{ListSamplesRequest, Sample, samples_client::SamplesClient},
+};
+
+use crate::{memory, pgwire::Phase, process::Server};
+
+/// A sample is asked for so long after its time, when its node has taken it. In milliseconds.
+const SAMPLE_DELAY_MS: u64 = 500;
+/// The time between two collections while no console is open.
+const COLLECT_PAUSE: Duration = Duration::from_secs(15);
+/// A node that does not answer in this time is asked for the same samples again later.
+const NODE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The number of nodes that are asked at once.
+const CONCURRENT_CALLS: usize = 32;
+
+/// The counters of a node at one time.
+struct Totals {
+    at: Instant,
+    statements: u64,
+    errors: u64,
+    /// The statements in each bucket, and then those above the last bound.
+    latency_counts: Vec<u64>,
+    cpu: Duration,
+    written_bytes: u64,
+}
+
+impl Totals {
+    fn read(server: &Server, cpu: &node::CpuProbe) -> Totals {
+        let counters = server.door.counters();
+        let metric = counters.statement_seconds.metric();
+        let histogram = metric.get_histogram();
+        let cumulative = histogram.get_bucket().iter().map(|bucket| bucket.get_cumulative_count());
+        let cumulative = cumulative.chain([histogram.get_sample_count()]);
+        Totals {
+            at: SystemClock.now(),
+            statements: counters.statements.load(Ordering::Relaxed),
+            errors: counters.errors.load(Ordering::Relaxed),
+            latency_counts: cumulative
+                .scan(0, |below, n| Some(n.saturating_sub(std::mem::replace(below, n))))
+                .collect(),
+            cpu: cpu(),
+            written_bytes: written_bytes().unwrap_or(0),
+        }
+    }
+
+    /// A sample with the growth of the counters since `before`.
+    fn since(&self, before: &Totals) -> Sample {
+        let growth = |(now, before): (&u64, &u64)| u32::try_from(now.saturating_sub(*before)).unwrap_or(u32::MAX);
+        Sample {
+            interval_ms: self.at.since(before.at).as_millis() as u64,
+            statements: self.statements.saturating_sub(before.statements),
+            errors: self.errors.saturating_sub(before.errors),
+            latency_counts: self.latency_counts.iter().zip(&before.latency_counts).map(growth).collect(),
+            cpu_us: self.cpu.saturating_sub(before.cpu).as_micros() as u64,
+            written_bytes: self.written_bytes.saturating_sub(before.written_bytes),
+            ..Sample::default()
+        }
+    }
+}
+
+/// The bytes that this process has sent to disks, if the kernel counts them.
+fn written_bytes() -> Option<u64> {
+    let counters = std::fs::read_to_string("/proc/self/io").ok()?;
+    counters.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse().ok())
+}
+
+/// Takes a sample of this node at each multiple of [`SAMPLE_MS`], until the node drains.
+pub(super) async fn measure(server: Arc<Server>) {
+    let cpu = cpu_probe();
+    let mut before = Totals::read(&server, &cpu);
+    while server.door.phase() == Phase::Serving {
+        SystemClock.sleep(Duration::from_millis(SAMPLE_MS - SystemClock.wall_ms() % SAMPLE_MS)).await;
+        let at_ms = (SystemClock.wall_ms() + SAMPLE_MS / 2) / SAMPLE_MS * SAMPLE_MS;
+        let (totals, data_dir) = (Totals::read(&server, &cpu), server.settings.data_dir.clone());
+        let disk = on_thread(move || rustix::fs::statvfs(&data_dir)).await;
+        let sample = Sample {
+            at_ms,
+            sessions: server.door.open_sessions() as u64,
+            resident_bytes: memory::resident_bytes() as u64,
+            memory_limit_bytes: server.settings.memory.bytes() as u64,
+            disk_available_bytes: disk.map_or(0, |disk| disk.f_bavail.saturating_mul(disk.f_frsize)),
+            ..totals.since(&before)
+        };
+        before = totals;
+        if let Some(store) = server.node.store() {
+            let mut history = server.console.history.lock();
+            history.push(store.0, sample);
+            history.expire(at_ms);
+        }
+    }
+}
+
+/// Collects the samples of the other nodes until this node drains.
+pub(super) async fn collect_regularly(server: Arc<Server>) {
+    while server.door.phase() == Phase::Serving {
+        SystemClock.sleep(COLLECT_PAUSE).await;
+        collect(&server).await;
+    }
+}
+
+/// Asks the other nodes for their new samples, at most once for each sample time. Returns the time of the newest complete samples.
+pub(super) async fn collect(server: &Server) -> u64 {
+    let mut collected_ms = server.console.collected_ms.lock().await;
+    let due_ms = SystemClock.wall_ms().saturating_sub(SAMPLE_DELAY_MS) / SAMPLE_MS * SAMPLE_MS;
+    if *collected_ms != due_ms {
+        let snapshot = server.console.snapshots.lock().await.latest.clone();
+        let own = server.node.store().map(|store| store.0);
+        let others = snapshot.stores.iter().filter(|store| Some(store.id) != own && !store.is_unreachable());
+        let calls: Vec<_> = others.map(|store| collect_from(server, store.id, store.address.as_str().into())).collect();
+        stream::iter(calls).buffer_unordered(CONCURRENT_CALLS).count().await;
+        *collected_ms = due_ms;
+    }
+    due_ms
+}
+
+/// A node that does not answer has a gap in the charts; the console reports the node itself elsewhere.
+async fn collect_from(server: &Server, store: u64, address: Arc<str>) -> Option<()> {
+    let console = &server.console;
+    let after_ms = console.history.lock().latest(store).map_or(0, |sample| sample.at_ms);
+    let mut client = SamplesClient::new(console.channels.to(&address).ok()?);
+    let answer = timeout(NODE_TIMEOUT, client.list(ListSamplesRequest { after_ms })).await.ok()?.ok()?;
+    let mut history = console.history.lock();
+    answer.into_inner().samples.into_iter().for_each(|sample| history.push(store, sample));
+    Some(())
+}

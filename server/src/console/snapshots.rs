@@ -1,0 +1,106 @@
+//! Fetches snapshots of the cluster from PD. All consoles of a node share them, so PD's load does not grow with the number of viewers.
+
+use std::{sync::Arc, time::Duration};
+
+use kv::{Clock, Instant, MonotonicClock, Pd as _};
+use platform::clock::SystemClock;
+use proto::{
+    KeyRange,
+    wire::{OperatorStatus, OperatorsRequest},
+};
+use session::catalog::{CatalogSnapshot, Table};
+use tokio::{sync::MutexGuard, time::timeout};
+use web_console::{
+    cluster::{Snapshot, TableNames},
+    events::EventLog,
+    heat_map::{COLUMN_MS, HeatMap},
+};
+
+use crate::{pgwire::Phase, process::Server};
+
+/// The number of regions in one request to PD.
+const PAGE_REGIONS: u32 = 1_000;
+/// How long one request to PD may take. After that the console shows the previous snapshot, and says so.
+const PD_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The latest snapshot, and what has been recorded from the earlier ones.
+#[derive(Default)]
+pub(super) struct Snapshots {
+    pub latest: Arc<Snapshot>,
+    /// Why the last attempt to fetch a snapshot failed.
+    pub error: Option<String>,
+    pub events: EventLog,
+    pub heat_map: HeatMap,
+    attempted: Option<Instant>,
+}
+
+/// The snapshots, after a refresh if the latest one is due for it.
+pub(super) async fn current(server: &Server) -> MutexGuard<'_, Snapshots> {
+    // Without the margin, a page that polls at the refresh interval would get a new snapshot only every second time.
+    refreshed(server, |snapshot| snapshot.refresh_ms() * 9 / 10).await
+}
+
+/// Keeps the heat map and the events up to date while no console is open.
+pub(super) async fn refresh_regularly(server: Arc<Server>) {
+    loop {
+        SystemClock.sleep(Duration::from_millis(COLUMN_MS - SystemClock.wall_ms() % COLUMN_MS)).await;
+        if server.door.phase() != Phase::Serving {
+            return;
+        }
+        drop(refreshed(&server, |snapshot| snapshot.background_refresh_ms() - COLUMN_MS / 2).await);
+    }
+}
+
+async fn refreshed(server: &Server, age_max_ms: fn(&Snapshot) -> u64) -> MutexGuard<'_, Snapshots> {
+    let mut state = server.console.snapshots.lock().await;
+    let age_max = Duration::from_millis(age_max_ms(&state.latest));
+    if state.attempted.is_some_and(|attempted| SystemClock.now().since(attempted) < age_max) {
+        return state;
+    }
+    match fetch(server).await {
+        Ok((snapshot, operators)) => {
+            state.events.record(&snapshot, &operators);
+            state.heat_map.record(&snapshot);
+            (state.latest, state.error) = (Arc::new(snapshot), None);
+        }
+        Err(reason) => state.error = Some(reason),
+    }
+    state.attempted = Some(SystemClock.now());
+    state
+}
+
+async fn ask<T>(call: impl Future<Output = Result<T, kv::PdError>>) -> Result<T, String> {
+    timeout(PD_TIMEOUT, call).await.map_err(|_| "PD does not answer")?.map_err(|error| error.to_string())
+}
+
+async fn fetch(server: &Server) -> Result<(Snapshot, Vec<OperatorStatus>), String> {
+    let gateway = server.door.gateway.get().ok_or("this node has not found its cluster yet")?;
+    let pd = server.node.pd_client();
+    let status = ask(pd.cluster_status()).await?;
+    let (mut regions, mut rest) = (Vec::new(), KeyRange::default());
+    loop {
+        let page = ask(pd.regions(&rest, PAGE_REGIONS)).await?;
+        let end = page.last().and_then(|last| Some(last.region.as_ref()?.range.as_ref()?.end_key.clone()));
+        regions.extend(page);
+        match end {
+            Some(end) if end > rest.start => rest.start = end,
+            _ => break,
+        }
+    }
+    let operators = ask(pd.operators(OperatorsRequest { id: 0, finished: true, region_id: 0 })).await?.operators;
+    let tables = table_names(&gateway.known_catalog());
+    Ok((Snapshot::new(SystemClock.wall_ms(), &status, regions, &tables), operators))
+}
+
+/// The tables of all databases.
+pub(super) fn table_names(catalog: &CatalogSnapshot) -> TableNames {
+    let databases: Vec<_> = catalog.databases().collect();
+    let name = |table: &Table| {
+        let schema_in = |id| session::catalog::database::own(id, &table.schema);
+        let (database, schema) = databases.iter().find_map(|database| Some((database, schema_in(database.id)?)))?;
+        let is_first = database.id == session::catalog::database::FIRST;
+        let name = if is_first { table.shown_name() } else { format!("{}.{schema}.{}", database.name, table.name) };
+        Some((table.storage_id, name))
+    };
+    TableNames::new(catalog.tables().filter_map(name))
+}

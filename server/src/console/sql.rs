@@ -1,0 +1,125 @@
+//! Runs the console's SQL in a short session of a role, so that the role's privileges decide what the console shows.
+
+use std::{net::SocketAddr, sync::Arc, time::Duration};
+
+use bytes::{Buf, BytesMut};
+use futures::FutureExt;
+use session::{Gateway, Session, SqlError, SqlResult, Startup, Step, catalog::learned, thread::SessionThread};
+use tokio::{sync::oneshot, time::timeout};
+
+use super::reply::ApiError;
+use crate::process::Server;
+
+/// A request waits so long for its session and its result.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+/// The maximum size of a result, in bytes. The console's queries limit their rows and texts to stay below it.
+const RESULT_BYTES_MAX: usize = 8 << 20;
+
+/// The settings of every session of the console. They override the defaults of the role and of the database.
+const SETTINGS: [(&str, &str); 6] = [
+    ("application_name", "FlareDB console"),
+    ("client_encoding", "UTF8"),
+    ("default_transaction_isolation", "read committed"),
+    ("default_transaction_read_only", "on"),
+    ("role", "none"),
+    ("statement_timeout", "10s"),
+];
+
+/// Whose session is opened.
+#[derive(Clone, Debug)]
+pub(super) struct Identity {
+    pub user: String,
+    pub database: String,
+    pub address: SocketAddr,
+}
+
+/// What a session is opened for.
+pub(super) enum Work {
+    /// Nothing but the checks of a new session.
+    Connect,
+    /// A query of the console's own with one column. Its names resolve in `pg_catalog`, so that no user's function takes their place.
+    Query(String),
+    /// The generic plan of a statement whose text is not trusted.
+    Plan(String),
+}
+
+/// Returns the values of the result's only column.
+pub(super) async fn run(
+    server: &Server,
+    gateway: &Arc<Gateway>,
+    identity: &Identity,
+    work: Work,
+) -> Result<Vec<String>, ApiError> {
+    let own = match work {
+        Work::Plan(_) => ("plan_cache_mode", "force_generic_plan"),
+        Work::Connect | Work::Query(_) => ("search_path", "pg_catalog"),
+    };
+    let startup = Startup {
+        user: identity.user.clone(),
+        database: identity.database.clone(),
+        parameters: SETTINGS.into_iter().chain([own]).map(|(name, value)| (name.into(), value.into())).collect(),
+        client_address: identity.address.to_string(),
+    };
+    let answer = async {
+        let permit = server.console.sql_sessions.clone().acquire_owned().await.map_err(ApiError::unavailable)?;
+        let (gateway, (sender, result)) = (gateway.clone(), oneshot::channel());
+        // A task of its own closes the session in good order, even when the browser hangs up.
+        server.tasks.run("console SQL", async move {
+            let result = SessionThread::default().run(in_session(gateway, startup, work).boxed()).await;
+            drop((permit, sender.send(result)));
+        });
+        Ok(result.await.map_err(|_| ApiError::unavailable("the SQL session ended without an answer"))??)
+    };
+    timeout(REQUEST_TIMEOUT, answer).await.map_err(|_| ApiError::unavailable("SQL did not answer in time"))?
+}
+
+async fn in_session(gateway: Arc<Gateway>, startup: Startup, work: Work) -> SqlResult<Vec<String>> {
+    let mut session = gateway.connect(startup)?;
+    let database = session.backend().database.id;
+    let work = async move {
+        let result = match work {
+            Work::Connect => Ok(Vec::new()),
+            Work::Query(query) => fetch(&mut session, &query).await,
+            Work::Plan(statement) => explain(&mut session, &statement).await,
+        };
+        session.close().await;
+        result
+    };
+    learned::in_session(database, work.boxed()).await
+}
+
+async fn fetch(session: &mut Session, query: &str) -> SqlResult<Vec<String>> {
+    session.simple(query).boxed().await?;
+    let (mut values, mut bytes) = (Vec::new(), 0);
+    while let Some(step) = session.next().boxed().await? {
+        let Step::Rows(batch) = step else { continue };
+        for row in 0..batch.len() {
+            let mut encoded = BytesMut::new();
+            batch.encode_row(row, &[], &mut encoded)?;
+            // A DataRow's body begins with the number of columns and the length of the first value.
+            encoded.advance(encoded.len().min(size_of::<i16>() + size_of::<i32>()));
+            bytes += encoded.len();
+            if bytes > RESULT_BYTES_MAX {
+                return Err(SqlError::unavailable("the result is too large for the console"));
+            }
+            values.push(String::from_utf8_lossy(&encoded).into_owned());
+        }
+    }
+    Ok(values)
+}
+
+/// The statement's text is never joined with other SQL. It goes through Parse, which takes exactly one statement and executes none.
+/// The transaction is read-only, and is rolled back when the session closes.
+async fn explain(session: &mut Session, statement: &str) -> SqlResult<Vec<String>> {
+    fetch(session, "BEGIN READ ONLY").await?;
+    session.parse("explained", statement, &[]).boxed().await?;
+    let parameters = session.describe_statement("explained").await?.param_oids.len();
+    if parameters == 0 {
+        return fetch(session, "EXPLAIN EXECUTE explained").await;
+    }
+    let mut lines =
+        fetch(session, &format!("EXPLAIN EXECUTE explained({})", vec!["NULL"; parameters].join(", "))).await?;
+    // These lines name the keys and regions that the NULL arguments lead to, which says nothing about the statement.
+    lines.retain(|line| !["No keys", "Point: ", "Region "].iter().any(|start| line.trim_start().starts_with(start)));
+    Ok(lines)
+}

@@ -1,0 +1,104 @@
+//! The parts of the API that show what PD and the nodes report: the map, the heat map, the charts and the findings.
+
+use std::{collections::VecDeque, sync::Arc};
+
+use axum::{
+    extract::State,
+    http::{StatusCode, Uri},
+};
+use proto::keyspace;
+use serde::Serialize;
+use serde_json::json;
+use session::catalog::CatalogSnapshot;
+use table::codec::key_text::shown_border;
+use web_console::{RETENTION_MS, attention, chart, cluster::Snapshot, events::Event, history::Window};
+
+use super::{
+    login::Viewer,
+    queries,
+    reply::{ApiError, Reply, json, parameter},
+    sampler, snapshots,
+};
+use crate::process::Server;
+
+/// The maximum number of charts in one request.
+const CHARTS_MAX: usize = 8;
+/// The maximum number of table names in the details of a region.
+const REGION_TABLES_MAX: usize = 20;
+
+#[derive(Serialize)]
+struct ClusterReply<'a> {
+    /// `None` when the page has this snapshot already.
+    snapshot: Option<&'a Snapshot>,
+    events: Option<&'a VecDeque<Event>>,
+    error: Option<&'a str>,
+    refresh_ms: u64,
+}
+
+/// `GET /api/cluster?known=AT_MS`.
+pub(super) async fn cluster(State(server): State<Arc<Server>>, _: Viewer, uri: Uri) -> Reply {
+    let state = snapshots::current(&server).await;
+    let is_new = parameter(&uri, "known") != Some(state.latest.at_ms);
+    json(&ClusterReply {
+        snapshot: is_new.then_some(&*state.latest),
+        events: is_new.then(|| state.events.events()),
+        error: state.error.as_deref(),
+        refresh_ms: state.latest.refresh_ms(),
+    })
+}
+
+/// `GET /api/region?id=ID`: the borders and the tables of a region.
+pub(super) async fn region(State(server): State<Arc<Server>>, viewer: Viewer, uri: Uri) -> Reply {
+    let (snapshot, id) = (snapshots::current(&server).await.latest.clone(), parameter(&uri, "id"));
+    let region = snapshot.regions.iter().find(|region| Some(region.id) == id);
+    let region = region.ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, "no such region"))?;
+    let catalog = viewer.gateway.known_catalog();
+    let tables = snapshots::table_names(&catalog);
+    json(&json!({
+        "start": border(&catalog, &region.range.start),
+        "end": border(&catalog, &region.range.end),
+        "tables": Vec::from_iter(tables.within(&region.range).take(REGION_TABLES_MAX)),
+        "violations": region.violations,
+    }))
+}
+
+/// A border as `flaredb.regions` shows it, or in hexadecimal outside of tables.
+fn border(catalog: &CatalogSnapshot, key: &[u8]) -> String {
+    let prefix = |storage_id| keyspace::table_prefix(keyspace::SQL_KEYSPACE, storage_id);
+    match catalog.tables().find(|table| key.starts_with(&prefix(table.storage_id))) {
+        Some(table) if key.len() > keyspace::PREFIX_LEN => shown_border(table, key),
+        Some(table) => format!("start of {}", table.name),
+        None => hex::encode(key),
+    }
+}
+
+/// `GET /api/heat_map`.
+pub(super) async fn heat_map(State(server): State<Arc<Server>>, _: Viewer) -> Reply {
+    let state = snapshots::current(&server).await;
+    json(&state.heat_map.grid(&state.latest))
+}
+
+/// `GET /api/charts?names=NAME,NAME&window_ms=N&width=PIXELS`.
+pub(super) async fn charts(State(server): State<Arc<Server>>, _: Viewer, uri: Uri) -> Reply {
+    let window = Window::new(sampler::collect(&server).await, parameter(&uri, "window_ms").unwrap_or(RETENTION_MS));
+    let names: String = parameter(&uri, "names").unwrap_or_default();
+    let charts: Option<Vec<_>> = {
+        let history = server.console.history.lock();
+        names.split(',').take(CHARTS_MAX).map(|name| chart::chart(name, &history, window)).collect()
+    };
+    let mut charts = charts.ok_or_else(|| ApiError::bad_request("no such chart"))?;
+    let width = parameter(&uri, "width").unwrap_or_default();
+    charts.iter_mut().try_for_each(|chart| chart.render(window, width)).map_err(ApiError::unavailable)?;
+    json(&json!({ "window": window, "charts": charts }))
+}
+
+/// `GET /api/attention`.
+pub(super) async fn attention(State(server): State<Arc<Server>>, viewer: Viewer) -> Reply {
+    let activity = match viewer.gateway.lease_age() {
+        Some(_) => queries::activity(&server, &viewer).await.map_err(|error| error.message),
+        None => Err("this node is cut off from PD".to_owned()),
+    };
+    let snapshot = snapshots::current(&server).await.latest.clone();
+    let findings = attention::findings(&snapshot, &server.console.history.lock(), activity);
+    json(&findings)
+}

@@ -1,0 +1,14 @@
+//! The service through which other nodes fetch this node's samples for the console's charts.
+
+use tonic::{Request, Response, async_trait};
+use web_console::wire::{ListSamplesRequest, ListSamplesResponse, samples_server::Samples};
+
+use super::services::{Answer, Services};
+
+#[async_trait]
+impl Samples for Services {
+    async fn list(&self, request: Request<ListSamplesRequest>) -> Answer<ListSamplesResponse> {
+        let own = self.node.store().map(|store| self.console.samples_after(store.0, request.get_ref().after_ms));
+        Ok(Response::new(ListSamplesResponse { samples: own.unwrap_or_default() }))
+    }
+}

@@ -1,0 +1,222 @@
+"""Scenarios for the console in Debian's Chromium, run by browser.rs: browser.py SCENARIO NODES_AS_JSON."""
+
+import concurrent.futures
+import json
+import os
+import shutil
+import signal
+import sys
+
+import psycopg
+from selenium import webdriver
+from selenium.common.exceptions import StaleElementReferenceException, TimeoutException
+from selenium.webdriver.chrome.service import Service
+from selenium.webdriver.common.by import By
+from selenium.webdriver.support.ui import WebDriverWait
+
+DEADLINE_SECONDS = 60
+PASSWORD = "pencil"
+# Harmless markup. If a page parsed it, the page would have an element <u>.
+MARKUP = "<u>x</u>"
+
+
+class Console:
+    """A browser on the console of one node."""
+
+    def __init__(self, node):
+        options = webdriver.ChromeOptions()
+        for flag in ("--headless=new", "--window-size=1440,900", "--no-proxy-server", "--disable-dev-shm-usage", "--disable-gpu"):
+            options.add_argument(flag)
+        if os.geteuid() == 0:
+            options.add_argument("--no-sandbox")  # Chromium's sandbox refuses to run as root.
+        options.set_capability("goog:loggingPrefs", {"browser": "SEVERE"})
+        self.url = f"http://{node['http']}/"
+        self.driver = webdriver.Chrome(service=Service(shutil.which("chromedriver")), options=options)
+
+    def text(self, selector):
+        return self.driver.execute_script("return document.querySelector(arguments[0])?.innerText ?? ''", selector)
+
+    def until(self, what, condition):
+        wait = WebDriverWait(self.driver, DEADLINE_SECONDS, 0.2, [StaleElementReferenceException])
+        try:
+            return wait.until(lambda _: condition())
+        except TimeoutException:
+            raise AssertionError(f"{what}: not within {DEADLINE_SECONDS} s. The page says:\n{self.text('body')}") from None
+
+    def expect(self, selector, text):
+        self.until(f"{selector} shows {text!r}", lambda: text in self.text(selector))
+
+    def click(self, label, within="//*"):
+        """Clicks a button or a link. `within` is an XPath."""
+        path = f"{within}//*[(self::button or self::a) and text()='{label}']"
+        self.until(f"{label} is clicked", lambda: self.driver.find_element(By.XPATH, path).click() or True)
+
+    def log_in(self, user="postgres", password=PASSWORD):
+        self.driver.get(self.url)
+        self.until("the login form", lambda: self.driver.find_element(By.NAME, "user")).send_keys(user)
+        self.driver.find_element(By.NAME, "password").send_keys(password)
+        self.click("Log in")
+
+    def check_log(self):
+        """Fails after an exception in a script or a violation of the content security policy. Refused requests are expected."""
+        errors = [entry for entry in self.driver.get_log("browser") if entry["source"] != "network"]
+        assert not errors, errors
+
+
+def connect(node):
+    return psycopg.connect(node["dsn"], password=PASSWORD, autocommit=True)
+
+
+def failover(console, nodes, sql):
+    stores = dict(sql.execute("SELECT address, store_id FROM flaredb.stores").fetchall())
+
+    def leaders(node):
+        words = console.text(f"#lane-{stores[node['grpc']]} .muted").split()
+        return int(words[0]) if words else 0
+
+    console.log_in()
+    console.expect(".figures", "3 of 3")
+    victim = nodes[1]
+    # Region 2 is led by the victim for certain, whatever PD's balancing has done so far.
+    console.driver.get(f"{console.url}#regions/2")
+    row = f"//*[@id='region']//tr[contains(., 'Store {stores[victim['grpc']]}')]"
+    console.expect("#region", "leader")
+    if console.driver.find_elements(By.XPATH, f"{row}//button"):
+        console.click("Make leader", row)
+    console.until("the victim leads", lambda: console.driver.find_element(By.XPATH, f"{row}//*[text()='leader']"))
+    console.click("Overview")
+    console.until("the map shows its leaders", lambda: leaders(victim) > 0)
+
+    os.kill(victim["pid"], signal.SIGKILL)
+    console.expect("#attention", f"Store {stores[victim['grpc']]} is disconnected")
+    console.expect("#attention", "under-replicated")
+    console.expect(".figures", "2 of 3")
+    regions = sql.execute("SELECT count(*) FROM flaredb.regions").fetchone()[0]
+    console.until("the others lead all regions", lambda: leaders(victim) == 0 and leaders(nodes[0]) + leaders(nodes[2]) == regions)
+    console.expect("#events", f"moved from store {stores[victim['grpc']]} to store")
+
+
+def blocked_statement(console, nodes, sql):
+    sql.execute("CREATE TABLE accounts (id int PRIMARY KEY, balance int)")
+    sql.execute("INSERT INTO accounts VALUES (7, 0)")
+    sql.execute("BEGIN")
+    sql.execute("UPDATE accounts SET balance = 1 WHERE id = 7")
+    waiter = connect(nodes[0])
+    waiter.execute(f"SET statement_timeout = '{3 * DEADLINE_SECONDS}s'")
+    blocked = concurrent.futures.ThreadPoolExecutor().submit(waiter.execute, "UPDATE accounts SET balance = 2 WHERE id = 7")
+
+    console.log_in()
+    console.click("1 statement is blocked for over 5 s")
+    console.expect(".wait.blocked", f"on accounts (7), blocked by {sql.info.backend_pid}")
+    console.expect(".wait.blocked", "SET balance = 2")
+    console.click("Cancel", "//*[@id='waits']")
+    console.click("Cancel statement", "//dialog")
+    error = blocked.exception(DEADLINE_SECONDS)
+    assert isinstance(error, psycopg.errors.QueryCanceled) and "user request" in str(error), error
+    console.expect("#waits", "No session waits")
+    sql.execute("COMMIT")
+
+
+def refusals(console, _nodes, sql):
+    sql.execute(f"CREATE USER ann PASSWORD '{PASSWORD}'")
+    console.log_in("ann", "wrong")
+    console.expect(".error", "password authentication failed")
+    console.log_in("ann")
+    console.expect(".error", "needs the privileges of pg_monitor")
+
+    sql.execute("GRANT pg_monitor TO ann")
+    console.log_in("ann")
+    console.click("Stores")
+    console.expect("#stores", "Store 1")
+    assert "Drain" not in console.text("#stores")
+    sql.execute("REVOKE pg_monitor FROM ann")
+    console.expect(".login", "Your login has ended")
+
+
+def hostile_names(console, nodes, sql):
+    sql.execute("CREATE EXTENSION pg_stat_statements")
+    sql.execute(f"""CREATE USER "{MARKUP}" SUPERUSER PASSWORD '{PASSWORD}'""")
+    other = psycopg.connect(nodes[0]["dsn"], user=MARKUP, password=PASSWORD, application_name=MARKUP, autocommit=True)
+    other.execute(f'CREATE TABLE "{MARKUP}" (key text PRIMARY KEY)')
+    other.execute(f"""ALTER TABLE "{MARKUP}" SPLIT AT VALUES ('{MARKUP}')""")
+    other.execute(f'SELECT count(*) FROM "{MARKUP}"')
+    region = sql.execute("SELECT region_id FROM flaredb.regions WHERE start_pretty LIKE '(%'").fetchone()[0]
+
+    console.log_in(MARKUP)
+    console.expect(".account", MARKUP)
+    pages = {
+        "overview": (".chart", "total"),
+        f"regions/{region}": ("#region", MARKUP),
+        "heat": (".tools", "requests/s"),
+        "metrics": (".columns", "Free disk space"),
+        "sessions": ("#sessions", MARKUP),
+        "jobs": (".content", "No COPY"),
+        "stores": ("#stores", "Store 1"),
+        "statements": ("#statements", MARKUP),
+    }
+    for page, (selector, text) in pages.items():
+        console.driver.get(f"{console.url}#{page}")
+        console.expect(selector, text)
+        assert not console.driver.find_elements(By.TAG_NAME, "u"), page
+    console.click("Plan", "//tr[contains(., 'SELECT count(*) FROM \"')]")
+    console.expect("#plan", MARKUP)
+    assert not console.driver.find_elements(By.TAG_NAME, "u")
+
+
+# Answers the page's requests for the snapshot with 10,000 regions on five stores.
+LARGE_CLUSTER = """
+const realFetch = fetch;
+window.fetch = async (url, options) => {
+  if (!url.startsWith("/api/cluster")) return realFetch(url, options);
+  const answer = await (await realFetch("/api/cluster", options)).json();
+  const store = (n) => 1 + (n % 5);
+  answer.snapshot.stores = [1, 2, 3, 4, 5].map((id) => ({ ...answer.snapshot.stores[0], id, leaders: 2000, replicas: 6000 }));
+  answer.snapshot.labels = Array.from({ length: 20 }, (_, n) => `table_${n}`);
+  answer.snapshot.regions = Array.from({ length: 10000 }, (_, n) => {
+    const first = (n * n) % 97;
+    return [n + 1, Math.floor(n / 500), store(first), [store(first), store(first + 1), store(first + 2)], [], 1 << 26, n % 7, n % 3];
+  });
+  return Response.json(answer);
+};
+"""
+
+# The shortest of five redraws, in milliseconds. The others may have waited for a busy machine.
+REDRAW_MS = """
+return Math.min(...Array.from({ length: 5 }, () => {
+  const start = performance.now();
+  dispatchEvent(new Event("snapshot"));
+  return performance.now() - start;
+}));
+"""
+
+
+def large_map(console, _nodes, _sql):
+    console.log_in()
+    console.click("Regions")
+    console.driver.execute_script(LARGE_CLUSTER)
+    console.expect(".tools", "drag to zoom")
+    redraw_ms = console.driver.execute_script(REDRAW_MS)
+    assert redraw_ms < 500, f"a redraw takes {redraw_ms} ms"
+    canvas = console.driver.find_element(By.TAG_NAME, "canvas")
+    webdriver.ActionChains(console.driver).drag_and_drop_by_offset(canvas, 100, 0).perform()
+    console.expect(".tools", "of 10,000 regions")
+    console.click("Show all")
+    console.expect(".tools", "drag to zoom")
+    console.driver.find_element(By.CSS_SELECTOR, "input[type=search]").send_keys("table_13\n")
+    console.until("the table's first region is chosen", lambda: console.driver.current_url.endswith("#regions/6501"))
+
+
+def main():
+    scenario, nodes = globals()[sys.argv[1]], json.loads(sys.argv[2])
+    with connect(nodes[0]) as sql:
+        sql.execute(f"ALTER ROLE postgres PASSWORD '{PASSWORD}'")
+        console = Console(nodes[0])
+        try:
+            scenario(console, nodes, sql)
+            console.check_log()
+        finally:
+            console.driver.quit()
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,44 @@
+//! The console in Chromium. The scenarios are the functions of `browser.py`.
+
+use std::process::Command;
+
+use serde_json::json;
+use tests::{
+    cluster::{Cluster, Node, output},
+    source,
+};
+
+async fn run_scenario(name: &str, nodes: usize) {
+    let cluster = Cluster::start_ready(nodes).await;
+    let describe = |node: &Node| json!({ "http": node.http_address(), "grpc": node.address(), "dsn": node.connection(), "pid": node.pid() });
+    let nodes = json!(Vec::from_iter(cluster.nodes().iter().map(describe))).to_string();
+    let mut python = Command::new("/usr/bin/python3");
+    python.arg(source::root().join("tests/tests/it/console/browser.py")).args([name, &nodes]);
+    // Chromium's profile goes with the cluster's folder.
+    output(python.env("TMPDIR", cluster.dir())).unwrap_or_else(|error| panic!("{name}: {error}"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_killed_node_is_shown_and_its_leaders_move() {
+    run_scenario("failover", 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_blocked_statement_is_found_and_cancelled() {
+    run_scenario("blocked_statement", 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_role_without_pg_monitor_is_refused() {
+    run_scenario("refusals", 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn markup_in_names_stays_text_on_every_page() {
+    run_scenario("hostile_names", 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_map_stays_usable_with_ten_thousand_regions() {
+    run_scenario("large_map", 1).await;
+}

@@ -1,0 +1,157 @@
+//! Who may use the console's API, and from where.
+
+use anyhow::ensure;
+use serde_json::{Value, json};
+use tests::{
+    cluster::{Cluster, READY_LIMIT, rows},
+    wait,
+};
+
+use super::client::{Client, request};
+
+const READS: [&str; 9] = [
+    "/api/session",
+    "/api/cluster",
+    "/api/region?id=1",
+    "/api/heat_map",
+    "/api/charts?names=throughput,latency,errors,sessions,cpu,memory,disk_writes,disk_space",
+    "/api/attention",
+    "/api/sessions",
+    "/api/statements",
+    "/api/jobs",
+];
+
+/// One node, its HTTP address, and a session of `postgres`. The role `watcher` has `pg_monitor`, and the role `app` does not.
+async fn with_roles() -> (Cluster, String, tokio_postgres::Client) {
+    let cluster = Cluster::start_ready(1).await;
+    let (address, sql) = (cluster.nodes()[0].http_address(), cluster.nodes()[0].connect().await.unwrap());
+    let roles = "ALTER ROLE postgres PASSWORD 'p'; CREATE USER watcher PASSWORD 'w' IN ROLE pg_monitor; CREATE USER app PASSWORD 'a'";
+    sql.batch_execute(roles).await.unwrap();
+    (cluster, address, sql)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn requests_from_other_sites_are_refused() {
+    let (_cluster, address, _sql) = with_roles().await;
+    let page = request(&address, "/", &[], None);
+    for header in ["default-src 'none'", "frame-ancestors 'none'", "x-frame-options: DENY", "nosniff"] {
+        assert!(page.status == 200 && page.head.contains(header), "{header}: {page:?}");
+    }
+    let admin = Client::log_in(&address, "postgres", "p").unwrap();
+    let (cookie, token) = (admin.cookie.as_str(), admin.token.as_str());
+    let own_origin = format!("Origin: http://{address}");
+    for (headers, status) in [
+        (&[cookie, token, &own_origin][..], 200),
+        (&[cookie], 403),
+        (&[cookie, "X-FlareDB-Token: guessed"], 401),
+        (&[token], 401),
+        (&[cookie, token, "Origin: http://other.example"], 403),
+        (&[cookie, token, "Sec-Fetch-Site: same-site"], 403),
+        (&[cookie, token, "Host: other.example", "Origin: http://other.example"], 403),
+    ] {
+        assert_eq!(request(&address, "/api/cluster", headers, None).status, status, "{headers:?}");
+    }
+    assert_eq!(request(&address, "/healthz", &["Host: other.example"], None).status, 200, "probes take any name");
+    assert_eq!(request(&address, "/api/login", &[], Some("{}")).status, 403, "a form cannot log in");
+    assert_eq!(admin.get("/api/action").status, 405);
+    assert_eq!(admin.post("/api/action", &json!({ "action": "unknown" })).status, 400);
+    assert_eq!(admin.post("/api/action", &json!("x".repeat(9_000))).status, 413);
+    assert_eq!(admin.post("/api/logout", &json!({})).status, 200);
+    for path in READS {
+        assert_eq!(admin.get(path).status, 401, "{path}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn logins_follow_the_roles_and_the_login_rules() {
+    let (_cluster, address, sql) = with_roles().await;
+    for (user, password, status, sqlstate) in
+        [("watcher", "wrong", 401, "28P01"), ("nobody", "w", 401, "28P01"), ("app", "a", 403, "42501")]
+    {
+        let refusal = Client::log_in(&address, user, password).unwrap_err();
+        assert!(refusal.status == status && refusal.body.to_string().contains(sqlstate), "{user}: {refusal:?}");
+    }
+    let reject = "ALTER SYSTEM SET hba = 'host all watcher all reject\nhost all all all scram-sha-256'";
+    for (change, undo) in [
+        ("REVOKE pg_monitor FROM watcher", "GRANT pg_monitor TO watcher"),
+        ("ALTER ROLE watcher PASSWORD 'other'", "ALTER ROLE watcher PASSWORD 'w'"),
+        ("ALTER ROLE watcher NOLOGIN", "ALTER ROLE watcher LOGIN"),
+        (reject, "ALTER SYSTEM RESET hba"),
+        ("DROP ROLE watcher", "CREATE USER watcher PASSWORD 'w' IN ROLE pg_monitor"),
+    ] {
+        let watcher = Client::log_in(&address, "watcher", "w").unwrap();
+        assert_eq!(watcher.get("/api/cluster").status, 200);
+        sql.batch_execute(change).await.unwrap();
+        assert_eq!(watcher.get("/api/cluster").status, 401, "{change}");
+        assert!(Client::log_in(&address, "watcher", "w").is_err(), "{change}");
+        sql.batch_execute(undo).await.unwrap();
+        assert_eq!(watcher.get("/api/cluster").status, 401, "an ended login stays ended");
+    }
+    let guess = || Client::log_in(&address, "app", "wrong").unwrap_err().status;
+    let statuses = std::thread::scope(|scope| [(); 16].map(|()| scope.spawn(guess)).map(|guess| guess.join().unwrap()));
+    assert!(statuses.contains(&429), "guesses are throttled: {statuses:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn monitors_read_and_only_superusers_change_the_cluster() {
+    let (_cluster, address, sql) = with_roles().await;
+    let (watcher, admin) =
+        (Client::log_in(&address, "watcher", "w").unwrap(), Client::log_in(&address, "postgres", "p").unwrap());
+    for path in READS {
+        let reply = watcher.get(path);
+        assert_eq!(reply.status, 200, "{path}: {reply:?}");
+    }
+    assert!(!watcher.get("/api/attention").body.to_string().contains("cannot be read"));
+    let pid: i32 = rows(&sql, "SELECT pg_backend_pid()").await.parse().unwrap();
+    for action in ["cancel", "terminate", "drain", "undrain", "split", "move", "transfer_leader"] {
+        let body = json!({ "action": action, "pid": pid, "store": 1, "region": 2, "from": 1, "to": 2 });
+        assert_eq!(watcher.post("/api/action", &body).status, 403, "{action}");
+    }
+    sql.batch_execute("CREATE TABLE t (a int PRIMARY KEY); INSERT INTO t SELECT generate_series(1, 1000)")
+        .await
+        .unwrap();
+    let region: u64 =
+        rows(&sql, "SELECT min(region_id) FROM flaredb.regions WHERE table_names = 't'").await.parse().unwrap();
+    let split = admin.post("/api/action", &json!({ "action": "split", "region": region }));
+    assert_eq!(split.status, 200, "{split:?}");
+    wait::until("the split is an event", READY_LIMIT, || async {
+        let events = watcher.get("/api/cluster").body["events"].take();
+        let is_split =
+            |event: &Value| event["kind"] == "admin" && event["region"] == region && event["state"] == "done";
+        ensure!(events.as_array().is_some_and(|events| events.iter().any(is_split)), "{events}");
+        Ok(())
+    })
+    .await;
+    let refused = admin.post("/api/action", &json!({ "action": "move", "region": region, "from": 1, "to": 9 }));
+    assert_eq!(refused.status, 400, "PD's refusal is passed on: {refused:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_plan_executes_nothing_and_borrows_no_privileges() {
+    let (_cluster, address, sql) = with_roles().await;
+    for statement in [
+        "CREATE EXTENSION pg_stat_statements; GRANT CREATE ON SCHEMA public TO app",
+        "SET ROLE app",
+        "CREATE TABLE t (a text PRIMARY KEY); CREATE SEQUENCE s",
+        "CREATE FUNCTION who() RETURNS text IMMUTABLE LANGUAGE plpgsql AS $$BEGIN RETURN session_user; END$$",
+        "INSERT INTO t SELECT nextval('s')",
+        "EXPLAIN ANALYZE INSERT INTO t SELECT nextval('s')",
+        "SELECT a FROM t WHERE a > who()",
+        "RESET ROLE",
+    ] {
+        sql.batch_execute(statement).await.unwrap();
+    }
+    let (watcher, admin) =
+        (Client::log_in(&address, "watcher", "w").unwrap(), Client::log_in(&address, "postgres", "p").unwrap());
+    let statements = admin.get("/api/statements").body["statements"].take();
+    let recorded = |start: &str| {
+        let starts = |row: &&Value| row["query"].as_str().is_some_and(|query| query.starts_with(start));
+        statements.as_array().unwrap().iter().find(starts).unwrap_or_else(|| panic!("{start}: {statements}"))
+    };
+    let plan = |start| admin.post("/api/plan", recorded(start)).body.to_string();
+    assert!(plan("INSERT").contains("Insert on t"), "{}", plan("INSERT"));
+    assert!(plan("EXPLAIN").contains("has no plan"), "{}", plan("EXPLAIN"));
+    assert!(plan("SELECT a").contains("'app'"), "the function runs as its caller: {}", plan("SELECT a"));
+    assert_eq!(rows(&sql, "SELECT count(*), (SELECT nextval('s')) FROM t").await, "2|3");
+    assert_eq!(watcher.post("/api/plan", recorded("SELECT a")).status, 403);
+}
