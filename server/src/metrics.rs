@@ -29,6 +29,7 @@ pub fn exposition(server: &Server) -> String {
         past(&look, counts);
     }
     let mut families = look.0.gather();
+    families.extend(server.door.counters().statement_seconds.collect());
     if server.node.store().is_some() {
         families.extend(server.node.store_handle().metrics().gather());
     }

@@ -38,6 +38,7 @@ use uuid::Uuid;
 
 use crate::{
     config::NodeSettings,
+    console::{self, Console},
     http, lobby,
     pgwire::{DoorConfig, Phase, SqlDoor},
     rpc::{client::GrpcRpc, server, services::Services, streams::RaftStreams},
@@ -70,6 +71,8 @@ pub struct Server {
     pub node: Arc<Node>,
     /// The SQL port.
     pub door: Arc<SqlDoor>,
+    /// The state of the web console.
+    pub console: Arc<Console>,
     /// The outgoing Raft streams.
     pub streams: Arc<RaftStreams>,
     /// Background work of the node.
@@ -122,6 +125,7 @@ impl Server {
         };
         let (tasks, channels) = (Tasks::default(), Arc::new(Channels::new(tls.clone())));
         let streams = Arc::new(RaftStreams::new(channels.clone(), tasks.clone()));
+        let console = Arc::new(Console::new(channels.clone()));
         let engine = Arc::new(RocksEngine::open(&data_dir.state(), settings.memory.rocks())?);
         let log = Arc::new(FileLog::open(&data_dir.log())?);
         let clock: Arc<dyn Clock> = Arc::new(SystemClock);
@@ -148,6 +152,7 @@ impl Server {
         let server = Arc::new(Server {
             node,
             door,
+            console,
             tls,
             streams,
             tasks,
@@ -166,6 +171,7 @@ impl Server {
         let services = Services {
             node: self.node.clone(),
             door: self.door.clone(),
+            console: self.console.clone(),
             tasks: self.tasks.clone(),
             server: Arc::downgrade(&self),
         };
@@ -177,6 +183,7 @@ impl Server {
         });
         self.tasks.run("SQL port", self.door.clone().serve(sql));
         self.tasks.run("statement probe", self.door.clone().probe());
+        console::start_recording(&self);
         self.tasks.run("log of lock waits", self.door.clone().log_lock_waits());
         self.tasks.run("HTTP port", http::serve(self.clone(), http));
     }

@@ -301,6 +301,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         done: Result<(), Fault>,
     ) -> Result<(), Fault> {
         let elapsed = began.elapsed();
+        self.counters.statement_seconds.observe(elapsed.as_secs_f64());
         let error = if let Err(Fault::Statement(error)) = &done { Some(error) } else { None };
         self.session.log_duration(portal, elapsed, error);
         if error.is_some_and(|error| matches!(error.sqlstate.0, "40001" | "40P01")) {

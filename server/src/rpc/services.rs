@@ -48,6 +48,8 @@ pub struct Services {
     pub node: Arc<Node>,
     /// The SQL port, which holds the gateway once SQL is served.
     pub door: Arc<SqlDoor>,
+    /// Has the samples for the console's charts.
+    pub console: Arc<crate::console::Console>,
     /// The tasks in which kv calls run.
     pub tasks: platform::clock::Tasks,
     /// The whole server, for diagnostics.
