@@ -1,5 +1,5 @@
 //! Benchmarks PD's pure core on a large model cluster whose stores execute every step instantly.
-//! Usage: `./dev scale [STORES [REGIONS]]`.
+//! Usage: `./dev bench pd-scale [STORES [REGIONS]]`.
 //!
 //! Each phase disturbs the cluster, and then PD plans once a simulated second until it finds nothing to do.
 //! The times are those of PD's core alone.
@@ -253,7 +253,9 @@ fn main() -> Result<(), String> {
     let argument = |at: usize, default: u64, least: u64| match std::env::args().nth(at).map(|text| text.parse()) {
         None => Ok(default),
         Some(Ok(number)) if number >= least => Ok(number),
-        Some(_) => Err("usage: ./dev scale [STORES [REGIONS]], with 9 stores and 100 regions at least".to_owned()),
+        Some(_) => {
+            Err("usage: ./dev bench pd-scale [STORES [REGIONS]], with 9 stores and 100 regions at least".to_owned())
+        }
     };
     let (stores, regions) = (argument(1, 100, 9)?, argument(2, 100_000, 100)?);
     let mut model = Model::new(stores, regions);

@@ -1,4 +1,4 @@
-//! Differential testing: runs random statements on FlareDB and on PostgreSQL, the reference (`./dev diff`).
+//! Differential testing: runs random statements on FlareDB and on PostgreSQL, the reference (`./dev compat diff`).
 //!
 //! ```text
 //!   seed ─► schema: tables, rows, indexes            expressions.txt: what conditions are made of

@@ -88,7 +88,7 @@ pub fn show(class: &Class, schema: &Schema, judgement: &Judgement, origin: Origi
     let (seed, position) = (origin.seed, origin.position);
     let script = format!("{}{judgement}", schema.script());
     let types: String = OWN_TYPES.lines().filter(|line| uses(&script, line)).map(|line| format!("{line}\n")).collect();
-    format!("-- {class}\n{types}{script}-- ./dev diff --seed {seed} --position {position}\n")
+    format!("-- {class}\n{types}{script}-- ./dev compat diff --seed {seed} --position {position}\n")
 }
 
 /// Returns whether `script` uses the type that `line` creates.

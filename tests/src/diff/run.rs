@@ -75,7 +75,7 @@ impl<'a> Work<'a> {
         if let Err(error) = pair.create(&schema).await {
             // PostgreSQL accepts every generated schema, so the error is FlareDB's.
             let class = Class::Broken(error.chain().map(ToString::to_string).last().unwrap_or_default());
-            let text = format!("-- a schema {class}\n{}-- ./dev diff --seed {seed}\n", schema.script());
+            let text = format!("-- a schema {class}\n{}-- ./dev compat diff --seed {seed}\n", schema.script());
             let mut report = self.report.lock();
             if !report.knows(&class, "") {
                 (self.found)(&text);

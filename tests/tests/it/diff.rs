@@ -13,7 +13,7 @@ async fn compare(seeds: Range<u64>, statements: u64, subject: Subject) -> Report
     compare_random(&settings, subject, 2, &|_| {}).await.expect("both servers go on")
 }
 
-/// A short run that checks only for wrong rows. `./dev diff` uses other seeds, and also fails on unexpected errors.
+/// A short run that checks only for wrong rows. `./dev compat diff` uses other seeds, and also fails on unexpected errors.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn random_statements_touch_the_same_rows() {
     for subject in ["auto", "force"].map(Subject::FlareDb) {

@@ -1,4 +1,4 @@
-//! Runs seeds of every workload until together they have covered every fault. `./dev seeds` runs many more.
+//! Runs seeds of every workload until together they have covered every fault. `./dev sim --suites` runs many more.
 
 use sim::{
     cluster::Settings,

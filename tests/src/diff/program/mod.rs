@@ -1,4 +1,4 @@
-//! Runs random multi-session programs on FlareDB and on PostgreSQL: `./dev diff --programs N`.
+//! Runs random multi-session programs on FlareDB and on PostgreSQL: `./dev compat diff --programs N`.
 //!
 //! ```text
 //!   seed ─► generate ─► steps of up to three sessions ─► server (PostgreSQL) ─► trace ─┐

@@ -235,7 +235,7 @@ impl Run<'_> {
 }
 
 fn command(seed: u64, columnar: &str) -> String {
-    format!("./dev diff --programs 1 --seed {seed} --columnar {columnar}")
+    format!("./dev compat diff --programs 1 --seed {seed} --columnar {columnar}")
 }
 
 /// Runs the scripts in `text`, one per paragraph, and returns those whose answers differ. Parsed scripts carry no
