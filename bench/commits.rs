@@ -15,7 +15,7 @@ use raftstore::{
     driver::{Drivers, RunningStore, become_worker},
     engine::rocks::{RocksEngine, RocksOptions},
     log::FileLog,
-    snapshot::Outgoing,
+    snapshot::OutgoingSnapshot,
 };
 
 struct Clock(Stopwatch);
@@ -26,18 +26,18 @@ impl MonotonicClock for Clock {
     }
 }
 
-struct Direct {
+struct DirectTransport {
     peers: Arc<Vec<OnceLock<StoreHandle>>>,
 }
 
-impl Transport for Direct {
+impl Transport for DirectTransport {
     fn send(&self, to: StoreId, messages: Vec<wire::RaftMessage>) {
         if let Some(handle) = self.peers[to.0 as usize - 1].get() {
             handle.deliver(wire::RaftFrame { messages, ..wire::RaftFrame::default() });
         }
     }
 
-    fn send_snapshot(&self, snapshot: Outgoing) {
+    fn send_snapshot(&self, snapshot: OutgoingSnapshot) {
         snapshot.finish(Err("nobody is away here".into()));
     }
 }
@@ -95,7 +95,7 @@ async fn run() {
         let (core, handle) = StoreCore::open(config, engine.clone(), log.clone(), clock.clone()).expect("a store");
         assert!(peers[store as usize - 1].set(handle.clone()).is_ok());
         let failed = Arc::new(|reason| panic!("{reason}"));
-        let transport = Arc::new(Direct { peers: peers.clone() });
+        let transport = Arc::new(DirectTransport { peers: peers.clone() });
         let drivers =
             Drivers { engine, log, transport, clock: clock.clone(), free_bytes: Arc::new(|| u64::MAX), failed };
         running.push(RunningStore::start(core, handle, drivers).expect("threads"));

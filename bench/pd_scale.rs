@@ -10,7 +10,9 @@ use std::{
 };
 
 use bytes::Bytes;
-use pd::{Cluster, Now, Operators, Rules, Survey, placement_rules::PlacementRules, planner, violations};
+use pd::{
+    ClockReading, Cluster, Operators, Rules, SchedulingView, placement_rules::PlacementRules, planner, violations,
+};
 use proto::{
     KeyRange, RegionId, StoreId, Term,
     placement::RULES_FORMAT,
@@ -39,7 +41,7 @@ struct Model {
     cluster: Cluster,
     operators: Operators,
     rules: Rules,
-    now: Now,
+    now: ClockReading,
     live: BTreeSet<u64>,
     regions: BTreeMap<u64, RegionStatus>,
     next_id: u64,
@@ -59,7 +61,7 @@ impl Model {
             cluster: Cluster::default().with_patience(DOWN_AFTER_MS),
             operators: Operators::new(Term(1)),
             rules: Rules::default(),
-            now: Now::default(),
+            now: ClockReading::default(),
             live: BTreeSet::new(),
             regions: BTreeMap::new(),
             next_id: 10 * (regions + 2),
@@ -184,7 +186,7 @@ impl Model {
             self.cluster.observe_store(self.now, &status, 0);
         }
         let (plans, took) =
-            timed(|| planner::plan(&Survey::new(&self.cluster, &self.operators, &self.rules, self.now)));
+            timed(|| planner::plan(&SchedulingView::new(&self.cluster, &self.operators, &self.rules, self.now)));
         let count = plans.len();
         for mut plan in plans {
             plan.give_ids(self.next_id, 0);
@@ -224,7 +226,7 @@ impl Model {
 
     /// The fewest and the most replicas on a live store of one zone, for the zone in which they differ most.
     fn unevenness(&self) -> (u64, u64) {
-        let survey = Survey::new(&self.cluster, &self.operators, &self.rules, self.now);
+        let survey = SchedulingView::new(&self.cluster, &self.operators, &self.rules, self.now);
         let of_zone = |zone: u64| {
             let counts = || survey.sites().filter(|s| s.live && (s.store.0 - 1) % ZONES == zone).map(|s| s.replicas);
             (counts().min().unwrap_or(0), counts().max().unwrap_or(0))

@@ -7,7 +7,7 @@ use proto::{
     ClusterId, StoreId,
     wire::{RaftFrame, RaftMessage, SnapshotHead},
 };
-use raftstore::{Transport, snapshot::Outgoing};
+use raftstore::{Transport, snapshot::OutgoingSnapshot};
 
 use crate::{AddressBook, FrameSender};
 
@@ -54,7 +54,7 @@ impl Transport for Envelopes {
         self.frames.send(&address, frame);
     }
 
-    fn send_snapshot(&self, snapshot: Outgoing) {
+    fn send_snapshot(&self, snapshot: OutgoingSnapshot) {
         let to = snapshot.to();
         let Some(address) = self.book.address(to) else {
             return snapshot.finish(Err(format!("nobody knows where {to} is")));

@@ -21,7 +21,7 @@ use proto::{
 };
 use raftstore::{
     BootError, ReplicaStatus, StoreConfig, StoreCore, StoreHandle, bootstrap, engine::Engine, log::LogEngine,
-    snapshot::Receiving,
+    snapshot::SnapshotReceiver,
 };
 use tokio::sync::watch;
 
@@ -622,7 +622,7 @@ impl Node {
     }
 
     /// Starts to receive a snapshot from another store. Fails with the reason if it is refused.
-    pub fn receive_snapshot(&self, head: SnapshotHead) -> Result<Receiving, String> {
+    pub fn receive_snapshot(&self, head: SnapshotHead) -> Result<SnapshotReceiver, String> {
         let Some(running) = self.running.get() else { return Err("this node is not in a cluster yet".into()) };
         if let Some(reason) = frames::refusal(&running.sender, &self.book, &head) {
             return Err(reason);

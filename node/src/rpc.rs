@@ -6,7 +6,7 @@ use proto::wire::{
     AcceptRequest, AcceptResponse, HeartbeatRequest, HeartbeatResponse, KvRequest, KvResponse, PdRequest, PdResponse,
     ProbeRequest, ProbeResponse, RaftFrame, SnapshotHead, VerifyRequest, VerifyResponse,
 };
-use raftstore::snapshot::Outgoing;
+use raftstore::snapshot::OutgoingSnapshot;
 
 /// The failure of a call that got no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -43,6 +43,6 @@ pub trait FrameSender: Send + Sync + 'static {
     /// Sends a frame to the node at `address`, after the frames sent to it before.
     fn send(&self, address: &str, frame: RaftFrame);
     /// Sends a snapshot to the node at `address`, on a separate stream. The head and blocks go to that node's
-    /// [`crate::Node::receive_snapshot`], and the result to [`Outgoing::finish`].
-    fn send_snapshot(&self, address: &str, head: SnapshotHead, snapshot: Outgoing);
+    /// [`crate::Node::receive_snapshot`], and the result to [`OutgoingSnapshot::finish`].
+    fn send_snapshot(&self, address: &str, head: SnapshotHead, snapshot: OutgoingSnapshot);
 }

@@ -34,7 +34,7 @@ struct Lease {
 
 /// PD's reply to a lease request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Grant {
+pub struct LeaseGrant {
     /// The catalog version that the gateway should use.
     pub published: u64,
     /// The lease's end; `ZERO` when there is none (acknowledge the published version first).
@@ -75,7 +75,7 @@ impl CatalogLeases {
 
     /// Records a gateway's acknowledged version at PD's time `at`, and renews its lease if that version is current.
     /// Returns `None` if too many gateways hold a lease.
-    pub fn renew(&mut self, gateway: u64, acknowledged: u64, at: Timestamp) -> Option<Grant> {
+    pub fn renew(&mut self, gateway: u64, acknowledged: u64, at: Timestamp) -> Option<LeaseGrant> {
         let held = self.leases.get(&gateway).copied().filter(|l| l.expires_at > at);
         // A delayed request must not lower the acknowledged version.
         let acknowledged = held.map_or(acknowledged, |l| l.acknowledged.max(acknowledged));
@@ -86,7 +86,7 @@ impl CatalogLeases {
             None => Timestamp::ZERO,
         };
         if expires_at == Timestamp::ZERO {
-            return Some(Grant { published: self.published, expires_at, news: false });
+            return Some(LeaseGrant { published: self.published, expires_at, news: false });
         }
         if held.is_none() {
             self.leases.retain(|_, l| l.expires_at > at);
@@ -96,7 +96,7 @@ impl CatalogLeases {
         }
         self.leases.insert(gateway, Lease { acknowledged, expires_at });
         let news = held.is_none_or(|lease| lease.acknowledged < acknowledged);
-        Some(Grant { published: self.published, expires_at, news })
+        Some(LeaseGrant { published: self.published, expires_at, news })
     }
 
     /// Ends the leases of gateways that are gone and whose requests can no longer commit ([`crate::gateways`]).

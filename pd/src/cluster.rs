@@ -24,7 +24,7 @@ use proto::{
 
 pub use region_view::{CAUGHT_UP_ENTRIES, Load, Progress, RegionView};
 
-use crate::{Now, placement_rules::PlacementRules, rules::DOWN_AFTER_MS, tso::ClockWitness};
+use crate::{ClockReading, placement_rules::PlacementRules, rules::DOWN_AFTER_MS, tso::ClockWitness};
 
 /// A store that is silent for longer is disconnected. This tolerates the loss of several heartbeats (one a second).
 pub const DISCONNECTED_AFTER_MS: u64 = 5_000;
@@ -72,7 +72,7 @@ struct Leaderships {
 
 /// The result of processing a store's or region's report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Observed {
+pub enum ReportOutcome {
     /// The report was applied.
     Taken,
     /// The report was ignored, because newer information is known.
@@ -83,7 +83,7 @@ pub enum Observed {
 
 /// A store's state, as input to planning.
 #[derive(Clone, Copy, Debug)]
-pub struct StoreLook<'a> {
+pub struct StoreSummary<'a> {
     /// The store's persisted record, with its id and labels.
     pub record: &'a wire::Store,
     /// The state derived from the record and the heartbeats.
@@ -97,12 +97,12 @@ pub struct StoreLook<'a> {
     /// Whether the store's process is shutting down.
     pub stopping: bool,
     /// The CPU load of the store's process.
-    pub cpu: Cpu,
+    pub cpu: CpuLevel,
 }
 
 /// The CPU load of a store's process. The gap between the two thresholds keeps leaders from moving back and forth.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cpu {
+pub enum CpuLevel {
     /// Below 65 % of the cores: affinity may move leaders to the store.
     Spare,
     /// From 65 % to 85 %: affinity keeps leaders on the store but moves no more there.
@@ -111,12 +111,12 @@ pub enum Cpu {
     Overloaded,
 }
 
-impl Cpu {
-    fn of(percent: u32) -> Cpu {
+impl CpuLevel {
+    fn of(percent: u32) -> CpuLevel {
         match percent {
-            ..65 => Cpu::Spare,
-            65..85 => Cpu::Busy,
-            85.. => Cpu::Overloaded,
+            ..65 => CpuLevel::Spare,
+            65..85 => CpuLevel::Busy,
+            85.. => CpuLevel::Overloaded,
         }
     }
 }
@@ -129,7 +129,7 @@ pub struct StoreClocks {
 
 impl StoreClocks {
     /// Returns the lower median of the stores' wall clocks, or `Unknown` until a majority of the stores has reported.
-    pub fn witness(self, now: Now) -> ClockWitness {
+    pub fn witness(self, now: ClockReading) -> ClockWitness {
         let median = self.median_offset_ms.map(|offset| now.monotonic_ms.saturating_add_signed(offset));
         median.map_or(ClockWitness::Unknown, ClockWitness::Median)
     }
@@ -177,7 +177,7 @@ impl Default for Cluster {
 
 impl Cluster {
     /// Creates a new PD's view from the persisted stores and the regions of the founding record.
-    pub fn new(now: Now, stores: Vec<wire::Store>, founded: Vec<Region>) -> Self {
+    pub fn new(now: ClockReading, stores: Vec<wire::Store>, founded: Vec<Region>) -> Self {
         let mut cluster = Cluster { since_ms: now.monotonic_ms, ..Cluster::default() };
         for record in stores {
             cluster.put_store(record);
@@ -221,15 +221,19 @@ impl Cluster {
         self.stores.values().map(|s| &s.record).find(|s| s.uuid == uuid)
     }
     /// Returns the stores registered at `address`, each with how long it has been silent, in ms.
-    pub fn stores_at<'a>(&'a self, now: Now, address: &'a str) -> impl Iterator<Item = (&'a wire::Store, u64)> {
+    pub fn stores_at<'a>(
+        &'a self,
+        now: ClockReading,
+        address: &'a str,
+    ) -> impl Iterator<Item = (&'a wire::Store, u64)> {
         let here = self.stores.values().filter(move |s| s.record.address == address);
         here.map(move |s| (&s.record, self.silent_ms(now, s)))
     }
 
     /// Records a store's heartbeat.
-    pub fn observe_store(&mut self, now: Now, status: &StoreStatus, wall_ms: u64) -> Observed {
+    pub fn observe_store(&mut self, now: ClockReading, status: &StoreStatus, wall_ms: u64) -> ReportOutcome {
         let id = status.store.as_ref().map_or(StoreId(0), |s| StoreId(s.id));
-        let Some(view) = self.stores.get_mut(&id) else { return Observed::Malformed };
+        let Some(view) = self.stores.get_mut(&id) else { return ReportOutcome::Malformed };
         let was_slow = view.report.as_ref().is_some_and(|report| report.slow);
         view.report = Some(Report {
             at_ms: now.monotonic_ms,
@@ -246,14 +250,14 @@ impl Cluster {
             snapshots: status.snapshots,
         });
         self.median_offset_ms = self.median_offset();
-        Observed::Taken
+        ReportOutcome::Taken
     }
 
     /// Records a store's report of a region that it leads or has just stopped leading.
-    pub fn observe_region(&mut self, now: Now, status: RegionStatus) -> Observed {
-        let Ok(mut view) = RegionView::try_from(status) else { return Observed::Malformed };
+    pub fn observe_region(&mut self, now: ClockReading, status: RegionStatus) -> ReportOutcome {
+        let Ok(mut view) = RegionView::try_from(status) else { return ReportOutcome::Malformed };
         if self.is_stale(&view) {
-            return Observed::Stale;
+            return ReportOutcome::Stale;
         }
         let old = self.regions.get(&view.region.id);
         if let Some(old) = old {
@@ -274,7 +278,7 @@ impl Cluster {
         }
         self.remove(view.region.id);
         self.insert(view);
-        Observed::Taken
+        ReportOutcome::Taken
     }
 
     /// Handles a full report of `store`: clears the leader of each region that it was thought to lead but did not list.
@@ -386,11 +390,11 @@ impl Cluster {
         self.regions.len()
     }
 
-    fn silent_ms(&self, now: Now, view: &StoreView) -> u64 {
+    fn silent_ms(&self, now: ClockReading, view: &StoreView) -> u64 {
         now.monotonic_ms.saturating_sub(view.report.as_ref().map_or(self.since_ms, |r| r.at_ms))
     }
 
-    fn state(&self, now: Now, view: &StoreView) -> StoreState {
+    fn state(&self, now: ClockReading, view: &StoreView) -> StoreState {
         match view.record.state() {
             StoreState::Draining => StoreState::Draining,
             StoreState::Removed => StoreState::Removed,
@@ -405,7 +409,7 @@ impl Cluster {
     }
 
     /// All stores as `ctl store list` and routing see them.
-    pub fn store_statuses(&self, now: Now) -> Vec<StoreStatus> {
+    pub fn store_statuses(&self, now: ClockReading) -> Vec<StoreStatus> {
         let status = |(&id, view): (&StoreId, &StoreView)| {
             let mut store = view.record.clone();
             store.state = self.state(now, view) as i32;
@@ -431,29 +435,29 @@ impl Cluster {
     }
 
     /// Returns each store's state, liveness, disk space and load, as input to planning.
-    pub fn store_looks(&self, now: Now) -> impl Iterator<Item = StoreLook<'_>> {
-        self.stores.values().map(move |view| StoreLook {
+    pub fn store_looks(&self, now: ClockReading) -> impl Iterator<Item = StoreSummary<'_>> {
+        self.stores.values().map(move |view| StoreSummary {
             record: &view.record,
             state: self.state(now, view),
             live: self.is_heard(now, view),
             disk: view.report.as_ref().map_or((0, 0), |r| (r.capacity_bytes, r.available_bytes)),
             slow: view.report.as_ref().is_some_and(|r| r.slow),
             stopping: view.report.as_ref().is_some_and(|r| r.stopping),
-            cpu: Cpu::of(view.report.as_ref().map_or(0, |r| r.cpu_percent)),
+            cpu: CpuLevel::of(view.report.as_ref().map_or(0, |r| r.cpu_percent)),
         })
     }
 
-    fn is_heard(&self, now: Now, view: &StoreView) -> bool {
+    fn is_heard(&self, now: ClockReading, view: &StoreView) -> bool {
         view.report.is_some() && self.silent_ms(now, view) <= DISCONNECTED_AFTER_MS
     }
 
     /// Returns whether this PD has had a recent heartbeat from the store.
-    pub fn is_live(&self, now: Now, store: StoreId) -> bool {
+    pub fn is_live(&self, now: ClockReading, store: StoreId) -> bool {
         self.stores.get(&store).is_some_and(|view| self.is_heard(now, view))
     }
 
     /// Returns the store's state, derived from its record and heartbeats.
-    pub fn store_state(&self, now: Now, store: StoreId) -> Option<StoreState> {
+    pub fn store_state(&self, now: ClockReading, store: StoreId) -> Option<StoreState> {
         self.stores.get(&store).map(|view| self.state(now, view))
     }
 
@@ -484,14 +488,14 @@ impl Cluster {
     }
 
     /// Returns for how many milliseconds this PD has seen the region's key range unchanged.
-    pub fn shaped_for_ms(&self, now: Now, region: RegionId) -> u64 {
+    pub fn shaped_for_ms(&self, now: ClockReading, region: RegionId) -> u64 {
         now.monotonic_ms.saturating_sub(self.reshaped_ms.get(&region).copied().unwrap_or(self.since_ms))
     }
 
     /// Returns whether PD knows enough to plan: all stores have reported, or a majority has and `SETTLE_MS` has passed,
     /// or the silent stores count as down (they can be the majority after an unsafe recovery). Only reported regions
     /// are planned for.
-    pub fn has_settled(&self, now: Now) -> bool {
+    pub fn has_settled(&self, now: ClockReading) -> bool {
         let members: Vec<_> = self.stores.values().filter(|s| s.record.state() != StoreState::Removed).collect();
         let heard = members.iter().filter(|s| s.report.is_some()).count();
         let patience = if heard * 2 > members.len() { SETTLE_MS } else { self.down_after_ms };
@@ -499,7 +503,7 @@ impl Cluster {
     }
 
     /// Counts the regions that have no known leader, or whose leader's store is disconnected, down or removed.
-    pub fn without_leader(&self, now: Now) -> usize {
+    pub fn without_leader(&self, now: ClockReading) -> usize {
         let led = |v: &RegionView| {
             v.leader
                 .and_then(|l| self.stores.get(&l.store))
@@ -509,7 +513,7 @@ impl Cluster {
     }
 
     /// Returns whether enough stores have reported, the known regions cover all keys, and each has a connected leader.
-    pub fn is_ready(&self, now: Now) -> bool {
+    pub fn is_ready(&self, now: ClockReading) -> bool {
         self.has_settled(now) && self.covers_all_keys() && self.without_leader(now) == 0
     }
 

@@ -35,7 +35,7 @@ pub struct Process {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Heard {
+struct LastHeartbeat {
     at_ms: u64,
     process: Process,
     /// Whether the gateway's process has ended and none of its requests can still be written.
@@ -46,7 +46,7 @@ struct Heard {
 #[derive(Clone, Debug, Default)]
 pub struct Gateways {
     since_ms: u64,
-    heard: BTreeMap<u64, Heard>,
+    heard: BTreeMap<u64, LastHeartbeat>,
     /// The stores whose gateway has a lease from this PD, and whose earlier processes are proven to have ended.
     known: BTreeSet<StoreId>,
     /// Whether all stores are in `known`, so that no unknown gateway can hold a lease from an earlier PD.
@@ -67,7 +67,7 @@ impl Gateways {
         }
         let over = self.heard.get(&gateway).is_some_and(|heard| heard.over);
         if !over {
-            self.heard.insert(gateway, Heard { at_ms: now_ms, process, over });
+            self.heard.insert(gateway, LastHeartbeat { at_ms: now_ms, process, over });
         }
         !over
     }
@@ -75,9 +75,9 @@ impl Gateways {
     /// Marks the gateways of the store's processes before `by` as ended, and returns those that were newly marked. The
     /// caller has proof that none of their requests can still be written.
     pub fn outlived(&mut self, by: Process) -> Vec<u64> {
-        let earlier = |heard: &Heard| heard.process.store == by.store && heard.process.boot_id < by.boot_id;
+        let earlier = |heard: &LastHeartbeat| heard.process.store == by.store && heard.process.boot_id < by.boot_id;
         let ended = self.heard.iter_mut().filter(|(_, heard)| earlier(heard) && !heard.over);
-        let over = |(gateway, heard): (&u64, &mut Heard)| {
+        let over = |(gateway, heard): (&u64, &mut LastHeartbeat)| {
             heard.over = true;
             *gateway
         };
@@ -109,7 +109,7 @@ impl Gateways {
     /// Returns the gateways that may believe that they hold a lease. Id 0 represents unknown gateways of an earlier PD.
     pub fn alive(&self, now_ms: u64) -> Vec<u64> {
         let older = (!self.knows_all && now_ms.saturating_sub(self.since_ms) < BELIEF_MS).then_some(0);
-        let believes = |heard: &Heard| !heard.over && now_ms.saturating_sub(heard.at_ms) < BELIEF_MS;
+        let believes = |heard: &LastHeartbeat| !heard.over && now_ms.saturating_sub(heard.at_ms) < BELIEF_MS;
         let heard = self.heard.iter().filter(|(_, heard)| believes(heard));
         older.into_iter().chain(heard.map(|(gateway, _)| *gateway)).collect()
     }

@@ -12,10 +12,10 @@
 //!                                  └── MetaStore: read, and write fenced by the term ──▶ region 1
 //! ```
 //!
-//! The cores are pure: time comes in as [`Now`], and state to persist goes out as a value that [`Service`] writes
-//! before it responds. Only a few things are durable: the stores, the upper bound of issued timestamps, the next ids,
-//! the published catalog version, the GC safe point, the disabled schedulers and the placement rules. A new PD rebuilds
-//! everything else from the reports of stores and gateways.
+//! The cores are pure: time comes in as [`ClockReading`], and state to persist goes out as a value that [`Service`]
+//! writes before it responds. Only a few things are durable: the stores, the upper bound of issued timestamps, the next
+//! ids, the published catalog version, the GC safe point, the disabled schedulers and the placement rules. A new PD
+//! rebuilds everything else from the reports of stores and gateways.
 //!
 //! # Placement
 //!
@@ -29,10 +29,10 @@
 //!        └──────────── the region as it is now, in the next heartbeat ────────────────────▲
 //! ```
 //!
-//! [`survey`] counts running operators as done, so that nothing is moved twice. [`planner`] runs the [`checker`]s
-//! region by region and the [`scheduler`]s over the whole cluster. [`operator`] takes a plan through its steps, and
-//! judges from the region's reports whether a step is done. A new PD does not know its predecessor's operators; it
-//! plans from scratch once the stores have reported.
+//! [`scheduling_view`] counts running operators as done, so that nothing is moved twice. [`planner`] runs the
+//! [`checker`]s region by region and the [`scheduler`]s over the whole cluster. [`operator`] takes a plan through its
+//! steps, and judges from the region's reports whether a step is done. A new PD does not know its predecessor's
+//! operators; it plans from scratch once the stores have reported.
 //! [`placement_rules`] give each key's replica count and the stores that may hold and lead it; every plan obeys them.
 //!
 //! Two simultaneous PDs do no harm: a response is sent only after region 1's leadership was confirmed *after* the work
@@ -42,7 +42,6 @@
 //! PD opens no connections (stores and clients call it) and executes nothing on stores. It knows neither Raft nor how
 //! region 1 is reached; `node` provides that as a [`MetaStore`].
 
-pub mod after_loss;
 pub mod catalog_lease;
 pub mod checker;
 pub mod cluster;
@@ -57,9 +56,10 @@ pub mod planner;
 pub mod rules;
 pub mod safe_point;
 pub mod scheduler;
+pub mod scheduling_view;
 pub mod service;
-pub mod survey;
 pub mod tso;
+pub mod unsafe_recovery;
 pub mod upgrade;
 pub mod violations;
 
@@ -70,13 +70,13 @@ pub use meta::{MetaError, MetaStore, MetaWrite};
 pub use operator::Operators;
 pub use rules::{GcRules, MERGE_PART, Rules};
 pub use safe_point::SafePoint;
-pub use service::{Answer, Counts, Service, Settings};
-pub use survey::Survey;
+pub use scheduling_view::SchedulingView;
+pub use service::{CallOutcome, Counts, Service, Settings};
 pub use tso::Tso;
 
 /// A reading of both clocks of PD's node. The caller passes it in, because the cores read no clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Now {
+pub struct ClockReading {
     /// Milliseconds of a clock that never steps back; only differences mean something.
     pub monotonic_ms: u64,
     /// Milliseconds since the Unix epoch by the node's wall clock. It may be wrong.

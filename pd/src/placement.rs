@@ -6,31 +6,31 @@ use crate::{
     cluster::RegionView,
     operator::{Kind, Plan, Step, safety},
     rules::LABEL_LEVELS,
-    survey::{Site, Survey},
+    scheduling_view::{SchedulingView, StoreStats},
 };
 
 /// For each label level, widest first, the number of pairs of stores that share its value. Lower is better, compared
 /// lexicographically: a shared zone is worse than any number of shared racks.
-pub type Crowding = [usize; LABEL_LEVELS];
+pub type IsolationScore = [usize; LABEL_LEVELS];
 
 /// The crowding of a set of stores.
-pub fn crowding(survey: &Survey<'_>, stores: impl IntoIterator<Item = StoreId>) -> Crowding {
+pub fn crowding(survey: &SchedulingView<'_>, stores: impl IntoIterator<Item = StoreId>) -> IsolationScore {
     crowding_of(&Vec::from_iter(stores.into_iter().filter_map(|store| survey.site(store))))
 }
 
-fn crowding_of(sites: &[&Site]) -> Crowding {
-    let add = |sum: Crowding, more: Crowding| std::array::from_fn(|level| sum[level] + more[level]);
-    (0..sites.len()).map(|at| added_crowding(&sites[..at], sites[at])).fold(Crowding::default(), add)
+fn crowding_of(sites: &[&StoreStats]) -> IsolationScore {
+    let add = |sum: IsolationScore, more: IsolationScore| std::array::from_fn(|level| sum[level] + more[level]);
+    (0..sites.len()).map(|at| added_crowding(&sites[..at], sites[at])).fold(IsolationScore::default(), add)
 }
 
 /// Counts, for each label level, the stores of `others` that share their label with `new`.
-fn added_crowding(others: &[&Site], new: &Site) -> Crowding {
+fn added_crowding(others: &[&StoreStats], new: &StoreStats) -> IsolationScore {
     let sharing = |level: usize| others.iter().filter(|other| other.labels[level] == new.labels[level]).count();
     std::array::from_fn(|level| new.labels[level].map_or(0, |_| sharing(level)))
 }
 
 /// Greedily picks `replicas` of the sites, each sharing the fewest labels with those before. Ties go to the first.
-pub fn spread(mut open: Vec<&Site>, replicas: usize) -> Vec<&Site> {
+pub fn spread(mut open: Vec<&StoreStats>, replicas: usize) -> Vec<&StoreStats> {
     let mut chosen = Vec::new();
     while chosen.len() < replicas
         && let Some(at) = (0..open.len()).min_by_key(|at| added_crowding(&chosen, open[*at]))
@@ -41,18 +41,23 @@ pub fn spread(mut open: Vec<&Site>, replicas: usize) -> Vec<&Site> {
 }
 
 /// The crowding of a [`spread`].
-pub fn least_crowding(open: Vec<&Site>, replicas: usize) -> Crowding {
+pub fn least_crowding(open: Vec<&StoreStats>, replicas: usize) -> IsolationScore {
     crowding_of(&spread(open, replicas))
 }
 
 /// Returns the best allowed store, outside `taken`, for a new replica beside those on `kept`. It ranks by leader
 /// preference (if `kept` has no preferred store), then by added crowding, then by weight.
-pub fn best_store(survey: &Survey<'_>, view: &RegionView, kept: &[StoreId], taken: &[StoreId]) -> Option<StoreId> {
+pub fn best_store(
+    survey: &SchedulingView<'_>,
+    view: &RegionView,
+    kept: &[StoreId],
+    taken: &[StoreId],
+) -> Option<StoreId> {
     let eligibility = survey.eligibility(view);
     let has_preferred = eligibility.prefers_any(kept);
     let kept = Vec::from_iter(kept.iter().filter_map(|store| survey.site(*store)));
-    let fits = |s: &&Site| survey.may_arrive(s) && eligibility.allows(s.store) && !taken.contains(&s.store);
-    let price = |s: &&Site| {
+    let fits = |s: &&StoreStats| survey.may_arrive(s) && eligibility.allows(s.store) && !taken.contains(&s.store);
+    let price = |s: &&StoreStats| {
         let lacks_preferred = !has_preferred && !eligibility.prefers(s.store);
         (lacks_preferred, added_crowding(&kept, s), s.weight, s.replicas, s.store)
     };
@@ -61,9 +66,9 @@ pub fn best_store(survey: &Survey<'_>, view: &RegionView, kept: &[StoreId], take
 
 /// Returns the best new leader outside `leaving`: a live, caught-up voter. It ranks preferred stores first, then
 /// allowed ones, then those with the fewest leaders.
-pub fn best_leader(survey: &Survey<'_>, view: &RegionView, leaving: &[StoreId]) -> Option<StoreId> {
+pub fn best_leader(survey: &SchedulingView<'_>, view: &RegionView, leaving: &[StoreId]) -> Option<StoreId> {
     let (live, eligibility) = (|store| survey.is_live(store), survey.eligibility(view));
-    let fits = |store: &StoreId| survey.site(*store).is_some_and(Site::takes_leaders) && !leaving.contains(store);
+    let fits = |store: &StoreId| survey.site(*store).is_some_and(StoreStats::takes_leaders) && !leaving.contains(store);
     view.voters()
         .filter(|p| view.is_caught_up(p) && safety::is_live(view, p, &live))
         .map(|p| p.store)
@@ -73,7 +78,12 @@ pub fn best_leader(survey: &Survey<'_>, view: &RegionView, leaving: &[StoreId]) 
 
 /// Returns the steps that replace the peers on `leaving` by peers on `arriving`: add learners, move the leader off a
 /// leaving store, swap the voters in one joint change, remove the old peers. `None` if no peer can take over as leader.
-pub fn replace(survey: &Survey<'_>, view: &RegionView, arriving: &[StoreId], leaving: &[StoreId]) -> Option<Vec<Step>> {
+pub fn replace(
+    survey: &SchedulingView<'_>,
+    view: &RegionView,
+    arriving: &[StoreId],
+    leaving: &[StoreId],
+) -> Option<Vec<Step>> {
     let mut steps: Vec<_> = arriving.iter().map(|&store| Step::AddLearner { store, peer: proto::PeerId(0) }).collect();
     if view.leader.is_some_and(|l| leaving.contains(&l.store)) {
         let eligibility = survey.eligibility(view);

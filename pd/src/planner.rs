@@ -8,30 +8,30 @@ use proto::{
 };
 
 use crate::{
-    Cluster, Now,
+    ClockReading, Cluster,
     checker::{CHECKERS, URGENT},
-    cluster::{Cpu, RegionView},
+    cluster::{CpuLevel, RegionView},
     operator::{Kind, Plan},
     rules::Rules,
     scheduler::SCHEDULERS,
-    survey::{Survey, is_full},
+    scheduling_view::{SchedulingView, is_full},
 };
 
 /// A fingerprint of the inputs to planning, apart from running operators and the age of splits and leaderships. While
 /// it is unchanged an idle cluster skips its rounds, which take milliseconds with 10,000 regions.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Sight {
+pub struct PlanningInputs {
     revision: u64,
     settled: bool,
-    stores: Vec<(wire::Store, StoreState, Cpu, [bool; 4])>,
+    stores: Vec<(wire::Store, StoreState, CpuLevel, [bool; 4])>,
     disabled: BTreeSet<String>,
 }
 
-impl Sight {
+impl PlanningInputs {
     /// Returns the cluster's current fingerprint.
-    pub fn of(cluster: &Cluster, rules: &Rules, now: Now) -> Sight {
+    pub fn of(cluster: &Cluster, rules: &Rules, now: ClockReading) -> PlanningInputs {
         let stores = cluster.store_looks(now);
-        Sight {
+        PlanningInputs {
             revision: cluster.revision(),
             settled: cluster.has_settled(now),
             stores: stores
@@ -45,7 +45,7 @@ impl Sight {
 /// The plans of a round so far.
 struct Round<'a> {
     /// A survey that counts the round's plans as done.
-    survey: Survey<'a>,
+    survey: SchedulingView<'a>,
     plans: Vec<Plan>,
     /// The regions that the round's plans change.
     busy: BTreeSet<RegionId>,
@@ -68,7 +68,7 @@ impl Round<'_> {
 }
 
 /// Returns one round's plans, checkers' before schedulers'. Returns none until enough stores have reported.
-pub fn plan(survey: &Survey<'_>) -> Vec<Plan> {
+pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
     if !survey.cluster.has_settled(survey.now) {
         return Vec::new();
     }
@@ -90,7 +90,7 @@ pub fn plan(survey: &Survey<'_>) -> Vec<Plan> {
 }
 
 /// Returns the first plan that a checker makes for the region, if it fits the limits.
-fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
+fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     // A repair may preempt a running improvement.
     let held = survey.operators.of_region(view.id()).map(|op| op.plan.kind);
     if view.leader.is_none() || view.term.0 == 0 || held >= Some(Kind::Repair) {

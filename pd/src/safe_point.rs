@@ -35,7 +35,7 @@ pub struct Report {
 
 /// The safe points that PD sends to a store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Grant {
+pub struct SafePointGrant {
     /// The store must refuse reads and prewrites below this timestamp.
     pub refuse_below: Timestamp,
     /// The store may delete versions that no snapshot at or above this timestamp can see.
@@ -43,7 +43,7 @@ pub struct Grant {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Heard {
+struct LastReport {
     at_ms: u64,
     /// PD's timestamp when the report arrived. Transactions that start on the node later have larger timestamps.
     at: Timestamp,
@@ -54,36 +54,36 @@ struct Heard {
 #[derive(Clone, Debug)]
 pub struct SafePoint {
     rules: GcRules,
-    grant: Grant,
+    grant: SafePointGrant,
     /// When this PD became leader.
     since_ms: u64,
     /// When the last safe point was chosen.
     chosen_ms: Option<u64>,
-    heard: BTreeMap<StoreId, Heard>,
-    /// When each store last received a `Grant`.
+    heard: BTreeMap<StoreId, LastReport>,
+    /// When each store last received a `SafePointGrant`.
     granted_ms: BTreeMap<StoreId, u64>,
 }
 
 impl SafePoint {
     /// Creates a new PD's state from the persisted safe point.
     pub fn restore(rules: GcRules, durable: Timestamp, now_ms: u64) -> Self {
-        let grant = Grant { refuse_below: durable, collect_below: Timestamp::ZERO };
+        let grant = SafePointGrant { refuse_below: durable, collect_below: Timestamp::ZERO };
         let (heard, granted_ms) = (BTreeMap::new(), BTreeMap::new());
         SafePoint { rules, grant, since_ms: now_ms, chosen_ms: None, heard, granted_ms }
     }
 
     /// Returns the current safe points, without granting a lease.
-    pub fn now(&self) -> Grant {
+    pub fn now(&self) -> SafePointGrant {
         self.grant
     }
 
     /// Records a node's report, received at PD's time `at`.
     pub fn report(&mut self, store: StoreId, now_ms: u64, at: Timestamp, report: Report) {
-        self.heard.insert(store, Heard { at_ms: now_ms, at, report });
+        self.heard.insert(store, LastReport { at_ms: now_ms, at, report });
     }
 
     /// Returns the current safe points for a store, which may rely on them for [`GcRules::lease_ms`].
-    pub fn grant(&mut self, store: StoreId, now_ms: u64) -> Grant {
+    pub fn grant(&mut self, store: StoreId, now_ms: u64) -> SafePointGrant {
         self.granted_ms.insert(store, now_ms);
         self.grant
     }
@@ -100,7 +100,7 @@ impl SafePoint {
         for store in stores {
             match self.heard.get(store) {
                 Some(heard) if silent(heard.at_ms) => {}
-                Some(Heard { at, report, .. }) => {
+                Some(LastReport { at, report, .. }) => {
                     let oldest = Some(report.oldest).filter(|ts| *ts != Timestamp::ZERO);
                     next = next.min(oldest.unwrap_or(*at)).min(*at);
                 }
@@ -121,7 +121,7 @@ impl SafePoint {
 
     /// Returns the safe point if all stores refuse requests below it and the locks below it are still to be resolved.
     pub fn refused(&self, now_ms: u64) -> Option<Timestamp> {
-        let Grant { refuse_below, collect_below } = self.grant;
+        let SafePointGrant { refuse_below, collect_below } = self.grant;
         let over = |since_ms: u64| now_ms > since_ms.saturating_add(self.rules.lease_ms);
         let knows = |store| self.heard.get(store).is_some_and(|heard| heard.report.known >= refuse_below);
         let all = over(self.since_ms) && self.granted_ms.iter().all(|(store, ms)| knows(store) || over(*ms));
@@ -183,7 +183,7 @@ mod tests {
         pd.report(B, 8_500, of(8_500), report(1_002_000, 1_002_000));
         assert_eq!(pd.refused(8_600), Some(next));
         pd.cleared(next);
-        assert_eq!(pd.now(), Grant { refuse_below: next, collect_below: next });
+        assert_eq!(pd.now(), SafePointGrant { refuse_below: next, collect_below: next });
         assert_eq!(pd.next(9_000, of(9_000), &[A, B]), None, "the snapshot still stands");
     }
 

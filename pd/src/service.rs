@@ -2,7 +2,7 @@
 //!
 //! Every request takes the same path: decide in a core → persist (one writer at a time) → confirm that this node still
 //! leads region 1 → respond. A request that has to wait (a gateway for a new catalog version, a DDL for gateways)
-//! returns [`Answer::Wait`]; the caller repeats it when [`Service::changes`] fires or its timer expires.
+//! returns [`CallOutcome::Wait`]; the caller repeats it when [`Service::changes`] fires or its timer expires.
 
 mod admin;
 mod catalog;
@@ -33,12 +33,12 @@ use proto::{
 };
 use tokio::sync::watch;
 
-use self::timestamps::Oracle;
+use self::timestamps::TimestampOracle;
 use crate::{
-    CatalogLeases, Cluster, Gateways, MetaError, MetaStore, MetaWrite, Now, Operators, Rules, SafePoint, Tso,
+    CatalogLeases, ClockReading, Cluster, Gateways, MetaError, MetaStore, MetaWrite, Operators, Rules, SafePoint, Tso,
     ids::{self, NextIds, Sequence},
     keys,
-    planner::Sight,
+    planner::PlanningInputs,
     violations,
 };
 
@@ -66,7 +66,7 @@ pub struct Settings {
 
 /// The result of a call to the service.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Answer {
+pub enum CallOutcome {
     /// The response is ready to send.
     Done(PdResponse),
     /// Call again on a change, or after `recheck_ms`; when the caller's own wait is over, send `otherwise`.
@@ -132,7 +132,7 @@ struct State {
     /// The time of the last planning round, on PD's monotonic clock.
     planned_ms: Option<u64>,
     /// The time and fingerprint of the last planning round, if it found nothing to do.
-    at_rest: Option<(u64, Sight)>,
+    at_rest: Option<(u64, PlanningInputs)>,
 }
 
 /// The PD service for one term of region 1.
@@ -141,7 +141,7 @@ pub struct Service {
     meta: Arc<dyn MetaStore>,
     state: Mutex<State>,
     /// The timestamp oracle. Lock order: `state` first, then `oracle`.
-    oracle: Mutex<Oracle>,
+    oracle: Mutex<TimestampOracle>,
     /// Serializes durable changes, so that a persisted value never goes backward.
     writer: tokio::sync::Mutex<()>,
     /// Set when the service has resigned, or a write's outcome is unknown and the durable state must be reread.
@@ -152,7 +152,7 @@ pub struct Service {
 
 impl Service {
     /// Loads the durable state and starts the service. In a new cluster, it first persists the founders' store records.
-    pub async fn start(meta: Arc<dyn MetaStore>, settings: Settings, now: Now) -> Result<Service, MetaError> {
+    pub async fn start(meta: Arc<dyn MetaStore>, settings: Settings, now: ClockReading) -> Result<Service, MetaError> {
         let durable: BTreeMap<_, _> = meta.scan(&keys::all()).await?.into_iter().collect();
         let bound = number(&durable, keys::window())?.unwrap_or(0);
         let callers = number(&durable, keys::next_id(Sequence::Callers))?;
@@ -189,7 +189,7 @@ impl Service {
         Ok(Service {
             settings,
             meta,
-            oracle: Mutex::new(Oracle { tso: Tso::restore(bound), clocks: state.cluster.clocks() }),
+            oracle: Mutex::new(TimestampOracle { tso: Tso::restore(bound), clocks: state.cluster.clocks() }),
             state: Mutex::new(state),
             writer: tokio::sync::Mutex::new(()),
             failed: AtomicBool::new(false),
@@ -215,7 +215,7 @@ impl Service {
         self.changed();
     }
     /// Returns PD's metrics since it became leader.
-    pub fn counts(&self, now: Now) -> Counts {
+    pub fn counts(&self, now: ClockReading) -> Counts {
         let state = self.state.lock();
         let mut running = BTreeMap::new();
         state.operators.running().for_each(|op| *running.entry(op.plan.rule).or_default() += 1);
@@ -241,10 +241,10 @@ impl Service {
     }
 
     /// Answers a request, or says what it waits for.
-    pub async fn call(&self, now: Now, request: &PdRequest) -> Answer {
+    pub async fn call(&self, now: ClockReading, request: &PdRequest) -> CallOutcome {
         if self.has_failed() {
             let error = RegionError::not_leader(PD_REGION, None, self.settings.term);
-            return Answer::Done(PdResponse { error: Some(error), ..PdResponse::default() });
+            return CallOutcome::Done(PdResponse { error: Some(error), ..PdResponse::default() });
         }
         let worked = match &request.body {
             Some(Body::CatalogLease(r)) => self.catalog_lease(now, r).await,
@@ -256,10 +256,10 @@ impl Service {
             Ok(answer) => self.meta.confirm().await.map(|()| answer).map_err(Failure::Meta),
             Err(failure) => Err(failure),
         };
-        confirmed.unwrap_or_else(|failure| Answer::Done(self.failure(failure)))
+        confirmed.unwrap_or_else(|failure| CallOutcome::Done(self.failure(failure)))
     }
 
-    async fn at_once(&self, now: Now, body: &Body) -> Result<pd_response::Body, Failure> {
+    async fn at_once(&self, now: ClockReading, body: &Body) -> Result<pd_response::Body, Failure> {
         use pd_response::Body as Out;
         Ok(match body {
             Body::Timestamp(r) => Out::Timestamp(self.timestamps(now, r.count).await?),
@@ -331,11 +331,11 @@ impl Service {
         result
     }
 
-    fn stores(&self, now: Now) -> Vec<StoreStatus> {
+    fn stores(&self, now: ClockReading) -> Vec<StoreStatus> {
         self.state.lock().cluster.store_statuses(now)
     }
 
-    fn cluster_status(&self, now: Now) -> ClusterStatusResponse {
+    fn cluster_status(&self, now: ClockReading) -> ClusterStatusResponse {
         let state = self.state.lock();
         ClusterStatusResponse {
             cluster_id: self.settings.cluster.0,
@@ -378,8 +378,8 @@ impl Service {
 /// The backoff that PD suggests to a caller whose request it cannot serve yet.
 const BUSY_BACKOFF_MS: u64 = 50;
 
-fn done(body: pd_response::Body) -> Answer {
-    Answer::Done(PdResponse { body: Some(body), ..PdResponse::default() })
+fn done(body: pd_response::Body) -> CallOutcome {
+    CallOutcome::Done(PdResponse { body: Some(body), ..PdResponse::default() })
 }
 
 /// Returns the largest id in the founding record. PD did not allocate those ids, so its own must start above them.

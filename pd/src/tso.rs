@@ -39,7 +39,7 @@ pub enum ClockWitness {
 
 /// The reason why timestamps cannot be allocated yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Shortage {
+pub enum TsoUnavailable {
     /// Persist this window bound (milliseconds), call [`Tso::extended`], then ask again.
     Extend(u64),
     /// A new cluster has no persisted bound to check the clock against, so a majority of the stores must report first.
@@ -82,13 +82,13 @@ impl Tso {
     }
 
     /// Takes `count` (1 ..= [`MAX_COUNT`]) consecutive timestamps and returns the last of them.
-    pub fn allocate(&mut self, wall_ms: u64, witness: ClockWitness, count: u32) -> Result<Timestamp, Shortage> {
+    pub fn allocate(&mut self, wall_ms: u64, witness: ClockWitness, count: u32) -> Result<Timestamp, TsoUnavailable> {
         assert!((1..=MAX_COUNT).contains(&count), "count {count} of timestamps is out of bounds");
-        let physical = self.physical_ms(wall_ms, witness).ok_or(Shortage::ClocksUnknown)?;
+        let physical = self.physical_ms(wall_ms, witness).ok_or(TsoUnavailable::ClocksUnknown)?;
         let first = (self.last + 1).max(physical << LOGICAL_BITS);
         let last = first + u64::from(count) - 1;
         if last >> LOGICAL_BITS >= self.bound_ms {
-            return Err(Shortage::Extend((last >> LOGICAL_BITS) + WINDOW_MS));
+            return Err(TsoUnavailable::Extend((last >> LOGICAL_BITS) + WINDOW_MS));
         }
         assert!(first > self.last, "timestamps only grow");
         self.last = last;
@@ -166,7 +166,7 @@ mod tests {
                                 prop_assert!(last.physical_ms() < durable);
                                 newest = last;
                             }
-                            Err(Shortage::Extend(bound)) => {
+                            Err(TsoUnavailable::Extend(bound)) => {
                                 prop_assert!(bound > durable);
                                 // The write either completes at once, or stays in flight while PD may crash.
                                 on_its_way = Some(bound);
@@ -175,7 +175,7 @@ mod tests {
                                     tso.extended(bound);
                                 }
                             }
-                            Err(Shortage::ClocksUnknown) => prop_assert!(!known && newest == Timestamp::ZERO),
+                            Err(TsoUnavailable::ClocksUnknown) => prop_assert!(!known && newest == Timestamp::ZERO),
                         }
                     }
                     Step::Refresh(wall) => {

@@ -2,7 +2,7 @@
 
 use proto::wire::{ClusterVersion, Store, StoreState};
 
-use crate::{Cluster, Now};
+use crate::{ClockReading, Cluster};
 
 /// The stores that have not been removed.
 fn members(cluster: &Cluster) -> impl Iterator<Item = &Store> {
@@ -12,7 +12,7 @@ fn members(cluster: &Cluster) -> impl Iterator<Item = &Store> {
 /// Phase 1: returns the version with its target raised to the highest version that all stores support.
 ///
 /// The version stays as it is when no store supports a higher one. The error names the stores that are silent or lag behind.
-pub fn raise_target(version: ClusterVersion, cluster: &Cluster, now: Now) -> Result<ClusterVersion, String> {
+pub fn raise_target(version: ClusterVersion, cluster: &Cluster, now: ClockReading) -> Result<ClusterVersion, String> {
     let max_versions = || members(cluster).map(|store| store.reported_build().max_version);
     let (lowest, highest) = (max_versions().min().unwrap_or(0), max_versions().max().unwrap_or(0));
     if highest <= version.target {

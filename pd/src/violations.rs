@@ -6,10 +6,10 @@ use proto::{
     wire::{RegionPlacement, StoreState},
 };
 
-use crate::{Cluster, Now, Rules, cluster::RegionView};
+use crate::{ClockReading, Cluster, Rules, cluster::RegionView};
 
 /// Returns the policy of the region's first key, with the replica count filled in, and the region's violations of it.
-pub fn placement_of(view: &RegionView, cluster: &Cluster, rules: &Rules, now: Now) -> RegionPlacement {
+pub fn placement_of(view: &RegionView, cluster: &Cluster, rules: &Rules, now: ClockReading) -> RegionPlacement {
     let (placement_rules, range) = (cluster.placement_rules(), &view.region.range);
     let policy = &placement_rules.policies()[placement_rules.policy_at(&range.start)];
     let replicas = policy.replicas.map_or_else(|| default_replicas(cluster, rules), |replicas| replicas as usize);
@@ -50,7 +50,7 @@ fn default_replicas(cluster: &Cluster, rules: &Rules) -> usize {
 }
 
 /// Counts the regions that have fewer voters on connected stores than their policy asks for.
-pub fn under_replicated(cluster: &Cluster, rules: &Rules, now: Now) -> usize {
+pub fn under_replicated(cluster: &Cluster, rules: &Rules, now: ClockReading) -> usize {
     let (placement_rules, default) = (cluster.placement_rules(), default_replicas(cluster, rules));
     let is_lost = |store| {
         matches!(

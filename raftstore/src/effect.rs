@@ -13,13 +13,13 @@ use crate::{
     api::{AdminError, NewRegion, PeerChange, PeerProgress, ProposeError, Target},
     keys::Tombstone,
     log::{LogBatch, Position},
-    region::{ReplicaView, resolved::Mark},
-    snapshot::{Content, Outcome, TakeTask},
+    region::{ReplicaView, resolved_ts::ResolvedTsMark},
+    snapshot::{InstallTask, Outcome, SnapshotMeta},
 };
 
 /// Identifies a request that waits for an answer. Tickets are issued by the handle, never by the core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Ticket(pub u64);
+pub struct RequestId(pub u64);
 
 /// An input to the store core.
 #[derive(Debug)]
@@ -29,9 +29,9 @@ pub enum Event {
     /// A caller proposes operations for replication.
     Propose(ProposeRequest),
     /// A read without a lease (ReadIndex). It is answered once everything committed before it is applied.
-    Read(Ticket, Target),
+    Read(RequestId, Target),
     /// A caller wants the current state of all replicas published to the handles.
-    Look(Ticket),
+    Look(RequestId),
     /// A caller requests a split, merge, membership change or leader transfer.
     Admin(AdminRequest),
     /// Start an election in the region now.
@@ -41,11 +41,11 @@ pub enum Event {
     /// [`LogWrite`]s up to this sequence are done (and synced, where they said so).
     LogWritten(u64),
     /// [`ApplyTask`]s are done.
-    Applied(Vec<Applied>),
-    /// The upkeep of [`Effects::upkeep`] is done.
-    UpkeepDone,
+    Applied(Vec<ApplyResult>),
+    /// The upkeep of [`Effects::maintenance`] is done.
+    MaintenanceDone,
     /// A snapshot has been built, or building it failed for this reason.
-    SnapshotMade(SnapshotId, Result<Content, String>),
+    SnapshotMade(SnapshotId, Result<SnapshotMeta, String>),
     /// A transfer of a snapshot has ended.
     SnapshotSent {
         /// The snapshot that was sent.
@@ -61,7 +61,7 @@ pub enum Event {
     SnapshotTaken(RegionId),
     /// The number of free bytes on the disk.
     DiskFree(u64),
-    /// No later proposal to these regions will be visible at this timestamp; see [`crate::region::resolved`].
+    /// No later proposal to these regions will be visible at this timestamp; see [`crate::region::resolved_ts`].
     Resolve(Timestamp, Vec<(RegionId, Epoch)>),
 }
 
@@ -69,7 +69,7 @@ pub enum Event {
 #[derive(Debug)]
 pub struct ProposeRequest {
     /// The ticket of the waiting caller.
-    pub ticket: Ticket,
+    pub ticket: RequestId,
     /// The region as the proposer knows it.
     pub target: Target,
     /// The operations to apply.
@@ -82,7 +82,7 @@ pub struct ProposeRequest {
 #[derive(Debug)]
 pub struct AdminRequest {
     /// The ticket of the waiting caller.
-    pub ticket: Ticket,
+    pub ticket: RequestId,
     /// The region as the caller knows it.
     pub target: Target,
     /// The requested change.
@@ -106,15 +106,15 @@ pub enum AdminChange {
 #[derive(Debug, Default)]
 pub struct Effects {
     /// The replicas' current state, to publish to handles.
-    pub seen: Vec<Seen>,
+    pub seen: Vec<ReplicaObservation>,
     /// The regions whose replica was removed from this store.
     pub gone: Vec<RegionId>,
     /// The (source, target) pairs of the regions in `gone` that were merged away.
     pub merged: Vec<(RegionId, RegionId)>,
     /// New resolved timestamps of local replicas, for follower reads.
-    pub resolved: Vec<(RegionId, Mark)>,
+    pub resolved: Vec<(RegionId, ResolvedTsMark)>,
     /// Answers to requests.
-    pub replies: Vec<(Ticket, Answer)>,
+    pub replies: Vec<(RequestId, RequestOutcome)>,
     /// The messages that may be sent now, by destination store.
     pub sends: BTreeMap<StoreId, Vec<wire::RaftMessage>>,
     /// At most one log write; writes are done in order.
@@ -124,7 +124,7 @@ pub struct Effects {
     /// Whether `apply` has entries of a leader, for which callers may be waiting.
     pub leader_applies: bool,
     /// Whether to sync the state engine and then purge the log, in the background. Only one such round runs at a time.
-    pub upkeep: bool,
+    pub maintenance: bool,
     /// The snapshot tasks, to run in the background.
     pub snapshots: Vec<SnapshotTask>,
     /// The log disk's slow score (0 to 100), if this turn computed it.
@@ -142,14 +142,14 @@ impl Effects {
             && self.sends.is_empty()
             && self.log.is_none()
             && self.apply.is_empty()
-            && !self.upkeep
+            && !self.maintenance
             && self.snapshots.is_empty()
     }
 }
 
 /// The result of a request.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Answer {
+pub enum RequestOutcome {
     /// The result of a proposal.
     Proposed(Result<(), ProposeError>),
     /// The result of a read. On `Ok`, the engine has everything that was committed before the request.
@@ -191,7 +191,7 @@ pub enum ApplyWork {
 
 /// The result of an [`ApplyTask`].
 #[derive(Clone, Debug, PartialEq)]
-pub enum Applied {
+pub enum ApplyResult {
     /// Entries were applied.
     Entries {
         /// The entries' region.
@@ -263,7 +263,7 @@ pub enum MergeStep {
 
 /// A replica's state at the end of a turn, as published to handles.
 #[derive(Clone, Debug)]
-pub struct Seen {
+pub struct ReplicaObservation {
     /// The state that readers and PD see.
     pub view: ReplicaView,
     /// The applied index.
@@ -316,7 +316,7 @@ pub enum SnapshotTask {
     Discard(SnapshotId),
     /// Install a received snapshot as the region's state; completes with [`Event::SnapshotTaken`]. Until then the core
     /// writes nothing for the region.
-    Take(Box<TakeTask>),
+    Take(Box<InstallTask>),
     /// Delete the folder of a received snapshot that is not needed.
     Refuse(String),
 }

@@ -32,7 +32,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message;
 use proto::{Epoch, LogIndex, PeerId, Region, RegionId, Term, wire};
 
-use crate::{log::Position, region::merge::Merges};
+use crate::{log::Position, region::merge::MergeState};
 
 /// Format of the commands this version writes; an entry of another format stops the store.
 pub const COMMAND_FORMAT: u32 = 1;
@@ -209,7 +209,7 @@ pub fn decode_tombstone(bytes: &[u8]) -> Result<Tombstone, BadRecord> {
 }
 
 /// Encodes a region's merge state record.
-pub fn encode_merges(merges: &Merges) -> Bytes {
+pub fn encode_merges(merges: &MergeState) -> Bytes {
     let record = merges.to_wire();
     let mut value = BytesMut::with_capacity(1 + record.encoded_len());
     value.put_u8(VERSION);
@@ -218,10 +218,10 @@ pub fn encode_merges(merges: &Merges) -> Bytes {
 }
 
 /// Reads [`encode_merges`]'s bytes.
-pub fn decode_merges(bytes: &[u8]) -> Result<Merges, BadRecord> {
+pub fn decode_merges(bytes: &[u8]) -> Result<MergeState, BadRecord> {
     let what = "record of merges";
     let record = wire::MergeRecord::decode(versioned(what, bytes, None)?).map_err(|e| bad(what, e.to_string()))?;
-    Merges::from_wire(record).map_err(|e| bad(what, e))
+    MergeState::from_wire(record).map_err(|e| bad(what, e))
 }
 
 /// Encodes a log position.

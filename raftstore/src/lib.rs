@@ -63,7 +63,7 @@ pub use handle::{Leadership, ReplicaStatus, StoreHandle, together, wake_together
 pub use metrics::Metrics;
 pub use region::{
     ReplicaView, Role,
-    merge::{Merges, Prepared},
+    merge::{MergeState, PreparedMerge},
 };
 pub use snapshot::SnapshotDriver;
 pub use store::{BootError, StoreCore, bootstrap};

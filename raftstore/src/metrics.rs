@@ -25,7 +25,7 @@ fn class(region: RegionId) -> usize {
 }
 
 /// The proposal metrics of one region class.
-pub(crate) struct Proposals {
+pub(crate) struct ProposalMetrics {
     pub(crate) applied: IntCounter,
     pub(crate) refused: IntCounter,
     pub(crate) unknown: IntCounter,
@@ -34,7 +34,7 @@ pub(crate) struct Proposals {
 }
 
 /// The metrics of snapshot transfers in one direction.
-pub(crate) struct Transfers {
+pub(crate) struct SnapshotTransferMetrics {
     pub(crate) running: IntGauge,
     pub(crate) done: IntCounter,
     pub(crate) failed: IntCounter,
@@ -57,7 +57,7 @@ pub struct SnapshotCounts {
 }
 
 /// The gauges that are computed from the replicas on each scrape.
-struct Instants {
+struct ReplicaGauges {
     replicas: IntGaugeVec,
     leaders: IntGaugeVec,
     hibernating: IntGaugeVec,
@@ -68,7 +68,7 @@ struct Instants {
 /// The counters of one store.
 pub struct Metrics {
     registry: Registry,
-    proposals: [Proposals; 2],
+    proposals: [ProposalMetrics; 2],
     pub(crate) log_seconds: Histogram,
     pub(crate) log_regions: Histogram,
     pub(crate) log_bytes: Histogram,
@@ -77,14 +77,14 @@ pub struct Metrics {
     pub(crate) disk_room: IntGauge,
     pub(crate) apply_seconds: Histogram,
     pub(crate) applied_entries: [IntCounter; 2],
-    pub(crate) sent: Transfers,
-    pub(crate) received: Transfers,
-    instants: Instants,
+    pub(crate) sent: SnapshotTransferMetrics,
+    pub(crate) received: SnapshotTransferMetrics,
+    instants: ReplicaGauges,
     pub(crate) traced: crate::trace::TracedProposals,
 }
 
 /// The facts about one replica that go into the gauges.
-pub(crate) struct Counted {
+pub(crate) struct ReplicaSample {
     pub(crate) region: RegionId,
     pub(crate) leads: bool,
     pub(crate) asleep: bool,
@@ -96,14 +96,14 @@ impl Metrics {
     pub(crate) fn new(store: StoreId) -> Metrics {
         let labels = [("store".to_string(), store.0.to_string())].into();
         let registry = Registry::new_custom(None, Some(labels)).expect("a label that is valid");
-        let made = Maker(&registry);
+        let made = MetricFactory(&registry);
         let proposals = made.counters("proposals_total", "Proposals by outcome.", &["class", "outcome"]);
         let seconds = made.histograms(
             "propose_seconds",
             "From a proposal to its effect on the leader: log, quorum, apply.",
             SECONDS,
         );
-        let of_class = |class| Proposals {
+        let of_class = |class| ProposalMetrics {
             applied: proposals.with_label_values(&[class, "applied"]),
             refused: proposals.with_label_values(&[class, "refused"]),
             unknown: proposals.with_label_values(&[class, "unknown"]),
@@ -113,7 +113,7 @@ impl Metrics {
         let running = made.gauges("snapshots_running", "Transfers under way.", &["direction"]);
         let ended = made.counters("snapshots_total", "Transfers that have ended.", &["direction", "outcome"]);
         let bytes = made.counters("snapshot_bytes_total", "Bytes of whole transfers.", &["direction"]);
-        let transfers = |direction| Transfers {
+        let transfers = |direction| SnapshotTransferMetrics {
             running: running.with_label_values(&[direction]),
             done: ended.with_label_values(&[direction, "done"]),
             failed: ended.with_label_values(&[direction, "failed"]),
@@ -135,7 +135,7 @@ impl Metrics {
             applied_entries: CLASSES.map(|class| entries.with_label_values(&[class])),
             sent: transfers("sent"),
             received: transfers("received"),
-            instants: Instants {
+            instants: ReplicaGauges {
                 replicas: made.gauges("regions", "Replicas on this store.", &["class"]),
                 leaders: made.gauges("region_leaders", "Regions this store leads.", &["class"]),
                 hibernating: made.gauges("regions_hibernating", "Replicas that sleep.", &["class"]),
@@ -148,7 +148,7 @@ impl Metrics {
     }
 
     /// Returns the proposal metrics of the region's class.
-    pub(crate) fn proposals(&self, region: RegionId) -> &Proposals {
+    pub(crate) fn proposals(&self, region: RegionId) -> &ProposalMetrics {
         &self.proposals[class(region)]
     }
 
@@ -157,8 +157,8 @@ impl Metrics {
     }
 
     /// Sets the gauges from the current replicas and the named queue lengths.
-    pub(crate) fn observe(&self, replicas: &[Counted], queues: &[(&str, usize)]) {
-        let Instants { replicas: all, leaders, hibernating, unapplied, queues: lengths } = &self.instants;
+    pub(crate) fn observe(&self, replicas: &[ReplicaSample], queues: &[(&str, usize)]) {
+        let ReplicaGauges { replicas: all, leaders, hibernating, unapplied, queues: lengths } = &self.instants;
         for (of, name) in CLASSES.iter().enumerate() {
             let mine = || replicas.iter().filter(|r| class(r.region) == of);
             let set = |gauge: &IntGaugeVec, n: u64| gauge.with_label_values(&[name]).set(n as i64);
@@ -178,7 +178,7 @@ impl Metrics {
     /// Returns the counts of snapshots sent and received.
     pub fn snapshots(&self) -> SnapshotCounts {
         let Metrics { sent, received, .. } = self;
-        let running = |t: &Transfers| t.running.get().max(0) as u64;
+        let running = |t: &SnapshotTransferMetrics| t.running.get().max(0) as u64;
         SnapshotCounts {
             sending: running(sent),
             receiving: running(received),
@@ -189,7 +189,7 @@ impl Metrics {
     }
 }
 
-impl Transfers {
+impl SnapshotTransferMetrics {
     /// Counts the start of a transfer.
     pub(crate) fn begin(&self) {
         self.running.inc();
@@ -209,9 +209,9 @@ impl Transfers {
 }
 
 /// Creates and registers metrics. Registration cannot fail, because each name is a unique constant of this file.
-struct Maker<'a>(&'a Registry);
+struct MetricFactory<'a>(&'a Registry);
 
-impl Maker<'_> {
+impl MetricFactory<'_> {
     fn enter<C: Collector + Clone + 'static>(&self, made: prometheus::Result<C>) -> C {
         let made = made.expect("a name that is valid");
         self.0.register(Box::new(made.clone())).expect("a name that is there once");
@@ -252,7 +252,7 @@ mod tests {
     #[test]
     fn regions_are_counted_by_class_and_transfers_by_outcome() {
         let metrics = Metrics::new(StoreId(3));
-        let counted = |region, leads| Counted { region: RegionId(region), leads, asleep: !leads, unapplied: 2 };
+        let counted = |region, leads| ReplicaSample { region: RegionId(region), leads, asleep: !leads, unapplied: 2 };
         metrics.observe(&[counted(1, true), counted(5, true), counted(6, false)], &[("requests", 7)]);
         metrics.proposals(RegionId(9)).applied.inc();
         metrics.sent.begin();

@@ -16,12 +16,12 @@ impl slog::Serializer for Line {
     }
 }
 
-struct Bridge {
+struct TracingDrain {
     region: RegionId,
     peer: Peer,
 }
 
-impl Drain for Bridge {
+impl Drain for TracingDrain {
     type Ok = ();
     type Err = Never;
 
@@ -46,5 +46,5 @@ impl Drain for Bridge {
 
 /// The logger of one replica.
 pub(crate) fn logger(region: RegionId, peer: Peer) -> Logger {
-    Logger::root(Bridge { region, peer }.filter_level(Level::Warning).ignore_res(), o!())
+    Logger::root(TracingDrain { region, peer }.filter_level(Level::Warning).ignore_res(), o!())
 }

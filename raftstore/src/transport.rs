@@ -2,7 +2,7 @@
 
 use proto::{StoreId, wire::RaftMessage};
 
-use crate::snapshot::Outgoing;
+use crate::snapshot::OutgoingSnapshot;
 
 /// Sends Raft messages without blocking. It may lose, repeat and reorder them, which Raft tolerates. The messages of
 /// one call travel in one frame, and one stream per pair of stores normally keeps frames in order.
@@ -10,6 +10,6 @@ pub trait Transport: Send + Sync + 'static {
     /// Sends `messages` to a store.
     fn send(&self, to: StoreId, messages: Vec<RaftMessage>);
     /// Sends a snapshot, rate-limited and alongside other traffic, to [`crate::StoreHandle::receive_snapshot`] on its
-    /// store. The transport reports the outcome with [`Outgoing::finish`].
-    fn send_snapshot(&self, snapshot: Outgoing);
+    /// store. The transport reports the outcome with [`OutgoingSnapshot::finish`].
+    fn send_snapshot(&self, snapshot: OutgoingSnapshot);
 }

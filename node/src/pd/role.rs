@@ -12,7 +12,7 @@ use std::{sync::Arc, time::Duration};
 use futures::future::{Either, select};
 use kv::{Clock, deadlock::Detector};
 use parking_lot::{Mutex, RwLock};
-use pd::{Answer, MetaError, Now, Service, Settings};
+use pd::{CallOutcome, ClockReading, MetaError, Service, Settings};
 use proto::{
     ClusterId, PD_REGION, Region, StoreId, Timestamp,
     wire::{
@@ -70,8 +70,8 @@ pub struct PdRole {
 }
 
 /// Returns this node's monotonic and wall clock times, in the form that PD's cores take.
-pub fn now(clock: &dyn Clock) -> Now {
-    Now { monotonic_ms: clock.now().0.as_millis() as u64, wall_ms: clock.wall_ms() }
+pub fn now(clock: &dyn Clock) -> ClockReading {
+    ClockReading { monotonic_ms: clock.now().0.as_millis() as u64, wall_ms: clock.wall_ms() }
 }
 
 impl PdRole {
@@ -242,8 +242,8 @@ impl PdRole {
         loop {
             changes.mark_unchanged();
             let (otherwise, recheck_ms) = match service.call(now(&*self.clock), &request).await {
-                Answer::Done(response) => return response,
-                Answer::Wait { otherwise, recheck_ms } => (otherwise, recheck_ms),
+                CallOutcome::Done(response) => return response,
+                CallOutcome::Wait { otherwise, recheck_ms } => (otherwise, recheck_ms),
             };
             let left = until.since(self.clock.now());
             if left.is_zero() {

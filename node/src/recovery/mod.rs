@@ -9,8 +9,8 @@
 //! Recovery is offline, because without a quorum no log entry can change the membership. It loses the data that only
 //! the lost stores had, including acknowledged writes and parts of transactions. It may also commit entries that no
 //! quorum ever had. [`plan`] chooses the surviving replica of each region, and `raftstore::store::recovery` rewrites
-//! its state. If region 1 is affected, `pd::after_loss` advances PD's records past anything that the lost stores may
-//! have issued. The recovery is recorded in the data directory, and logged at every start.
+//! its state. If region 1 is affected, `pd::unsafe_recovery` advances PD's records past anything that the lost stores
+//! may have issued. The recovery is recorded in the data directory, and logged at every start.
 //!
 //! The lost stores must never run again: two of them may form a quorum of the old members, and diverge from the
 //! recovered cluster. A single one learns that its regions have other members, and PD tells it that it was removed.
@@ -29,7 +29,7 @@ use raftstore::{
     engine::{Engine, EngineError, Snapshot, WriteOp},
     keys::INITIAL,
     log::LogEngine,
-    store::recovery::{Floor, Remains, catch_up, go_on_alone, remains},
+    store::recovery::{RecoveryFloor, SurvivingReplica, catch_up, go_on_alone, remains},
 };
 
 use crate::identity::Identity;
@@ -85,7 +85,7 @@ impl Stopped {
             founders.chain(members).chain(told.iter().map(|s| s.id)).chain([self.store.0]).collect();
         known.sort_unstable();
         known.dedup();
-        let replica = |r: &Remains| ReplicaRemains {
+        let replica = |r: &SurvivingReplica| ReplicaRemains {
             region: Some((&r.region).into()),
             applied_index: r.applied.index.0,
             last_index: r.last.index.0,
@@ -197,7 +197,7 @@ impl Stopped {
         keeps: Option<(KeyRange, u64)>,
         wall_ms: u64,
     ) -> Result<Region, RecoveryError> {
-        let floor = Floor { conf_ver: plan.conf_ver_floor, term: Term(plan.term_floor), keeps };
+        let floor = RecoveryFloor { conf_ver: plan.conf_ver_floor, term: Term(plan.term_floor), keeps };
         let also = |state: &dyn Snapshot| match region {
             PD_REGION => pd_records(state, plan, wall_ms),
             _ => Ok(Vec::new()),
@@ -237,7 +237,7 @@ fn pd_records(state: &dyn Snapshot, plan: &RecoveryPlan, wall_ms: u64) -> Result
         more = cursor.next()?;
     }
     let lost: Vec<_> = plan.lost_stores.iter().map(|id| StoreId(*id)).collect();
-    let writes = pd::after_loss::writes(&durable, &lost, plan.largest_id, wall_ms);
+    let writes = pd::unsafe_recovery::writes(&durable, &lost, plan.largest_id, wall_ms);
     let writes = writes.map_err(|e| EngineError::Corrupt(e.to_string()))?;
     let op = |(key, value): pd::MetaWrite| match value {
         Some(value) => WriteOp::Put(Cf::Data, key, value),

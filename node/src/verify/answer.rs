@@ -10,7 +10,7 @@ use proto::{
 use raftstore::{
     StoreHandle, Target,
     verify::{
-        Tree, Verified,
+        HashedReplica, MerkleTree,
         tree::{Hash, Level, Node},
     },
 };
@@ -28,8 +28,8 @@ pub async fn answer(store: &StoreHandle, request: &VerifyRequest) -> VerifyRespo
         return VerifyResponse { refusal, hash: None };
     }
     match store.verified(region, mark) {
-        Some(Verified { tree: Err(refusal), .. }) => VerifyResponse { refusal, hash: None },
-        Some(Verified { region, index, tree: Ok(tree), .. }) => {
+        Some(HashedReplica { tree: Err(refusal), .. }) => VerifyResponse { refusal, hash: None },
+        Some(HashedReplica { region, index, tree: Ok(tree), .. }) => {
             let levels = if request.levels { tree.levels.iter().map(level).collect() } else { vec![] };
             let root = Bytes::copy_from_slice(&tree.root);
             let (region, index, records) = (Some((&*region).into()), index.0, tree.records);
@@ -45,7 +45,7 @@ fn level(level: &Level) -> HashLevel {
 }
 
 /// Decodes the Merkle tree of a response. Fails with the reason if it is missing or malformed.
-pub(super) fn tree(hash: Option<ReplicaHash>) -> Result<Arc<Tree>, String> {
+pub(super) fn tree(hash: Option<ReplicaHash>) -> Result<Arc<MerkleTree>, String> {
     let hash = hash.ok_or("it is gone")?;
     let range: KeyRange = hash.region.and_then(|r| r.range).ok_or("it has no range")?.into();
     let bytes = |hash: &[u8]| Hash::try_from(hash).map_err(|_| format!("a hash of {} bytes", hash.len()));
@@ -58,5 +58,5 @@ pub(super) fn tree(hash: Option<ReplicaHash>) -> Result<Arc<Tree>, String> {
         Ok(Level { bits: level.bits, nodes })
     };
     let levels = hash.levels.into_iter().map(level).collect::<Result<Vec<_>, String>>()?;
-    Ok(Arc::new(Tree { range, records: hash.records, root: bytes(&hash.root)?, levels }))
+    Ok(Arc::new(MerkleTree { range, records: hash.records, root: bytes(&hash.root)?, levels }))
 }

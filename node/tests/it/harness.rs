@@ -27,7 +27,7 @@ use raftstore::{
     Instant, MonotonicClock, StoreConfig,
     engine::{Engine, WriteBatch, WriteOp, memory::MemoryEngine},
     log::MemoryLog,
-    snapshot::Outgoing,
+    snapshot::OutgoingSnapshot,
 };
 use tokio::task::AbortHandle;
 
@@ -140,7 +140,7 @@ impl FrameSender for Door {
         }
     }
 
-    fn send_snapshot(&self, address: &str, head: SnapshotHead, snapshot: Outgoing) {
+    fn send_snapshot(&self, address: &str, head: SnapshotHead, snapshot: OutgoingSnapshot) {
         let node = self.reach(address);
         snapshot.carry(|_| node.map_err(|e| e.to_string())?.receive_snapshot(head));
     }

@@ -4,11 +4,11 @@ use crate::{
     cluster::RegionView,
     operator::{Kind, Plan},
     placement::{self, plan},
-    survey::Survey,
+    scheduling_view::SchedulingView,
 };
 
 /// Plans the move of one of the region's voters from a disallowed store to an allowed one.
-pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
+pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     let eligibility = survey.eligibility(view);
     // The leader's replica moves last, so that an allowed store can take over the leadership by then.
     let misplaced = view.voters().map(|peer| peer.store).filter(|store| !eligibility.allows(*store));
@@ -16,7 +16,7 @@ pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
     if !survey.may_leave(from) {
         return None;
     }
-    let stores = Survey::stores_of(&view.region);
+    let stores = SchedulingView::stores_of(&view.region);
     let kept = Vec::from_iter(stores.iter().copied().filter(|store| eligibility.allows(*store)));
     let to = placement::best_store(survey, view, &kept, &stores)?;
     let steps = placement::replace(survey, view, &[to], &[from])?;

@@ -4,11 +4,11 @@ use crate::{
     cluster::RegionView,
     operator::{Kind, Plan, Step},
     placement::plan,
-    survey::Survey,
+    scheduling_view::SchedulingView,
 };
 
 /// Plans leaving the joint state, if the region is in one.
-pub fn check(_: &Survey<'_>, view: &RegionView) -> Option<Plan> {
+pub fn check(_: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     if !view.is_joint() {
         return None;
     }

@@ -7,18 +7,18 @@ use crate::{
     cluster::RegionView,
     operator::{Kind, Plan, Step},
     placement::{self, crowding, plan},
-    survey::{Site, Survey},
+    scheduling_view::{SchedulingView, StoreStats},
 };
 
 const RULE: &str = "leader-preference";
 
 /// Plans a leader transfer or a replica move if the region's leader is not on a preferred store.
-pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
+pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     let (eligibility, leader) = (survey.eligibility(view), view.leader?.store);
     if eligibility.prefers(leader) {
         return None;
     }
-    let (stores, preference) = (Survey::stores_of(&view.region), &survey.policy(view).leader_preference);
+    let (stores, preference) = (SchedulingView::stores_of(&view.region), &survey.policy(view).leader_preference);
     if eligibility.prefers_any(&stores) {
         let to = placement::best_leader(survey, view, &[]).filter(|to| eligibility.prefers(*to))?;
         let reason = format!("{leader} is outside {preference}");
@@ -28,7 +28,7 @@ pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
     if !view.is_settled() {
         return None;
     }
-    let fits = |site: &&Site| eligibility.prefers(site.store) && site.takes_leaders() && survey.may_arrive(site);
+    let fits = |site: &&StoreStats| eligibility.prefers(site.store) && site.takes_leaders() && survey.may_arrive(site);
     let to = survey.sites().filter(fits).min_by_key(|site| (site.weight, site.store))?.store;
     let replaced = |from: StoreId| stores.iter().map(move |store| if *store == from { to } else { *store });
     let price = |from: &StoreId| (crowding(survey, replaced(*from)), view.is_led_by(*from), *from);

@@ -7,14 +7,14 @@ use crate::{
     cluster::RegionView,
     operator::{Kind, Plan, Step},
     placement::{self, plan},
-    survey::Survey,
+    scheduling_view::SchedulingView,
 };
 
 /// Two regions are idle if their total load is at most `split_load` divided by this.
 const IDLE_PART: u64 = 100;
 
 /// Plans a merge of the region with its right neighbour. The smaller of the two is merged into the larger.
-pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
+pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     if view.approximate_bytes >= survey.rules.merge_bytes {
         return None;
     }
@@ -51,8 +51,8 @@ fn keyspace_of(start: &[u8]) -> Option<u32> {
 }
 
 /// Returns the steps of a merge. The source's replicas first move to the target's stores.
-pub fn steps(survey: &Survey<'_>, source: &RegionView, target: &RegionView) -> Option<Vec<Step>> {
-    let (from, to) = (Survey::stores_of(&source.region), Survey::stores_of(&target.region));
+pub fn steps(survey: &SchedulingView<'_>, source: &RegionView, target: &RegionView) -> Option<Vec<Step>> {
+    let (from, to) = (SchedulingView::stores_of(&source.region), SchedulingView::stores_of(&target.region));
     let not_in = |list: &[StoreId], other: &[StoreId]| -> Vec<StoreId> {
         list.iter().copied().filter(|s| !other.contains(s)).collect()
     };

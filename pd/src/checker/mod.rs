@@ -12,10 +12,10 @@ pub mod store_down;
 pub mod store_leaving;
 pub mod zone_spread;
 
-use crate::{cluster::RegionView, operator::Plan, survey::Survey};
+use crate::{cluster::RegionView, operator::Plan, scheduling_view::SchedulingView};
 
 /// A checker: a pure function that inspects one region and may return a plan for it.
-pub type Checker = fn(&Survey<'_>, &RegionView) -> Option<Plan>;
+pub type Checker = fn(&SchedulingView<'_>, &RegionView) -> Option<Plan>;
 
 /// All checkers, the most urgent first.
 pub const CHECKERS: &[Checker] = &[

@@ -5,11 +5,11 @@ use crate::{
     cluster::RegionView,
     operator::{Kind, Plan, Step},
     placement::plan,
-    survey::Survey,
+    scheduling_view::SchedulingView,
 };
 
 /// Plans the promotion or removal of the region's leftover learners.
-pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
+pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     let learners: Vec<_> = view.learners().filter(|p| !is_lost(survey, p.store)).collect();
     let voters = view.voters().count();
     let missing = wanted(survey, view).saturating_sub(voters);

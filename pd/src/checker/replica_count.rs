@@ -8,14 +8,14 @@ use crate::{
     cluster::RegionView,
     operator::{Kind, Plan},
     placement::{self, crowding, plan},
-    survey::Survey,
+    scheduling_view::SchedulingView,
 };
 
 /// How many voters the region should have.
-pub fn wanted(survey: &Survey<'_>, view: &RegionView) -> usize {
+pub fn wanted(survey: &SchedulingView<'_>, view: &RegionView) -> usize {
     // A store that already has a replica counts whatever its disk and labels, unless it is lost or draining.
     let eligibility = survey.eligibility(view);
-    let may = |s: &crate::survey::Site| {
+    let may = |s: &crate::scheduling_view::StoreStats| {
         (s.takes_replicas() && eligibility.allows(s.store))
             || (view.is_on(s.store) && !is_lost(survey, s.store) && s.state != StoreState::Draining)
     };
@@ -26,7 +26,7 @@ pub fn wanted(survey: &Survey<'_>, view: &RegionView) -> usize {
 }
 
 /// Plans adding or removing voters if the region has too few or too many.
-pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
+pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     let (voters, wanted) = (view.voters().count(), wanted(survey, view));
     match voters.cmp(&wanted) {
         std::cmp::Ordering::Less => too_few(survey, view, wanted - voters),
@@ -35,8 +35,8 @@ pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
     }
 }
 
-fn too_few(survey: &Survey<'_>, view: &RegionView, missing: usize) -> Option<Plan> {
-    let here = Survey::stores_of(&view.region);
+fn too_few(survey: &SchedulingView<'_>, view: &RegionView, missing: usize) -> Option<Plan> {
+    let here = SchedulingView::stores_of(&view.region);
     let learners: Vec<_> = view.learners().map(|p| p.store).collect();
     let (mut kept, mut arriving) = (here.clone(), Vec::new());
     for _ in learners.len()..missing {
@@ -58,7 +58,7 @@ fn too_few(survey: &Survey<'_>, view: &RegionView, missing: usize) -> Option<Pla
 /// Plans the removal of one surplus voter. It picks a dead or disallowed store first and avoids the last preferred
 /// store; then it picks the most crowded location, a follower, and the heaviest store. Draining stores are left to
 /// `store_leaving`, which never lowers the count.
-fn too_many(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
+fn too_many(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     let (wanted, eligibility) = (wanted(survey, view), survey.eligibility(view));
     // Do not shrink just because usable stores are scarce: the region would lose a copy for nothing.
     if wanted < eligibility.replicas {

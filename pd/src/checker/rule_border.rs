@@ -6,14 +6,14 @@ use crate::{
     cluster::RegionView,
     operator::{Kind, Plan, SplitBy, Step},
     placement::plan,
-    survey::Survey,
+    scheduling_view::SchedulingView,
 };
 
 /// The maximum number of keys in one split, because each new region holds an election.
 const KEYS_MAX: usize = 64;
 
 /// Plans a split at the keys inside the region where the placement policy changes.
-pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
+pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     let borders = survey.cluster.placement_rules().borders_in(&view.region.range);
     let keys = Vec::from_iter(borders.take(KEYS_MAX).cloned());
     if keys.is_empty() || view.id() == PD_REGION {

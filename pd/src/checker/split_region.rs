@@ -8,14 +8,14 @@ use crate::{
     cluster::RegionView,
     operator::{Kind, Plan, SplitBy, Step},
     placement::plan,
-    survey::Survey,
+    scheduling_view::SchedulingView,
 };
 
 /// The maximum number of parts in one split by size, because each new region holds an election.
 const PARTS_MAX: u64 = 16;
 
 /// Plans a split if the region exceeds the size or load threshold.
-pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
+pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     if view.id() == PD_REGION || view.is_joint() {
         return None;
     }

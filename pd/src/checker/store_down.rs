@@ -6,11 +6,11 @@ use crate::{
     cluster::RegionView,
     operator::{Kind, Plan, Step},
     placement::{self, plan},
-    survey::Survey,
+    scheduling_view::SchedulingView,
 };
 
 /// Whether the store's replicas count as lost.
-pub fn is_lost(survey: &Survey<'_>, store: StoreId) -> bool {
+pub fn is_lost(survey: &SchedulingView<'_>, store: StoreId) -> bool {
     match survey.site(store) {
         None => true,
         Some(site) => site.state == StoreState::Down || (site.state == StoreState::Removed && !site.live),
@@ -18,9 +18,9 @@ pub fn is_lost(survey: &Survey<'_>, store: StoreId) -> bool {
 }
 
 /// Plans the replacement (or, for a learner, the removal) of the region's first replica on a lost store.
-pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
+pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     let lost = view.region.peers.iter().find(|p| is_lost(survey, p.store)).filter(|_| !view.is_joint())?;
-    let stores = Survey::stores_of(&view.region);
+    let stores = SchedulingView::stores_of(&view.region);
     let kept: Vec<_> = stores.iter().copied().filter(|s| !is_lost(survey, *s)).collect();
     let repair = |steps, reason| Some(plan(view, Kind::Repair, "store-down", steps, reason));
     if !view.voters().any(|p| p.id == lost.id) {

@@ -6,15 +6,15 @@ use crate::{
     cluster::RegionView,
     operator::{Kind, Plan},
     placement::{self, plan},
-    survey::Survey,
+    scheduling_view::SchedulingView,
 };
 
 /// Plans the move of one of the region's replicas off a draining or removed store.
-pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
+pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     let leaves =
         |store| survey.site(store).is_some_and(|s| matches!(s.state, StoreState::Draining | StoreState::Removed));
     let from = view.region.peers.iter().find(|p| leaves(p.store))?.store;
-    let stores = Survey::stores_of(&view.region);
+    let stores = SchedulingView::stores_of(&view.region);
     let kept: Vec<_> = stores.iter().copied().filter(|s| !leaves(*s)).collect();
     let to = placement::best_store(survey, view, &kept, &stores)?;
     let steps = placement::replace(survey, view, &[to], &[from])?;

@@ -3,22 +3,23 @@
 use crate::{
     cluster::RegionView,
     operator::{Kind, Plan},
-    placement::{self, Crowding, crowding, plan},
-    survey::{Site, Survey},
+    placement::{self, IsolationScore, crowding, plan},
+    scheduling_view::{SchedulingView, StoreStats},
 };
 
 /// Plans the replica move that reduces the region's crowding most, if there is one.
-pub fn check(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
+pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     if !view.is_settled() {
         return None;
     }
-    let stores = Survey::stores_of(&view.region);
+    let stores = SchedulingView::stores_of(&view.region);
     let (now, eligibility) = (crowding(survey, stores.iter().copied()), survey.eligibility(view));
     // With fewer zones than replicas every region is crowded, so skip the search if no better spread exists.
     let is_usual = || {
-        stores.len() == eligibility.replicas && stores.iter().all(|s| survey.site(*s).is_some_and(Site::takes_replicas))
+        stores.len() == eligibility.replicas
+            && stores.iter().all(|s| survey.site(*s).is_some_and(StoreStats::takes_replicas))
     };
-    if now == Crowding::default() || (now <= eligibility.least_crowding && is_usual()) {
+    if now == IsolationScore::default() || (now <= eligibility.least_crowding && is_usual()) {
         return None;
     }
     let moves = stores.iter().filter_map(|&from| {

@@ -5,7 +5,7 @@ use proto::{
     wire::{self, RegionStatus},
 };
 
-use crate::Now;
+use crate::ClockReading;
 
 /// A learner that lags by at most this many entries counts as caught up. That is about a second of writes, which it
 /// receives while the operator's next step is being sent.
@@ -126,14 +126,14 @@ impl RegionView {
 
     /// Returns the region's load. Shortly after a leader change this is at least the previous leader's load, because
     /// the new leader has measured almost nothing yet.
-    pub fn load_at(&self, now: Now) -> Load {
+    pub fn load_at(&self, now: ClockReading) -> Load {
         let (before, since_ms) = self.load_before;
         let is_known = now.monotonic_ms.saturating_sub(since_ms) >= LOAD_IS_KNOWN_AFTER_MS;
         if is_known || self.load.score() >= before.score() { self.load } else { before }
     }
 
     /// Carries the load and affinity history over from `old`, the region's previous report.
-    pub(super) fn follows(&mut self, now: Now, old: &RegionView) {
+    pub(super) fn follows(&mut self, now: ClockReading, old: &RegionView) {
         let led_by = |view: &RegionView| view.leader.map(|leader| leader.store);
         let stays = led_by(old) == led_by(self);
         self.load_before = if stays { old.load_before } else { (old.load_at(now), now.monotonic_ms) };

@@ -76,14 +76,14 @@ proptest! {
         let (reports, mut truth) = play(changes);
         let mut cluster = Cluster::default();
         for index in order {
-            cluster.observe_region(Now::default(), index.get(&reports).clone());
+            cluster.observe_region(ClockReading::default(), index.get(&reports).clone());
             check_picture(&cluster)?;
         }
         // Finally every region is reported twice, from a random start: a parent's stale entry may hide a child at
         // first.
         let start = last.index(truth.len());
         for at in (0..truth.len() * 2).map(|i| (start + i) % truth.len()) {
-            cluster.observe_region(Now::default(), (&truth[at]).into());
+            cluster.observe_region(ClockReading::default(), (&truth[at]).into());
         }
         check_picture(&cluster)?;
         truth.sort_by(|a, b| a.region.range.start.cmp(&b.region.range.start));
@@ -109,7 +109,7 @@ fn check_picture(cluster: &Cluster) -> Result<(), TestCaseError> {
 
 #[test]
 fn a_score_near_the_border_does_not_change_the_verdict_to_and_fro() {
-    let (now, store) = (Now { monotonic_ms: 0, wall_ms: 0 }, wire::Store { id: 1, ..wire::Store::default() });
+    let (now, store) = (ClockReading { monotonic_ms: 0, wall_ms: 0 }, wire::Store { id: 1, ..wire::Store::default() });
     let mut cluster = Cluster::new(now, vec![store.clone()], Vec::new());
     let verdicts = [49, 50, 49, 35, 34, 49].map(|slow_score| {
         cluster.observe_store(

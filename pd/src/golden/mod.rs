@@ -13,9 +13,9 @@ use proto::{
 use test_each_file::test_each_path;
 
 use crate::{
-    CatalogLeases, Cluster, Now, Tso,
+    CatalogLeases, ClockReading, Cluster, Tso,
     cluster::RegionView,
-    tso::{ClockWitness, Shortage},
+    tso::{ClockWitness, TsoUnavailable},
 };
 
 test_each_path! { in "pd/testscripts/tso" as tso => |path: &std::path::Path| run(&mut TsoScript(Tso::restore(0)), path) }
@@ -72,8 +72,8 @@ impl Runner for TsoScript {
         Ok(match command.name.as_str() {
             "allocate" => match self.0.allocate(wall, witness, count) {
                 Ok(last) => last.to_string(),
-                Err(Shortage::Extend(bound)) => format!("extend {bound}"),
-                Err(Shortage::ClocksUnknown) => "clocks unknown".into(),
+                Err(TsoUnavailable::Extend(bound)) => format!("extend {bound}"),
+                Err(TsoUnavailable::ClocksUnknown) => "clocks unknown".into(),
             },
             "refresh" => self.0.refresh(wall, witness).map_or("enough".into(), |b| b.to_string()),
             other => return Err(format!("unknown command {other}").into()),
@@ -135,7 +135,7 @@ impl Runner for LeaseScript {
 #[derive(Default)]
 struct ClusterScript {
     cluster: Cluster,
-    now: Now,
+    now: ClockReading,
 }
 
 impl ClusterScript {
@@ -197,7 +197,7 @@ impl Runner for ClusterScript {
     type Command = Command;
     fn run(&mut self, command: &Command, _: &Context) -> Output {
         let mut args = command.consume_args();
-        let observed = |o: crate::cluster::Observed| format!("{o:?}").to_lowercase();
+        let observed = |o: crate::cluster::ReportOutcome| format!("{o:?}").to_lowercase();
         let output = match command.name.as_str() {
             "at" => {
                 self.now.monotonic_ms = args.next_pos().ok_or("milliseconds")?.parse()?;

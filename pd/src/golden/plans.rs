@@ -29,7 +29,7 @@ use proto::{
 
 use super::{Output, key_range, number};
 use crate::{
-    Cluster, Now, Operators, Rules, Survey,
+    ClockReading, Cluster, Operators, Rules, SchedulingView,
     cluster::{Load, Progress, RegionView},
     operator::{Kind, OperatorId, Plan, Step},
     placement, planner, violations,
@@ -42,7 +42,7 @@ pub(super) struct PlanScript {
     cluster: Cluster,
     operators: Operators,
     rules: Rules,
-    now: Now,
+    now: ClockReading,
     silent: BTreeSet<u64>,
     disks: Vec<(u64, [u64; 2], [bool; 3])>,
     next_id: u64,
@@ -55,7 +55,7 @@ impl Default for PlanScript {
             cluster: Cluster::default(),
             operators: Operators::new(Term(1)),
             rules: Rules::default(),
-            now: Now::default(),
+            now: ClockReading::default(),
             silent: BTreeSet::new(),
             disks: Vec::new(),
             next_id: 1_000,
@@ -94,7 +94,7 @@ impl PlanScript {
     }
 
     fn plans(&self) -> Vec<Plan> {
-        let mut plans = planner::plan(&Survey::new(&self.cluster, &self.operators, &self.rules, self.now));
+        let mut plans = planner::plan(&SchedulingView::new(&self.cluster, &self.operators, &self.rules, self.now));
         plans.retain(|plan| self.operators.objection(self.now, plan, &self.cluster).is_ok());
         plans
     }
@@ -159,8 +159,8 @@ impl PlanScript {
     }
 
     fn spread(&self) -> String {
-        let survey = Survey::new(&self.cluster, &self.operators, &self.rules, self.now);
-        let line = |s: &crate::survey::Site| {
+        let survey = SchedulingView::new(&self.cluster, &self.operators, &self.rules, self.now);
+        let line = |s: &crate::scheduling_view::StoreStats| {
             format!("{}: {} replicas, {} leaders, load {}\n", s.store, s.replicas, s.leaders, s.load)
         };
         survey.sites().map(line).collect()
@@ -246,7 +246,7 @@ impl PlanScript {
         let observed = self.cluster.observe_region(self.now, (&view).into());
         self.operators.advance(self.now, &self.cluster);
         Ok(match observed {
-            crate::cluster::Observed::Taken => String::new(),
+            crate::cluster::ReportOutcome::Taken => String::new(),
             other => format!("{other:?}").to_lowercase(),
         })
     }
@@ -302,7 +302,7 @@ impl PlanScript {
         let region = RegionId(args.next_pos().ok_or("a region")?.parse()?);
         let other: u64 = args.next_pos().ok_or("a store or region")?.parse()?;
         let from = number(args, "from")?.unwrap_or(0);
-        let survey = Survey::new(&self.cluster, &self.operators, &self.rules, self.now);
+        let survey = SchedulingView::new(&self.cluster, &self.operators, &self.rules, self.now);
         let view = survey.region(region).ok_or("no such region")?;
         let steps = match what.as_str() {
             "move" => {

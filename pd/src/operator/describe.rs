@@ -10,9 +10,9 @@ use proto::{
     },
 };
 
-use super::{Finished, Operator, Outcome, SplitBy, Step};
+use super::{FinishedOperator, Operator, Outcome, SplitBy, Step};
 use crate::{
-    Now,
+    ClockReading,
     cluster::{Cluster, RegionView},
 };
 
@@ -95,7 +95,7 @@ fn changes(step: &Step, view: &RegionView) -> Option<Vec<PeerChangeStep>> {
 
 impl Operator {
     /// Returns the status of the running operator, for display.
-    pub fn status(&self, now: Now) -> OperatorStatus {
+    pub fn status(&self, now: ClockReading) -> OperatorStatus {
         OperatorStatus {
             id: self.id.0,
             region_id: self.plan.region.0,
@@ -111,9 +111,9 @@ impl Operator {
     }
 }
 
-impl Finished {
+impl FinishedOperator {
     /// Returns the status of the finished operator, for display.
-    pub fn status(&self, now: Now) -> OperatorStatus {
+    pub fn status(&self, now: ClockReading) -> OperatorStatus {
         let (state, outcome) = match &self.outcome {
             Outcome::Done => (OperatorState::Done, String::new()),
             Outcome::Cancelled(why) => (OperatorState::Cancelled, why.clone()),

@@ -24,7 +24,7 @@ pub mod safety;
 use bytes::Bytes;
 use proto::{Epoch, PeerId, RegionId, StoreId};
 
-pub use registry::{Operators, Refused};
+pub use registry::{Operators, PlanRejection};
 
 /// An operator's id, unique over the cluster's lifetime: PD's term combined with a counter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -255,7 +255,7 @@ impl Outcome {
 
 /// An operator that has ended.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Finished {
+pub struct FinishedOperator {
     /// The operator's final state.
     pub operator: Operator,
     /// How it ended.

@@ -17,7 +17,7 @@ pub fn limit_ms(step: &Step) -> u64 {
 
 /// An operator's progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum OperatorProgress {
     /// This many steps are done.
     At(usize),
     /// The region has changed in a way that the steps cannot explain; the string says how.
@@ -25,13 +25,13 @@ pub enum Standing {
 }
 
 /// Determines an operator's progress from the current state of its region.
-pub fn look(op: &Operator, cluster: &Cluster) -> Standing {
+pub fn look(op: &Operator, cluster: &Cluster) -> OperatorProgress {
     let steps = &op.plan.steps;
     let Some(view) = cluster.region(op.plan.region) else {
         // A region disappears from the cluster view when a newer region covers its range.
         return match steps.get(op.at) {
-            Some(Step::Merge { .. }) => Standing::At(steps.len()),
-            _ => Standing::Astray(format!("region {} is not there any more", op.plan.region.0)),
+            Some(Step::Merge { .. }) => OperatorProgress::At(steps.len()),
+            _ => OperatorProgress::Astray(format!("region {} is not there any more", op.plan.region.0)),
         };
     };
     let mut at = op.at;
@@ -39,9 +39,9 @@ pub fn look(op: &Operator, cluster: &Cluster) -> Standing {
         at += 1;
     }
     if let Some(reason) = astray(op, at, view) {
-        return Standing::Astray(reason);
+        return OperatorProgress::Astray(reason);
     }
-    Standing::At(at)
+    OperatorProgress::At(at)
 }
 
 fn is_done(step: &Step, op: &Operator, view: &RegionView) -> bool {

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, VecDeque};
 use proto::{RegionId, StoreId, Term, wire::RegionStep};
 
 use super::{
-    Finished, Kind, Operator, OperatorId, Outcome, Plan, Step, describe,
-    progress::{self, Standing},
+    FinishedOperator, Kind, Operator, OperatorId, Outcome, Plan, Step, describe,
+    progress::{self, OperatorProgress},
     safety,
 };
 use crate::{
-    Now,
+    ClockReading,
     cluster::{Cluster, RegionView},
 };
 
@@ -29,7 +29,7 @@ const COUNT_BITS: u32 = 24;
 /// The reason why a plan was not admitted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct Refused(pub String);
+pub struct PlanRejection(pub String);
 
 /// All running operators, and a history of finished ones.
 #[derive(Clone, Debug, Default)]
@@ -38,7 +38,7 @@ pub struct Operators {
     running: BTreeMap<OperatorId, Operator>,
     /// The operator that holds each region, including the targets of merges.
     holders: BTreeMap<RegionId, OperatorId>,
-    finished: VecDeque<Finished>,
+    finished: VecDeque<FinishedOperator>,
     /// The number of finished operators, by rule and outcome.
     ended: BTreeMap<(&'static str, &'static str), u64>,
     /// Skips the safety check of steps, for `Planted::RemovalBelowQuorum`.
@@ -53,8 +53,13 @@ impl Operators {
     }
 
     /// Checks whether the plan would be admitted now. Returns the operators that it would replace, or the refusal.
-    pub fn objection(&self, now: Now, plan: &Plan, cluster: &Cluster) -> Result<Vec<OperatorId>, Refused> {
-        let refuse = |why: String| Err(Refused(why));
+    pub fn objection(
+        &self,
+        now: ClockReading,
+        plan: &Plan,
+        cluster: &Cluster,
+    ) -> Result<Vec<OperatorId>, PlanRejection> {
+        let refuse = |why: String| Err(PlanRejection(why));
         let Some(view) = cluster.region(plan.region) else { return refuse(format!("no region {}", plan.region.0)) };
         if view.leader.is_none() || view.term == Term(0) {
             return refuse(format!("region {} has no leader right now", plan.region.0));
@@ -86,7 +91,7 @@ impl Operators {
     }
 
     /// Returns whether the plan would be refused because its rule recently failed on the same region.
-    pub fn is_cooling(&self, now: Now, plan: &Plan) -> bool {
+    pub fn is_cooling(&self, now: ClockReading, plan: &Plan) -> bool {
         let pause = if plan.kind == Kind::Repair { COOL_DOWN_MS / 6 } else { COOL_DOWN_MS };
         self.finished.iter().rev().take_while(|f| now.monotonic_ms.saturating_sub(f.at_ms) < pause).any(|f| {
             let unlucky = matches!(f.outcome, Outcome::TimedOut(_) | Outcome::Failed(_));
@@ -95,7 +100,7 @@ impl Operators {
     }
 
     /// Admits a plan whose ids are assigned, replacing any operators of lower priority on its regions.
-    pub fn admit(&mut self, now: Now, mut plan: Plan, cluster: &Cluster) -> Result<OperatorId, Refused> {
+    pub fn admit(&mut self, now: ClockReading, mut plan: Plan, cluster: &Cluster) -> Result<OperatorId, PlanRejection> {
         let replaced = self.objection(now, &plan, cluster)?;
         let under_way = replaced.iter().filter_map(|old| self.running.get(old));
         let loose = take_over(&mut plan, under_way.filter(|old| old.sent.is_some()));
@@ -127,16 +132,16 @@ impl Operators {
     }
 
     /// Updates all operators' progress, and ends those that are done, invalidated or timed out. Returns how many ended.
-    pub fn advance(&mut self, now: Now, cluster: &Cluster) -> usize {
+    pub fn advance(&mut self, now: ClockReading, cluster: &Cluster) -> usize {
         let mut ended = Vec::new();
         for op in self.running.values_mut() {
             match progress::look(op, cluster) {
-                Standing::Astray(why) => ended.push((op.id, Outcome::Cancelled(why))),
-                Standing::At(at) if at == op.plan.steps.len() => {
+                OperatorProgress::Astray(why) => ended.push((op.id, Outcome::Cancelled(why))),
+                OperatorProgress::At(at) if at == op.plan.steps.len() => {
                     op.at = at;
                     ended.push((op.id, Outcome::Done));
                 }
-                Standing::At(at) if at != op.at => {
+                OperatorProgress::At(at) if at != op.at => {
                     op.at = at;
                     op.step_since_ms = now.monotonic_ms;
                     op.sent = None;
@@ -144,8 +149,8 @@ impl Operators {
                     op.trouble.clear();
                     lead_elsewhere_first(op, now, cluster);
                 }
-                Standing::At(_) if lead_elsewhere_first(op, now, cluster) => {}
-                Standing::At(at) => {
+                OperatorProgress::At(_) if lead_elsewhere_first(op, now, cluster) => {}
+                OperatorProgress::At(at) => {
                     let step = &op.plan.steps[at];
                     if now.monotonic_ms.saturating_sub(op.step_since_ms) >= progress::limit_ms(step) {
                         let trouble = if op.trouble.is_empty() { String::new() } else { format!(": {}", op.trouble) };
@@ -169,7 +174,7 @@ impl Operators {
     }
 
     /// Returns the steps that are due for the regions that `store` leads, and marks them as sent.
-    pub fn steps_for(&mut self, now: Now, store: StoreId, cluster: &Cluster) -> Vec<RegionStep> {
+    pub fn steps_for(&mut self, now: ClockReading, store: StoreId, cluster: &Cluster) -> Vec<RegionStep> {
         let live = |store| cluster.is_live(now, store);
         let mut steps = Vec::new();
         for (id, view) in self.due(now, store, cluster) {
@@ -189,14 +194,14 @@ impl Operators {
     }
 
     /// Returns the operators whose current step should be sent to `store` now, with their regions.
-    fn due<'a>(&self, now: Now, store: StoreId, cluster: &'a Cluster) -> Vec<(OperatorId, &'a RegionView)> {
+    fn due<'a>(&self, now: ClockReading, store: StoreId, cluster: &'a Cluster) -> Vec<(OperatorId, &'a RegionView)> {
         let led = |op: &Operator| cluster.region(op.plan.region).filter(|v| v.is_led_by(store));
         let due = |op: &Operator| led(op).filter(|view| is_due(op, now, view)).map(|view| (op.id, view));
         self.running.values().filter_map(due).collect()
     }
 
     /// Returns whether [`Operators::steps_for`] would return any step.
-    pub fn has_steps_for(&self, now: Now, store: StoreId, cluster: &Cluster) -> bool {
+    pub fn has_steps_for(&self, now: ClockReading, store: StoreId, cluster: &Cluster) -> bool {
         let live = |store| cluster.is_live(now, store);
         self.due(now, store, cluster).into_iter().any(|(id, view)| {
             let op = &self.running[&id];
@@ -206,7 +211,7 @@ impl Operators {
     }
 
     /// Records that a store could not execute a step. With `again`, the failure is transient and counts as no refusal.
-    pub fn step_failed(&mut self, now: Now, id: OperatorId, index: usize, reason: String, again: bool) {
+    pub fn step_failed(&mut self, now: ClockReading, id: OperatorId, index: usize, reason: String, again: bool) {
         let Some(op) = self.running.get_mut(&id).filter(|op| op.at == index) else { return };
         op.trouble.clone_from(&reason);
         op.refusals += u32::from(!again);
@@ -217,20 +222,20 @@ impl Operators {
     }
 
     /// Cancels an operator without undoing its completed steps. Returns `false` if it is not running.
-    pub fn cancel(&mut self, now: Now, id: OperatorId, why: &str) -> bool {
+    pub fn cancel(&mut self, now: ClockReading, id: OperatorId, why: &str) -> bool {
         let runs = self.running.contains_key(&id);
         self.end(now, id, Outcome::Cancelled(why.into()));
         runs
     }
 
-    fn end(&mut self, now: Now, id: OperatorId, outcome: Outcome) {
+    fn end(&mut self, now: ClockReading, id: OperatorId, outcome: Outcome) {
         let Some(operator) = self.running.remove(&id) else { return };
         self.holders.retain(|_, holder| *holder != id);
         *self.ended.entry((operator.plan.rule, outcome.name())).or_default() += 1;
         if self.finished.len() == HISTORY {
             self.finished.pop_front();
         }
-        self.finished.push_back(Finished { operator, outcome, at_ms: now.monotonic_ms });
+        self.finished.push_back(FinishedOperator { operator, outcome, at_ms: now.monotonic_ms });
     }
 
     /// The running operators, oldest first.
@@ -238,7 +243,7 @@ impl Operators {
         self.running.values()
     }
     /// The recently finished operators, oldest first.
-    pub fn finished(&self) -> impl DoubleEndedIterator<Item = &Finished> {
+    pub fn finished(&self) -> impl DoubleEndedIterator<Item = &FinishedOperator> {
         self.finished.iter()
     }
     /// The number of operators finished under this PD, by rule and outcome.
@@ -258,7 +263,7 @@ impl Operators {
         self.running.get(&id)
     }
     /// Returns a finished operator by id, if it is still in the history.
-    pub fn ended(&self, id: OperatorId) -> Option<&Finished> {
+    pub fn ended(&self, id: OperatorId) -> Option<&FinishedOperator> {
         self.finished.iter().rev().find(|f| f.operator.id == id)
     }
 }
@@ -294,7 +299,7 @@ const DETOURS_MAX: usize = 3;
 
 /// Inserts a leader transfer if the current step would demote the leader, which can happen after an election or an
 /// in-flight step of a replaced operator. Returns whether it inserted one.
-fn lead_elsewhere_first(op: &mut Operator, now: Now, cluster: &Cluster) -> bool {
+fn lead_elsewhere_first(op: &mut Operator, now: ClockReading, cluster: &Cluster) -> bool {
     let Some(Step::Joint { demote, .. }) = op.plan.steps.get(op.at) else { return false };
     let Some(view) = cluster.region(op.plan.region).filter(|v| !v.is_joint()) else { return false };
     let handed_over = op.plan.steps.iter().filter(|s| matches!(s, Step::TransferLeader { .. })).count();
@@ -310,7 +315,7 @@ fn lead_elsewhere_first(op: &mut Operator, now: Now, cluster: &Cluster) -> bool 
     true
 }
 
-fn is_due(op: &Operator, now: Now, view: &RegionView) -> bool {
+fn is_due(op: &Operator, now: ClockReading, view: &RegionView) -> bool {
     op.sent.is_none_or(|(at, term)| term != view.term || now.monotonic_ms.saturating_sub(at) >= RESEND_MS)
         && match &op.plan.steps[op.at] {
             // Once the learner exists, it only has to catch up.

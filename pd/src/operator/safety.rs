@@ -69,7 +69,7 @@ fn below_quorum<'a>(
 
 /// Returns the unsafe plans that `Planted::RemovalBelowQuorum` adds to a planning round.
 #[cfg(feature = "planted-bugs")]
-pub(crate) fn removals_below_quorum(now: crate::Now, cluster: &crate::Cluster) -> Vec<super::Plan> {
+pub(crate) fn removals_below_quorum(now: crate::ClockReading, cluster: &crate::Cluster) -> Vec<super::Plan> {
     let removal = |view: &RegionView| {
         let dead = view.voters().any(|p| !cluster.is_live(now, p.store));
         let alive = |p: &&Peer| cluster.is_live(now, p.store) && !view.is_led_by(p.store);

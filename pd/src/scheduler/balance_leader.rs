@@ -10,11 +10,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use proto::{PD_REGION, RegionId, StoreId};
 
 use crate::{
-    cluster::{Cpu, RegionView},
+    cluster::{CpuLevel, RegionView},
     operator::{Kind, Plan, Step},
     placement::plan as make,
     scheduler::hot_region,
-    survey::{Site, Survey},
+    scheduling_view::{SchedulingView, StoreStats},
 };
 
 const RULE: &str = "balance-leader";
@@ -23,7 +23,7 @@ const RULE: &str = "balance-leader";
 type Transfers<'a> = BTreeMap<StoreId, Vec<&'a RegionView>>;
 
 /// Plans leader transfers until the stores' leader counts are even or a limit is reached.
-pub fn plan(survey: &Survey<'_>) -> Vec<Plan> {
+pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
     let (mut survey, mut plans) = (survey.clone(), Vec::new());
     // A round looks at a store's regions once, however many it moves.
     let (mut transfers, mut taken) = (BTreeMap::new(), BTreeSet::new());
@@ -35,10 +35,10 @@ pub fn plan(survey: &Survey<'_>) -> Vec<Plan> {
     plans
 }
 
-fn transfers_of<'a>(survey: &Survey<'a>, from: StoreId) -> Transfers<'a> {
+fn transfers_of<'a>(survey: &SchedulingView<'a>, from: StoreId) -> Transfers<'a> {
     let mut transfers = Transfers::new();
     let keeps_used = survey.region(PD_REGION).is_some_and(|pd| pd.is_led_by(from))
-        && survey.site(from).is_some_and(|site| site.cpu != Cpu::Overloaded);
+        && survey.site(from).is_some_and(|site| site.cpu != CpuLevel::Overloaded);
     for view in survey.cluster.led_by(from).filter(|view| !keeps_used || view.affinity.is_none()) {
         let followers = view.voters().map(|peer| peer.store).filter(|to| *to != from);
         let mut heirs = followers.filter(|to| survey.may_lead(view, *to)).peekable();
@@ -53,15 +53,16 @@ fn transfers_of<'a>(survey: &Survey<'a>, from: StoreId) -> Transfers<'a> {
 }
 
 /// Returns the stores that can take part in another leader transfer, sorted by their leader count.
-fn sites<'a>(survey: &'a Survey<'_>) -> Vec<&'a Site> {
+fn sites<'a>(survey: &'a SchedulingView<'_>) -> Vec<&'a StoreStats> {
     let limit = survey.rules.limits.leaders_per_store;
-    let mut sites: Vec<&Site> = survey.sites().filter(|s| s.takes_leaders() && s.leaders_moving < limit).collect();
+    let mut sites: Vec<&StoreStats> =
+        survey.sites().filter(|s| s.takes_leaders() && s.leaders_moving < limit).collect();
     sites.sort_by_key(|s| (s.leaders, s.store));
     sites
 }
 
 fn one<'a>(
-    survey: &Survey<'a>,
+    survey: &SchedulingView<'a>,
     transfers: &mut BTreeMap<StoreId, Transfers<'a>>,
     taken: &BTreeSet<RegionId>,
 ) -> Option<Plan> {

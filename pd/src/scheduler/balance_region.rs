@@ -15,7 +15,7 @@ use crate::{
     cluster::RegionView,
     operator::{Kind, Plan},
     placement::{self, crowding, plan as make},
-    survey::{EMPTY_REGION_BYTES, Site, Survey, weight},
+    scheduling_view::{EMPTY_REGION_BYTES, SchedulingView, StoreStats, weight},
 };
 
 const RULE: &str = "balance-region";
@@ -30,7 +30,7 @@ type Replicas<'a> = BTreeMap<StoreId, Vec<&'a RegionView>>;
 
 /// The state of one round.
 struct Balance<'a> {
-    survey: Survey<'a>,
+    survey: SchedulingView<'a>,
     replicas: Replicas<'a>,
     taken: BTreeSet<RegionId>,
     /// The stores for whose replicas this round has found no target.
@@ -38,7 +38,7 @@ struct Balance<'a> {
 }
 
 /// Plans replica moves until the stores' weights are even or a limit is reached.
-pub fn plan(survey: &Survey<'_>) -> Vec<Plan> {
+pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
     let (sites, mut plans) = (sites(survey), Vec::new());
     let lightest = sites.iter().find(|site| survey.may_arrive(site)).map_or(u64::MAX, |site| site.weight);
     let heavy = sites.iter().filter(|site| site.weight.saturating_sub(lightest) >= 2 * EMPTY_REGION_BYTES);
@@ -53,13 +53,13 @@ pub fn plan(survey: &Survey<'_>) -> Vec<Plan> {
 }
 
 /// The stores that give or take replicas, the lightest first.
-fn sites<'a>(survey: &'a Survey<'_>) -> Vec<&'a Site> {
-    let mut sites: Vec<&Site> = survey.sites().filter(|s| s.takes_replicas() || s.live && s.full).collect();
+fn sites<'a>(survey: &'a SchedulingView<'_>) -> Vec<&'a StoreStats> {
+    let mut sites: Vec<&StoreStats> = survey.sites().filter(|s| s.takes_replicas() || s.live && s.full).collect();
     sites.sort_by_key(|s| (s.weight, s.store));
     sites
 }
 
-fn replicas_of<'a>(survey: &Survey<'a>, stores: impl Iterator<Item = StoreId>) -> Replicas<'a> {
+fn replicas_of<'a>(survey: &SchedulingView<'a>, stores: impl Iterator<Item = StoreId>) -> Replicas<'a> {
     let mut replicas = Replicas::from_iter(stores.map(|store| (store, Vec::new())));
     if replicas.is_empty() {
         return replicas;
@@ -97,7 +97,7 @@ impl<'a> Balance<'a> {
     }
 
     /// Returns the best move among a sample of `tries` replicas. The sample rotates with the round and the target.
-    fn best_move(&self, from: &Site, to: &Site, tries: usize) -> Option<Plan> {
+    fn best_move(&self, from: &StoreStats, to: &StoreStats, tries: usize) -> Option<Plan> {
         let (survey, views) = (&self.survey, self.replicas.get(&from.store)?);
         let turn = (survey.now.monotonic_ms / 1_000).wrapping_add(to.store.0) as usize;
         let sample: &[&'a RegionView] = views.chunks(tries).nth(turn % views.len().div_ceil(tries).max(1))?;
@@ -126,11 +126,11 @@ impl<'a> Balance<'a> {
 }
 
 /// Returns whether moving the replica from `from` to `to` obeys the placement policy and does not increase crowding.
-pub(super) fn may_move(survey: &Survey<'_>, view: &RegionView, from: StoreId, to: StoreId) -> bool {
+pub(super) fn may_move(survey: &SchedulingView<'_>, view: &RegionView, from: StoreId, to: StoreId) -> bool {
     if view.is_on(to) {
         return false;
     }
-    let stores = Survey::stores_of(&view.region);
+    let stores = SchedulingView::stores_of(&view.region);
     let after = stores.iter().map(|store| if *store == from { to } else { *store });
     survey.eligibility(view).permits_move(&stores, from, to)
         && crowding(survey, after) <= crowding(survey, stores.iter().copied())

@@ -2,7 +2,7 @@
 //! part in the same transactions.
 //!
 //! A request to the gateway's own store needs no message, and commits on one store share their log syncs.
-//! PD's own region follows the gateway that takes the timestamps. [`Survey::home`] names the store.
+//! PD's own region follows the gateway that takes the timestamps. [`SchedulingView::home`] names the store.
 //! A leader preference comes before an affinity.
 
 use proto::PD_REGION;
@@ -11,14 +11,14 @@ use crate::{
     cluster::RegionView,
     operator::{Kind, Plan, Step},
     placement::plan as make,
-    survey::Survey,
+    scheduling_view::SchedulingView,
 };
 
 /// The scheduler's name.
 pub const RULE: &str = "colocate-leader";
 
 /// Plans leader transfers for the regions that are not led on the store that their affinity names.
-pub fn plan(survey: &Survey<'_>) -> Vec<Plan> {
+pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
     let (mut survey, mut plans) = (survey.clone(), Vec::new());
     let (users, pd): (Vec<_>, Vec<_>) =
         survey.cluster.views().filter(|view| view.affinity.is_some()).partition(|view| view.id() != PD_REGION);
@@ -38,7 +38,7 @@ pub fn plan(survey: &Survey<'_>) -> Vec<Plan> {
     plans
 }
 
-fn homewards(survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
+fn homewards(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     let to = survey.home(view).filter(|home| !view.is_led_by(*home) && survey.is_bound(view))?;
     let reason = match view.affinity.as_ref()?.gateway_store {
         0 => format!("{to} leads the regions that it commits with"),

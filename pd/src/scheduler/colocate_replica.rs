@@ -12,10 +12,10 @@ use proto::StoreId;
 
 use super::balance_region::may_move;
 use crate::{
-    cluster::{Cpu, RegionView},
+    cluster::{CpuLevel, RegionView},
     operator::{Kind, Plan, Step},
     placement::{self, plan as make},
-    survey::{Site, Survey, weight},
+    scheduling_view::{SchedulingView, StoreStats, weight},
 };
 
 /// The scheduler's name.
@@ -37,18 +37,18 @@ pub(super) struct Copysets {
 }
 
 impl Copysets {
-    pub(super) fn new(survey: &Survey<'_>) -> Self {
+    pub(super) fn new(survey: &SchedulingView<'_>) -> Self {
         let weights = Vec::from_iter(survey.sites().filter(|site| site.takes_replicas()).map(|site| site.weight));
         Copysets { known: BTreeMap::new(), mean_weight: weights.iter().sum::<u64>() / weights.len().max(1) as u64 }
     }
 
     /// The stores that should hold the region, its gateway's first. Empty for a region without a gateway that may lead it.
-    fn of(&mut self, survey: &Survey<'_>, view: &RegionView) -> &[StoreId] {
+    fn of(&mut self, survey: &SchedulingView<'_>, view: &RegionView) -> &[StoreId] {
         let gateway = view.affinity.as_ref().and_then(|affinity| survey.site(StoreId(affinity.gateway_store)));
         let eligibility = survey.eligibility(view);
-        let may_lead = |site: &&Site| {
+        let may_lead = |site: &&StoreStats| {
             site.takes_replicas()
-                && site.cpu != Cpu::Overloaded
+                && site.cpu != CpuLevel::Overloaded
                 && eligibility.allows(site.store)
                 && eligibility.prefers(site.store)
         };
@@ -65,7 +65,7 @@ impl Copysets {
     }
 
     /// Whether `balance-region` has to leave the region's replica on that store.
-    pub(super) fn keeps(&mut self, survey: &Survey<'_>, view: &RegionView, site: &Site) -> bool {
+    pub(super) fn keeps(&mut self, survey: &SchedulingView<'_>, view: &RegionView, site: &StoreStats) -> bool {
         site.weight <= self.limit(STAY_PERCENT, view) && self.of(survey, view).contains(&site.store)
     }
 
@@ -74,10 +74,10 @@ impl Copysets {
     }
 
     /// Plans one move towards the region's copyset.
-    fn next_move(&mut self, survey: &Survey<'_>, view: &RegionView) -> Option<Plan> {
+    fn next_move(&mut self, survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
         let limit = self.limit(ARRIVE_PERCENT, view);
         let copyset = self.of(survey, view);
-        let gateway = survey.site(*copyset.first()?).filter(|site| site.cpu == Cpu::Spare)?.store;
+        let gateway = survey.site(*copyset.first()?).filter(|site| site.cpu == CpuLevel::Spare)?.store;
         let to = *copyset.iter().find(|store| !view.is_on(**store))?;
         survey.site(to).filter(|site| survey.may_arrive(site) && site.weight + weight(view) <= limit)?;
         let strays = view.region.peers.iter().map(|peer| peer.store).filter(|store| !copyset.contains(store));
@@ -95,7 +95,7 @@ impl Copysets {
 }
 
 /// Plans moves towards their copysets for the regions that one gateway uses steadily and often enough.
-pub fn plan(survey: &Survey<'_>) -> Vec<Plan> {
+pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
     let (mut survey, mut plans) = (survey.clone(), Vec::new());
     let (mut copysets, now) = (Copysets::new(&survey), survey.now);
     let is_worth_it = |view: &&RegionView| {

@@ -5,13 +5,13 @@ use proto::wire::StoreState;
 use crate::{
     operator::{Kind, Plan, Step},
     placement::{best_leader, plan as make},
-    survey::{Site, Survey},
+    scheduling_view::{SchedulingView, StoreStats},
 };
 
 const RULE: &str = "evict-leader";
 
 /// Plans a leader transfer for each region that is led on such a store, within the limits.
-pub fn plan(survey: &Survey<'_>) -> Vec<Plan> {
+pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
     let (mut survey, mut plans) = (survey.clone(), Vec::new());
     for view in survey.cluster.views() {
         let Some(site) = view.leader.and_then(|l| survey.site(l.store)) else { continue };
@@ -28,7 +28,7 @@ pub fn plan(survey: &Survey<'_>) -> Vec<Plan> {
     plans
 }
 
-fn must_leave(site: &Site) -> Option<&'static str> {
+fn must_leave(site: &StoreStats) -> Option<&'static str> {
     match site.state {
         StoreState::Draining => Some("drains"),
         StoreState::Removed => Some("was removed"),

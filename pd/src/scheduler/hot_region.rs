@@ -5,7 +5,7 @@ use crate::{
     cluster::RegionView,
     operator::{Kind, Plan, Step},
     placement::plan as make,
-    survey::{Site, Survey},
+    scheduling_view::{SchedulingView, StoreStats},
 };
 
 const RULE: &str = "hot-region";
@@ -15,7 +15,7 @@ const BUSY_FROM: u64 = 1_000;
 const MOVES: usize = 2;
 
 /// Plans leader transfers from the busiest store to less busy ones.
-pub fn plan(survey: &Survey<'_>) -> Vec<Plan> {
+pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
     let (mut survey, mut plans, mut taken) = (survey.clone(), Vec::<Plan>::new(), Vec::new());
     let under_way = survey.operators.running().filter(|op| op.plan.rule == RULE).count();
     while plans.len() + under_way < MOVES
@@ -35,8 +35,8 @@ pub(super) fn evens_out(load: u64, from: u64, to: u64) -> bool {
     from >= BUSY_FROM && load > 0 && load * 8 >= gap && load * 2 <= gap
 }
 
-fn one(survey: &Survey<'_>, taken: &[proto::RegionId]) -> Option<Plan> {
-    let mut sites: Vec<&Site> = survey.sites().filter(|s| s.takes_leaders()).collect();
+fn one(survey: &SchedulingView<'_>, taken: &[proto::RegionId]) -> Option<Plan> {
+    let mut sites: Vec<&StoreStats> = survey.sites().filter(|s| s.takes_leaders()).collect();
     sites.sort_by_key(|s| (s.load, s.store));
     let from = sites.last().filter(|s| s.load >= BUSY_FROM)?;
     let led = survey.cluster.led_by(from.store).filter(|v| !taken.contains(&v.id()));

@@ -7,7 +7,7 @@ pub mod colocate_replica;
 pub mod evict_leader;
 pub mod hot_region;
 
-use crate::{operator::Plan, survey::Survey};
+use crate::{operator::Plan, scheduling_view::SchedulingView};
 
 /// A scheduler: a named, pure planning function.
 pub struct Scheduler {
@@ -16,7 +16,7 @@ pub struct Scheduler {
     /// A one-line description for administrators.
     pub does: &'static str,
     /// Returns the scheduler's plans, within the survey's limits.
-    pub plan: fn(&Survey<'_>) -> Vec<Plan>,
+    pub plan: fn(&SchedulingView<'_>) -> Vec<Plan>,
 }
 
 /// All schedulers, the most urgent first.

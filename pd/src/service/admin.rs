@@ -15,12 +15,12 @@ use proto::{
 
 use super::{Failure, Service, State, stores::record_write};
 use crate::{
-    Now,
+    ClockReading,
     checker::merge_regions,
     cluster::RegionView,
     operator::{Kind, Plan, SplitBy, Step},
     placement,
-    survey::{Site, Survey},
+    scheduling_view::{SchedulingView, StoreStats},
 };
 
 /// The maximum number of keys in one split request, because each creates a region and an election.
@@ -34,13 +34,17 @@ fn by_hand(view: &RegionView, steps: Vec<Step>, reason: String) -> Plans {
 }
 
 impl Service {
-    pub(super) async fn plan_for_people(&self, now: Now, request: &PlanRequest) -> Result<PlanResponse, Failure> {
+    pub(super) async fn plan_for_people(
+        &self,
+        now: ClockReading,
+        request: &PlanRequest,
+    ) -> Result<PlanResponse, Failure> {
         let plans = {
             let state = self.state.lock();
             if let Some(why) = not_yet(&state, now, request) {
                 return Err(Failure::Busy(why));
             }
-            let survey = Survey::new(&state.cluster, &state.operators, &state.rules, now);
+            let survey = SchedulingView::new(&state.cluster, &state.operators, &state.rules, now);
             let plans = match &request.kind {
                 Some(Asked::Split(r)) => split(&survey, r),
                 Some(Asked::Merge(r)) => merge(&survey, r),
@@ -60,7 +64,11 @@ impl Service {
         Ok(PlanResponse { operator_ids })
     }
 
-    pub(super) fn find_region(&self, now: Now, request: &FindRegionRequest) -> Result<FindRegionResponse, Failure> {
+    pub(super) fn find_region(
+        &self,
+        now: ClockReading,
+        request: &FindRegionRequest,
+    ) -> Result<FindRegionResponse, Failure> {
         let state = self.state.lock();
         let view = match request.region_id {
             0 => state.cluster.region_of(&request.key),
@@ -75,7 +83,7 @@ impl Service {
 
     pub(super) async fn change_store(
         &self,
-        now: Now,
+        now: ClockReading,
         request: &StoreChangeRequest,
     ) -> Result<StoreChangeResponse, Failure> {
         let id = StoreId(request.store_id);
@@ -98,13 +106,13 @@ impl Service {
 }
 
 /// Returns whether some stores or regions have not yet been reported to this PD.
-fn is_new(state: &State, now: Now) -> bool {
+fn is_new(state: &State, now: ClockReading) -> bool {
     !state.cluster.has_settled(now) || !state.cluster.is_complete()
 }
 
 /// Returns why the request cannot be evaluated yet, if so: a region that it names has no leader, or has not been
 /// reported to this PD. The caller retries until its deadline.
-fn not_yet(state: &State, now: Now, request: &PlanRequest) -> Option<String> {
+fn not_yet(state: &State, now: ClockReading, request: &PlanRequest) -> Option<String> {
     let (ids, keys) = match &request.kind {
         Some(Asked::Split(r)) => (vec![r.region_id], &r.keys[..]),
         Some(Asked::Merge(r)) => (vec![r.region_id, r.into_region_id], &[][..]),
@@ -125,7 +133,12 @@ fn not_yet(state: &State, now: Now, request: &PlanRequest) -> Option<String> {
 }
 
 /// Returns the store's record after `change`, or `None` if nothing changes.
-fn changed_store(state: &State, now: Now, id: StoreId, change: StoreChange) -> Result<Option<wire::Store>, String> {
+fn changed_store(
+    state: &State,
+    now: ClockReading,
+    id: StoreId,
+    change: StoreChange,
+) -> Result<Option<wire::Store>, String> {
     let known = state.cluster.store(id).ok_or_else(|| format!("no store {}", id.0))?;
     let is = known.state();
     let to = match change {
@@ -160,12 +173,12 @@ fn changed_store(state: &State, now: Now, id: StoreId, change: StoreChange) -> R
 }
 
 /// Checks that enough other stores can take the replicas of store `id`, before it is drained.
-fn room_without(state: &State, now: Now, id: StoreId) -> Result<(), String> {
-    let survey = Survey::new(&state.cluster, &state.operators, &state.rules, now);
+fn room_without(state: &State, now: ClockReading, id: StoreId) -> Result<(), String> {
+    let survey = SchedulingView::new(&state.cluster, &state.operators, &state.rules, now);
     let mut left = BTreeMap::new();
     for view in state.cluster.views().filter(|v| v.is_on(id)) {
         let eligibility = survey.eligibility(view);
-        let takes = |s: &&Site| s.store != id && s.takes_replicas() && eligibility.allows(s.store);
+        let takes = |s: &&StoreStats| s.store != id && s.takes_replicas() && eligibility.allows(s.store);
         let rest = *left.entry(survey.policy(view)).or_insert_with(|| survey.sites().filter(takes).count());
         let most = view.region.peers.len().min(eligibility.replicas);
         if rest < most {
@@ -179,11 +192,11 @@ fn room_without(state: &State, now: Now, id: StoreId) -> Result<(), String> {
     Ok(())
 }
 
-fn region<'a>(survey: &Survey<'a>, id: u64) -> Result<&'a RegionView, String> {
+fn region<'a>(survey: &SchedulingView<'a>, id: u64) -> Result<&'a RegionView, String> {
     survey.region(RegionId(id)).ok_or_else(|| format!("no region {id}"))
 }
 
-fn split(survey: &Survey<'_>, request: &SplitRegionRequest) -> Plans {
+fn split(survey: &SchedulingView<'_>, request: &SplitRegionRequest) -> Plans {
     if request.keys.len() > SPLIT_KEYS_MAX {
         return Err(format!("{} keys, at most {SPLIT_KEYS_MAX} at a time", request.keys.len()));
     }
@@ -225,7 +238,7 @@ fn is_users(view: &RegionView) -> Result<(), String> {
     }
 }
 
-fn merge(survey: &Survey<'_>, request: &MergeRegionRequest) -> Plans {
+fn merge(survey: &SchedulingView<'_>, request: &MergeRegionRequest) -> Plans {
     let (source, target) = (region(survey, request.region_id)?, region(survey, request.into_region_id)?);
     is_users(source)?;
     is_users(target)?;
@@ -249,7 +262,7 @@ fn merge(survey: &Survey<'_>, request: &MergeRegionRequest) -> Plans {
     by_hand(source, steps, format!("merge into region {} by hand", target.id().0))
 }
 
-fn move_peer(survey: &Survey<'_>, request: &MovePeerRequest) -> Plans {
+fn move_peer(survey: &SchedulingView<'_>, request: &MovePeerRequest) -> Plans {
     let view = region(survey, request.region_id)?;
     let (from, to) = (StoreId(request.from_store), StoreId(request.to_store));
     if from == to {
@@ -279,7 +292,7 @@ fn move_peer(survey: &Survey<'_>, request: &MovePeerRequest) -> Plans {
     by_hand(view, steps, format!("move from {from} to {to} by hand"))
 }
 
-fn transfer(survey: &Survey<'_>, request: &MoveLeaderRequest) -> Plans {
+fn transfer(survey: &SchedulingView<'_>, request: &MoveLeaderRequest) -> Plans {
     let view = region(survey, request.region_id)?;
     let to = StoreId(request.to_store);
     survey.site(to).ok_or_else(|| format!("no store {}", to.0))?;

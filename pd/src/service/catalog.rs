@@ -13,17 +13,17 @@ use proto::{
     },
 };
 
-use super::{Answer, Failure, Service, State};
+use super::{CallOutcome, Failure, Service, State};
 use crate::{
-    Now,
-    catalog_lease::{Grant, MAX_GATEWAYS},
+    ClockReading,
+    catalog_lease::{LeaseGrant, MAX_GATEWAYS},
     gateways::Process,
     keys,
 };
 
 impl State {
     /// Records that `process` has outlived its store's earlier processes. Returns whether that ended any lease.
-    fn outlived(&mut self, process: Process, granted: Option<Grant>) -> bool {
+    fn outlived(&mut self, process: Process, granted: Option<LeaseGrant>) -> bool {
         let over = self.gateways.outlived(process);
         self.catalog.end(&over);
         // A gateway without a lease from this PD may still hold one from the previous PD, on an older version.
@@ -44,7 +44,11 @@ impl State {
 }
 
 impl Service {
-    pub(super) async fn catalog_lease(&self, now: Now, request: &CatalogLeaseRequest) -> Result<Answer, Failure> {
+    pub(super) async fn catalog_lease(
+        &self,
+        now: ClockReading,
+        request: &CatalogLeaseRequest,
+    ) -> Result<CallOutcome, Failure> {
         if request.gateway_id == 0 {
             return Err(Failure::Refused("gateway id 0 stands for the leases of an older PD".into()));
         }
@@ -71,15 +75,15 @@ impl Service {
         let body = CatalogLeaseResponse { published_version: grant.published, expires_at: grant.expires_at.0, change };
         let response = PdResponse { body: Some(pd_response::Body::CatalogLease(body)), ..PdResponse::default() };
         let news = grant.published > request.acknowledged_version;
-        Ok(if news { Answer::Done(response) } else { Answer::Wait { otherwise: response, recheck_ms: None } })
+        Ok(if news { CallOutcome::Done(response) } else { CallOutcome::Wait { otherwise: response, recheck_ms: None } })
     }
 
-    pub(super) fn gateway_alive(&self, now: Now, gateway: u64) -> GatewayAliveResponse {
+    pub(super) fn gateway_alive(&self, now: ClockReading, gateway: u64) -> GatewayAliveResponse {
         GatewayAliveResponse { alive: self.state.lock().gateways.is_alive(gateway, now.monotonic_ms) }
     }
 
     /// Lists the gateways that may still commit (by timestamp leases) or believe in their lease (by monotonic clock).
-    pub(super) async fn live_gateways(&self, now: Now) -> Result<LiveGatewaysResponse, Failure> {
+    pub(super) async fn live_gateways(&self, now: ClockReading) -> Result<LiveGatewaysResponse, Failure> {
         let at = self.allocate(now, 1).await?;
         let state = self.state.lock();
         let mut gateway_ids = state.catalog.waiting_for(u64::MAX, at);
@@ -90,7 +94,11 @@ impl Service {
         Ok(LiveGatewaysResponse { gateway_ids })
     }
 
-    pub(super) async fn catalog_publish(&self, now: Now, request: &CatalogPublishRequest) -> Result<Answer, Failure> {
+    pub(super) async fn catalog_publish(
+        &self,
+        now: ClockReading,
+        request: &CatalogPublishRequest,
+    ) -> Result<CallOutcome, Failure> {
         let version = request.version;
         if version == 0 {
             return Err(Failure::Refused("catalog version 0 can't be published".into()));
@@ -116,10 +124,10 @@ impl Service {
         let body = pd_response::Body::CatalogPublish(CatalogPublishResponse { done, waiting_for });
         let response = PdResponse { body: Some(body), ..PdResponse::default() };
         if done {
-            return Ok(Answer::Done(response));
+            return Ok(CallOutcome::Done(response));
         }
         let recheck_ms = next_end.map(|end| end.physical_ms().saturating_sub(at.physical_ms()).max(1));
-        Ok(Answer::Wait { otherwise: response, recheck_ms })
+        Ok(CallOutcome::Wait { otherwise: response, recheck_ms })
     }
 
     async fn make_durable(&self, version: u64) -> Result<(), Failure> {

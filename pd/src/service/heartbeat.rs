@@ -6,11 +6,15 @@ use proto::{
 };
 
 use super::{Service, State, stores::record_write};
-use crate::{Cluster, MetaError, Now, cluster::Observed, operator::OperatorId};
+use crate::{ClockReading, Cluster, MetaError, cluster::ReportOutcome, operator::OperatorId};
 
 impl Service {
     /// Processes a store's heartbeat and responds with the steps to execute. Fails if this node is no longer PD.
-    pub async fn heartbeat(&self, now: Now, request: HeartbeatRequest) -> Result<HeartbeatResponse, MetaError> {
+    pub async fn heartbeat(
+        &self,
+        now: ClockReading,
+        request: HeartbeatRequest,
+    ) -> Result<HeartbeatResponse, MetaError> {
         let store = StoreId(said_by(&request).map_or(0, |s| s.id));
         let removed = self.was_removed(&request);
         let (refusal, stale, safe_point) = match self.heartbeat_refusal(&request) {
@@ -43,7 +47,11 @@ impl Service {
     }
 
     /// Serves a store's long poll for steps. Returns `None` while there is neither a due step nor a refusal.
-    pub async fn listen(&self, now: Now, request: &HeartbeatRequest) -> Result<Option<HeartbeatResponse>, MetaError> {
+    pub async fn listen(
+        &self,
+        now: ClockReading,
+        request: &HeartbeatRequest,
+    ) -> Result<Option<HeartbeatResponse>, MetaError> {
         let store = StoreId(said_by(request).map_or(0, |s| s.id));
         let due = {
             let state = self.state.lock();
@@ -133,7 +141,7 @@ impl Service {
         Ok(())
     }
 
-    fn observe(&self, now: Now, request: HeartbeatRequest) {
+    fn observe(&self, now: ClockReading, request: HeartbeatRequest) {
         let mut state = self.state.lock();
         let Some(status) = &request.store else { return };
         let store = StoreId(status.store.as_ref().map_or(0, |s| s.id));
@@ -145,7 +153,7 @@ impl Service {
             state.cluster.retain_led(store, &led);
         }
         for region in request.regions {
-            if state.cluster.observe_region(now, region) == Observed::Malformed {
+            if state.cluster.observe_region(now, region) == ReportOutcome::Malformed {
                 tracing::warn!(store = store.0, "a heartbeat reported a region that can't be read");
             }
         }

@@ -14,13 +14,13 @@ use proto::{
 
 use super::{Failure, Service, State};
 use crate::{
-    MetaError, Now,
+    ClockReading, MetaError,
     ids::Sequence,
     keys,
     operator::{OperatorId, Plan},
-    planner::{self, Sight},
+    planner::{self, PlanningInputs},
     scheduler::SCHEDULERS,
-    survey::Survey,
+    scheduling_view::SchedulingView,
 };
 
 /// The interval between planning rounds. Stores report once a second.
@@ -44,7 +44,7 @@ pub(super) fn disabled_schedulers(durable: &BTreeMap<Bytes, Bytes>) -> Result<Ve
 
 impl Service {
     /// Advances the running operators and, once a second, plans new ones. Call it a few times a second.
-    pub async fn plan(&self, now: Now) -> Result<(), MetaError> {
+    pub async fn plan(&self, now: ClockReading) -> Result<(), MetaError> {
         let plans = {
             let mut state = self.state.lock();
             let State { cluster, operators, rules, planned_ms, at_rest, .. } = &mut *state;
@@ -53,12 +53,12 @@ impl Service {
                 return Ok(());
             }
             *planned_ms = Some(now.monotonic_ms);
-            let (sight, idle) = (Sight::of(cluster, rules, now), operators.running().len() == 0);
+            let (sight, idle) = (PlanningInputs::of(cluster, rules, now), operators.running().len() == 0);
             let lately = |at: u64| now.monotonic_ms.saturating_sub(at) < LOOK_AGAIN_MS;
             if idle && at_rest.as_ref().is_some_and(|(at, seen)| lately(*at) && *seen == sight) {
                 return Ok(());
             }
-            let mut plans = planner::plan(&Survey::new(cluster, operators, rules, now));
+            let mut plans = planner::plan(&SchedulingView::new(cluster, operators, rules, now));
             #[cfg(feature = "planted-bugs")]
             if self.settings.planted == Some(crate::Planted::RemovalBelowQuorum) {
                 operators.reckless = true;
@@ -80,8 +80,8 @@ impl Service {
     }
 
     /// Allocates and persists the plan's ids, then admits it.
-    pub(super) async fn admit(&self, now: Now, mut plan: Plan) -> Result<OperatorId, Failure> {
-        let refused = |e: crate::operator::Refused| Failure::Refused(e.to_string());
+    pub(super) async fn admit(&self, now: ClockReading, mut plan: Plan) -> Result<OperatorId, Failure> {
+        let refused = |e: crate::operator::PlanRejection| Failure::Refused(e.to_string());
         let peers = {
             let state = self.state.lock();
             state.operators.objection(now, &plan, &state.cluster).map_err(refused)?;
@@ -110,13 +110,13 @@ impl Service {
     }
 
     /// Returns the steps that the store should execute now. The caller must have confirmed PD's leadership.
-    pub(super) fn steps_for(&self, now: Now, store: StoreId) -> Vec<RegionStep> {
+    pub(super) fn steps_for(&self, now: ClockReading, store: StoreId) -> Vec<RegionStep> {
         let mut state = self.state.lock();
         let State { cluster, operators, .. } = &mut *state;
         operators.steps_for(now, store, cluster)
     }
 
-    pub(super) fn list_operators(&self, now: Now, request: &OperatorsRequest) -> OperatorsResponse {
+    pub(super) fn list_operators(&self, now: ClockReading, request: &OperatorsRequest) -> OperatorsResponse {
         let state = self.state.lock();
         let wanted = |op: &crate::operator::Operator| {
             (request.id == 0 || op.id.0 == request.id)
@@ -130,7 +130,7 @@ impl Service {
 
     pub(super) fn cancel_operator(
         &self,
-        now: Now,
+        now: ClockReading,
         request: &CancelOperatorRequest,
     ) -> Result<CancelOperatorResponse, Failure> {
         let id = OperatorId(request.id);

@@ -4,8 +4,8 @@ use proto::{StoreId, wire};
 
 use super::Service;
 use crate::{
-    MetaError, Now, keys,
-    safe_point::{Grant, Report},
+    ClockReading, MetaError, keys,
+    safe_point::{Report, SafePointGrant},
 };
 
 impl Service {
@@ -13,7 +13,7 @@ impl Service {
     /// only if this PD was still leader after making it.
     pub(super) fn safe_point_reported(
         &self,
-        now: Now,
+        now: ClockReading,
         store: StoreId,
         report: Option<&wire::SafePointReport>,
     ) -> wire::SafePointGrant {
@@ -38,7 +38,7 @@ impl Service {
 
     /// Chooses and persists the next safe point when it is due; call it about once a second. If it returns `Some`, the
     /// caller must resolve the locks of all older transactions and then call [`Service::locks_cleared`].
-    pub async fn next_safe_point(&self, now: Now) -> Result<Option<proto::Timestamp>, MetaError> {
+    pub async fn next_safe_point(&self, now: ClockReading) -> Result<Option<proto::Timestamp>, MetaError> {
         let _writer = self.writer.lock().await;
         let next = {
             let state = self.state.lock();
@@ -60,6 +60,6 @@ impl Service {
     }
 }
 
-fn to_wire(grant: Grant, lease_ms: u64) -> wire::SafePointGrant {
+fn to_wire(grant: SafePointGrant, lease_ms: u64) -> wire::SafePointGrant {
     wire::SafePointGrant { refuse_below: grant.refuse_below.0, collect_below: grant.collect_below.0, lease_ms }
 }

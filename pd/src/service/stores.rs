@@ -10,7 +10,7 @@ use proto::{
 };
 
 use super::{Failure, Service};
-use crate::{MetaError, MetaStore, MetaWrite, Now, cluster::DISCONNECTED_AFTER_MS, ids::Sequence, keys};
+use crate::{ClockReading, MetaError, MetaStore, MetaWrite, cluster::DISCONNECTED_AFTER_MS, ids::Sequence, keys};
 
 /// The maximum number of stores. It is far above what one PD can serve, and only bounds a faulty client.
 const MAX_STORES: usize = 1_000;
@@ -44,7 +44,7 @@ impl Service {
     /// Returns the store id of a data directory, registering a new store if its UUID is unknown.
     pub(super) async fn register_store(
         &self,
-        now: Now,
+        now: ClockReading,
         request: &RegisterStoreRequest,
     ) -> Result<RegisterStoreResponse, Failure> {
         let asked = request.store.clone().unwrap_or_default();
@@ -69,7 +69,7 @@ impl Service {
         })
     }
 
-    async fn add_store(&self, now: Now, asked: wire::Store) -> Result<u64, Failure> {
+    async fn add_store(&self, now: ClockReading, asked: wire::Store) -> Result<u64, Failure> {
         let evicted = self.evicted_by(now, &asked.address)?;
         let taken = self.state.lock().ids.take(Sequence::Cluster, 1);
         let (id, next) = taken.ok_or(Failure::Refused("the ids are used up".into()))?;
@@ -87,7 +87,7 @@ impl Service {
     /// Returns the records, with the address cleared, of stores that lose `address` to a new store (after a wiped data
     /// directory or a moved machine). Fails if one of them is still live: two nodes would keep taking the address from
     /// each other.
-    fn evicted_by(&self, now: Now, address: &str) -> Result<Vec<wire::Store>, Failure> {
+    fn evicted_by(&self, now: ClockReading, address: &str) -> Result<Vec<wire::Store>, Failure> {
         let state = self.state.lock();
         if state.cluster.store_count() >= MAX_STORES {
             return Err(Failure::Refused(format!("the cluster has {MAX_STORES} stores already")));

@@ -68,7 +68,7 @@ fn founder(id: u64) -> Store {
     Store { id, address: format!("n{id}:1"), uuid: vec![id as u8; 16].into(), ..Store::default() }
 }
 
-async fn lead(region: &Arc<Region1>, term: u64, now: Now) -> Service {
+async fn lead(region: &Arc<Region1>, term: u64, now: ClockReading) -> Service {
     region.term.store(term, Ordering::SeqCst);
     let me = Peer { id: PeerId(1), store: StoreId(1), role: PeerRole::Voter };
     let pd_region = Region {
@@ -97,11 +97,11 @@ async fn lead(region: &Arc<Region1>, term: u64, now: Now) -> Service {
     Service::start(meta, settings, now).await.expect("region 1 is there")
 }
 
-fn now(ms: u64) -> Now {
-    Now { monotonic_ms: ms, wall_ms: 1_000_000 + ms }
+fn now(ms: u64) -> ClockReading {
+    ClockReading { monotonic_ms: ms, wall_ms: 1_000_000 + ms }
 }
 
-fn beat(id: u64, at: Now) -> HeartbeatRequest {
+fn beat(id: u64, at: ClockReading) -> HeartbeatRequest {
     let store = StoreStatus { store: Some(founder(id)), ..StoreStatus::default() };
     HeartbeatRequest {
         cluster_id: CLUSTER.0,
@@ -113,21 +113,21 @@ fn beat(id: u64, at: Now) -> HeartbeatRequest {
     }
 }
 
-async fn report_all(pd: &Service, at: Now) {
+async fn report_all(pd: &Service, at: ClockReading) {
     for id in 1..=3 {
         let answer = pd.heartbeat(at, beat(id, at)).await.expect("leads");
         assert_eq!(answer.refusal, "");
     }
 }
 
-async fn ask(pd: &Service, at: Now, body: Body) -> PdResponse {
+async fn ask(pd: &Service, at: ClockReading, body: Body) -> PdResponse {
     match pd.call(at, &PdRequest { header: None, body: Some(body) }).await {
-        Answer::Done(response) => response,
-        Answer::Wait { otherwise, .. } => panic!("waits: {otherwise:?}"),
+        CallOutcome::Done(response) => response,
+        CallOutcome::Wait { otherwise, .. } => panic!("waits: {otherwise:?}"),
     }
 }
 
-async fn timestamp(pd: &Service, at: Now) -> Result<Timestamp, PdResponse> {
+async fn timestamp(pd: &Service, at: ClockReading) -> Result<Timestamp, PdResponse> {
     let response = ask(pd, at, Body::Timestamp(TimestampRequest { count: 1, spare: 0 })).await;
     match response.body {
         Some(pd_response::Body::Timestamp(t)) => Ok(Timestamp(t.last)),
@@ -143,7 +143,7 @@ async fn timestamps_grow_over_a_change_of_pd_whose_clock_is_behind() {
     report_all(&first, now(0)).await;
     let before = timestamp(&first, now(10)).await.expect("reported");
     let second = lead(&region, 6, now(0)).await;
-    let after = timestamp(&second, Now { monotonic_ms: 0, wall_ms: 5 }).await.expect("there is a past");
+    let after = timestamp(&second, ClockReading { monotonic_ms: 0, wall_ms: 5 }).await.expect("there is a past");
     assert!(after > before);
     let refused = timestamp(&first, now(20)).await.expect_err("deposed");
     assert!(refused.error.is_some());
@@ -189,9 +189,9 @@ async fn a_ddl_waits_for_a_gateway_and_a_new_pd_for_the_leases_of_the_old_one() 
     let publish = |version| Body::CatalogPublish(CatalogPublishRequest { version, ..Default::default() });
     ask(&pd, now(0), publish(1)).await;
     let waits = pd.call(now(1), &PdRequest { header: None, body: Some(lease(1)) }).await;
-    assert!(matches!(waits, Answer::Wait { .. }), "nothing newer yet");
+    assert!(matches!(waits, CallOutcome::Wait { .. }), "nothing newer yet");
     let ddl = pd.call(now(2), &PdRequest { header: None, body: Some(publish(2)) }).await;
-    let Answer::Wait { otherwise, recheck_ms: Some(_) } = ddl else { panic!("{ddl:?}") };
+    let CallOutcome::Wait { otherwise, recheck_ms: Some(_) } = ddl else { panic!("{ddl:?}") };
     let Some(pd_response::Body::CatalogPublish(p)) = otherwise.body else { panic!("a publish answer") };
     assert_eq!((p.done, p.waiting_for), (false, vec![7]));
     let mut changes = pd.changes();
@@ -201,14 +201,14 @@ async fn a_ddl_waits_for_a_gateway_and_a_new_pd_for_the_leases_of_the_old_one() 
     assert!(changes.has_changed().expect("alive"));
     changes.mark_unchanged();
     let waits = pd.call(now(4), &PdRequest { header: None, body: Some(lease(2)) }).await;
-    assert!(matches!(waits, Answer::Wait { .. }) && !changes.has_changed().expect("alive"));
+    assert!(matches!(waits, CallOutcome::Wait { .. }) && !changes.has_changed().expect("alive"));
     ask(&pd, now(5), publish(2)).await;
 
     let new = lead(&region, 6, now(0)).await;
     report_all(&new, now(5)).await;
     let mut at = 6;
     let request = PdRequest { header: None, body: Some(publish(3)) };
-    while let Answer::Wait { recheck_ms, .. } = new.call(now(at), &request).await {
+    while let CallOutcome::Wait { recheck_ms, .. } = new.call(now(at), &request).await {
         at += recheck_ms.expect("the old leases end");
         assert!(at < 2 * crate::catalog_lease::LEASE_MS, "they end soon");
     }
@@ -216,10 +216,10 @@ async fn a_ddl_waits_for_a_gateway_and_a_new_pd_for_the_leases_of_the_old_one() 
 }
 
 /// Requests a catalog lease for the gateway of `store`, and returns the response without waiting for a new version.
-async fn lease_of(pd: &Service, at: Now, store: u64, version: u64) -> wire::CatalogLeaseResponse {
+async fn lease_of(pd: &Service, at: ClockReading, store: u64, version: u64) -> wire::CatalogLeaseResponse {
     let request =
         CatalogLeaseRequest { gateway_id: store, store_id: store, acknowledged_version: version, ..Default::default() };
-    let (Answer::Done(response) | Answer::Wait { otherwise: response, .. }) =
+    let (CallOutcome::Done(response) | CallOutcome::Wait { otherwise: response, .. }) =
         pd.call(at, &PdRequest { header: None, body: Some(Body::CatalogLease(request)) }).await;
     let Some(pd_response::Body::CatalogLease(lease)) = response.body else { panic!("{response:?}") };
     lease
@@ -273,12 +273,12 @@ fn led_by(leader: u64, stores: &[u64]) -> wire::RegionStatus {
     }
 }
 
-async fn report(pd: &Service, at: Now, store: u64, regions: Vec<wire::RegionStatus>) -> Vec<wire::RegionStep> {
+async fn report(pd: &Service, at: ClockReading, store: u64, regions: Vec<wire::RegionStatus>) -> Vec<wire::RegionStep> {
     let request = HeartbeatRequest { regions, full: false, ..beat(store, at) };
     pd.heartbeat(at, request).await.expect("leads").steps
 }
 
-async fn admin(pd: &Service, at: Now, body: Body) -> Result<pd_response::Body, String> {
+async fn admin(pd: &Service, at: ClockReading, body: Body) -> Result<pd_response::Body, String> {
     let response = ask(pd, at, body).await;
     if response.refusal.is_empty() { Ok(response.body.expect("an answer")) } else { Err(response.refusal) }
 }

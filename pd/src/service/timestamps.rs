@@ -4,21 +4,21 @@ use proto::{Timestamp, wire::TimestampResponse};
 
 use super::{Failure, Service};
 use crate::{
-    MetaError, Now, Tso,
+    ClockReading, MetaError, Tso,
     cluster::StoreClocks,
     keys,
-    tso::{MAX_COUNT, Shortage},
+    tso::{MAX_COUNT, TsoUnavailable},
 };
 
 /// The state needed to issue timestamps. It has its own lock, so that no transaction waits for a planning round.
-pub(super) struct Oracle {
+pub(super) struct TimestampOracle {
     pub tso: Tso,
     /// A copy of `Cluster::clocks`, as of the last heartbeat.
     pub clocks: StoreClocks,
 }
 
-impl Oracle {
-    fn allocate(&mut self, now: Now, count: u32) -> Result<Timestamp, Shortage> {
+impl TimestampOracle {
+    fn allocate(&mut self, now: ClockReading, count: u32) -> Result<Timestamp, TsoUnavailable> {
         self.tso.allocate(now.wall_ms, self.clocks.witness(now), count)
     }
 }
@@ -26,7 +26,7 @@ impl Oracle {
 impl Service {
     /// The fast path: allocates `count` timestamps and returns the last, if the window has room and the leader lease is
     /// valid. On `None`, use [`Service::call`].
-    pub fn try_timestamps(&self, now: Now, count: u32) -> Option<Timestamp> {
+    pub fn try_timestamps(&self, now: ClockReading, count: u32) -> Option<Timestamp> {
         if !(1..=MAX_COUNT).contains(&count) || self.has_failed() {
             return None;
         }
@@ -35,7 +35,7 @@ impl Service {
         self.meta.holds_lease().then_some(last)
     }
 
-    pub(super) async fn timestamps(&self, now: Now, count: u32) -> Result<TimestampResponse, Failure> {
+    pub(super) async fn timestamps(&self, now: ClockReading, count: u32) -> Result<TimestampResponse, Failure> {
         if !(1..=MAX_COUNT).contains(&count) {
             return Err(Failure::Refused(format!("{count} timestamps were asked for, 1 to {MAX_COUNT} are given")));
         }
@@ -44,27 +44,27 @@ impl Service {
     }
 
     /// Allocates timestamps, extending the window if necessary. The caller must confirm PD's leadership afterwards.
-    pub(super) async fn allocate(&self, now: Now, count: u32) -> Result<Timestamp, Failure> {
+    pub(super) async fn allocate(&self, now: ClockReading, count: u32) -> Result<Timestamp, Failure> {
         loop {
             let shortage = match self.oracle.lock().allocate(now, count) {
                 Ok(last) => return Ok(last),
                 Err(shortage) => shortage,
             };
             match shortage {
-                Shortage::ClocksUnknown => {
+                TsoUnavailable::ClocksUnknown => {
                     let what = "the queue of timestamps (a majority of the stores has not reported its clock yet)";
                     return Err(Failure::Busy(what.into()));
                 }
-                Shortage::Extend(bound_ms) => self.extend(bound_ms).await?,
+                TsoUnavailable::Extend(bound_ms) => self.extend(bound_ms).await?,
             }
         }
     }
 
     /// Extends the window ahead of time if timestamps are being requested. Call it several times per
     /// [`crate::tso::REFRESH_BELOW_MS`].
-    pub async fn tick(&self, now: Now) -> Result<(), MetaError> {
+    pub async fn tick(&self, now: ClockReading) -> Result<(), MetaError> {
         let wanted = {
-            let Oracle { tso, clocks } = &mut *self.oracle.lock();
+            let TimestampOracle { tso, clocks } = &mut *self.oracle.lock();
             tso.refresh(now.wall_ms, clocks.witness(now))
         };
         match wanted {

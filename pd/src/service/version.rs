@@ -7,7 +7,7 @@ use prost::Message;
 use proto::wire::ClusterVersion;
 
 use super::{Failure, Service};
-use crate::{MetaError, Now, keys, upgrade};
+use crate::{ClockReading, MetaError, keys, upgrade};
 
 /// Returns the stored version, or `founded` if no upgrade has changed it.
 pub(super) fn load(durable: &BTreeMap<Bytes, Bytes>, founded: u32) -> Result<ClusterVersion, MetaError> {
@@ -18,7 +18,7 @@ pub(super) fn load(durable: &BTreeMap<Bytes, Bytes>, founded: u32) -> Result<Clu
 
 impl Service {
     /// Begins to finalize an upgrade, and returns the version. Repeating the call changes nothing.
-    pub(super) async fn finalize_upgrade(&self, now: Now) -> Result<ClusterVersion, Failure> {
+    pub(super) async fn finalize_upgrade(&self, now: ClockReading) -> Result<ClusterVersion, Failure> {
         let _writer = self.writer.lock().await;
         let (before, raised) = {
             let state = self.state.lock();

@@ -5,10 +5,10 @@
 
 use proto::Region;
 
-use super::Round;
+use super::ApplyBatch;
 use crate::{engine::EngineError, log::Position};
 
-impl Round<'_> {
+impl ApplyBatch<'_> {
     /// Ingests the files of the entry whose operations begin at `first_op`. `previous` is the task's preceding entry.
     pub(super) fn ingest(
         &mut self,

@@ -4,22 +4,22 @@ use std::sync::Arc;
 
 use proto::Region;
 
-use super::Round;
+use super::ApplyBatch;
 use crate::{
     Applier,
     engine::EngineError,
     log::Position,
-    verify::{Marked, WAITING_AT_MOST},
+    verify::{HashTask, WAITING_AT_MOST},
 };
 
 impl Applier {
     /// Returns the snapshots taken at marks since the last call, to be hashed.
-    pub fn take_marked(&self) -> Vec<Marked> {
+    pub fn take_marked(&self) -> Vec<HashTask> {
         std::mem::take(&mut *self.marked.lock())
     }
 }
 
-impl Round<'_> {
+impl ApplyBatch<'_> {
     /// Takes an engine snapshot for the marks of the entry at `position`, which must be completely applied.
     pub(super) fn views(&mut self, region: &Arc<Region>, position: Position) -> Result<(), EngineError> {
         if self.marks.is_empty() {
@@ -33,7 +33,7 @@ impl Round<'_> {
         for id in std::mem::take(&mut self.marks) {
             // Bound the list, because a log replay at startup never collects the snapshots.
             if self.marked.len() < WAITING_AT_MOST {
-                self.marked.push(Marked { id, region: region.clone(), position, snapshot: snapshot.clone() });
+                self.marked.push(HashTask { id, region: region.clone(), position, snapshot: snapshot.clone() });
             }
         }
         Ok(())

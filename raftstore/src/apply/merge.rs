@@ -7,31 +7,31 @@ use bytes::Bytes;
 use proto::{Cf, LogIndex, Region, Term, wire, wire::RegionError};
 use tracing::info;
 
-use super::{Round, burial, corrupt, region_change::Changed};
+use super::{ApplyBatch, burial, corrupt, region_change::RegionChangeResult};
 use crate::{
     effect::{MergeStep, RegionChange},
     engine::{EngineError, WriteOp},
     keys::{self, Tombstone},
     log::Position,
-    region::merge::{self, Merges, Prepared},
+    region::merge::{self, MergeState, PreparedMerge},
 };
 
-impl Round<'_> {
+impl ApplyBatch<'_> {
     /// Applies PrepareMerge: the source region stops serving requests and waits for its target.
     pub(super) fn prepare_merge(
         &mut self,
         region: &mut Arc<Region>,
         position: Position,
         prepare: wire::PrepareMerge,
-    ) -> Result<Changed, EngineError> {
+    ) -> Result<RegionChangeResult, EngineError> {
         let into = prepare.into.ok_or_else(|| corrupt(region, position, "a merge without a target"))?;
         let into = Region::try_from(into).map_err(|e| corrupt(region, position, e))?;
         if let Err(message) = merge::check(region, &into) {
             return Ok(Err(RegionError { kind: None, message }));
         }
         let record = self.merges(region)?;
-        let prepared = Some(Box::new(Prepared { into: into.clone(), at: position }));
-        self.remember(region, Merges { prepared, ..record });
+        let prepared = Some(Box::new(PreparedMerge { into: into.clone(), at: position }));
+        self.remember(region, MergeState { prepared, ..record });
         let now = Arc::new(merge::next_version(region));
         self.becomes(region, now.clone());
         info!(region = now.id.0, index = position.index.0, epoch = %now.epoch, into = into.id.0, "prepared to be merged");
@@ -43,12 +43,12 @@ impl Round<'_> {
         &mut self,
         region: &mut Arc<Region>,
         position: Position,
-    ) -> Result<Changed, EngineError> {
+    ) -> Result<RegionChangeResult, EngineError> {
         let record = self.merges(region)?;
         if record.prepared.is_none() {
             return Err(corrupt(region, position, "a merge is rolled back that was not prepared"));
         }
-        self.remember(region, Merges { prepared: None, ..record });
+        self.remember(region, MergeState { prepared: None, ..record });
         let now = Arc::new(merge::next_version(region));
         self.becomes(region, now.clone());
         info!(region = now.id.0, index = position.index.0, epoch = %now.epoch, "a merge is rolled back");
@@ -56,7 +56,7 @@ impl Round<'_> {
     }
 
     /// Applies AbandonMerge: advances the target's epoch, so that no merge prepared for the old epoch can commit.
-    pub(super) fn abandon_merge(&mut self, region: &mut Arc<Region>, position: Position) -> Changed {
+    pub(super) fn abandon_merge(&mut self, region: &mut Arc<Region>, position: Position) -> RegionChangeResult {
         let now = Arc::new(merge::next_version(region));
         self.becomes(region, now.clone());
         info!(region = now.id.0, index = position.index.0, epoch = %now.epoch, "a merge into it is abandoned");
@@ -69,7 +69,7 @@ impl Round<'_> {
         region: &mut Arc<Region>,
         position: Position,
         commit: wire::CommitMerge,
-    ) -> Result<Changed, EngineError> {
+    ) -> Result<RegionChangeResult, EngineError> {
         let source = commit.source.ok_or_else(|| corrupt(region, position, "a merge without a source"))?;
         let source = Region::try_from(source).map_err(|e| corrupt(region, position, e))?;
         let prepared = Position { index: LogIndex(commit.index), term: Term(commit.term) };
@@ -84,7 +84,7 @@ impl Round<'_> {
         self.ahead.remove(&source.id);
         self.absorbed.insert(source.id);
         let record = self.merges(region)?;
-        self.remember(region, Merges { absorbed: position, ..record });
+        self.remember(region, MergeState { absorbed: position, ..record });
         self.becomes(region, now.clone());
         info!(region = now.id.0, index = position.index.0, epoch = %now.epoch, source = source.id.0, "merged");
         Ok(Ok(RegionChange::Merge { region: now, step: MergeStep::Absorbed { source: source.id } }))
@@ -114,13 +114,13 @@ impl Round<'_> {
         }
     }
 
-    fn merges(&mut self, region: &Region) -> Result<Merges, EngineError> {
+    fn merges(&mut self, region: &Region) -> Result<MergeState, EngineError> {
         let value = self.stored(keys::merges_key(region.id))?;
         let record = value.map(|v| keys::decode_merges(&v)).transpose();
         Ok(record.map_err(|e| EngineError::Corrupt(e.to_string()))?.unwrap_or_default())
     }
 
-    fn remember(&mut self, region: &Region, record: Merges) {
+    fn remember(&mut self, region: &Region, record: MergeState) {
         let key = keys::merges_key(region.id);
         self.ops.push(match record.is_empty() {
             true => WriteOp::Delete(Cf::Meta, key),

@@ -5,7 +5,7 @@
 //! store.
 //!
 //! The applier learns of region changes first: the next entry already sees the change, while the core learns of it
-//! through [`Applied`] and may still send tasks with the old metadata.
+//! through [`ApplyResult`] and may still send tasks with the old metadata.
 //!
 //! - `region_change`: entries that split the region or change its peers.
 //! - `ingest`: entries with sorted files.
@@ -35,25 +35,25 @@ use raft::eraftpb::{Entry, EntryType};
 
 use crate::{
     config::Planted,
-    effect::{Applied, ApplyTask, ApplyWork, EntryOutcome, RegionChange},
+    effect::{ApplyResult, ApplyTask, ApplyWork, EntryOutcome, RegionChange},
     engine::{Engine, EngineError, Snapshot, WriteBatch, WriteOp},
     keys::{self, ApplyState, COMMAND_FORMAT},
     log::Position,
-    verify::Marked,
+    verify::HashTask,
 };
 
 pub(crate) use destroy::{burial, destruction};
 
 /// The metadata of regions whose latest applied change the core has not seen yet. It catches up within a turn or two.
-type Ahead = BTreeMap<RegionId, Arc<Region>>;
+type PendingRegionStates = BTreeMap<RegionId, Arc<Region>>;
 
 /// Applies the committed entries of all regions of a store.
 pub struct Applier {
     engine: Arc<dyn Engine>,
     store: StoreId,
-    ahead: Mutex<Ahead>,
+    ahead: Mutex<PendingRegionStates>,
     /// The engine snapshots taken at marks that have not been collected yet.
-    marked: Mutex<Vec<Marked>>,
+    marked: Mutex<Vec<HashTask>>,
     /// The regions merged away on this store; tasks that the core still sends for them are ignored. Region ids are
     /// never reused, and the set grows by only one per merge.
     absorbed: Mutex<BTreeSet<RegionId>>,
@@ -80,10 +80,10 @@ impl Applier {
     }
 
     /// Applies tasks in one batch. An error means that the store must stop.
-    pub fn run(&self, tasks: Vec<ApplyTask>) -> Result<Vec<Applied>, EngineError> {
+    pub fn run(&self, tasks: Vec<ApplyTask>) -> Result<Vec<ApplyResult>, EngineError> {
         let mut ahead = self.ahead.lock();
         let mut absorbed = self.absorbed.lock();
-        let mut round = Round::new(self, &mut ahead, &mut absorbed);
+        let mut round = ApplyBatch::new(self, &mut ahead, &mut absorbed);
         let applied = tasks.into_iter().map(|task| round.task(task)).collect::<Result<Vec<_>, _>>()?;
         let (ops, marked) = (round.ops, round.marked);
         let mut batch = WriteBatch { ops };
@@ -100,9 +100,9 @@ impl Applier {
         // A tombstone must be durable before the log is deleted, or the replica could return as a voter that forgot its
         // votes. A split must be durable before the new replica sends messages: its promises are in a new log, and
         // after a crash a snapshot of the parent could skip the split.
-        let to_be_durable = |done: &Applied| match done {
-            Applied::Destroyed(_) => true,
-            Applied::Entries { outcomes, .. } => self.syncs_births && outcomes.iter().any(gives_birth),
+        let to_be_durable = |done: &ApplyResult| match done {
+            ApplyResult::Destroyed(_) => true,
+            ApplyResult::Entries { outcomes, .. } => self.syncs_births && outcomes.iter().any(gives_birth),
         };
         if applied.iter().any(to_be_durable) {
             self.engine.sync()?;
@@ -132,10 +132,10 @@ fn gives_birth(outcome: &EntryOutcome) -> bool {
 }
 
 /// The state of one apply round, which builds one engine batch.
-struct Round<'a> {
+struct ApplyBatch<'a> {
     engine: &'a dyn Engine,
     store: StoreId,
-    ahead: &'a mut Ahead,
+    ahead: &'a mut PendingRegionStates,
     absorbed: &'a mut BTreeSet<RegionId>,
     trusts_any_epoch: bool,
     marks_early: bool,
@@ -150,7 +150,7 @@ struct Round<'a> {
     /// The mark ids of the entry that is being applied.
     marks: Vec<u64>,
     files: Vec<(Cf, wire::Ingest)>,
-    marked: Vec<Marked>,
+    marked: Vec<HashTask>,
 }
 
 /// Builds the corruption error for an entry.
@@ -159,9 +159,9 @@ fn corrupt(region: &Region, position: Position, why: impl std::fmt::Display) -> 
     EngineError::Corrupt(format!("entry {index} of region {} (term {term}): {why}", region.id.0))
 }
 
-impl<'a> Round<'a> {
-    fn new(applier: &'a Applier, ahead: &'a mut Ahead, absorbed: &'a mut BTreeSet<RegionId>) -> Self {
-        Round {
+impl<'a> ApplyBatch<'a> {
+    fn new(applier: &'a Applier, ahead: &'a mut PendingRegionStates, absorbed: &'a mut BTreeSet<RegionId>) -> Self {
+        ApplyBatch {
             engine: &*applier.engine,
             store: applier.store,
             ahead,
@@ -179,20 +179,20 @@ impl<'a> Round<'a> {
         }
     }
 
-    fn task(&mut self, task: ApplyTask) -> Result<Applied, EngineError> {
+    fn task(&mut self, task: ApplyTask) -> Result<ApplyResult, EngineError> {
         let mut region = self.current(task.region);
         let entries = match task.work {
             ApplyWork::Entries(entries) => entries,
             ApplyWork::Destroy(tombstone) => {
                 self.ahead.remove(&region.id);
                 self.ops.extend(destruction(&region, tombstone));
-                return Ok(Applied::Destroyed(region.id));
+                return Ok(ApplyResult::Destroyed(region.id));
             }
         };
         if self.absorbed.contains(&region.id) {
             let last = entries.last().expect("a task has entries");
             let position = Position { index: LogIndex(last.index), term: Term(last.term) };
-            return Ok(Applied::Entries { region: region.id, position, outcomes: Vec::new() });
+            return Ok(ApplyResult::Entries { region: region.id, position, outcomes: Vec::new() });
         }
         let mut outcomes = Vec::<EntryOutcome>::with_capacity(entries.len());
         for entry in &entries {
@@ -204,7 +204,7 @@ impl<'a> Round<'a> {
         }
         let position = outcomes.last().expect("a task has entries").position;
         self.note_applied(&region, position);
-        Ok(Applied::Entries { region: region.id, position, outcomes })
+        Ok(ApplyResult::Entries { region: region.id, position, outcomes })
     }
 
     fn note_applied(&mut self, region: &Region, position: Position) {
@@ -451,24 +451,24 @@ mod tests {
         assert!(!is(batch(|b| b.mark(1))));
     }
 
-    struct Bed {
+    struct Fixture {
         engine: Arc<MemoryEngine>,
         applier: Applier,
     }
 
-    impl Bed {
+    impl Fixture {
         fn new() -> Self {
             let engine = Arc::new(MemoryEngine::new());
             let applier = Applier::new(engine.clone(), &StoreConfig::new(StoreId(1), 1));
-            Bed { engine, applier }
+            Fixture { engine, applier }
         }
-        fn apply(&self, entries: Vec<Entry>) -> Result<Applied, EngineError> {
+        fn apply(&self, entries: Vec<Entry>) -> Result<ApplyResult, EngineError> {
             let task = ApplyTask { region: Arc::new(region()), work: ApplyWork::Entries(entries) };
             self.applier.run(vec![task]).map(|mut applied| applied.remove(0))
         }
         fn outcomes(&self, entries: Vec<Entry>) -> Vec<EntryOutcome> {
             match self.apply(entries).unwrap() {
-                Applied::Entries { outcomes, .. } => outcomes,
+                ApplyResult::Entries { outcomes, .. } => outcomes,
                 other => panic!("{other:?}"),
             }
         }
@@ -484,7 +484,7 @@ mod tests {
 
     #[test]
     fn data_and_apply_state_come_together() {
-        let bed = Bed::new();
+        let bed = Fixture::new();
         let epoch = region().epoch;
         let no_op = Entry { index: 6, term: 6, ..Entry::default() };
         let entries = vec![no_op, entry(7, 6, vec![(epoch, put("c", "1")), (epoch, put("d", "2"))])];
@@ -497,7 +497,7 @@ mod tests {
 
     #[test]
     fn refused_proposals_have_no_effect_and_others_of_the_entry_do() {
-        let bed = Bed::new();
+        let bed = Fixture::new();
         let (now, old) = (region().epoch, Epoch { conf_ver: 1, version: 2 });
         let meta = batch(|b| b.put(Cf::Meta, "c".into(), "x".into()));
         let wide = batch(|b| b.delete_range(Cf::Data, "c".into(), Bytes::new()));
@@ -515,7 +515,7 @@ mod tests {
 
     #[test]
     fn a_move_sees_what_came_before_it_in_the_same_round() {
-        let bed = Bed::new();
+        let bed = Fixture::new();
         let epoch = region().epoch;
         let lock = batch(|b| b.put(Cf::Lock, "c".into(), "headvalue".into()));
         let commit =
@@ -558,7 +558,7 @@ mod tests {
             garbage,
         ];
         for entry in hopeless {
-            let bed = Bed::new();
+            let bed = Fixture::new();
             let error = bed.apply(vec![entry]).unwrap_err();
             assert!(matches!(&error, EngineError::Corrupt(why) if why.contains("entry 6 of region 1")), "{error}");
             assert_eq!(bed.applied(), None);

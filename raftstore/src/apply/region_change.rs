@@ -10,7 +10,7 @@ use proto::{
 use raft::eraftpb::Entry;
 use tracing::info;
 
-use super::{Round, corrupt, destroy::clearing};
+use super::{ApplyBatch, corrupt, destroy::clearing};
 use crate::{
     effect::RegionChange,
     engine::{EngineError, WriteOp},
@@ -20,15 +20,15 @@ use crate::{
 };
 
 /// The region change that an entry made, or its refusal, which is the same on all replicas.
-pub(super) type Changed = Result<RegionChange, RegionError>;
+pub(super) type RegionChangeResult = Result<RegionChange, RegionError>;
 
-impl Round<'_> {
+impl ApplyBatch<'_> {
     pub(super) fn change(
         &mut self,
         region: &mut Arc<Region>,
         position: Position,
         change: wire::RegionChange,
-    ) -> Result<Changed, EngineError> {
+    ) -> Result<RegionChangeResult, EngineError> {
         let kind = change.kind.ok_or_else(|| corrupt(region, position, "a change that this version does not know"))?;
         if let Err(refusal) = self.check(region, position, change.epoch, change.term) {
             return Ok(Err(refusal));
@@ -47,7 +47,7 @@ impl Round<'_> {
         region: &mut Arc<Region>,
         position: Position,
         split: wire::Split,
-    ) -> Result<Changed, EngineError> {
+    ) -> Result<RegionChangeResult, EngineError> {
         let planned = match split::plan(region, &split::from_wire(split)) {
             Ok(planned) => planned,
             Err(message) => return Ok(Err(RegionError { kind: None, message })),
@@ -88,7 +88,7 @@ impl Round<'_> {
         region: &mut Arc<Region>,
         position: Position,
         entry: &Entry,
-    ) -> Result<Changed, EngineError> {
+    ) -> Result<RegionChangeResult, EngineError> {
         let change = message::conf_change(&entry.data).map_err(|e| corrupt(region, position, e))?;
         let context = wire::Membership::decode(entry.context.clone()).map_err(|e| corrupt(region, position, e))?;
         if let Err(refusal) = self.check(region, position, context.epoch, context.term) {
@@ -118,23 +118,23 @@ mod tests {
     use super::*;
     use crate::{
         Applier, NewRegion, StoreConfig,
-        effect::{Applied, ApplyTask, ApplyWork, EntryOutcome},
+        effect::{ApplyResult, ApplyTask, ApplyWork, EntryOutcome},
         engine::{Engine, memory::MemoryEngine},
         keys::{COMMAND_FORMAT, Tombstone},
     };
 
     const STORE: StoreId = StoreId(1);
 
-    struct Bed {
+    struct Fixture {
         engine: Arc<MemoryEngine>,
         applier: Applier,
     }
 
-    impl Bed {
+    impl Fixture {
         fn new() -> Self {
             let engine = Arc::new(MemoryEngine::new());
             let applier = Applier::new(engine.clone(), &StoreConfig::new(STORE, 1));
-            Bed { engine, applier }
+            Fixture { engine, applier }
         }
         fn put(&self, cf: Cf, key: &[u8], value: &[u8]) {
             let put = WriteOp::Put(cf, key.to_vec().into(), value.to_vec().into());
@@ -151,7 +151,7 @@ mod tests {
         fn apply(&self, entries: Vec<Entry>) -> Vec<EntryOutcome> {
             let task = ApplyTask { region: Arc::new(region()), work: ApplyWork::Entries(entries) };
             match self.applier.run(vec![task]).unwrap().remove(0) {
-                Applied::Entries { outcomes, .. } => outcomes,
+                ApplyResult::Entries { outcomes, .. } => outcomes,
                 other => panic!("{other:?}"),
             }
         }
@@ -186,7 +186,7 @@ mod tests {
 
     #[test]
     fn both_halves_of_a_split_are_there_at_once_and_the_next_entry_knows() {
-        let (bed, before) = (Bed::new(), region().epoch);
+        let (bed, before) = (Fixture::new(), region().epoch);
         let after = Epoch { version: before.version + 1, ..before };
         let outcomes = bed.apply(vec![split(6, before, "g", 7), put(7, before, "c"), put(8, after, "c")]);
         assert!(matches!(&outcomes[0].change, Some(Ok(RegionChange::Split { born, .. })) if *born == [RegionId(7)]));
@@ -203,7 +203,7 @@ mod tests {
 
     #[test]
     fn what_was_destroyed_here_is_not_born_again() {
-        let bed = Bed::new();
+        let bed = Fixture::new();
         let tombstone = Tombstone { peer: PeerId(70), epoch: Epoch { conf_ver: 5, version: 4 }, merged: None };
         bed.put(Cf::Meta, &keys::tombstone_key(RegionId(7)), &keys::encode_tombstone(tombstone));
         bed.put(Cf::Data, b"c", b"1");
@@ -215,7 +215,7 @@ mod tests {
 
     #[test]
     fn a_membership_comes_with_its_epoch_and_a_replica_goes_with_its_data() {
-        let bed = Bed::new();
+        let bed = Fixture::new();
         let peers: Vec<Peer> = region().peers.into_iter().filter(|p| p.id == PeerId(2)).collect();
         let context = wire::Membership {
             epoch: Some(region().epoch.into()),
@@ -232,7 +232,7 @@ mod tests {
         bed.put(Cf::Lock, b"c", b"1");
         let tombstone = Tombstone { peer: PeerId(1), epoch: Epoch { conf_ver: 2, version: 3 }, merged: None };
         let task = ApplyTask { region: Arc::new(region()), work: ApplyWork::Destroy(tombstone) };
-        assert_eq!(bed.applier.run(vec![task]).unwrap(), [Applied::Destroyed(RegionId(2))]);
+        assert_eq!(bed.applier.run(vec![task]).unwrap(), [ApplyResult::Destroyed(RegionId(2))]);
         assert_eq!((bed.stored(2), bed.has(Cf::Lock, b"c")), (None, false));
         assert!(bed.has(Cf::Meta, &keys::tombstone_key(RegionId(2))));
     }

@@ -7,7 +7,7 @@ use std::{
 
 use crate::{
     StoreHandle,
-    verify::{Marked, WAITING_AT_MOST},
+    verify::{HashTask, WAITING_AT_MOST},
 };
 
 /// Owns the hashing thread. Dropping it ends the thread after its pending work.
@@ -19,12 +19,12 @@ pub(super) struct Hasher {
 /// The sending side of the hashing thread's bounded queue.
 #[derive(Clone)]
 pub(super) struct Queue {
-    sender: SyncSender<Marked>,
+    sender: SyncSender<HashTask>,
     handle: StoreHandle,
 }
 
 impl Queue {
-    pub(super) fn push(&self, marked: Marked) {
+    pub(super) fn push(&self, marked: HashTask) {
         match self.sender.try_send(marked) {
             Ok(()) => {}
             Err(TrySendError::Full(marked)) => {
@@ -37,7 +37,7 @@ impl Queue {
 
 impl Hasher {
     pub(super) fn start(handle: StoreHandle) -> std::io::Result<Hasher> {
-        let (sender, marks) = mpsc::sync_channel::<Marked>(WAITING_AT_MOST);
+        let (sender, marks) = mpsc::sync_channel::<HashTask>(WAITING_AT_MOST);
         let kept = handle.clone();
         let run = move || marks.iter().for_each(|marked| kept.keep_verified(marked.hash()));
         let thread = std::thread::Builder::new().name("store-verify".into()).spawn(run)?;

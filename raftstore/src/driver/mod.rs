@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  store loop   inbox ─► turn ─► answers, sends ─► apply ─► turn ─► answers ─► log write + fdatasync ─► turn …
-//!  upkeep       sync of the state engine, purge of the log, free space
+//!  maintenance  sync of the state engine, purge of the log, free space
 //!  verify       hashing marked regions
 //!  snapshots    building outgoing snapshots · installing received ones
 //! ```
@@ -17,9 +17,9 @@
 //! A worker never writes the log, and applies only small entries of leaders that need no sync. It wakes the loop for the rest.
 
 mod hasher;
-mod slice;
+mod maintenance;
 mod snapshots;
-mod upkeep;
+mod time_slice;
 
 use std::{
     cell::Cell,
@@ -39,12 +39,12 @@ use tracing::error;
 use crate::{
     Applier, Event, Instant, MonotonicClock, StoreCore, StoreHandle, Transport,
     apply::is_brief,
-    effect::{Applied, ApplyTask, Effects, LogWrite},
+    effect::{ApplyResult, ApplyTask, Effects, LogWrite},
     engine::Engine,
     log::{LogBatch, LogEngine},
 };
 
-use slice::{DEFAULT_SLICE_NS, SHORT_SLICE_NS, set_slice};
+use time_slice::{DEFAULT_SLICE_NS, SHORT_SLICE_NS, set_slice};
 
 /// The approximate byte limit of one frame of messages passed to the transport. A single message may exceed it.
 const FRAME_BYTES_ABOUT: usize = 4 << 20;
@@ -92,8 +92,8 @@ pub struct Drivers {
 pub struct RunningStore {
     stopping: Arc<AtomicBool>,
     store_loop: Option<JoinHandle<()>>,
-    upkeep: Option<upkeep::Upkeep>,
-    snapshots: Option<snapshots::Snapshots>,
+    maintenance: Option<maintenance::MaintenanceThread>,
+    snapshots: Option<snapshots::SnapshotWorkers>,
     hasher: Option<hasher::Hasher>,
 }
 
@@ -101,8 +101,8 @@ impl RunningStore {
     /// Starts the threads of a store.
     pub fn start(core: StoreCore, handle: StoreHandle, drivers: Drivers) -> std::io::Result<RunningStore> {
         let stopping = Arc::new(AtomicBool::new(false));
-        let upkeep = upkeep::Upkeep::start(&drivers, handle.clone())?;
-        let snapshots = snapshots::Snapshots::start(&drivers, handle.clone())?;
+        let maintenance = maintenance::MaintenanceThread::start(&drivers, handle.clone())?;
+        let snapshots = snapshots::SnapshotWorkers::start(&drivers, handle.clone())?;
         let hasher = hasher::Hasher::start(handle.clone())?;
         let failed = drivers.failed.clone();
         let store = handle.store().0;
@@ -113,7 +113,7 @@ impl RunningStore {
             log: drivers.log,
             transport: drivers.transport,
             clock: drivers.clock,
-            upkeep: upkeep.starter(),
+            maintenance: maintenance.starter(),
             snapshots: snapshots.queues(),
             hasher: hasher.queue(),
             stopping: stopping.clone(),
@@ -141,7 +141,7 @@ impl RunningStore {
         Ok(RunningStore {
             stopping,
             store_loop: Some(thread),
-            upkeep: Some(upkeep),
+            maintenance: Some(maintenance),
             snapshots: Some(snapshots),
             hasher: Some(hasher),
         })
@@ -157,7 +157,7 @@ impl RunningStore {
         }
         drop(self.snapshots.take());
         drop(self.hasher.take());
-        drop(self.upkeep.take());
+        drop(self.maintenance.take());
     }
 }
 
@@ -227,7 +227,7 @@ struct StoreLoop {
     log: Arc<dyn LogEngine>,
     transport: Arc<dyn Transport>,
     clock: Arc<dyn MonotonicClock>,
-    upkeep: upkeep::Starter,
+    maintenance: maintenance::MaintenanceTrigger,
     snapshots: snapshots::Queues,
     hasher: hasher::Queue,
     stopping: Arc<AtomicBool>,
@@ -295,8 +295,8 @@ impl StoreLoop {
             in_frames(messages, |frame| self.transport.send(store, frame));
         }
         self.writes.extend(effects.log);
-        if effects.upkeep {
-            self.upkeep.start();
+        if effects.maintenance {
+            self.maintenance.start();
         }
         effects.snapshots.into_iter().for_each(|task| self.snapshots.push(task));
         self.applies.extend(effects.apply);
@@ -334,11 +334,11 @@ impl StoreLoop {
 
 /// The store loop's metrics.
 impl StoreLoop {
-    fn count_applied(&self, begun: Instant, applied: &[Applied]) {
+    fn count_applied(&self, begun: Instant, applied: &[ApplyResult]) {
         let counters = self.handle.counters();
         counters.apply_seconds.observe(self.clock.now().since(begun).as_secs_f64());
         for done in applied {
-            if let Applied::Entries { region, outcomes, .. } = done {
+            if let ApplyResult::Entries { region, outcomes, .. } = done {
                 counters.applied(*region, outcomes.len());
             }
         }

@@ -16,7 +16,7 @@ use super::Drivers;
 use crate::{SnapshotDriver, StoreHandle, effect::SnapshotTask};
 
 /// Owns the snapshot threads. Dropping it ends them after their pending work.
-pub(super) struct Snapshots {
+pub(super) struct SnapshotWorkers {
     threads: Vec<JoinHandle<()>>,
     queues: Option<Queues>,
 }
@@ -40,11 +40,11 @@ impl Queues {
     }
 }
 
-impl Snapshots {
-    pub(super) fn start(drivers: &Drivers, handle: StoreHandle) -> std::io::Result<Snapshots> {
+impl SnapshotWorkers {
+    pub(super) fn start(drivers: &Drivers, handle: StoreHandle) -> std::io::Result<SnapshotWorkers> {
         let Drivers { engine, log, transport, .. } = drivers;
         let driver = Arc::new(SnapshotDriver::new(engine.clone(), log.clone(), transport.clone(), handle));
-        let mut snapshots = Snapshots { threads: Vec::new(), queues: None };
+        let mut snapshots = SnapshotWorkers { threads: Vec::new(), queues: None };
         let giving = snapshots.thread("store-snap-out", driver.clone(), drivers)?;
         let taking = snapshots.thread("store-snap-in", driver, drivers)?;
         snapshots.queues = Some(Queues { giving, taking });
@@ -78,7 +78,7 @@ impl Snapshots {
     }
 }
 
-impl Drop for Snapshots {
+impl Drop for SnapshotWorkers {
     fn drop(&mut self) {
         self.queues = None;
         for thread in self.threads.drain(..) {

@@ -45,11 +45,11 @@ struct State {
 #[derive(Default)]
 struct Durability {
     synced: [BTreeMap<Bytes, Bytes>; CF_COUNT],
-    unsynced: VecDeque<Unsynced>,
+    unsynced: VecDeque<UnsyncedChange>,
 }
 
 /// A change since the last sync.
-enum Unsynced {
+enum UnsyncedChange {
     Written(WriteBatch),
     /// An ingested file. It is durable at once, even if earlier writes are not.
     Ingested(Cf, Vec<(Bytes, Bytes)>),
@@ -57,17 +57,17 @@ enum Unsynced {
 
 impl Durability {
     /// Applies the unsynced changes that survive a crash: the first `kept` batches, and all ingested files.
-    fn replay(synced: &mut [BTreeMap<Bytes, Bytes>; CF_COUNT], unsynced: &VecDeque<Unsynced>, kept: usize) {
+    fn replay(synced: &mut [BTreeMap<Bytes, Bytes>; CF_COUNT], unsynced: &VecDeque<UnsyncedChange>, kept: usize) {
         let mut batches = 0;
         for change in unsynced {
             match change {
-                Unsynced::Written(batch) => {
+                UnsyncedChange::Written(batch) => {
                     batches += 1;
                     if batches <= kept {
                         apply_plain(synced, batch);
                     }
                 }
-                Unsynced::Ingested(cf, records) => synced[*cf as usize].extend(records.iter().cloned()),
+                UnsyncedChange::Ingested(cf, records) => synced[*cf as usize].extend(records.iter().cloned()),
             }
         }
     }
@@ -103,7 +103,7 @@ impl MemoryEngine {
 
     /// How many batches a crash may lose now.
     pub fn unsynced(&self) -> usize {
-        let written = |d: &Durability| d.unsynced.iter().filter(|u| matches!(u, Unsynced::Written(_))).count();
+        let written = |d: &Durability| d.unsynced.iter().filter(|u| matches!(u, UnsyncedChange::Written(_))).count();
         self.shared.state.read().durability.as_ref().map_or(0, written)
     }
 
@@ -213,7 +213,7 @@ impl Engine for MemoryEngine {
         }
         self.collect_garbage(&mut state);
         if let Some(durability) = &mut state.durability {
-            durability.unsynced.push_back(Unsynced::Written(batch.clone()));
+            durability.unsynced.push_back(UnsyncedChange::Written(batch.clone()));
         }
         drop(state);
         self.observer.written(&batch.ops);
@@ -277,7 +277,7 @@ impl Engine for MemoryEngine {
         records.iter().for_each(|(key, value)| state.set(cf, key.clone(), Some(value.clone())));
         self.collect_garbage(&mut state);
         if let Some(durability) = &mut state.durability {
-            durability.unsynced.push_back(Unsynced::Ingested(cf, records));
+            durability.unsynced.push_back(UnsyncedChange::Ingested(cf, records));
         }
         Ok(())
     }

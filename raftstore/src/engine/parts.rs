@@ -36,7 +36,7 @@ pub(super) trait PartWriter {
 }
 
 /// A new part's writer, or the error from creating it.
-type Opened<'w> = Result<Box<dyn PartWriter + 'w>, EngineError>;
+type OpenPartResult<'w> = Result<Box<dyn PartWriter + 'w>, EngineError>;
 
 /// Exports `range` of `snapshot` as parts. `open` creates the writer for a part's file name.
 pub(super) fn export<'w>(
@@ -44,7 +44,7 @@ pub(super) fn export<'w>(
     snapshot: &dyn Snapshot,
     range: &KeyRange,
     folder: &str,
-    open: &mut dyn FnMut(&str) -> Opened<'w>,
+    open: &mut dyn FnMut(&str) -> OpenPartResult<'w>,
 ) -> Result<Vec<Part>, EngineError> {
     let mut parts = Vec::new();
     for cf in PART_FAMILIES {

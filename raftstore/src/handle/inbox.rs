@@ -20,8 +20,8 @@ thread_local! {
 /// share one turn of the store, one log sync and one message to each peer.
 pub fn together<T>(send: impl FnOnce() -> T) -> T {
     /// A guard that calls the deferred wakers on drop, even if `send` panics.
-    struct Wake;
-    impl Drop for Wake {
+    struct WakeGuard;
+    impl Drop for WakeGuard {
         fn drop(&mut self) {
             let wakers = LATER.with_borrow_mut(Option::take);
             wakers.into_iter().flatten().for_each(|wake| wake());
@@ -32,7 +32,7 @@ pub fn together<T>(send: impl FnOnce() -> T) -> T {
         later.get_or_insert_default();
         outermost
     });
-    let _wake = outermost.then_some(Wake);
+    let _wake = outermost.then_some(WakeGuard);
     send()
 }
 
@@ -46,7 +46,7 @@ pub fn wake_together(wake: &Arc<dyn Fn() + Send + Sync>) {
 
 /// The reason why the inbox rejected an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NotTaken {
+pub(crate) enum InboxRejection {
     /// The inbox is at its limit.
     Full,
     /// The store has stopped.
@@ -85,21 +85,21 @@ impl Inbox {
     }
 
     /// Queues an event. Only requests and Raft messages count against the limits; completions are always accepted.
-    pub(crate) fn push(&self, event: Event) -> Result<(), NotTaken> {
+    pub(crate) fn push(&self, event: Event) -> Result<(), InboxRejection> {
         let mut queue = self.queue.lock();
         if queue.closed {
-            return Err(NotTaken::Closed);
+            return Err(InboxRejection::Closed);
         }
         match &event {
             Event::Propose(_) | Event::Read(..) | Event::Admin(_) => {
                 if queue.requests >= self.limits.inbox_requests {
-                    return Err(NotTaken::Full);
+                    return Err(InboxRejection::Full);
                 }
                 queue.requests += 1;
             }
             Event::Received(messages) => {
                 if queue.messages + messages.len() > self.limits.inbox_messages {
-                    return Err(NotTaken::Full);
+                    return Err(InboxRejection::Full);
                 }
                 queue.messages += messages.len();
             }

@@ -21,14 +21,14 @@ use crate::{
     api::{AdminError, NewRegion, PeerChange, PeerProgress, ProposeError, RegionSnapshot, Target},
     clock::MonotonicClock,
     config::{Planted, StoreConfig},
-    effect::{AdminChange, AdminRequest, Answer, Effects, Event, ProposeRequest, Seen},
+    effect::{AdminChange, AdminRequest, Effects, Event, ProposeRequest, ReplicaObservation, RequestOutcome},
     engine::{Engine, EngineError, Observer, Snapshot, SortedRecords},
-    metrics::{Counted, Metrics, SnapshotCounts},
+    metrics::{Metrics, ReplicaSample, SnapshotCounts},
     region::{ReplicaView, Role, merge::moved_on, message},
-    snapshot::{RECEIVING_AT_MOST, Receiving},
-    verify::Verified,
+    snapshot::{RECEIVING_AT_MOST, SnapshotReceiver},
+    verify::HashedReplica,
 };
-use inbox::NotTaken;
+use inbox::InboxRejection;
 pub use inbox::{together, wake_together};
 pub use shared::Leadership;
 use shared::ReplicaShared;
@@ -57,24 +57,24 @@ pub struct StoreHandle {
 }
 
 /// A guard owned by the core, which fails all pending requests when the core is dropped.
-pub(crate) struct Closer(Arc<Shared>);
+pub(crate) struct CloseGuard(Arc<Shared>);
 
-impl Drop for Closer {
+impl Drop for CloseGuard {
     fn drop(&mut self) {
         self.0.close();
     }
 }
 
 impl StoreHandle {
-    /// Creates a handle to a store with these replicas, and the `Closer` for the core.
+    /// Creates a handle to a store with these replicas, and the `CloseGuard` for the core.
     pub(crate) fn new(
         config: Arc<StoreConfig>,
         engine: Arc<dyn Engine>,
         clock: Arc<dyn MonotonicClock>,
-        replicas: Vec<Seen>,
-    ) -> (StoreHandle, Closer) {
+        replicas: Vec<ReplicaObservation>,
+    ) -> (StoreHandle, CloseGuard) {
         let shared = Arc::new(Shared::new(config, engine, clock, replicas));
-        (StoreHandle { shared: shared.clone() }, Closer(shared))
+        (StoreHandle { shared: shared.clone() }, CloseGuard(shared))
     }
 
     /// The store's id.
@@ -149,8 +149,8 @@ impl StoreHandle {
             Err(reason) => return Err(not_taken(reason, target.region)),
         };
         match answer {
-            Ok(Answer::Readable(Ok(()))) => {}
-            Ok(Answer::Readable(Err(e))) => return Err(e),
+            Ok(RequestOutcome::Readable(Ok(()))) => {}
+            Ok(RequestOutcome::Readable(Err(e))) => return Err(e),
             Ok(_) | Err(_) => return Err(self.not_here(target.region)),
         }
         let applied = replica.applied();
@@ -228,7 +228,7 @@ impl StoreHandle {
         let result = match answer.map_err(|reason| not_taken(reason, target.region)) {
             Err(error) => Err(error.into()),
             Ok(answer) => match answer.await {
-                Ok(Answer::Proposed(result)) => result,
+                Ok(RequestOutcome::Proposed(result)) => result,
                 Ok(_) | Err(_) => Err(ProposeError::Unknown("the store stopped".into())),
             },
         };
@@ -279,7 +279,7 @@ impl StoreHandle {
         let target = *target;
         let asked = self.shared.ask(|ticket| Event::Admin(AdminRequest { ticket, target, change }));
         match asked.map_err(|reason| not_taken(reason, target.region))?.await {
-            Ok(Answer::Admin(result)) => result,
+            Ok(RequestOutcome::Admin(result)) => result,
             Ok(_) | Err(_) => Err(AdminError::Unknown("the store stopped".into())),
         }
     }
@@ -290,8 +290,8 @@ impl StoreHandle {
     }
 
     /// Starts receiving a snapshot from another store, or returns why it is refused. The caller then passes the blocks
-    /// and calls [`Receiving::finish`].
-    pub fn receive_snapshot(&self, message: wire::RaftMessage) -> Result<Receiving, String> {
+    /// and calls [`SnapshotReceiver::finish`].
+    pub fn receive_snapshot(&self, message: wire::RaftMessage) -> Result<SnapshotReceiver, String> {
         let (_, content) = message::decode_snapshot(&message).map_err(|refused| refused.to_string())?;
         if self.disk_room() != DiskRoom::Enough {
             return Err("the disk is below its reserve: no snapshot is taken".into());
@@ -308,7 +308,7 @@ impl StoreHandle {
         let receiving = if taken < RECEIVING_AT_MOST {
             let number = self.shared.next_ticket.fetch_add(1, Ordering::Relaxed);
             let folder = format!("received-{}-{number}", content.region.id.0);
-            Receiving::begin(self.shared.clone(), message, content, folder)
+            SnapshotReceiver::begin(self.shared.clone(), message, content, folder)
         } else {
             Err(format!("the store takes {RECEIVING_AT_MOST} snapshots already"))
         };
@@ -327,18 +327,18 @@ impl StoreHandle {
     }
 
     /// Returns the local replica's hashing result for a mark; `None` if it is not ready yet or was discarded.
-    pub fn verified(&self, region: RegionId, id: u64) -> Option<Verified> {
+    pub fn verified(&self, region: RegionId, id: u64) -> Option<HashedReplica> {
         self.shared.kept.of(region, id)
     }
 
     /// For drivers: stores the result of hashing a marked region.
-    pub fn keep_verified(&self, verified: Verified) {
+    pub fn keep_verified(&self, verified: HashedReplica) {
         self.shared.kept.keep(verified);
     }
 
     /// Returns the store's metrics, after updating the gauges.
     pub fn metrics(&self) -> &Metrics {
-        let counted = |r: &ReplicaStatus| Counted {
+        let counted = |r: &ReplicaStatus| ReplicaSample {
             region: r.view.region.id,
             leads: r.view.role == Role::Leader,
             asleep: r.view.asleep,
@@ -420,7 +420,7 @@ impl StoreHandle {
             Ok(answer) => answer.await.ok(),
             Err(_) => None,
         };
-        let replicas = if let Some(Answer::Seen) = answer { self.statuses() } else { Vec::new() };
+        let replicas = if let Some(RequestOutcome::Seen) = answer { self.statuses() } else { Vec::new() };
         (replicas, self.shared.engine.snapshot())
     }
 
@@ -515,10 +515,10 @@ fn status(replica: &ReplicaShared) -> ReplicaStatus {
     }
 }
 
-fn not_taken(reason: NotTaken, region: RegionId) -> RegionError {
+fn not_taken(reason: InboxRejection, region: RegionId) -> RegionError {
     match reason {
-        NotTaken::Full => RegionError::server_busy("the store's inbox", BUSY_BACKOFF_MS),
-        NotTaken::Closed => RegionError::region_not_found(region),
+        InboxRejection::Full => RegionError::server_busy("the store's inbox", BUSY_BACKOFF_MS),
+        InboxRejection::Closed => RegionError::region_not_found(region),
     }
 }
 

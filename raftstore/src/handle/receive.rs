@@ -3,16 +3,16 @@
 use proto::StoreId;
 
 use super::ReplicaStatus;
-use crate::snapshot::Content;
+use crate::snapshot::SnapshotMeta;
 
 /// Returns whether the local replica has already applied everything in the snapshot.
-pub(super) fn is_here(content: &Content, replicas: &[ReplicaStatus]) -> bool {
+pub(super) fn is_here(content: &SnapshotMeta, replicas: &[ReplicaStatus]) -> bool {
     let of_it = |replica: &&ReplicaStatus| replica.view.region.id == content.region.id;
     replicas.iter().find(of_it).is_some_and(|replica| content.position.index <= replica.applied)
 }
 
 /// Rejects a useless snapshot early, to save the transfer. The core checks again once the snapshot has arrived.
-pub(super) fn check(content: &Content, store: StoreId, replicas: &[ReplicaStatus]) -> Result<(), String> {
+pub(super) fn check(content: &SnapshotMeta, store: StoreId, replicas: &[ReplicaStatus]) -> Result<(), String> {
     let region = &content.region;
     if region.peer_on(store).is_none() {
         return Err(format!("{store} has no peer in {}", region.id));

@@ -14,19 +14,19 @@ use parking_lot::{Mutex, RwLock};
 use proto::{LogIndex, PD_REGION, Peer, Region, RegionId, Term, Timestamp};
 use tokio::sync::{Notify, oneshot, watch};
 
-use super::inbox::{Inbox, NotTaken};
+use super::inbox::{Inbox, InboxRejection};
 use crate::{
     api::PeerProgress,
     clock::MonotonicClock,
     config::StoreConfig,
-    effect::{Answer, Event, Seen, Ticket},
+    effect::{Event, ReplicaObservation, RequestId, RequestOutcome},
     engine::Engine,
     metrics::Metrics,
     region::{
         ReplicaView, Role,
-        resolved::{Mark, Resolved},
+        resolved_ts::{ResolvedTsMark, ResolvedTsState},
     },
-    verify::Kept,
+    verify::RecentHashes,
 };
 
 /// Who leads a region, as one replica of it sees it.
@@ -64,7 +64,7 @@ pub(crate) struct ReplicaShared {
     applied: AtomicU64,
     committed: AtomicU64,
     progress: Mutex<Vec<PeerProgress>>,
-    resolved: Mutex<Resolved>,
+    resolved: Mutex<ResolvedTsState>,
 }
 
 impl ReplicaShared {
@@ -73,7 +73,7 @@ impl ReplicaShared {
         Arc::clone(&self.view.read())
     }
 
-    fn new(seen: Seen) -> Self {
+    fn new(seen: ReplicaObservation) -> Self {
         ReplicaShared {
             view: Arc::new(seen.view).into(),
             leadership: OnceLock::new(),
@@ -109,7 +109,7 @@ impl ReplicaShared {
 
     /// Publishes the replica's state at the end of a turn, before the turn's messages are sent. Returns whether
     /// anything other than the lease changed.
-    fn publish(&self, Seen { view, applied, committed, progress }: Seen) -> bool {
+    fn publish(&self, ReplicaObservation { view, applied, committed, progress }: ReplicaObservation) -> bool {
         let applies = self.applied.swap(applied.0, Ordering::AcqRel) != applied.0;
         let moved = self.committed.swap(committed.0, Ordering::AcqRel) != committed.0 || applies;
         let followed = {
@@ -165,7 +165,7 @@ pub(crate) struct Replicas {
 }
 
 impl Replicas {
-    fn new(seen: Vec<Seen>) -> Self {
+    fn new(seen: Vec<ReplicaObservation>) -> Self {
         let mut shards: [Shard; SHARDS] = std::array::from_fn(|_| Shard::new());
         let mut led_awake = BTreeSet::new();
         for seen in seen {
@@ -189,7 +189,7 @@ impl Replicas {
     }
 
     /// Records a resolved timestamp that the region's leader has announced.
-    pub(crate) fn told(&self, region: RegionId, mark: Mark) {
+    pub(crate) fn told(&self, region: RegionId, mark: ResolvedTsMark) {
         self.with(region, |replica| replica.resolved.lock().told(mark, replica.applied()));
     }
 
@@ -221,7 +221,7 @@ impl Replicas {
     }
 
     /// Publishes a replica's state at the end of a turn, adding the replica if it is new.
-    pub(crate) fn publish(&self, seen: Seen) {
+    pub(crate) fn publish(&self, seen: ReplicaObservation) {
         let region = seen.view.region.id;
         let awake = is_led_awake(&seen.view);
         if let Some(known) = self.get(region) {
@@ -333,13 +333,13 @@ pub(crate) struct Shared {
     pub(crate) clock: Arc<dyn MonotonicClock>,
     pub(crate) inbox: Inbox,
     pub(crate) replicas: Replicas,
-    waiting: Mutex<HashMap<Ticket, oneshot::Sender<Answer>>>,
+    waiting: Mutex<HashMap<RequestId, oneshot::Sender<RequestOutcome>>>,
     pub(crate) next_ticket: AtomicU64,
     /// The number of snapshots being received.
     pub(crate) receiving: AtomicUsize,
     pub(crate) metrics: Metrics,
     /// The hash trees of recent marks.
-    pub(crate) kept: Kept,
+    pub(crate) kept: RecentHashes,
 }
 
 impl Shared {
@@ -347,12 +347,12 @@ impl Shared {
         config: Arc<StoreConfig>,
         engine: Arc<dyn Engine>,
         clock: Arc<dyn MonotonicClock>,
-        replicas: Vec<Seen>,
+        replicas: Vec<ReplicaObservation>,
     ) -> Self {
         Shared {
             inbox: Inbox::new(config.limits),
             metrics: Metrics::new(config.store),
-            kept: Kept::default(),
+            kept: RecentHashes::default(),
             config,
             engine,
             clock,
@@ -364,8 +364,11 @@ impl Shared {
     }
 
     /// Queues a request and returns the receiver of its answer, which fails if the store stops.
-    pub(crate) fn ask(&self, event: impl FnOnce(Ticket) -> Event) -> Result<oneshot::Receiver<Answer>, NotTaken> {
-        let ticket = Ticket(self.next_ticket.fetch_add(1, Ordering::Relaxed));
+    pub(crate) fn ask(
+        &self,
+        event: impl FnOnce(RequestId) -> Event,
+    ) -> Result<oneshot::Receiver<RequestOutcome>, InboxRejection> {
+        let ticket = RequestId(self.next_ticket.fetch_add(1, Ordering::Relaxed));
         let (sender, receiver) = oneshot::channel();
         self.waiting.lock().insert(ticket, sender);
         if let Err(reason) = self.inbox.push(event(ticket)) {
@@ -381,7 +384,7 @@ impl Shared {
     }
 
     /// Delivers answers to their waiting callers.
-    pub(crate) fn answer(&self, replies: Vec<(Ticket, Answer)>) {
+    pub(crate) fn answer(&self, replies: Vec<(RequestId, RequestOutcome)>) {
         if replies.is_empty() {
             return;
         }

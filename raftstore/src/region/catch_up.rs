@@ -11,7 +11,7 @@ use tracing::info;
 
 use super::{
     Replica, membership,
-    message::{self, Refused},
+    message::{self, DroppedMessage},
     outbox::Outbox,
     snapshot::{self, EndingReplica},
     truncate::{CATCHING_UP_TIMES, Truncation},
@@ -19,11 +19,11 @@ use super::{
 use crate::{
     clock::Instant,
     effect::{ArrivedSnapshot, SnapshotId},
-    snapshot::{Content, MergedAway, Outcome, TakeTask},
+    snapshot::{InstallTask, MergedSource, Outcome, SnapshotMeta},
 };
 
 /// Checks that a snapshot is newer than a replica with the metadata `here` and this applied index.
-pub(crate) fn is_newer(content: &Content, here: &proto::Region, applied: LogIndex) -> Result<(), String> {
+pub(crate) fn is_newer(content: &SnapshotMeta, here: &proto::Region, applied: LogIndex) -> Result<(), String> {
     let (told, known) = (content.region.epoch, here.epoch);
     if told.conf_ver < known.conf_ver || told.version < known.version {
         return Err(format!("its epoch is {told}, this replica's is {known}"));
@@ -45,7 +45,7 @@ impl Replica {
     }
 
     /// Offers a newly built snapshot to raft-rs, which sends it after the peer's next heartbeat response.
-    pub(crate) fn snapshot_made(&mut self, id: SnapshotId, made: Result<Content, String>, out: &mut Outbox) {
+    pub(crate) fn snapshot_made(&mut self, id: SnapshotId, made: Result<SnapshotMeta, String>, out: &mut Outbox) {
         let index = made.as_ref().ok().map(|content| content.position.index);
         if self.snapshots.made(id, index, &mut out.snapshots)
             && let Ok(content) = made
@@ -101,7 +101,7 @@ impl Replica {
         is_accepted
     }
 
-    fn accept_snapshot(&mut self, envelope: &wire::RaftMessage) -> Result<Content, String> {
+    fn accept_snapshot(&mut self, envelope: &wire::RaftMessage) -> Result<SnapshotMeta, String> {
         let (message, content) = message::decode_snapshot(envelope).map_err(|refused| refused.to_string())?;
         let own = content.region.peer(self.peer.id).filter(|own| own.store == self.peer.store);
         let sender = content.region.peer(PeerId(message.from)).or_else(|| self.region.peer(PeerId(message.from)));
@@ -134,10 +134,10 @@ impl Replica {
     pub(super) fn waits_for_snapshot(&mut self, out: &mut Outbox) -> bool {
         let still = self.applied.index == self.writes.applying && self.writes.held <= self.writes.persisted;
         let (raft, own) = (self.node.raft.hard_state(), &self.region);
-        let task = |content: Content, folder, ending: &[EndingReplica]| {
-            let away = |e: &EndingReplica| MergedAway { region: e.region.id, tombstone: e.tombstone };
+        let task = |content: SnapshotMeta, folder, ending: &[EndingReplica]| {
+            let away = |e: &EndingReplica| MergedSource { region: e.region.id, tombstone: e.tombstone };
             let ranges = [&own.range, &content.region.range].into_iter().chain(ending.iter().map(|e| &e.region.range));
-            TakeTask {
+            InstallTask {
                 hard_state: snapshot::hard_state(&raft, content.position),
                 cleared: ranges.cloned().collect(),
                 merged_away: ending.iter().map(away).collect(),
@@ -171,7 +171,7 @@ impl Replica {
 
     /// Handles raft-rs's ready for the installed snapshot: restarts the log after it and adopts its metadata.
     pub(super) fn restart_log(&mut self, number: u64) {
-        let Content { position, region, merges, .. } = self.snapshots.ready(number);
+        let SnapshotMeta { position, region, merges, .. } = self.snapshots.ready(number);
         info!(
             region = region.id.0,
             peer = self.peer.id.0,
@@ -214,7 +214,7 @@ impl Replica {
 
     /// Refuses a MsgSnapshot that arrives in an ordinary frame, without its files. A stale snapshot is let through,
     /// because raft-rs merely responds with this replica's position.
-    pub(super) fn refuse_in_frame(&self, message: &Message) -> Result<(), Refused> {
+    pub(super) fn refuse_in_frame(&self, message: &Message) -> Result<(), DroppedMessage> {
         if message.get_msg_type() != MessageType::MsgSnapshot {
             return Ok(());
         }
@@ -222,7 +222,7 @@ impl Replica {
         let is_known = at.index < log.committed || log.match_term(at.index, at.term);
         match at.index <= self.applied.index.0 && is_known {
             true => Ok(()),
-            false => Err(Refused("a snapshot without its files")),
+            false => Err(DroppedMessage("a snapshot without its files")),
         }
     }
 

@@ -12,9 +12,9 @@ use tracing::{debug, info};
 
 use super::{
     Replica,
-    handover::{Handover, LAG_ENTRIES, Stage},
+    leader_transfer::{LAG_ENTRIES, PendingLeaderTransfer, Stage},
     membership::{self, Step},
-    merge::{Merging, Prepared},
+    merge::{MergeProgress, PreparedMerge},
     outbox::{Outbox, Removal},
     propose::Replies,
     split, view,
@@ -23,7 +23,7 @@ use crate::{
     api::{AdminError, NewRegion, PeerChange, PeerProgress},
     clock::Instant,
     config::Planted,
-    effect::{AdminChange, AdminRequest, Answer, MergeStep, RegionChange, Ticket},
+    effect::{AdminChange, AdminRequest, MergeStep, RegionChange, RequestId, RequestOutcome},
     log::Position,
 };
 
@@ -33,24 +33,24 @@ const CAUGHT_UP_ENTRIES: u64 = 1024;
 /// The region change in progress, and the regions that the last split created.
 #[derive(Default)]
 pub(super) struct Changes {
-    under_way: Option<UnderWay>,
-    handover: Option<Handover>,
+    under_way: Option<PendingChange>,
+    leader_transfer: Option<PendingLeaderTransfer>,
     split_off: Arc<[Arc<Region>]>,
-    pub(super) merging: Merging,
+    pub(super) merging: MergeProgress,
 }
 
-enum UnderWay {
+enum PendingChange {
     Split {
-        ticket: Ticket,
+        ticket: RequestId,
         position: Position,
     },
     Peers {
-        ticket: Ticket,
+        ticket: RequestId,
         steps: VecDeque<Step>,
     },
     /// A merge with this region as the source, until it commits or rolls back. `position` is `None` until proposed.
     Merge {
-        ticket: Ticket,
+        ticket: RequestId,
         into: Box<Region>,
         position: Option<Position>,
     },
@@ -60,28 +60,28 @@ enum UnderWay {
     },
 }
 
-impl UnderWay {
-    fn ticket(&self) -> Option<Ticket> {
+impl PendingChange {
+    fn ticket(&self) -> Option<RequestId> {
         match self {
-            UnderWay::Split { ticket, .. } | UnderWay::Peers { ticket, .. } | UnderWay::Merge { ticket, .. } => {
-                Some(*ticket)
-            }
-            UnderWay::Absorb { .. } => None,
+            PendingChange::Split { ticket, .. }
+            | PendingChange::Peers { ticket, .. }
+            | PendingChange::Merge { ticket, .. } => Some(*ticket),
+            PendingChange::Absorb { .. } => None,
         }
     }
 
     /// Returns the position of the entry that the change waits for.
     fn position(&self) -> Option<Position> {
         match self {
-            UnderWay::Split { position, .. } | UnderWay::Absorb { position } => Some(*position),
-            UnderWay::Merge { position, .. } => *position,
-            UnderWay::Peers { .. } => None,
+            PendingChange::Split { position, .. } | PendingChange::Absorb { position } => Some(*position),
+            PendingChange::Merge { position, .. } => *position,
+            PendingChange::Peers { .. } => None,
         }
     }
 }
 
-fn answer(replies: &mut Replies, ticket: Ticket, result: Result<Vec<Region>, AdminError>) {
-    replies.push((ticket, Answer::Admin(result)));
+fn answer(replies: &mut Replies, ticket: RequestId, result: Result<Vec<Region>, AdminError>) {
+    replies.push((ticket, RequestOutcome::Admin(result)));
 }
 
 pub(super) fn refused(why: impl Into<String>) -> AdminError {
@@ -97,46 +97,46 @@ impl Changes {
     /// because another store may soon lead some of the region's keys.
     pub(super) fn splits_between(&self, applied: LogIndex, committed: LogIndex) -> bool {
         let position = match &self.under_way {
-            Some(UnderWay::Split { position, .. }) => Some(*position),
-            Some(UnderWay::Merge { position, .. }) => *position,
+            Some(PendingChange::Split { position, .. }) => Some(*position),
+            Some(PendingChange::Merge { position, .. }) => *position,
             _ => None,
         };
         position.is_some_and(|position| applied < position.index && position.index <= committed)
     }
 
-    pub(super) fn merge_begins(&mut self, ticket: Ticket, into: Box<Region>) {
-        self.under_way = Some(UnderWay::Merge { ticket, into, position: None });
+    pub(super) fn merge_begins(&mut self, ticket: RequestId, into: Box<Region>) {
+        self.under_way = Some(PendingChange::Merge { ticket, into, position: None });
     }
 
     /// The target of a merge that is not proposed yet.
     pub(super) fn merge_waits(&self) -> Option<&Region> {
         match &self.under_way {
-            Some(UnderWay::Merge { into, position: None, .. }) => Some(into),
+            Some(PendingChange::Merge { into, position: None, .. }) => Some(into),
             _ => None,
         }
     }
 
     pub(super) fn merge_is_proposed(&mut self, at: Position) {
-        if let Some(UnderWay::Merge { position, .. }) = &mut self.under_way {
+        if let Some(PendingChange::Merge { position, .. }) = &mut self.under_way {
             *position = Some(at);
         }
     }
 
     /// Answers the caller that waits for this region's merge, if there is one.
     pub(super) fn merge_ends(&mut self, result: Result<Vec<Region>, AdminError>, out: &mut Outbox) {
-        if let Some(UnderWay::Merge { ticket, .. }) = self.under_way {
+        if let Some(PendingChange::Merge { ticket, .. }) = self.under_way {
             self.under_way = None;
             answer(&mut out.replies, ticket, result);
         }
     }
 
     pub(super) fn absorption_begins(&mut self, position: Position) {
-        self.under_way = Some(UnderWay::Absorb { position });
+        self.under_way = Some(PendingChange::Absorb { position });
     }
 
     /// Returns whether a CommitMerge or AbandonMerge of this region is proposed and not yet applied.
     pub(super) fn absorbs(&self) -> bool {
-        matches!(self.under_way, Some(UnderWay::Absorb { .. }))
+        matches!(self.under_way, Some(PendingChange::Absorb { .. }))
     }
 
     /// Handles the loss of leadership. A pending change fails with an unknown outcome, since it may still commit.
@@ -144,9 +144,9 @@ impl Changes {
         if let Some(ticket) = self.under_way.take().and_then(|change| change.ticket()) {
             answer(replies, ticket, Err(AdminError::Unknown("leadership was lost on the way".into())));
         }
-        if let Some(handover) = &mut self.handover {
-            handover.stage = Stage::Resigned;
-            handover.ticks_left = doubt_ticks;
+        if let Some(leader_transfer) = &mut self.leader_transfer {
+            leader_transfer.stage = Stage::Resigned;
+            leader_transfer.ticks_left = doubt_ticks;
         }
     }
 
@@ -155,8 +155,8 @@ impl Changes {
         if let Some(ticket) = self.under_way.take().and_then(|change| change.ticket()) {
             answer(replies, ticket, Err(AdminError::Unknown(doubt.into())));
         }
-        if let Some(handover) = self.handover.take() {
-            answer(replies, handover.ticket, Err(error.clone().into()));
+        if let Some(leader_transfer) = self.leader_transfer.take() {
+            answer(replies, leader_transfer.ticket, Err(error.clone().into()));
         }
     }
 
@@ -165,7 +165,7 @@ impl Changes {
     }
 
     pub(super) fn any(&self) -> bool {
-        self.under_way.is_some() || self.handover.is_some() || self.merging.any()
+        self.under_way.is_some() || self.leader_transfer.is_some() || self.merging.any()
     }
 }
 
@@ -177,7 +177,7 @@ impl Replica {
         let begun = self.check_target(&target).map_err(AdminError::from).and_then(|()| match change {
             AdminChange::Split(at) => self.begin_split(ticket, &at, out),
             AdminChange::Peers(changes) => self.begin_peers(now, ticket, &changes),
-            AdminChange::Transfer(to) => self.begin_handover(ticket, to),
+            AdminChange::Transfer(to) => self.begin_leader_transfer(ticket, to),
             AdminChange::Merge(into) => self.begin_merge(now, ticket, into, neighbour, out),
         });
         if let Err(error) = begun {
@@ -196,7 +196,7 @@ impl Replica {
         if !raft.apply_to_current_term() {
             return Err(refused(format!("{id}: its leader is new and does not know yet what its predecessor did")));
         }
-        if self.changes.handover.is_some() || raft.lead_transferee.is_some() {
+        if self.changes.leader_transfer.is_some() || raft.lead_transferee.is_some() {
             return Err(refused(format!("the leadership of {id} is being handed over")));
         }
         if self.changes.under_way.is_some() || raft.has_pending_conf() || membership::is_joint(&self.region) {
@@ -205,7 +205,7 @@ impl Replica {
         Ok(())
     }
 
-    fn begin_split(&mut self, ticket: Ticket, at: &[NewRegion], out: &mut Outbox) -> Result<(), AdminError> {
+    fn begin_split(&mut self, ticket: RequestId, at: &[NewRegion], out: &mut Outbox) -> Result<(), AdminError> {
         self.check_quiet()?;
         split::plan(&self.region, at).map_err(AdminError::Refused)?;
         // Queued proposals were accepted for the old range, so propose them before the split.
@@ -213,13 +213,13 @@ impl Replica {
         let kind = wire::region_change::Kind::Split(split::to_wire(at));
         let position = self.propose_change(kind, Vec::new()).map_err(|_| self.not_leader())?;
         info!(region = self.region.id.0, index = position.index.0, parts = at.len() + 1, "a split is proposed");
-        self.changes.under_way = Some(UnderWay::Split { ticket, position });
+        self.changes.under_way = Some(PendingChange::Split { ticket, position });
         // Broadcast the commit at once, because the new regions have no quorum until followers apply the split.
         self.node.skip_bcast_commit(false);
         Ok(())
     }
 
-    fn begin_peers(&mut self, now: Instant, ticket: Ticket, changes: &[PeerChange]) -> Result<(), AdminError> {
+    fn begin_peers(&mut self, now: Instant, ticket: RequestId, changes: &[PeerChange]) -> Result<(), AdminError> {
         self.check_quiet()?;
         let steps = membership::steps(&self.region, self.peer.id, changes).map_err(AdminError::Refused)?;
         let voters_change = steps.iter().find(|step| step.is_joint());
@@ -230,7 +230,7 @@ impl Replica {
             }
         }
         info!(region = self.region.id.0, epoch = %self.region.epoch, ?changes, "a change of the membership begins");
-        self.changes.under_way = Some(UnderWay::Peers { ticket, steps });
+        self.changes.under_way = Some(PendingChange::Peers { ticket, steps });
         Ok(())
     }
 
@@ -288,7 +288,7 @@ impl Replica {
             self.propose_membership(peers, ConfChangeV2::default());
             return;
         }
-        let Some(UnderWay::Peers { steps, .. }) = &self.changes.under_way else { return };
+        let Some(PendingChange::Peers { steps, .. }) = &self.changes.under_way else { return };
         let Some(step) = steps.front().cloned() else {
             return self.end_membership(Ok(vec![Region::clone(&self.region)]), out);
         };
@@ -303,7 +303,7 @@ impl Replica {
             }
         }
         if self.propose_membership(step.peers_after(&self.region), step.conf_change())
-            && let Some(UnderWay::Peers { steps, .. }) = &mut self.changes.under_way
+            && let Some(PendingChange::Peers { steps, .. }) = &mut self.changes.under_way
         {
             steps.pop_front();
         }
@@ -326,7 +326,7 @@ impl Replica {
     }
 
     fn end_membership(&mut self, result: Result<Vec<Region>, AdminError>, out: &mut Outbox) {
-        if let Some(UnderWay::Peers { ticket, .. }) = self.changes.under_way {
+        if let Some(PendingChange::Peers { ticket, .. }) = self.changes.under_way {
             self.changes.under_way = None;
             answer(&mut out.replies, ticket, result);
         }
@@ -363,7 +363,7 @@ impl Replica {
             }
             Err(error) => {
                 self.answer_change(position, Err(error.clone().into()), out);
-                if let Some(UnderWay::Peers { steps, .. }) = &self.changes.under_way
+                if let Some(PendingChange::Peers { steps, .. }) = &self.changes.under_way
                     && !membership::is_joint(&self.region)
                 {
                     debug!(region = self.region.id.0, steps = steps.len(), %error, "a change of the membership was refused");
@@ -375,7 +375,7 @@ impl Replica {
 
     /// Answers the caller whose change was proposed at the index of the applied entry `at`.
     fn answer_change(&mut self, at: Position, result: Result<Vec<Region>, AdminError>, out: &mut Outbox) {
-        let Some(position) = self.changes.under_way.as_ref().and_then(UnderWay::position) else { return };
+        let Some(position) = self.changes.under_way.as_ref().and_then(PendingChange::position) else { return };
         if position.index != at.index {
             return;
         }
@@ -390,7 +390,7 @@ impl Replica {
         let mut record = self.changes.merging.record.clone();
         match step {
             MergeStep::Prepared { into } => {
-                record.prepared = Some(Box::new(Prepared { into, at: position }));
+                record.prepared = Some(Box::new(PreparedMerge { into, at: position }));
                 self.becomes(region);
                 self.changes.merging.becomes(record);
                 // Fail pending reads, because it is no longer known which region serves their keys.
@@ -435,7 +435,7 @@ impl Replica {
         view::epoch_mismatch(&self.region, &self.changes.split_off)
     }
 
-    fn begin_handover(&mut self, ticket: Ticket, store: StoreId) -> Result<(), AdminError> {
+    fn begin_leader_transfer(&mut self, ticket: RequestId, store: StoreId) -> Result<(), AdminError> {
         let id = self.region.id;
         self.check_quiet()?;
         let peer = self.region.peer_on(store).ok_or_else(|| refused(format!("{id} has no peer on {store}")))?;
@@ -453,61 +453,63 @@ impl Replica {
             "leadership is to be handed over"
         );
         let ticks_left = self.config.election_ticks;
-        self.changes.handover = Some(Handover { ticket, to: peer.id, store, ticks_left, stage: Stage::CatchingUp });
+        self.changes.leader_transfer =
+            Some(PendingLeaderTransfer { ticket, to: peer.id, store, ticks_left, stage: Stage::CatchingUp });
         Ok(())
     }
 
     /// Advances a pending leader transfer as far as possible.
-    pub(super) fn drive_handover(&mut self, now: Instant, out: &mut Outbox) {
-        let Some(handover) = &self.changes.handover else { return };
-        let (to, store) = (handover.to, handover.store);
-        match handover.stage {
+    pub(super) fn drive_leader_transfer(&mut self, now: Instant, out: &mut Outbox) {
+        let Some(leader_transfer) = &self.changes.leader_transfer else { return };
+        let (to, store) = (leader_transfer.to, leader_transfer.store);
+        match leader_transfer.stage {
             Stage::CatchingUp => {
                 let last = self.node.raft.raft_log.last_index();
                 // The target must also be responsive, or the transfer would block proposals for nothing.
                 let near = |p: &PeerProgress| p.peer == to && p.active && last - p.matched.0 <= LAG_ENTRIES;
                 if self.progress(now).iter().any(near) {
                     self.node.transfer_leader(to.0);
-                    self.changes.handover.iter_mut().for_each(|h| h.stage = Stage::HandedToRaft);
+                    self.changes.leader_transfer.iter_mut().for_each(|h| h.stage = Stage::HandedToRaft);
                 }
             }
             Stage::HandedToRaft => {
                 if self.leads() && self.node.raft.lead_transferee.is_none() {
-                    self.end_handover(Err(refused(format!("{to} on {store} did not take over in time"))), out);
+                    self.end_leader_transfer(Err(refused(format!("{to} on {store} did not take over in time"))), out);
                 }
             }
             Stage::Resigned => {
                 if self.leader().is_some_and(|leader| leader.id != self.peer.id) {
-                    self.end_handover(Ok(Vec::new()), out);
+                    self.end_leader_transfer(Ok(Vec::new()), out);
                 }
             }
         }
     }
 
     /// Counts down a pending leader transfer's timeout.
-    pub(super) fn tick_handover(&mut self, out: &mut Outbox) {
-        let Some(handover) = &mut self.changes.handover else { return };
-        handover.ticks_left = handover.ticks_left.saturating_sub(1);
-        if handover.ticks_left > 0 {
+    pub(super) fn tick_leader_transfer(&mut self, out: &mut Outbox) {
+        let Some(leader_transfer) = &mut self.changes.leader_transfer else { return };
+        leader_transfer.ticks_left = leader_transfer.ticks_left.saturating_sub(1);
+        if leader_transfer.ticks_left > 0 {
             return;
         }
-        let (to, store) = (handover.to, handover.store);
-        match handover.stage {
-            Stage::CatchingUp => {
-                self.end_handover(Err(refused(format!("{to} on {store} does not answer or does not catch up"))), out)
-            }
+        let (to, store) = (leader_transfer.to, leader_transfer.store);
+        match leader_transfer.stage {
+            Stage::CatchingUp => self.end_leader_transfer(
+                Err(refused(format!("{to} on {store} does not answer or does not catch up"))),
+                out,
+            ),
             // Raft gives up by itself, within an election timeout.
             Stage::HandedToRaft => {}
             Stage::Resigned => {
                 let why = "this store leads no more, and does not know yet who does";
-                self.end_handover(Err(AdminError::Unknown(why.into())), out);
+                self.end_leader_transfer(Err(AdminError::Unknown(why.into())), out);
             }
         }
     }
 
-    fn end_handover(&mut self, result: Result<Vec<Region>, AdminError>, out: &mut Outbox) {
-        if let Some(handover) = self.changes.handover.take() {
-            answer(&mut out.replies, handover.ticket, result);
+    fn end_leader_transfer(&mut self, result: Result<Vec<Region>, AdminError>, out: &mut Outbox) {
+        if let Some(leader_transfer) = self.changes.leader_transfer.take() {
+            answer(&mut out.replies, leader_transfer.ticket, result);
         }
     }
 

@@ -22,7 +22,7 @@ const SPREAD_TENTHS: u32 = 6;
 
 /// The Raft state that a replica's campaign slot depends on.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) struct Standing {
+pub(super) struct ElectionState {
     pub(super) term: Term,
     pub(super) role: StateRole,
     /// The term's leader. It gets no slot, because an election means that it is dead.
@@ -36,7 +36,7 @@ pub(super) struct Election {
     /// The state of a seeded random generator, so that runs are repeatable.
     random: u64,
     timeout: usize,
-    drawn_for: Option<(Standing, Epoch)>,
+    drawn_for: Option<(ElectionState, Epoch)>,
     /// The remaining ticks during which the replica neither votes nor campaigns.
     silent_ticks: u32,
     /// Whether this replica was chosen as the first leader of a founding region. It then campaigns at every tick.
@@ -94,7 +94,7 @@ impl Election {
 
     /// Returns the ticks until the replica campaigns: one election timeout plus its slot. This replaces raft-rs's own
     /// random timeout, which would cause collisions and make runs unrepeatable.
-    pub(super) fn timeout(&mut self, region: &Region, own: PeerId, standing: Standing) -> usize {
+    pub(super) fn timeout(&mut self, region: &Region, own: PeerId, standing: ElectionState) -> usize {
         if self.drawn_for != Some((standing, region.epoch)) {
             self.drawn_for = Some((standing, region.epoch));
             self.random = mix(self.random.wrapping_add(standing.term.0));
@@ -108,7 +108,7 @@ impl Election {
 
 /// Returns the ticks from the end of the election timeout to a voter's slot. Where there is room, slots are at least
 /// two ticks apart, because stores tick at different moments.
-fn turn(region: &Region, own: PeerId, standing: Standing, ticks: u32, random: u64) -> u32 {
+fn turn(region: &Region, own: PeerId, standing: ElectionState, ticks: u32, random: u64) -> u32 {
     let place = |peer: PeerId| mix(mix(region.id.0 ^ standing.term.0.rotate_left(32)) ^ peer.0);
     let may_stand = |peer: &&Peer| peer.role != PeerRole::Learner && Some(peer.id) != standing.leader;
     let voters = || region.peers.iter().filter(may_stand).map(|peer| peer.id);
@@ -146,7 +146,7 @@ mod tests {
 
     /// The timeouts of all voters but the leader.
     fn timeouts(region: &Region, term: u64, leader: Option<PeerId>, ticks: u32) -> Vec<usize> {
-        let standing = Standing { term: Term(term), role: StateRole::Follower, leader };
+        let standing = ElectionState { term: Term(term), role: StateRole::Follower, leader };
         let others = region.peers.iter().filter(|peer| Some(peer.id) != leader);
         let timeout =
             |peer: &Peer| Election::new(ticks, peer.id.0 ^ term, true, false).timeout(region, peer.id, standing);
@@ -195,7 +195,7 @@ mod tests {
         let region = region(4, 3);
         let mut election = Election::new(TICKS, 1, true, false);
         let mut draw = |term, role| {
-            election.timeout(&region, region.peers[0].id, Standing { term: Term(term), role, leader: None })
+            election.timeout(&region, region.peers[0].id, ElectionState { term: Term(term), role, leader: None })
         };
         let drawn = draw(7, StateRole::Follower);
         assert!((0..100).all(|_| draw(7, StateRole::Follower) == drawn));

@@ -32,7 +32,7 @@ use crate::{
     api::{AdminError, PeerProgress},
     clock::Instant,
     config::Planted,
-    effect::Ticket,
+    effect::RequestId,
     keys::COMMAND_FORMAT,
     log::Position,
 };
@@ -46,26 +46,26 @@ const COMMIT_CONTEXT: &[u8] = b"merge";
 
 /// A region's applied merge state, stored on disk beside its metadata and included in its snapshots.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Merges {
+pub struct MergeState {
     /// Set while the region is a prepared source that waits for its target.
-    pub prepared: Option<Box<Prepared>>,
+    pub prepared: Option<Box<PreparedMerge>>,
     /// The position of the region's last CommitMerge entry; index 0 if it was never a target.
     pub absorbed: Position,
 }
 
 /// The state of a merge's source after PrepareMerge.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Prepared {
+pub struct PreparedMerge {
     /// The target's metadata, which must be unchanged when the merge commits.
     pub into: Region,
     /// The position of the PrepareMerge entry.
     pub at: Position,
 }
 
-impl Merges {
+impl MergeState {
     /// Returns whether the state is the default, which need not be stored.
     pub fn is_empty(&self) -> bool {
-        *self == Merges::default()
+        *self == MergeState::default()
     }
 
     pub(crate) fn to_wire(&self) -> wire::MergeRecord {
@@ -84,14 +84,14 @@ impl Merges {
         let position = |index, term| Position { index: LogIndex(index), term: Term(term) };
         let at = position(record.index, record.term);
         let absorbed = position(record.absorbed_index, record.absorbed_term);
-        Ok(Merges { prepared: into.map(|into| Box::new(Prepared { into, at })), absorbed })
+        Ok(MergeState { prepared: into.map(|into| Box::new(PreparedMerge { into, at })), absorbed })
     }
 }
 
 /// A replica's in-memory merge state, with the persisted `record` and any entries held back from apply.
 #[derive(Default)]
-pub(super) struct Merging {
-    pub(super) record: Merges,
+pub(super) struct MergeProgress {
+    pub(super) record: MergeState,
     /// The ticks since the merge was prepared or the leadership last changed.
     ticks: u32,
     /// Ticks until the target may be asked again.
@@ -100,13 +100,13 @@ pub(super) struct Merging {
     never: bool,
     /// The term in which a rollback was proposed, if one was.
     rollback: Option<Term>,
-    held: Option<Held>,
+    held: Option<DeferredEntries>,
     /// If the region is known to be merged away: the target, and its epoch version after the merge.
     merged_away: Option<(RegionId, u64)>,
 }
 
 /// Committed entries, starting with a CommitMerge, that wait for the source's local replica to catch up.
-struct Held {
+struct DeferredEntries {
     entries: Vec<Entry>,
     change: wire::RegionChange,
     commit: wire::CommitMerge,
@@ -114,7 +114,7 @@ struct Held {
 
 /// The condition that a held-back CommitMerge waits for.
 #[derive(Debug, PartialEq)]
-pub(crate) enum Gate {
+pub(crate) enum CommitMergeWait {
     /// Earlier entries are not applied yet.
     Closed,
     /// Nothing: the entry is invalid or will be refused at apply.
@@ -123,11 +123,11 @@ pub(crate) enum Gate {
     Source(RegionId, Position, Epoch),
 }
 
-impl Merging {
+impl MergeProgress {
     /// Adopts a new merge record, and resets the state of the previous merge attempt.
-    pub(super) fn becomes(&mut self, record: Merges) {
+    pub(super) fn becomes(&mut self, record: MergeState) {
         let (held, merged_away) = (self.held.take(), self.merged_away);
-        *self = Merging { record, held, merged_away, ..Merging::default() };
+        *self = MergeProgress { record, held, merged_away, ..MergeProgress::default() };
     }
 
     /// Resets the timers and the pending rollback after a leadership change.
@@ -214,12 +214,12 @@ fn has_entry(log: &RaftLog<LogStorage>, at: Position) -> bool {
 
 impl Replica {
     /// Sets the merge state, as loaded from disk or from a snapshot.
-    pub(crate) fn restore_merges(&mut self, record: Merges) {
+    pub(crate) fn restore_merges(&mut self, record: MergeState) {
         self.changes.merging.becomes(record);
     }
 
     /// Returns the prepared merge, if this region is a source that waits for its target.
-    pub(crate) fn prepared(&self) -> Option<&Prepared> {
+    pub(crate) fn prepared(&self) -> Option<&PreparedMerge> {
         self.changes.merging.record.prepared.as_deref()
     }
 
@@ -236,7 +236,7 @@ impl Replica {
     pub(super) fn begin_merge(
         &mut self,
         now: Instant,
-        ticket: Ticket,
+        ticket: RequestId,
         into: Box<Region>,
         here: Option<&Region>,
         out: &mut Outbox,
@@ -344,7 +344,7 @@ impl Replica {
         }
     }
 
-    fn ask_target(&self, prepared: &Prepared, abandon: bool, out: &mut Outbox) {
+    fn ask_target(&self, prepared: &PreparedMerge, abandon: bool, out: &mut Outbox) {
         let ask = wire::MergeAsk {
             source_id: self.region.id.0,
             source_epoch: Some(self.region.epoch.into()),
@@ -364,7 +364,7 @@ impl Replica {
     }
 
     /// Handles a source's request on the target's leader. `source` is the source's local replica, if it is prepared.
-    pub(crate) fn asked_to_merge(&mut self, ask: wire::MergeAsk, source: Option<(&Region, &Prepared)>) {
+    pub(crate) fn asked_to_merge(&mut self, ask: wire::MergeAsk, source: Option<(&Region, &PreparedMerge)>) {
         self.wake();
         if self.check_quiet().is_err() {
             return;
@@ -389,7 +389,7 @@ impl Replica {
 
     /// Returns whether CommitMerge may be proposed: the source's local replica matches the request, and no peer of the
     /// target needs a snapshot. Each peer must have an entry of this term, which no earlier leader can have truncated.
-    fn may_absorb(&self, source: &Region, prepared: &Prepared, ask: &wire::MergeAsk) -> bool {
+    fn may_absorb(&self, source: &Region, prepared: &PreparedMerge, ask: &wire::MergeAsk) -> bool {
         let told = ask.source_epoch.map(Epoch::from);
         let fits = Some(source.epoch) == told
             && (prepared.into.id, prepared.into.epoch) == (self.region.id, self.region.epoch)
@@ -435,30 +435,30 @@ impl Replica {
         let found = committed.iter().enumerate().find_map(|(i, entry)| Some((i, commit_of(entry)?)));
         let Some((at, (change, commit))) = found else { return committed };
         let entries = committed.split_off(at);
-        self.changes.merging.held = Some(Held { entries, change, commit });
+        self.changes.merging.held = Some(DeferredEntries { entries, change, commit });
         out.gated.push(self.region.id);
         committed
     }
 
     /// Returns what the held-back CommitMerge waits for; `None` if there is none.
-    pub(crate) fn gate(&self) -> Option<Gate> {
+    pub(crate) fn gate(&self) -> Option<CommitMergeWait> {
         let held = self.changes.merging.held.as_ref()?;
         let first = &held.entries[0];
         if self.applied.index.0 + 1 < first.index {
-            return Some(Gate::Closed);
+            return Some(CommitMergeWait::Closed);
         }
         let applies = held.change.epoch.map(Epoch::from) == Some(self.region.epoch) && held.change.term == first.term;
         let source = held.commit.source.clone().and_then(|source| Region::try_from(source).ok());
         let at = Position { index: LogIndex(held.commit.index), term: Term(held.commit.term) };
         Some(match source {
-            Some(source) if applies => Gate::Source(source.id, at, source.epoch),
-            _ => Gate::Open,
+            Some(source) if applies => CommitMergeWait::Source(source.id, at, source.epoch),
+            _ => CommitMergeWait::Open,
         })
     }
 
     /// Releases the held-back CommitMerge for apply, with the following entries up to the next CommitMerge.
     pub(crate) fn open_gate(&mut self, out: &mut Outbox) {
-        let Some(Held { mut entries, .. }) = self.changes.merging.held.take() else { return };
+        let Some(DeferredEntries { mut entries, .. }) = self.changes.merging.held.take() else { return };
         let rest = entries.split_off(1);
         out.apply(&self.region, entries);
         let rest = self.hold_back(rest, out);
@@ -559,9 +559,9 @@ mod tests {
     #[test]
     fn the_record_survives() {
         let at = Position { index: LogIndex(7), term: Term(3) };
-        let prepared = Some(Box::new(Prepared { into: region(8, "g", "m", 9), at }));
-        for record in [Merges::default(), Merges { prepared, absorbed: at }] {
-            assert_eq!(Merges::from_wire(record.to_wire()), Ok(record));
+        let prepared = Some(Box::new(PreparedMerge { into: region(8, "g", "m", 9), at }));
+        for record in [MergeState::default(), MergeState { prepared, absorbed: at }] {
+            assert_eq!(MergeState::from_wire(record.to_wire()), Ok(record));
         }
     }
 }

@@ -10,7 +10,7 @@ use protobuf::{CodedInputStream, Message as _};
 use raft::eraftpb::{ConfChangeV2, Message, MessageType};
 use tracing::debug;
 
-use crate::{log::Position, snapshot::Content};
+use crate::{log::Position, snapshot::SnapshotMeta};
 
 /// Terms and indexes from this value on are rejected, because arithmetic on them could overflow.
 const COUNTER_LIMIT: u64 = 1 << 62;
@@ -27,10 +27,10 @@ const SNAPSHOT_PATH: [u64; 2] = [2, 1];
 /// The reason why a message is dropped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct Refused(pub(crate) &'static str);
+pub(crate) struct DroppedMessage(pub(crate) &'static str);
 
 /// Reads eraftpb.Message from the wire.
-pub(crate) fn decode(envelope: &wire::RaftMessage) -> Result<Message, Refused> {
+pub(crate) fn decode(envelope: &wire::RaftMessage) -> Result<Message, DroppedMessage> {
     refuse_groups(&envelope.message, &|field| match field {
         ENTRIES_FIELD => Some(&[]),
         SNAPSHOT_FIELD => Some(&SNAPSHOT_PATH),
@@ -38,7 +38,7 @@ pub(crate) fn decode(envelope: &wire::RaftMessage) -> Result<Message, Refused> {
     })?;
     let mut message = Message::default();
     let mut input = CodedInputStream::from_carllerche_bytes(&envelope.message);
-    message.merge_from(&mut input).map_err(|_| Refused("it does not decode"))?;
+    message.merge_from(&mut input).map_err(|_| DroppedMessage("it does not decode"))?;
     check(&message)?;
     Ok(message)
 }
@@ -54,32 +54,32 @@ pub(crate) fn carries_entries(envelope: &wire::RaftMessage) -> bool {
 }
 
 /// Decodes the data of a membership change entry.
-pub(crate) fn conf_change(bytes: &bytes::Bytes) -> Result<ConfChangeV2, Refused> {
+pub(crate) fn conf_change(bytes: &bytes::Bytes) -> Result<ConfChangeV2, DroppedMessage> {
     refuse_groups(bytes, &|field| (field == CHANGES_FIELD).then_some(&[] as &[u64]))?;
     let mut change = ConfChangeV2::default();
     let mut input = CodedInputStream::from_carllerche_bytes(bytes);
-    change.merge_from(&mut input).map_err(|_| Refused("it does not decode"))?;
+    change.merge_from(&mut input).map_err(|_| DroppedMessage("it does not decode"))?;
     Ok(change)
 }
 
 /// Decodes the MsgSnapshot that precedes a snapshot's files.
-pub(crate) fn decode_snapshot(envelope: &wire::RaftMessage) -> Result<(Message, Content), Refused> {
+pub(crate) fn decode_snapshot(envelope: &wire::RaftMessage) -> Result<(Message, SnapshotMeta), DroppedMessage> {
     let message = decode(envelope)?;
     if message.get_msg_type() != MessageType::MsgSnapshot {
-        return Err(Refused("it carries no snapshot"));
+        return Err(DroppedMessage("it carries no snapshot"));
     }
-    let content = Content::from_raft(message.get_snapshot()).map_err(|reason| {
+    let content = SnapshotMeta::from_raft(message.get_snapshot()).map_err(|reason| {
         debug!(region = envelope.region_id, reason, "a snapshot that is none");
-        Refused("its snapshot contradicts itself")
+        DroppedMessage("its snapshot contradicts itself")
     })?;
     if content.region.id.0 != envelope.region_id {
-        return Err(Refused("its snapshot is another region's"));
+        return Err(DroppedMessage("its snapshot is another region's"));
     }
     Ok((message, content))
 }
 
 /// Rejects protobuf groups. For each field to descend into, `nested` returns the path of sub-messages inside it.
-fn refuse_groups(mut bytes: &[u8], nested: &dyn Fn(u64) -> Option<&'static [u64]>) -> Result<(), Refused> {
+fn refuse_groups(mut bytes: &[u8], nested: &dyn Fn(u64) -> Option<&'static [u64]>) -> Result<(), DroppedMessage> {
     while bytes.has_remaining() {
         let tag = varint(&mut bytes)?;
         let length = match tag & 7 {
@@ -90,10 +90,11 @@ fn refuse_groups(mut bytes: &[u8], nested: &dyn Fn(u64) -> Option<&'static [u64]
             1 => 8,
             2 => varint(&mut bytes)?,
             5 => 4,
-            _ => return Err(Refused("it holds a protobuf group")),
+            _ => return Err(DroppedMessage("it holds a protobuf group")),
         };
-        let length = usize::try_from(length).map_err(|_| Refused("a field is longer than the message"))?;
-        let (field, rest) = bytes.split_at_checked(length).ok_or(Refused("a field is longer than the message"))?;
+        let length = usize::try_from(length).map_err(|_| DroppedMessage("a field is longer than the message"))?;
+        let (field, rest) =
+            bytes.split_at_checked(length).ok_or(DroppedMessage("a field is longer than the message"))?;
         if let (2, Some(path)) = (tag & 7, nested(tag >> 3)) {
             refuse_groups(field, &|inner| path.split_first().filter(|(first, _)| **first == inner).map(|(_, p)| p))?;
         }
@@ -102,7 +103,7 @@ fn refuse_groups(mut bytes: &[u8], nested: &dyn Fn(u64) -> Option<&'static [u64]
     Ok(())
 }
 
-fn varint(bytes: &mut &[u8]) -> Result<u64, Refused> {
+fn varint(bytes: &mut &[u8]) -> Result<u64, DroppedMessage> {
     let mut value = 0;
     for shift in (0..64).step_by(7) {
         if !bytes.has_remaining() {
@@ -114,14 +115,14 @@ fn varint(bytes: &mut &[u8]) -> Result<u64, Refused> {
             return Ok(value);
         }
     }
-    Err(Refused("it ends within a number"))
+    Err(DroppedMessage("it ends within a number"))
 }
 
 /// Checks the invariants of a message that do not depend on the local log.
-fn check(message: &Message) -> Result<(), Refused> {
+fn check(message: &Message) -> Result<(), DroppedMessage> {
     let counters = [message.term, message.log_term, message.index, message.commit, message.commit_term];
     if counters.iter().chain([&message.reject_hint]).any(|&c| c >= COUNTER_LIMIT) {
-        return Err(Refused("a term or index is out of range"));
+        return Err(DroppedMessage("a term or index is out of range"));
     }
     match message.get_msg_type() {
         MessageType::MsgAppend
@@ -134,26 +135,26 @@ fn check(message: &Message) -> Result<(), Refused> {
         | MessageType::MsgRequestPreVote
         | MessageType::MsgRequestPreVoteResponse => {}
         MessageType::MsgPropose | MessageType::MsgReadIndex | MessageType::MsgTransferLeader => {
-            return Err(Refused("requests are not forwarded between stores"));
+            return Err(DroppedMessage("requests are not forwarded between stores"));
         }
         MessageType::MsgSnapshot => {
             let position = message.get_snapshot().get_metadata();
             if [position.index, position.term].iter().any(|&c| c >= COUNTER_LIMIT) || position.term > message.term {
-                return Err(Refused("a term or index of its snapshot is out of range"));
+                return Err(DroppedMessage("a term or index of its snapshot is out of range"));
             }
         }
-        _ => return Err(Refused("its type is not for the wire")),
+        _ => return Err(DroppedMessage("its type is not for the wire")),
     }
     if message.term == 0 {
-        return Err(Refused("it has no term"));
+        return Err(DroppedMessage("it has no term"));
     }
     if message.request_snapshot != 0 {
-        return Err(Refused("nobody asks for a snapshot: whoever leads finds out"));
+        return Err(DroppedMessage("nobody asks for a snapshot: whoever leads finds out"));
     }
     let mut last = (message.index, message.log_term);
     for entry in &message.entries {
         if entry.index != last.0 + 1 || entry.term < last.1 || entry.term > message.term {
-            return Err(Refused("its entries do not follow each other"));
+            return Err(DroppedMessage("its entries do not follow each other"));
         }
         last = (entry.index, entry.term);
     }
@@ -162,16 +163,16 @@ fn check(message: &Message) -> Result<(), Refused> {
 
 /// Checks a message against a local log that is truncated at `truncated` and ends at `last`. A violation means that the
 /// sender or this store has lost acknowledged entries.
-pub(crate) fn check_against_log(message: &Message, truncated: Position, last: u64) -> Result<(), Refused> {
+pub(crate) fn check_against_log(message: &Message, truncated: Position, last: u64) -> Result<(), DroppedMessage> {
     match message.get_msg_type() {
         MessageType::MsgAppend if message.index >= truncated.index.0 && message.log_term < truncated.term.0 => {
-            Err(Refused("it continues a log that contradicts what is committed"))
+            Err(DroppedMessage("it continues a log that contradicts what is committed"))
         }
-        MessageType::MsgHeartbeat if message.commit > last => {
-            Err(Refused("the leader says that more is committed than this replica ever acknowledged: its log was lost"))
-        }
+        MessageType::MsgHeartbeat if message.commit > last => Err(DroppedMessage(
+            "the leader says that more is committed than this replica ever acknowledged: its log was lost",
+        )),
         MessageType::MsgAppendResponse if !message.reject && message.index > last => {
-            Err(Refused("it acknowledges entries that were never sent"))
+            Err(DroppedMessage("it acknowledges entries that were never sent"))
         }
         _ => Ok(()),
     }
@@ -207,10 +208,10 @@ mod tests {
     #[test]
     fn groups_are_refused_at_every_depth_that_is_parsed() {
         let group = vec![0xfb, 0x01]; // field 31, start of group
-        assert_eq!(decode(&envelope(group.repeat(100_000))), Err(Refused("it holds a protobuf group")));
+        assert_eq!(decode(&envelope(group.repeat(100_000))), Err(DroppedMessage("it holds a protobuf group")));
         let inside = |field: u8, body: &[u8]| [&[field << 3 | 2, body.len() as u8], body].concat();
         for bytes in [inside(7, &group), inside(9, &inside(2, &group)), inside(9, &inside(2, &inside(1, &group)))] {
-            assert_eq!(decode(&envelope(bytes)), Err(Refused("it holds a protobuf group")));
+            assert_eq!(decode(&envelope(bytes)), Err(DroppedMessage("it holds a protobuf group")));
         }
     }
 

@@ -13,18 +13,17 @@
 //! The one impurity is raft-rs's own: it reads old entries through `LogStorage` when it wants them.
 //!
 //! Regions change through log entries: see `split`, `membership` and `merge`; `change` admits one change at a time.
-//! `handover` transfers leadership, `hibernate` suspends idle regions, and `resolved` enables follower reads.
+//! `leader_transfer` transfers leadership, `hibernate` suspends idle regions, and `resolved_ts` enables follower reads.
 //! `snapshot` and `catch_up` serve peers that cannot catch up from the log.
 //!
 //! Other replicas of the store ([`crate::store`]), applying entries ([`crate::apply`]), clocks and threads are handled
 //! elsewhere.
 
-pub(crate) mod acquaintance;
 pub(crate) mod catch_up;
 mod change;
 pub(crate) mod election;
-mod handover;
 mod hibernate;
+mod leader_transfer;
 pub(crate) mod lease;
 pub(crate) mod log_storage;
 pub(crate) mod membership;
@@ -34,9 +33,10 @@ pub(crate) mod outbox;
 pub(crate) mod propose;
 mod quorum;
 pub(crate) mod read;
-pub mod resolved;
+pub mod resolved_ts;
 pub(crate) mod snapshot;
 pub(crate) mod split;
+pub(crate) mod stale_peer;
 pub(crate) mod truncate;
 pub(crate) mod view;
 
@@ -51,20 +51,20 @@ use crate::{
     api::Target,
     clock::Instant,
     config::{PROPOSAL_BYTES_AT_MOST, Planted, StoreConfig},
-    effect::{Answer, EntryOutcome, ProposeRequest, Seen, Ticket},
+    effect::{EntryOutcome, ProposeRequest, ReplicaObservation, RequestId, RequestOutcome},
     keys::INITIAL,
     log::Position,
     region::{
-        acquaintance::Acquaintances,
         change::Changes,
-        election::{Election, Standing},
+        election::{Election, ElectionState},
         hibernate::Hibernation,
         lease::Lease,
         log_storage::LogStorage,
         outbox::Outbox,
         propose::Proposals,
-        read::Reads,
+        read::ReadIndexQueue,
         snapshot::Snapshots,
+        stale_peer::UnknownPeers,
         truncate::Truncation,
     },
 };
@@ -91,19 +91,19 @@ pub(crate) struct Replica {
     election: Election,
     lease: Lease,
     proposals: Proposals,
-    reads: Reads,
+    reads: ReadIndexQueue,
     changes: Changes,
-    acquaintances: Acquaintances,
+    unknown_peers: UnknownPeers,
     truncation: Truncation,
     snapshots: Snapshots,
     applied: Position,
     hibernation: Hibernation,
-    writes: Writes,
+    writes: PendingWrites,
 }
 
 /// The replica's log writes and apply tasks in flight.
 #[derive(Default)]
-struct Writes {
+struct PendingWrites {
     /// Number of the last ready that waits for a log write.
     held: u64,
     /// Number of the last ready known to be written.
@@ -155,14 +155,14 @@ impl Replica {
             election: Election::new(config.election_ticks, seed, fresh || alone, unled && preferred),
             lease: Lease::new(config.lease()),
             proposals: Proposals::default(),
-            reads: Reads::default(),
+            reads: ReadIndexQueue::default(),
             changes: Changes::default(),
-            acquaintances: Acquaintances::default(),
+            unknown_peers: UnknownPeers::default(),
             truncation,
             snapshots: Snapshots::new(region.id, config.election_ticks * SNAPSHOT_LINGERS_ELECTIONS),
             applied,
             hibernation: Hibernation::default(),
-            writes: Writes { applying: applied.index, ..Writes::default() },
+            writes: PendingWrites { applying: applied.index, ..PendingWrites::default() },
             config,
             region,
             peer,
@@ -255,7 +255,7 @@ impl Replica {
         self.proposals.tick(&mut out.replies);
         let timed_out = RegionError::not_leader(self.region.id, None, self.term());
         self.reads.tick(&timed_out, &mut out.replies);
-        self.tick_handover(out);
+        self.tick_leader_transfer(out);
         self.resign_as_learner(now);
         self.ask_who_leads(out);
         self.tick_idle();
@@ -283,10 +283,10 @@ impl Replica {
         now: Instant,
         envelope: &wire::RaftMessage,
         out: &mut Outbox,
-    ) -> Result<(), message::Refused> {
+    ) -> Result<(), message::DroppedMessage> {
         let mut message = message::decode(envelope)?;
         if message.to != self.peer.id.0 {
-            return Err(message::Refused("it is for another peer"));
+            return Err(message::DroppedMessage("it is for another peer"));
         }
         let from = self.sender(&message, envelope)?;
         message::check_against_log(&message, self.node.store().truncated(), self.node.raft.raft_log.last_index())?;
@@ -316,10 +316,10 @@ impl Replica {
             }
             MessageType::MsgTimeoutNow if !current || message.from != self.node.raft.leader_id => {
                 // The campaign after TimeoutNow bypasses the voters' lease check, so only the leader may trigger it.
-                return Err(message::Refused("only the leader hands over"));
+                return Err(message::DroppedMessage("only the leader hands over"));
             }
             MessageType::MsgTimeoutNow if !self.may_stand() => {
-                return Err(message::Refused("it hands over to a replica that is taking a snapshot"));
+                return Err(message::DroppedMessage("it hands over to a replica that is taking a snapshot"));
             }
             MessageType::MsgHeartbeatResponse => {
                 if let Some((sent, context)) = lease::unstamp(message.take_context()) {
@@ -399,7 +399,7 @@ impl Replica {
     }
 
     /// Queues a ReadIndex request, or answers it with a refusal.
-    pub(crate) fn read(&mut self, ticket: Ticket, target: &Target, out: &mut Outbox) {
+    pub(crate) fn read(&mut self, ticket: RequestId, target: &Target, out: &mut Outbox) {
         self.wake();
         let refusal = match self.check_target(target) {
             Err(refusal) => refusal,
@@ -408,7 +408,7 @@ impl Replica {
             }
             Ok(()) => return self.reads.push(ticket, self.config.election_ticks),
         };
-        out.replies.push((ticket, Answer::Readable(Err(refusal))));
+        out.replies.push((ticket, RequestOutcome::Readable(Err(refusal))));
     }
 
     /// Starts an election now, unless the replica has just restarted or is installing a snapshot.
@@ -536,7 +536,8 @@ impl Replica {
 
     fn set_election_timeout(&mut self) {
         let (role, leader) = (self.node.raft.state, self.leader().map(|leader| leader.id));
-        let timeout = self.election.timeout(&self.region, self.peer.id, Standing { term: self.term(), role, leader });
+        let timeout =
+            self.election.timeout(&self.region, self.peer.id, ElectionState { term: self.term(), role, leader });
         self.node.raft.set_randomized_election_timeout(timeout);
     }
 
@@ -545,7 +546,7 @@ impl Replica {
         self.notice_changes(now, out);
         self.propose_waiting(out);
         self.drive_membership(now, out);
-        self.drive_handover(now, out);
+        self.drive_leader_transfer(now, out);
         if self.reads.has_waiting() && self.leads() && self.node.raft.commit_to_current_term() {
             let context = self.reads.start_round(self.config.election_ticks);
             self.node.read_index(context);
@@ -646,7 +647,7 @@ impl Replica {
     }
 
     fn envelope(&mut self, mut message: raft::eraftpb::Message, now: Instant) -> Option<(StoreId, wire::RaftMessage)> {
-        let to = self.region.peer(message.to.into()).or_else(|| self.acquaintances.peer(message.to.into()))?;
+        let to = self.region.peer(message.to.into()).or_else(|| self.unknown_peers.peer(message.to.into()))?;
         let mut replicated = 0;
         let kind = message.get_msg_type();
         match kind {
@@ -711,7 +712,7 @@ impl Replica {
     }
 
     /// Returns the replica's state for publishing to readers and PD.
-    pub(crate) fn seen(&self, now: Instant) -> Seen {
+    pub(crate) fn seen(&self, now: Instant) -> ReplicaObservation {
         let raft = &self.node.raft;
         let serves = self.knows_all_before() && !self.refuses_reads();
         let until = if serves { self.lease.until(&self.region, self.peer.id, self.term(), now) } else { None };
@@ -731,7 +732,7 @@ impl Replica {
             lost_quorum: self.election.lost_quorum,
         };
         let progress = if self.leads() { self.progress(now) } else { Vec::new() };
-        Seen { view, applied: self.applied.index, committed: LogIndex(raft.raft_log.committed), progress }
+        ReplicaObservation { view, applied: self.applied.index, committed: LogIndex(raft.raft_log.committed), progress }
     }
 }
 

@@ -5,34 +5,34 @@ use std::{collections::BTreeMap, sync::Arc};
 use proto::{Epoch, Region, RegionId, StoreId, wire};
 use raft::eraftpb::{Entry, HardState};
 
-use super::{propose::Replies, resolved::Mark, snapshot::SnapshotOrders};
+use super::{propose::Replies, resolved_ts::ResolvedTsMark, snapshot::SnapshotOrders};
 use crate::{
-    effect::{ApplyTask, ApplyWork, Seen},
+    effect::{ApplyTask, ApplyWork, ReplicaObservation},
     log::{LogBatch, Position, RegionLog},
 };
 
 /// A message and the store it is for.
-pub(crate) type Addressed = (StoreId, wire::RaftMessage);
+pub(crate) type AddressedMessage = (StoreId, wire::RaftMessage);
 
 /// Messages, such as acknowledgements and votes, that may be sent only after their log write is done.
 #[derive(Debug, Default)]
-pub(crate) struct Held {
+pub(crate) struct MessagesAfterPersist {
     pub(crate) region: RegionId,
     /// The number of the raft-rs ready that the messages belong to.
     pub(crate) number: u64,
-    pub(crate) messages: Vec<Addressed>,
+    pub(crate) messages: Vec<AddressedMessage>,
 }
 
 /// The combined output of all dirty replicas in one turn.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
-    pub(crate) seen: Vec<Seen>,
+    pub(crate) seen: Vec<ReplicaObservation>,
     pub(crate) replies: Replies,
     /// New resolved timestamps of local replicas, for follower reads.
-    pub(crate) resolved: Vec<(RegionId, Mark)>,
+    pub(crate) resolved: Vec<(RegionId, ResolvedTsMark)>,
     /// The messages that may be sent immediately.
-    pub(crate) messages: Vec<Addressed>,
-    pub(crate) held: Vec<Held>,
+    pub(crate) messages: Vec<AddressedMessage>,
+    pub(crate) held: Vec<MessagesAfterPersist>,
     /// Stores whose acknowledgement of entries was needed for a quorum.
     pub(crate) needed: Vec<StoreId>,
     batch: LogBatch,
@@ -107,8 +107,8 @@ impl Outbox {
     }
 
     /// Holds a ready's messages until this turn's log write, or an earlier one in flight, is done.
-    pub(crate) fn hold(&mut self, region: RegionId, number: u64, messages: Vec<Addressed>) {
-        self.held.push(Held { region, number, messages });
+    pub(crate) fn hold(&mut self, region: RegionId, number: u64, messages: Vec<AddressedMessage>) {
+        self.held.push(MessagesAfterPersist { region, number, messages });
     }
 
     /// Queues committed entries for apply. Consecutive calls for one region form one task.

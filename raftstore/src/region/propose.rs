@@ -19,14 +19,14 @@ use proto::{
 use crate::{
     api::ProposeError,
     config::{ENTRY_BYTES_ABOUT, ENTRY_PROPOSALS_AT_MOST, Limits},
-    effect::{Answer, EntryOutcome, Ticket},
+    effect::{EntryOutcome, RequestId, RequestOutcome},
     keys::COMMAND_FORMAT,
     log::Position,
 };
 
 /// A proposal that is accepted but not yet passed to Raft.
-struct Waiting {
-    ticket: Ticket,
+struct QueuedProposal {
+    ticket: RequestId,
     proposal: wire::Proposal,
     bytes: usize,
 }
@@ -34,14 +34,14 @@ struct Waiting {
 /// The proposals of one entry of the log.
 struct InFlight {
     position: Position,
-    tickets: Vec<Ticket>,
+    tickets: Vec<RequestId>,
     bytes: usize,
 }
 
 /// All proposals of one replica that have no answer yet.
 #[derive(Default)]
 pub(super) struct Proposals {
-    waiting: VecDeque<Waiting>,
+    waiting: VecDeque<QueuedProposal>,
     /// The entries proposed during the current leadership, in index order.
     in_flight: VecDeque<InFlight>,
     /// The entries of earlier leaderships, with the ticks until their outcome is reported as unknown. Another leader
@@ -54,15 +54,15 @@ pub(super) struct Proposals {
 /// One entry's worth of proposals, taken from the queue.
 pub(super) struct NextEntry {
     pub(super) data: Vec<u8>,
-    tickets: Vec<Ticket>,
+    tickets: Vec<RequestId>,
     bytes: usize,
 }
 
 /// The answers of a turn, with the tickets of their requests.
-pub(crate) type Replies = Vec<(Ticket, Answer)>;
+pub(crate) type Replies = Vec<(RequestId, RequestOutcome)>;
 
-pub(crate) fn answer(replies: &mut Replies, ticket: Ticket, result: Result<(), ProposeError>) {
-    replies.push((ticket, Answer::Proposed(result)));
+pub(crate) fn answer(replies: &mut Replies, ticket: RequestId, result: Result<(), ProposeError>) {
+    replies.push((ticket, RequestOutcome::Proposed(result)));
 }
 
 impl Proposals {
@@ -72,10 +72,10 @@ impl Proposals {
     }
 
     /// Queues a proposal.
-    pub(super) fn push(&mut self, ticket: Ticket, proposal: wire::Proposal, bytes: usize) {
+    pub(super) fn push(&mut self, ticket: RequestId, proposal: wire::Proposal, bytes: usize) {
         self.count += 1;
         self.bytes += bytes;
-        self.waiting.push_back(Waiting { ticket, proposal, bytes });
+        self.waiting.push_back(QueuedProposal { ticket, proposal, bytes });
     }
 
     /// Returns whether any proposal is unanswered.

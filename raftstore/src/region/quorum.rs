@@ -1,4 +1,4 @@
-//! Which followers a leader's next commit needs. `store::spare` batches the appends for the others.
+//! Which followers a leader's next commit needs. `store::deferred_append` batches the appends for the others.
 
 use proto::{Peer, PeerRole, StoreId};
 use raft::{Progress, ProgressState};

@@ -8,12 +8,12 @@ use std::collections::VecDeque;
 use proto::{LogIndex, wire::RegionError};
 
 use super::propose::Replies;
-use crate::effect::{Answer, Ticket};
+use crate::effect::{RequestId, RequestOutcome};
 
 /// The reads that share one ReadIndex request.
-struct Round {
+struct ReadIndexBatch {
     id: u64,
-    tickets: Vec<Ticket>,
+    tickets: Vec<RequestId>,
     /// The read index, known once a quorum has responded. The reads may proceed when it is applied.
     index: Option<LogIndex>,
     ticks_left: u32,
@@ -21,20 +21,20 @@ struct Round {
 
 /// All readers of one replica that have no answer yet.
 #[derive(Default)]
-pub(super) struct Reads {
-    waiting: Vec<Ticket>,
+pub(super) struct ReadIndexQueue {
+    waiting: Vec<RequestId>,
     waiting_ticks: u32,
-    rounds: VecDeque<Round>,
+    rounds: VecDeque<ReadIndexBatch>,
     last_id: u64,
 }
 
-fn answer(replies: &mut Replies, tickets: Vec<Ticket>, result: &Result<(), RegionError>) {
-    replies.extend(tickets.into_iter().map(|t| (t, Answer::Readable(result.clone()))));
+fn answer(replies: &mut Replies, tickets: Vec<RequestId>, result: &Result<(), RegionError>) {
+    replies.extend(tickets.into_iter().map(|t| (t, RequestOutcome::Readable(result.clone()))));
 }
 
-impl Reads {
+impl ReadIndexQueue {
     /// Queues a reader.
-    pub(super) fn push(&mut self, ticket: Ticket, limit_ticks: u32) {
+    pub(super) fn push(&mut self, ticket: RequestId, limit_ticks: u32) {
         if self.waiting.is_empty() {
             self.waiting_ticks = limit_ticks;
         }
@@ -55,7 +55,7 @@ impl Reads {
     pub(super) fn start_round(&mut self, limit_ticks: u32) -> Vec<u8> {
         self.last_id += 1;
         let tickets = std::mem::take(&mut self.waiting);
-        self.rounds.push_back(Round { id: self.last_id, tickets, index: None, ticks_left: limit_ticks });
+        self.rounds.push_back(ReadIndexBatch { id: self.last_id, tickets, index: None, ticks_left: limit_ticks });
         self.last_id.to_be_bytes().to_vec()
     }
 

@@ -19,7 +19,7 @@ use crate::{
     effect::{SendTask, SnapshotId, SnapshotTask},
     keys::Tombstone,
     log::Position,
-    snapshot::{Content, KEPT_AT_MOST, TakeTask},
+    snapshot::{InstallTask, KEPT_AT_MOST, SnapshotMeta},
 };
 
 /// The snapshot tasks that replicas issue in a turn, and (`room`) how many more snapshots the store may keep.
@@ -60,7 +60,7 @@ impl SnapshotOrders {
 }
 
 /// An outgoing snapshot, being built or ready to send.
-struct Kept {
+struct RetainedSnapshot {
     id: SnapshotId,
     /// The index from which the log must be kept for the snapshot's receivers.
     since: LogIndex,
@@ -73,13 +73,13 @@ struct Kept {
 }
 
 /// The stage of a snapshot that this replica is installing.
-enum Incoming {
+enum IncomingSnapshotState {
     /// Accepted by raft-rs; waiting for pending log writes and apply tasks to finish.
-    Accepted(Content, String, Vec<EndingReplica>),
+    Accepted(SnapshotMeta, String, Vec<EndingReplica>),
     /// The driver is installing the snapshot.
-    Taking(Content, Vec<RegionId>),
+    Taking(SnapshotMeta, Vec<RegionId>),
     /// Installed in the state engine; raft-rs's ready for it comes next.
-    Taken(Content),
+    Taken(SnapshotMeta),
     /// The ready with this number is waiting for its log write.
     Persisting(u64, Position),
 }
@@ -95,8 +95,8 @@ pub(crate) struct EndingReplica {
 pub(super) struct Snapshots {
     region: RegionId,
     linger_ticks: u32,
-    kept: Option<Kept>,
-    incoming: Option<Incoming>,
+    kept: Option<RetainedSnapshot>,
+    incoming: Option<IncomingSnapshotState>,
     /// The number of snapshots installed since the start.
     taken: u64,
 }
@@ -117,7 +117,7 @@ impl Snapshots {
             }
             None => false,
         };
-        let kept = |id| Kept {
+        let kept = |id| RetainedSnapshot {
             id,
             since: applied,
             offered: false,
@@ -211,23 +211,25 @@ impl Snapshots {
     /// Returns the region's metadata in the snapshot that is being installed, if there is one.
     pub(super) fn arriving(&self) -> Option<&Region> {
         match &self.incoming {
-            Some(Incoming::Accepted(content, ..) | Incoming::Taking(content, _) | Incoming::Taken(content)) => {
-                Some(&content.region)
-            }
-            Some(Incoming::Persisting(..)) | None => None,
+            Some(
+                IncomingSnapshotState::Accepted(content, ..)
+                | IncomingSnapshotState::Taking(content, _)
+                | IncomingSnapshotState::Taken(content),
+            ) => Some(&content.region),
+            Some(IncomingSnapshotState::Persisting(..)) | None => None,
         }
     }
 
     /// Records that raft-rs has accepted a snapshot, whose parts are in `folder`.
-    pub(super) fn accepted(&mut self, content: Content, folder: String) {
+    pub(super) fn accepted(&mut self, content: SnapshotMeta, folder: String) {
         debug_assert!(self.incoming.is_none());
-        self.incoming = Some(Incoming::Accepted(content, folder, Vec::new()));
+        self.incoming = Some(IncomingSnapshotState::Accepted(content, folder, Vec::new()));
     }
 
     /// Registers the merged-away replicas to destroy when the accepted snapshot is installed.
     pub(super) fn end_with(&mut self, replicas: Vec<EndingReplica>) {
         match &mut self.incoming {
-            Some(Incoming::Accepted(.., ending)) => *ending = replicas,
+            Some(IncomingSnapshotState::Accepted(.., ending)) => *ending = replicas,
             _ => debug_assert!(replicas.is_empty(), "a snapshot that is begun takes no more along"),
         }
     }
@@ -236,7 +238,7 @@ impl Snapshots {
     /// separately.
     pub(super) fn abandon_ending(&mut self) -> Vec<EndingReplica> {
         match &mut self.incoming {
-            Some(Incoming::Accepted(.., ending)) => std::mem::take(ending),
+            Some(IncomingSnapshotState::Accepted(.., ending)) => std::mem::take(ending),
             _ => Vec::new(),
         }
     }
@@ -246,23 +248,24 @@ impl Snapshots {
     pub(super) fn blocks(
         &mut self,
         still: bool,
-        task: impl FnOnce(Content, String, &[EndingReplica]) -> TakeTask,
+        task: impl FnOnce(SnapshotMeta, String, &[EndingReplica]) -> InstallTask,
         orders: &mut SnapshotOrders,
     ) -> bool {
         match self.incoming.take() {
-            Some(Incoming::Accepted(content, folder, ending)) if still => {
+            Some(IncomingSnapshotState::Accepted(content, folder, ending)) if still => {
                 orders.tasks.push(SnapshotTask::Take(Box::new(task(content.clone(), folder, &ending))));
-                self.incoming = Some(Incoming::Taking(content, ending.iter().map(|e| e.region.id).collect()));
+                self.incoming =
+                    Some(IncomingSnapshotState::Taking(content, ending.iter().map(|e| e.region.id).collect()));
             }
             other => self.incoming = other,
         }
-        matches!(self.incoming, Some(Incoming::Accepted(..) | Incoming::Taking(..)))
+        matches!(self.incoming, Some(IncomingSnapshotState::Accepted(..) | IncomingSnapshotState::Taking(..)))
     }
 
     /// Records that the driver has installed the snapshot. Returns the merged-away regions destroyed with it.
     pub(super) fn taken(&mut self) -> Vec<RegionId> {
         let (incoming, ended) = match self.incoming.take() {
-            Some(Incoming::Taking(content, ended)) => (Some(Incoming::Taken(content)), ended),
+            Some(IncomingSnapshotState::Taking(content, ended)) => (Some(IncomingSnapshotState::Taken(content)), ended),
             other => (other, Vec::new()),
         };
         self.incoming = incoming;
@@ -270,11 +273,11 @@ impl Snapshots {
     }
 
     /// Records the number of raft-rs's ready for the installed snapshot, and returns the snapshot's content.
-    pub(super) fn ready(&mut self, number: u64) -> Content {
-        let Some(Incoming::Taken(content)) = self.incoming.take() else {
+    pub(super) fn ready(&mut self, number: u64) -> SnapshotMeta {
+        let Some(IncomingSnapshotState::Taken(content)) = self.incoming.take() else {
             panic!("{}: a snapshot in a ready that was never taken", self.region);
         };
-        self.incoming = Some(Incoming::Persisting(number, content.position));
+        self.incoming = Some(IncomingSnapshotState::Persisting(number, content.position));
         content
     }
 
@@ -282,7 +285,7 @@ impl Snapshots {
     /// installation.
     pub(super) fn persisted(&mut self, number: u64) -> Option<Position> {
         match self.incoming {
-            Some(Incoming::Persisting(mine, position)) if mine <= number => {
+            Some(IncomingSnapshotState::Persisting(mine, position)) if mine <= number => {
                 self.incoming = None;
                 self.taken += 1;
                 Some(position)
@@ -297,14 +300,14 @@ impl Snapshots {
         if let Some(kept) = self.kept.take() {
             orders.discard(kept.id);
         }
-        if let Some(Incoming::Accepted(_, folder, _)) = self.incoming.take() {
+        if let Some(IncomingSnapshotState::Accepted(_, folder, _)) = self.incoming.take() {
             orders.refuse(folder);
         }
     }
 
     /// Returns whether the driver is installing a snapshot.
     pub(super) fn busy(&self) -> bool {
-        matches!(self.incoming, Some(Incoming::Taking(..)))
+        matches!(self.incoming, Some(IncomingSnapshotState::Taking(..)))
     }
 }
 

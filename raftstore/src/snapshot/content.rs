@@ -12,7 +12,7 @@ use crate::{
     log::Position,
     region::{
         membership::{conf_state, same},
-        merge::Merges,
+        merge::MergeState,
     },
 };
 
@@ -23,19 +23,19 @@ const PARTS_AT_MOST: usize = 4096;
 
 /// A snapshot's metadata: its log position, the region at that position, and the files that hold its records.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Content {
+pub struct SnapshotMeta {
     /// The last applied entry.
     pub position: Position,
     /// Range, epoch, peers at that entry.
     pub region: Region,
     /// The region's merge state at that entry.
-    pub merges: Merges,
+    pub merges: MergeState,
     /// The snapshot's files, in the order of their names.
     pub parts: Vec<Part>,
 }
 
 /// Encodes a snapshot's metadata, except for its position.
-pub(super) fn to_wire(region: &Region, merges: &Merges, parts: &[Part]) -> wire::SnapshotContent {
+pub(super) fn to_wire(region: &Region, merges: &MergeState, parts: &[Part]) -> wire::SnapshotContent {
     let part = |p: &Part| wire::SnapshotPart { cf: p.cf.into(), bytes: p.bytes, checksum: p.checksum };
     let merges = (!merges.is_empty()).then(|| merges.to_wire());
     wire::SnapshotContent {
@@ -46,7 +46,7 @@ pub(super) fn to_wire(region: &Region, merges: &Merges, parts: &[Part]) -> wire:
     }
 }
 
-pub(super) fn from_wire(content: wire::SnapshotContent) -> Result<(Region, Merges, Vec<Part>), String> {
+pub(super) fn from_wire(content: wire::SnapshotContent) -> Result<(Region, MergeState, Vec<Part>), String> {
     if content.format != FORMAT {
         return Err(format!("it has format {}, this version knows {FORMAT}", content.format));
     }
@@ -59,11 +59,11 @@ pub(super) fn from_wire(content: wire::SnapshotContent) -> Result<(Region, Merge
         Ok(cf) if PART_FAMILIES.contains(&cf) => Ok(Part { cf, bytes: p.bytes, checksum: p.checksum }),
         _ => Err(format!("column family {} does not travel", p.cf)),
     };
-    let merges = Merges::from_wire(content.merges.unwrap_or_default())?;
+    let merges = MergeState::from_wire(content.merges.unwrap_or_default())?;
     Ok((region, merges, content.parts.into_iter().map(part).collect::<Result<_, _>>()?))
 }
 
-impl Content {
+impl SnapshotMeta {
     /// Converts the metadata to raft-rs's snapshot type.
     pub(crate) fn to_raft(&self) -> Snapshot {
         let mut snapshot = Snapshot::default();
@@ -76,7 +76,7 @@ impl Content {
     }
 
     /// Decodes and validates a snapshot from another store, because raft-rs panics on an inconsistent membership.
-    pub(crate) fn from_raft(snapshot: &Snapshot) -> Result<Content, String> {
+    pub(crate) fn from_raft(snapshot: &Snapshot) -> Result<SnapshotMeta, String> {
         let content = wire::SnapshotContent::decode(snapshot.data.clone()).map_err(|e| e.to_string())?;
         let (region, merges, parts) = from_wire(content)?;
         let metadata = snapshot.get_metadata();
@@ -90,7 +90,7 @@ impl Content {
             return Err("it has no place in a log".into());
         }
         let position = Position { index: LogIndex(metadata.index), term: Term(metadata.term) };
-        Ok(Content { position, region, merges, parts })
+        Ok(SnapshotMeta { position, region, merges, parts })
     }
 
     /// Builds the MsgSnapshot that a leader of `term` would send, for callers that deliver a snapshot without a leader.
@@ -115,10 +115,10 @@ mod tests {
 
     use super::*;
 
-    fn content() -> Content {
+    fn content() -> SnapshotMeta {
         let peer = |n, role| Peer { id: PeerId(n), store: StoreId(n), role };
-        Content {
-            merges: Merges { prepared: None, absorbed: Position { index: LogIndex(8), term: Term(7) } },
+        SnapshotMeta {
+            merges: MergeState { prepared: None, absorbed: Position { index: LogIndex(8), term: Term(7) } },
             position: Position { index: LogIndex(9), term: Term(7) },
             region: Region {
                 id: RegionId(3),
@@ -137,7 +137,7 @@ mod tests {
     #[test]
     fn it_survives_the_way() {
         let raft = content().to_raft();
-        assert_eq!(Content::from_raft(&raft), Ok(content()));
+        assert_eq!(SnapshotMeta::from_raft(&raft), Ok(content()));
         assert_eq!(raft.get_metadata().get_conf_state().voters_outgoing, [1, 2]);
     }
 
@@ -146,15 +146,15 @@ mod tests {
         let refused = |change: &dyn Fn(&mut Snapshot)| {
             let mut raft = content().to_raft();
             change(&mut raft);
-            Content::from_raft(&raft).unwrap_err()
+            SnapshotMeta::from_raft(&raft).unwrap_err()
         };
         refused(&|s| s.mut_metadata().mut_conf_state().voters.push(77));
         refused(&|s| s.mut_metadata().index = 0);
         refused(&|s| s.set_data("garbage".into()));
-        let with = |change: &dyn Fn(&mut Content)| {
+        let with = |change: &dyn Fn(&mut SnapshotMeta)| {
             let mut bad = content();
             change(&mut bad);
-            Content::from_raft(&bad.to_raft()).unwrap_err()
+            SnapshotMeta::from_raft(&bad.to_raft()).unwrap_err()
         };
         with(&|c| c.region.peers[1].store = StoreId(1));
         with(&|c| c.region.peers.clear());
@@ -167,7 +167,7 @@ mod tests {
         fn random_bytes_never_panic(bytes: Vec<u8>) {
             let mut raft = content().to_raft();
             raft.set_data(bytes.into());
-            let _ = Content::from_raft(&raft);
+            let _ = SnapshotMeta::from_raft(&raft);
         }
     }
 }

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use proto::RegionId;
 use tracing::{info, warn};
 
-use super::{Content, Outcome, Outgoing, TakeError, Taking, taking};
+use super::{InstallError, Outcome, OutgoingSnapshot, SnapshotInstaller, SnapshotMeta, install};
 use crate::{
     StoreHandle, Transport,
     config::Planted,
@@ -17,19 +17,19 @@ use crate::{
 };
 
 /// A locally built snapshot. Its files are deleted when the last reference is dropped.
-pub(super) struct Made {
+pub(super) struct GeneratedSnapshot {
     engine: Arc<dyn Engine>,
     folder: String,
-    pub(super) content: Content,
+    pub(super) content: SnapshotMeta,
 }
 
-impl Made {
+impl GeneratedSnapshot {
     pub(super) fn read(&self, file: &str, offset: u64, most: usize) -> Result<Bytes, EngineError> {
         self.engine.files().read(&self.folder, file, offset, most)
     }
 }
 
-impl Drop for Made {
+impl Drop for GeneratedSnapshot {
     fn drop(&mut self) {
         remove(&*self.engine, &self.folder);
     }
@@ -47,7 +47,7 @@ pub struct SnapshotDriver {
     log: Arc<dyn LogEngine>,
     transport: Arc<dyn Transport>,
     handle: StoreHandle,
-    made: Mutex<BTreeMap<SnapshotId, Arc<Made>>>,
+    made: Mutex<BTreeMap<SnapshotId, Arc<GeneratedSnapshot>>>,
 }
 
 impl SnapshotDriver {
@@ -62,7 +62,7 @@ impl SnapshotDriver {
     }
 
     /// Runs a task to completion. An error means that the store must stop.
-    pub fn run(&self, task: SnapshotTask) -> Result<(), TakeError> {
+    pub fn run(&self, task: SnapshotTask) -> Result<(), InstallError> {
         let Some(mut taking) = self.start(task) else { return Ok(()) };
         while !taking.step()? {}
         self.taken(&taking);
@@ -71,7 +71,7 @@ impl SnapshotDriver {
 
     /// Runs a task, but only starts an installation: the caller runs its steps and then calls
     /// [`SnapshotDriver::taken`].
-    pub fn start(&self, task: SnapshotTask) -> Option<Taking> {
+    pub fn start(&self, task: SnapshotTask) -> Option<SnapshotInstaller> {
         match task {
             SnapshotTask::Make(id) => {
                 let made = self.make(id);
@@ -87,7 +87,7 @@ impl SnapshotDriver {
                     handle.complete(Event::SnapshotSent { id, peer, outcome });
                 };
                 match made {
-                    Some(made) => self.transport.send_snapshot(Outgoing::new(to, message, made, told)),
+                    Some(made) => self.transport.send_snapshot(OutgoingSnapshot::new(to, message, made, told)),
                     None => told(Err("it was removed".into())),
                 }
             }
@@ -95,18 +95,18 @@ impl SnapshotDriver {
             SnapshotTask::Refuse(folder) => remove(&*self.engine, &folder),
             SnapshotTask::Take(task) => {
                 let unmarked = self.handle.config().has(Planted::UnmarkedSnapshot);
-                return Some(Taking::new(self.engine.clone(), self.log.clone(), *task, unmarked));
+                return Some(SnapshotInstaller::new(self.engine.clone(), self.log.clone(), *task, unmarked));
             }
         }
         None
     }
 
     /// Reports to the core that an installation has finished its last step.
-    pub fn taken(&self, taking: &Taking) {
+    pub fn taken(&self, taking: &SnapshotInstaller) {
         self.handle.complete(Event::SnapshotTaken(taking.region()));
     }
 
-    fn make(&self, id: SnapshotId) -> Result<Content, String> {
+    fn make(&self, id: SnapshotId) -> Result<SnapshotMeta, String> {
         let made = self.export(id.region, &format!("made-{}-{}", id.region.0, id.number));
         let made = made.inspect_err(|reason| warn!(region = id.region.0, reason, "a snapshot could not be made"))?;
         let content = made.content.clone();
@@ -116,13 +116,13 @@ impl SnapshotDriver {
         Ok(content)
     }
 
-    fn export(&self, region: RegionId, folder: &str) -> Result<Made, String> {
+    fn export(&self, region: RegionId, folder: &str) -> Result<GeneratedSnapshot, String> {
         let snapshot = self.engine.snapshot();
-        let (region, position, merges) = taking::state_of(&*snapshot, region)?;
+        let (region, position, merges) = install::state_of(&*snapshot, region)?;
         let parts = Vec::new();
-        // Create `Made` before exporting, so that its `Drop` deletes the folder if the export fails.
-        let content = Content { position, region, merges, parts };
-        let mut made = Made { engine: self.engine.clone(), folder: folder.into(), content };
+        // Create `GeneratedSnapshot` before exporting, so that its `Drop` deletes the folder if the export fails.
+        let content = SnapshotMeta { position, region, merges, parts };
+        let mut made = GeneratedSnapshot { engine: self.engine.clone(), folder: folder.into(), content };
         let parts = self.engine.export(&*snapshot, &made.content.region.range, folder);
         made.content.parts = parts.map_err(|e| e.to_string())?;
         Ok(made)

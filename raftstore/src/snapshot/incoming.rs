@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use proto::wire;
 
-use super::content::Content;
+use super::content::SnapshotMeta;
 use crate::{
     effect::{ArrivedSnapshot, Event},
     engine::{Engine, part_name},
@@ -15,12 +15,12 @@ use crate::{
 /// Further ones are refused, and their senders retry.
 pub(crate) const RECEIVING_AT_MOST: usize = 4;
 
-/// Receives one snapshot's blocks. If dropped before [`Receiving::finish`], it deletes the partial files.
-pub struct Receiving {
+/// Receives one snapshot's blocks. If dropped before [`SnapshotReceiver::finish`], it deletes the partial files.
+pub struct SnapshotReceiver {
     shared: Arc<Shared>,
     engine: Arc<dyn Engine>,
     message: wire::RaftMessage,
-    content: Content,
+    content: SnapshotMeta,
     folder: String,
     part: usize,
     offset: u64,
@@ -28,19 +28,19 @@ pub struct Receiving {
     kept: bool,
 }
 
-impl Receiving {
+impl SnapshotReceiver {
     /// Creates the snapshot's folder. The caller enforces [`RECEIVING_AT_MOST`].
     pub(crate) fn begin(
         shared: Arc<Shared>,
         message: wire::RaftMessage,
-        content: Content,
+        content: SnapshotMeta,
         folder: String,
-    ) -> Result<Receiving, String> {
+    ) -> Result<SnapshotReceiver, String> {
         let engine = shared.engine.clone();
         engine.files().create(&folder).map_err(|e| e.to_string())?;
         let hasher = crc32fast::Hasher::new();
         shared.metrics.received.begin();
-        Ok(Receiving { shared, engine, message, content, folder, part: 0, offset: 0, hasher, kept: false })
+        Ok(SnapshotReceiver { shared, engine, message, content, folder, part: 0, offset: 0, hasher, kept: false })
     }
 
     /// Checks the next block and writes it to disk. An error ends the transfer.
@@ -79,7 +79,7 @@ impl Receiving {
     }
 }
 
-impl Drop for Receiving {
+impl Drop for SnapshotReceiver {
     fn drop(&mut self) {
         self.shared.receiving.fetch_sub(1, std::sync::atomic::Ordering::AcqRel);
         self.shared.metrics.received.end(self.kept.then_some(self.content.bytes()));

@@ -11,7 +11,7 @@
 //!   files, even across a restart; the leader is told (`report_snapshot`) and retries with the next heartbeat.
 //! - While a snapshot is being installed, its replica sends nothing and nothing else writes its log or state. Earlier
 //!   log writes and apply tasks must finish first ([`crate::region`], [`crate::store`]).
-//! - After a crash at any step the replica has the old state or, once the marker is durable, the new one (`taking`).
+//! - After a crash at any step the replica has the old state or, once the marker is durable, the new one (`install`).
 //! - A store limits its outgoing snapshots (`KEPT_AT_MOST`), its incoming transfers, and each transfer's bandwidth.
 //!
 //! [`SnapshotDriver`] does this work both in production and in the simulator. `region::snapshot` decides when a
@@ -20,17 +20,17 @@
 mod content;
 mod driver;
 mod incoming;
+pub(crate) mod install;
 mod outgoing;
-pub(crate) mod taking;
 #[cfg(test)]
 mod tests;
 
-pub use content::Content;
+pub use content::SnapshotMeta;
 pub use driver::SnapshotDriver;
 pub(crate) use incoming::RECEIVING_AT_MOST;
-pub use incoming::Receiving;
-pub use outgoing::{Outcome, Outgoing};
-pub use taking::{MergedAway, TakeError, TakeTask, Taking};
+pub use incoming::SnapshotReceiver;
+pub use install::{InstallError, InstallTask, MergedSource, SnapshotInstaller};
+pub use outgoing::{Outcome, OutgoingSnapshot};
 
 /// The maximum number of outgoing snapshots that a store builds or keeps at once, since each costs disk space and
 /// bandwidth. A region that needs another one retries at its leader's next heartbeat.

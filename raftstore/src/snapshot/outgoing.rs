@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use proto::{StoreId, wire};
 
-use super::{Receiving, driver::Made};
+use super::{SnapshotReceiver, driver::GeneratedSnapshot};
 use crate::engine::{EngineError, part_name};
 
 /// The size of a block, the unit of disk reads, messages and rate limiting.
@@ -16,26 +16,26 @@ const BYTES_PER_SECOND: u64 = 64 << 20;
 /// The result of a transfer, with the reason if it failed.
 pub type Outcome = Result<(), String>;
 
-/// A snapshot transfer to one store: its message, then its blocks. Dropping it without [`Outgoing::finish`] reports the
-/// transfer as failed.
-pub struct Outgoing {
+/// A snapshot transfer to one store: its message, then its blocks. Dropping it without [`OutgoingSnapshot::finish`]
+/// reports the transfer as failed.
+pub struct OutgoingSnapshot {
     to: StoreId,
     message: wire::RaftMessage,
-    made: Arc<Made>,
+    made: Arc<GeneratedSnapshot>,
     part: usize,
     offset: u64,
     sent: u64,
     told: Option<Box<dyn FnOnce(Outcome) + Send>>,
 }
 
-impl Outgoing {
+impl OutgoingSnapshot {
     pub(super) fn new(
         to: StoreId,
         message: wire::RaftMessage,
-        made: Arc<Made>,
+        made: Arc<GeneratedSnapshot>,
         told: impl FnOnce(Outcome) + Send + 'static,
     ) -> Self {
-        Outgoing { to, message, made, part: 0, offset: 0, sent: 0, told: Some(Box::new(told)) }
+        OutgoingSnapshot { to, message, made, part: 0, offset: 0, sent: 0, told: Some(Box::new(told)) }
     }
 
     /// The receiving store.
@@ -75,8 +75,8 @@ impl Outgoing {
     }
 
     /// Transfers the whole snapshot to a store in the same process, without the rate limit.
-    pub fn carry(mut self, begin: impl FnOnce(wire::RaftMessage) -> Result<Receiving, String>) {
-        let carry = |snapshot: &mut Outgoing| {
+    pub fn carry(mut self, begin: impl FnOnce(wire::RaftMessage) -> Result<SnapshotReceiver, String>) {
+        let carry = |snapshot: &mut OutgoingSnapshot| {
             let mut receiving = begin(snapshot.message.clone())?;
             while let Some(block) = snapshot.next_block().map_err(|e| e.to_string())? {
                 receiving.block(&block)?;
@@ -103,7 +103,7 @@ fn time_for(bytes: u64) -> Duration {
     Duration::from_micros(bytes.saturating_mul(1_000_000) / BYTES_PER_SECOND)
 }
 
-impl Drop for Outgoing {
+impl Drop for OutgoingSnapshot {
     fn drop(&mut self) {
         self.tell(Err("the transfer was given up".into()));
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use proto::{Epoch, KeyRange, LogIndex, Peer, PeerId, PeerRole, Region, RegionId, StoreId, Term, wire};
 use raft::eraftpb::{Entry, HardState};
 
-use super::{Content, MergedAway, RECEIVING_AT_MOST, TakeTask, Taking, taking::recover};
+use super::{InstallTask, MergedSource, RECEIVING_AT_MOST, SnapshotInstaller, SnapshotMeta, install::recover};
 use crate::{
     Event, Instant, MonotonicClock, StoreConfig, StoreCore, StoreHandle,
     engine::{
@@ -23,7 +23,7 @@ use crate::{
 const REGION: RegionId = RegionId(1);
 
 /// The tombstone of a neighbour with the range `z..`, whose merge into the region the snapshot includes.
-const MERGED_AWAY: MergedAway = MergedAway {
+const MERGED_AWAY: MergedSource = MergedSource {
     region: RegionId(2),
     tombstone: Tombstone { peer: PeerId(1), epoch: Epoch { conf_ver: 1, version: 1 }, merged: Some((REGION, 2)) },
 };
@@ -64,7 +64,7 @@ fn records(engine: &dyn Engine) -> Vec<String> {
 }
 
 /// Sets up an old replica of `b..z`, and a received and synced snapshot of its left part, built by `maker`.
-fn prepare((engine, log): &Disk, maker: &dyn Engine) -> TakeTask {
+fn prepare((engine, log): &Disk, maker: &dyn Engine) -> InstallTask {
     let source = Region { id: MERGED_AWAY.region, ..region("z", "", 1) };
     bootstrap(&**engine, &**log, StoreId(1), &[region("b", "z", 1), source.clone()]).unwrap();
     let entries = (6..=30).map(|index| Entry { index, term: 6, ..Entry::default() }).collect();
@@ -89,8 +89,8 @@ fn prepare((engine, log): &Disk, maker: &dyn Engine) -> TakeTask {
     let position = Position { index: LogIndex(20), term: Term(7) };
     let cleared = vec![KeyRange::new("b", "z"), region.range.clone(), source.range];
     let hard_state = HardState { term: 8, vote: 0, commit: 8, ..HardState::default() };
-    TakeTask {
-        content: Content { position, region, merges: Default::default(), parts },
+    InstallTask {
+        content: SnapshotMeta { position, region, merges: Default::default(), parts },
         hard_state,
         folder: "received".into(),
         cleared,
@@ -133,7 +133,7 @@ const STEPS: usize = 6;
 /// Installs a snapshot, crashes after `steps` steps, and checks the state after recovery.
 fn dies_after(steps: usize, disk: Disk, maker: &dyn Engine, crash: impl FnOnce(Disk) -> Disk) {
     let task = prepare(&disk, maker);
-    let mut taking = Taking::new(disk.0.clone(), disk.1.clone(), task, false);
+    let mut taking = SnapshotInstaller::new(disk.0.clone(), disk.1.clone(), task, false);
     let done: Vec<bool> = (0..steps).map(|_| taking.step().unwrap()).collect();
     assert_eq!(done.last().copied().unwrap_or(false), steps == STEPS);
     drop(taking);
@@ -209,15 +209,20 @@ fn store() -> (StoreCore, StoreHandle, Arc<MemoryEngine>) {
     (core, handle, engine)
 }
 
-fn content(region: Region, index: u64) -> Content {
+fn content(region: Region, index: u64) -> SnapshotMeta {
     let parts = vec![
         Part { cf: Cf::Data, bytes: 8, checksum: crc32fast::hash(b"two part") },
         Part { cf: Cf::Lock, bytes: 1, checksum: crc32fast::hash(b"s") },
     ];
-    Content { position: Position { index: LogIndex(index), term: Term(7) }, region, merges: Default::default(), parts }
+    SnapshotMeta {
+        position: Position { index: LogIndex(index), term: Term(7) },
+        region,
+        merges: Default::default(),
+        parts,
+    }
 }
 
-fn message(content: &Content) -> wire::RaftMessage {
+fn message(content: &SnapshotMeta) -> wire::RaftMessage {
     content.message(PeerId(2), PeerId(1), Term(7))
 }
 

@@ -2,8 +2,8 @@
 //!
 //! `UPDATE_GOLDENFILES=1 cargo test -p raftstore` rewrites the scripts; read the diff before you commit it.
 
+mod follower_read;
 mod marks;
-mod past;
 mod snapshots;
 
 use std::{
@@ -28,7 +28,9 @@ use super::{StoreCore, bootstrap};
 use crate::{
     Applier, Event, Instant, LogBounds, MonotonicClock, NewRegion, PeerChange, Planted, ReplicaStatus, StoreConfig,
     StoreHandle, Target,
-    effect::{AdminChange, AdminRequest, Answer, ApplyTask, ApplyWork, Effects, LogWrite, ProposeRequest, Ticket},
+    effect::{
+        AdminChange, AdminRequest, ApplyTask, ApplyWork, Effects, LogWrite, ProposeRequest, RequestId, RequestOutcome,
+    },
     engine::{Engine, memory::MemoryEngine},
     log::{LogEngine, MemoryLog},
     region::message,
@@ -56,13 +58,13 @@ impl MonotonicClock for Clock {
 }
 
 /// The volatile state of a running store, which a crash discards.
-struct Life {
+struct RunningNode {
     core: StoreCore,
     handle: StoreHandle,
     applier: Applier,
     writes: VecDeque<LogWrite>,
     tasks: VecDeque<Vec<ApplyTask>>,
-    upkeep: bool,
+    maintenance: bool,
     snapshots: Snapshots,
 }
 
@@ -70,7 +72,7 @@ struct Life {
 struct Node {
     engine: MemoryEngine,
     log: Arc<MemoryLog>,
-    life: Option<Life>,
+    life: Option<RunningNode>,
     /// Whether the store's log writes are kept from completing.
     disk_held: bool,
     /// Whether the store is partitioned from all others.
@@ -163,7 +165,7 @@ impl Runner for Script {
                 let mib: u64 = args.take_key("mib").ok_or("mib=400")?.parse()?;
                 self.each(&mut args, |script, id| script.turn(id, vec![Event::DiskFree(mib << 20)]))?;
             }
-            "upkeep" => self.each(&mut args, Script::upkeep)?,
+            "upkeep" => self.each(&mut args, Script::maintenance)?,
             "sync-state" => self.each(&mut args, |script, id| script.set(id, |n| n.engine.sync().expect("memory")))?,
             "trace" => self.trace = args.next_pos() == Some("on"),
             "take-steps" => {
@@ -271,7 +273,7 @@ impl Script {
         let (core, handle) = StoreCore::open(config, engine.clone(), node.log.clone(), self.clock.clone())?;
         let snapshots = Snapshots::new(engine, node.log.clone(), handle.clone());
         let (writes, tasks) = (VecDeque::new(), VecDeque::new());
-        node.life = Some(Life { core, handle, applier, writes, tasks, upkeep: false, snapshots });
+        node.life = Some(RunningNode { core, handle, applier, writes, tasks, maintenance: false, snapshots });
         self.turn(id, Vec::new())
     }
 
@@ -375,7 +377,7 @@ impl Script {
         if !effects.apply.is_empty() {
             life.tasks.push_back(effects.apply);
         }
-        life.upkeep |= effects.upkeep;
+        life.maintenance |= effects.maintenance;
         life.snapshots.tasks.extend(effects.snapshots);
         Ok(())
     }
@@ -438,13 +440,13 @@ impl Script {
         Ok(true)
     }
 
-    fn upkeep(&mut self, id: u64) -> Outcome {
+    fn maintenance(&mut self, id: u64) -> Outcome {
         let node = self.nodes.get_mut(&id).ok_or("no such store")?;
         let life = node.life.as_mut().ok_or("it is down")?;
-        let wanted = std::mem::take(&mut life.upkeep);
+        let wanted = std::mem::take(&mut life.maintenance);
         if wanted {
             node.engine.sync()?;
-            self.turn(id, vec![Event::UpkeepDone])?;
+            self.turn(id, vec![Event::MaintenanceDone])?;
         }
         writeln!(self.output, "s{id} {}", if wanted { "synced its state" } else { "has nothing to sync" })?;
         Ok(())
@@ -533,9 +535,9 @@ impl Script {
         Ok(())
     }
 
-    fn ticket(&mut self) -> Ticket {
+    fn ticket(&mut self) -> RequestId {
         self.tickets += 1;
-        Ticket(self.tickets)
+        RequestId(self.tickets)
     }
 
     /// `fill s1 r1 entries=1000` commits that many entries, one after another, without output.
@@ -647,18 +649,18 @@ impl Script {
     }
 }
 
-fn describe(answer: &Answer) -> String {
+fn describe(answer: &RequestOutcome) -> String {
     match answer {
-        Answer::Proposed(Ok(())) => "applied".into(),
-        Answer::Proposed(Err(e)) => format!("{e}"),
-        Answer::Seen => "seen".into(),
-        Answer::Readable(Ok(())) => "may read".into(),
-        Answer::Readable(Err(e)) => format!("may not read: {e}"),
-        Answer::Admin(Ok(regions)) => {
+        RequestOutcome::Proposed(Ok(())) => "applied".into(),
+        RequestOutcome::Proposed(Err(e)) => format!("{e}"),
+        RequestOutcome::Seen => "seen".into(),
+        RequestOutcome::Readable(Ok(())) => "may read".into(),
+        RequestOutcome::Readable(Err(e)) => format!("may not read: {e}"),
+        RequestOutcome::Admin(Ok(regions)) => {
             let regions: Vec<_> = regions.iter().map(describe_region).collect();
             format!("done {}", regions.join(", ")).trim_end().into()
         }
-        Answer::Admin(Err(e)) => format!("not done: {e}"),
+        RequestOutcome::Admin(Err(e)) => format!("not done: {e}"),
     }
 }
 

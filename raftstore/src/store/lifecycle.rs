@@ -42,7 +42,7 @@ const WAITING_AT_MOST: usize = 1024;
 
 /// State about replicas that no longer exist on this store, or do not exist yet.
 #[derive(Default)]
-pub(super) struct Absent {
+pub(super) struct AbsentReplicas {
     /// The tombstones of destroyed replicas. Each takes a few dozen bytes and is kept forever.
     pub(super) tombstones: BTreeMap<RegionId, Tombstone>,
     /// Stopped replicas whose state is still being deleted, so that their ranges are not free yet.
@@ -55,9 +55,9 @@ pub(super) struct Absent {
     waiting: BTreeMap<(RegionId, u64), (u32, wire::RaftMessage)>,
 }
 
-impl Absent {
+impl AbsentReplicas {
     pub(super) fn new(tombstones: BTreeMap<RegionId, Tombstone>) -> Self {
-        Absent { tombstones, ..Absent::default() }
+        AbsentReplicas { tombstones, ..AbsentReplicas::default() }
     }
 
     /// Counts down the buffered vote requests, and drops the expired ones.

@@ -24,7 +24,7 @@ use crate::{
     log::RegionLog,
     region::{
         Replica,
-        merge::{Gate, moved_on},
+        merge::{CommitMergeWait, moved_on},
         message,
         outbox::{Outbox, Removal},
         snapshot::EndingReplica,
@@ -43,9 +43,9 @@ impl StoreCore {
         for id in std::mem::take(&mut self.gated) {
             let Some(gate) = self.replicas.get(&id).and_then(|target| target.gate()) else { continue };
             let opens = match gate {
-                Gate::Closed => false,
-                Gate::Open => true,
-                Gate::Source(source, at, epoch) => match self.replicas.get_mut(&source) {
+                CommitMergeWait::Closed => false,
+                CommitMergeWait::Open => true,
+                CommitMergeWait::Source(source, at, epoch) => match self.replicas.get_mut(&source) {
                     Some(replica) if replica.can_be_absorbed(at, epoch) => true,
                     Some(replica) => {
                         if replica.commit_through(at) {

@@ -9,25 +9,25 @@
 //!                                                  │ publish their state         apply tasks · upkeep
 //! ```
 //!
-//! Idle replicas hibernate and get no ticks; `beats` replaces their heartbeats. `merges` coordinates the two local
-//! replicas of a merge. `room` moves leaders away when the store cannot write. `spare` batches the appends that no
-//! quorum waits for. `lifecycle` creates and destroys replicas.
+//! Idle replicas hibernate and get no ticks; `liveness` replaces their heartbeats. `merges` coordinates the two local
+//! replicas of a merge. `disk_health` moves leaders away when the store cannot write. `deferred_append` batches the
+//! appends that no quorum waits for. `lifecycle` creates and destroys replicas.
 //!
 //! Acknowledgements and votes are held here until [`Event::LogWritten`] reports their log write as durable.
 
-mod beats;
 pub(crate) mod boot;
+mod deferred_append;
+mod disk_health;
 #[cfg(test)]
 mod golden;
 mod lifecycle;
+mod liveness;
+mod maintenance;
 mod merges;
-mod pace;
 pub mod recovery;
-mod resolved;
-mod room;
+mod resolved_ts;
+mod slow_score;
 mod snapshots;
-mod spare;
-mod upkeep;
 mod writes;
 
 use std::{
@@ -46,38 +46,38 @@ use crate::{
     api::AdminError,
     clock::{Instant, MonotonicClock},
     config::StoreConfig,
-    effect::{AdminChange, AdminRequest, Answer, Applied, Effects, Event, LogWrite, Ticket},
+    effect::{AdminChange, AdminRequest, ApplyResult, Effects, Event, LogWrite, RequestId, RequestOutcome},
     engine::Engine,
-    handle::{Closer, StoreHandle},
+    handle::{CloseGuard, StoreHandle},
     log::LogEngine,
     region::{Replica, message, outbox::Outbox, propose},
-    snapshot::taking,
+    snapshot::install,
 };
-use beats::Beats;
-use lifecycle::Absent;
-use pace::Pace;
+use deferred_append::DeferredAppends;
+use lifecycle::AbsentReplicas;
+use liveness::StoreLiveness;
+use maintenance::MaintenanceState;
+use slow_score::SlowScore;
 use snapshots::Snapshots;
-use spare::Spares;
-use upkeep::Upkeep;
-use writes::Writes;
+use writes::InFlightWrites;
 
 /// All replicas of a store.
 pub struct StoreCore {
     config: Arc<StoreConfig>,
-    _closer: Closer,
+    _closer: CloseGuard,
     log: Arc<dyn LogEngine>,
     replicas: BTreeMap<RegionId, Replica>,
     /// The replicas that may have output to collect in this turn.
     dirty: BTreeSet<RegionId>,
     /// The replicas that were awake when last checked. A tick skips all others, which may be thousands.
     awake: BTreeSet<RegionId>,
-    absent: Absent,
-    writes: Writes,
+    absent: AbsentReplicas,
+    writes: InFlightWrites,
     last_tick: Instant,
-    upkeep: Upkeep,
+    maintenance: MaintenanceState,
     snapshots: Snapshots,
-    beats: Beats,
-    spares: Spares,
+    beats: StoreLiveness,
+    spares: DeferredAppends,
     /// The free space on this store's disk.
     room: DiskRoom,
     /// The replicas that hold back a CommitMerge.
@@ -94,24 +94,24 @@ impl StoreCore {
     ) -> Result<(StoreCore, StoreHandle), BootError> {
         let config = Arc::new(config);
         let now = clock.now();
-        taking::recover(&engine, &log)?;
+        install::recover(&engine, &log)?;
         let (replicas, tombstones) = boot::replicas(&config, &*engine, &log)?;
         let seen = replicas.iter().map(|replica| replica.seen(now)).collect();
         let (handle, closer) = StoreHandle::new(config.clone(), engine, clock, seen);
         let replicas: BTreeMap<_, _> = replicas.into_iter().map(|r| (r.id(), r)).collect();
         let core = StoreCore {
-            upkeep: Upkeep::new(config.sync_every, now),
+            maintenance: MaintenanceState::new(config.sync_every, now),
             dirty: replicas.keys().copied().collect(),
             awake: BTreeSet::new(),
             _closer: closer,
             log,
             replicas,
-            absent: Absent::new(tombstones),
-            writes: Writes::new(Pace::new(now, config.election_timeout())),
+            absent: AbsentReplicas::new(tombstones),
+            writes: InFlightWrites::new(SlowScore::new(now, config.election_timeout())),
             last_tick: now,
             snapshots: Snapshots::default(),
-            beats: Beats::new(now),
-            spares: Spares::default(),
+            beats: StoreLiveness::new(now),
+            spares: DeferredAppends::default(),
             room: DiskRoom::Enough,
             gated: BTreeSet::new(),
             config,
@@ -218,7 +218,7 @@ impl StoreCore {
                 None => out.replies.push(no_region_to_read(ticket, target.region)),
             },
             // Changes by earlier events are published before replies are delivered, so no more is needed.
-            Event::Look(ticket) => out.replies.push((ticket, Answer::Seen)),
+            Event::Look(ticket) => out.replies.push((ticket, RequestOutcome::Seen)),
             Event::Admin(request) => self.admin(now, request, out),
             Event::Campaign(region) => {
                 if let Some(replica) = self.replica(region) {
@@ -233,9 +233,9 @@ impl StoreCore {
                     self.bury(out);
                 }
             }
-            Event::UpkeepDone => {
+            Event::MaintenanceDone => {
                 self.purge_absorbed(out);
-                for (region, applied) in self.upkeep.done() {
+                for (region, applied) in self.maintenance.done() {
                     if let Some(replica) = self.replica(region) {
                         replica.engine_synced(applied);
                     }
@@ -258,16 +258,16 @@ impl StoreCore {
         }
     }
 
-    fn applied(&mut self, now: Instant, applied: Applied, out: &mut Outbox) {
+    fn applied(&mut self, now: Instant, applied: ApplyResult, out: &mut Outbox) {
         match applied {
-            Applied::Entries { region, position, outcomes } => {
-                self.upkeep.applied(outcomes.len());
+            ApplyResult::Entries { region, position, outcomes } => {
+                self.maintenance.applied(outcomes.len());
                 self.follow_changes(now, region, &outcomes, out);
                 if let Some(replica) = self.replica(region) {
                     replica.applied(position, outcomes, out);
                 }
             }
-            Applied::Destroyed(region) => self.destroyed(region, out),
+            ApplyResult::Destroyed(region) => self.destroyed(region, out),
         }
     }
 
@@ -279,13 +279,13 @@ impl StoreCore {
         };
         if let Some(new) = taken {
             let why = format!("{} is the id of a region that exists", new.id);
-            return out.replies.push((ticket, Answer::Admin(Err(AdminError::Refused(why)))));
+            return out.replies.push((ticket, RequestOutcome::Admin(Err(AdminError::Refused(why)))));
         }
         if let AdminChange::Transfer(to) = request.change
             && self.beats.room(to) > DiskRoom::Enough
         {
             let why = format!("the disk of {to} is below its reserve: it takes no leadership");
-            return out.replies.push((ticket, Answer::Admin(Err(AdminError::Refused(why)))));
+            return out.replies.push((ticket, RequestOutcome::Admin(Err(AdminError::Refused(why)))));
         }
         let neighbour = match &request.change {
             AdminChange::Merge(into) => self.replicas.get(&into.id).map(|target| target.region().clone()),
@@ -295,7 +295,7 @@ impl StoreCore {
             Some(replica) => replica.admin(now, request, neighbour.as_deref(), out),
             None => {
                 let error = RegionError::region_not_found(region);
-                out.replies.push((ticket, Answer::Admin(Err(error.into()))));
+                out.replies.push((ticket, RequestOutcome::Admin(Err(error.into()))));
             }
         }
     }
@@ -368,14 +368,15 @@ impl StoreCore {
         let replicas = &self.replicas;
         // Leave out replicas with nothing unsynced, because every listed one is marked dirty when the sync completes.
         let unsynced = || replicas.iter().filter(|(_, r)| r.wants_engine_sync());
-        effects.upkeep = self.upkeep.start(now, || unsynced().map(|(id, r)| (*id, r.applied_index())).collect());
-        if effects.upkeep {
+        effects.maintenance =
+            self.maintenance.start(now, || unsynced().map(|(id, r)| (*id, r.applied_index())).collect());
+        if effects.maintenance {
             self.absent.syncing.append(&mut self.absent.absorbed);
         }
         effects
     }
 }
 
-fn no_region_to_read(ticket: Ticket, region: RegionId) -> (Ticket, Answer) {
-    (ticket, Answer::Readable(Err(RegionError::region_not_found(region))))
+fn no_region_to_read(ticket: RequestId, region: RegionId) -> (RequestId, RequestOutcome) {
+    (ticket, RequestOutcome::Readable(Err(RegionError::region_not_found(region))))
 }

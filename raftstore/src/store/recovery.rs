@@ -36,7 +36,7 @@ const APPLY_BYTES: u64 = 8 << 20;
 
 /// The state of one replica on a stopped store.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Remains {
+pub struct SurvivingReplica {
     /// The region's metadata at the applied index.
     pub region: Region,
     /// The last applied entry.
@@ -51,7 +51,7 @@ pub struct Remains {
 
 /// The lower bounds for a recovered region's epoch and term, and the range that it keeps.
 #[derive(Clone, Debug)]
-pub struct Floor {
+pub struct RecoveryFloor {
     /// The recovered region's conf_ver will be above this.
     pub conf_ver: u64,
     /// The recovered region's term will be above this.
@@ -61,7 +61,7 @@ pub struct Floor {
 }
 
 /// Lists the replicas of a stopped store, by region id, without changing anything.
-pub fn remains(engine: &dyn Engine, log: &dyn LogEngine) -> Result<Vec<Remains>, BootError> {
+pub fn remains(engine: &dyn Engine, log: &dyn LogEngine) -> Result<Vec<SurvivingReplica>, BootError> {
     let snapshot = engine.snapshot();
     let mut regions = Vec::new();
     each(&*snapshot, keys::region_keys(), |_, value| {
@@ -71,14 +71,14 @@ pub fn remains(engine: &dyn Engine, log: &dyn LogEngine) -> Result<Vec<Remains>,
     regions.into_iter().map(|region| one(&*snapshot, log, region)).collect()
 }
 
-fn one(snapshot: &dyn Snapshot, log: &dyn LogEngine, region: Region) -> Result<Remains, BootError> {
+fn one(snapshot: &dyn Snapshot, log: &dyn LogEngine, region: Region) -> Result<SurvivingReplica, BootError> {
     let taking_snapshot = snapshot.get(Cf::Meta, &keys::snapshot_key(region.id))?.is_some();
     let applied = apply_state(snapshot, region.id)?.map_or(Position::default(), |a| a.applied);
     // A region that was split off just before the crash has no log yet.
     let log = log.load(region.id)?;
     let last = log.as_ref().map_or(INITIAL, |l| l.last);
     let term = Term(log.map_or(INITIAL.term.0, |l| l.hard_state.term));
-    Ok(Remains { region, applied, last, term, taking_snapshot })
+    Ok(SurvivingReplica { region, applied, last, term, taking_snapshot })
 }
 
 fn damaged(region: RegionId, why: impl Into<String>) -> BootError {
@@ -110,7 +110,7 @@ pub fn go_on_alone(
     log: &dyn LogEngine,
     store: StoreId,
     region: RegionId,
-    floor: Floor,
+    floor: RecoveryFloor,
     also: impl FnOnce(&dyn Snapshot) -> Result<Vec<WriteOp>, EngineError>,
 ) -> Result<Region, BootError> {
     let before = stored(&**engine, region)?;
@@ -225,7 +225,7 @@ mod tests {
 
     const STORE: StoreId = StoreId(1);
     const ID: RegionId = RegionId(2);
-    const FLOOR: Floor = Floor { conf_ver: 100, term: Term(50), keeps: None };
+    const FLOOR: RecoveryFloor = RecoveryFloor { conf_ver: 100, term: Term(50), keeps: None };
 
     fn peer(id: u64) -> Peer {
         Peer { id: PeerId(id), store: StoreId(id), role: PeerRole::Voter }
@@ -263,22 +263,22 @@ mod tests {
         entry
     }
 
-    struct Standing;
+    struct FrozenClock;
 
-    impl MonotonicClock for Standing {
+    impl MonotonicClock for FrozenClock {
         fn now(&self) -> Instant {
             Instant::default()
         }
     }
 
-    struct Bed {
+    struct Fixture {
         engine: Arc<MemoryEngine>,
         log: Arc<MemoryLog>,
     }
 
-    impl Bed {
-        fn with(entries: Vec<Entry>) -> Bed {
-            let bed = Bed { engine: Arc::new(MemoryEngine::new()), log: Arc::new(MemoryLog::default()) };
+    impl Fixture {
+        fn with(entries: Vec<Entry>) -> Fixture {
+            let bed = Fixture { engine: Arc::new(MemoryEngine::new()), log: Arc::new(MemoryLog::default()) };
             bootstrap(&*bed.engine, &*bed.log, STORE, &[region()]).unwrap();
             let hard_state = Some(HardState { term: 6, vote: 2, commit: 6, ..HardState::default() });
             let change = RegionLog { entries, hard_state, ..RegionLog::default() };
@@ -298,7 +298,7 @@ mod tests {
     fn all_of_the_log_is_applied_before_the_membership_changes() {
         let epoch = region().epoch;
         let after = Epoch { version: 2, ..epoch };
-        let bed = Bed::with(vec![put(6, epoch, "c"), split_at(7, epoch, "g", 7), put(8, after, "d")]);
+        let bed = Fixture::with(vec![put(6, epoch, "c"), split_at(7, epoch, "g", 7), put(8, after, "d")]);
         let before = remains(&*bed.engine, &*bed.log).unwrap();
         assert_eq!((before[0].last.index, before[0].applied), (LogIndex(8), INITIAL));
         let now = bed.alone(ID).unwrap();
@@ -313,13 +313,13 @@ mod tests {
         assert_eq!((born.range, born.peers.len()), (KeyRange::new("g", "m"), 1));
         // The store can start with both regions.
         let config = StoreConfig::new(STORE, 1);
-        StoreCore::open(config, bed.engine.clone(), bed.log.clone(), Arc::new(Standing)).unwrap();
+        StoreCore::open(config, bed.engine.clone(), bed.log.clone(), Arc::new(FrozenClock)).unwrap();
     }
 
     #[test]
     fn what_belongs_to_newer_regions_goes() {
-        let bed = Bed::with(vec![put(6, region().epoch, "c"), put(7, region().epoch, "h")]);
-        let floor = Floor { keeps: Some((KeyRange::new("", "g"), 4)), ..FLOOR };
+        let bed = Fixture::with(vec![put(6, region().epoch, "c"), put(7, region().epoch, "h")]);
+        let floor = RecoveryFloor { keeps: Some((KeyRange::new("", "g"), 4)), ..FLOOR };
         let engine: Arc<dyn Engine> = bed.engine.clone();
         let now = go_on_alone(&engine, &*bed.log, STORE, ID, floor, |_| Ok(Vec::new())).unwrap();
         assert_eq!((now.range, now.epoch.version), (KeyRange::new("b", "g"), 5));
@@ -328,7 +328,7 @@ mod tests {
 
     #[test]
     fn a_survivor_that_its_own_log_removes_stays_and_twice_is_once() {
-        let bed = Bed::with(vec![put(6, region().epoch, "c"), removal_of_the_survivor(7, region().epoch)]);
+        let bed = Fixture::with(vec![put(6, region().epoch, "c"), removal_of_the_survivor(7, region().epoch)]);
         let once = bed.alone(ID).unwrap();
         assert_eq!(once.peers, [peer(1)]);
         assert_eq!(bed.alone(ID).unwrap(), once);
@@ -336,7 +336,7 @@ mod tests {
 
     #[test]
     fn half_a_snapshot_is_no_survivor() {
-        let bed = Bed::with(vec![]);
+        let bed = Fixture::with(vec![]);
         let marker = WriteOp::Put(Cf::Meta, keys::snapshot_key(ID), Bytes::from_static(b"x"));
         bed.engine.write(WriteBatch { ops: vec![marker] }).unwrap();
         assert!(remains(&*bed.engine, &*bed.log).unwrap()[0].taking_snapshot);

@@ -4,35 +4,35 @@ use std::collections::VecDeque;
 
 use proto::RegionId;
 
-use super::pace::Pace;
-use crate::{clock::Instant, region::outbox::Held};
+use super::slow_score::SlowScore;
+use crate::{clock::Instant, region::outbox::MessagesAfterPersist};
 
 /// One log write in flight.
-struct Writing {
+struct InFlightWrite {
     sequence: u64,
     /// The messages that wait for this write.
-    held: Vec<Held>,
+    held: Vec<MessagesAfterPersist>,
     synced: bool,
     begun: Instant,
 }
 
 /// All log writes in flight. They complete in the order in which they started.
-pub(super) struct Writes {
-    open: VecDeque<Writing>,
+pub(super) struct InFlightWrites {
+    open: VecDeque<InFlightWrite>,
     last_sequence: u64,
     /// The disk's slow score.
-    pub(super) pace: Pace,
+    pub(super) pace: SlowScore,
 }
 
 /// A completed log write, with the messages that it releases.
-pub(super) struct Written {
-    pub(super) held: Vec<Held>,
+pub(super) struct CompletedWrite {
+    pub(super) held: Vec<MessagesAfterPersist>,
     pub(super) synced: bool,
 }
 
-impl Writes {
-    pub(super) fn new(pace: Pace) -> Self {
-        Writes { open: VecDeque::new(), last_sequence: 0, pace }
+impl InFlightWrites {
+    pub(super) fn new(pace: SlowScore) -> Self {
+        InFlightWrites { open: VecDeque::new(), last_sequence: 0, pace }
     }
 
     /// Returns whether no write is in flight.
@@ -56,24 +56,24 @@ impl Writes {
     }
 
     /// Registers a new write, and returns its sequence number.
-    pub(super) fn begin(&mut self, now: Instant, held: Vec<Held>, synced: bool) -> u64 {
+    pub(super) fn begin(&mut self, now: Instant, held: Vec<MessagesAfterPersist>, synced: bool) -> u64 {
         self.last_sequence += 1;
-        self.open.push_back(Writing { sequence: self.last_sequence, held, synced, begun: now });
+        self.open.push_back(InFlightWrite { sequence: self.last_sequence, held, synced, begun: now });
         self.last_sequence
     }
 
     /// Adds messages that wait for the latest write in flight.
-    pub(super) fn hold(&mut self, held: Vec<Held>) {
+    pub(super) fn hold(&mut self, held: Vec<MessagesAfterPersist>) {
         self.open.back_mut().expect("something is held back by a write").held.extend(held);
     }
 
     /// Completes the oldest write, if its number is at most `sequence`.
-    pub(super) fn end(&mut self, now: Instant, sequence: u64) -> Option<Written> {
-        let Writing { held, synced, begun, .. } = self.open.pop_front_if(|w| w.sequence <= sequence)?;
+    pub(super) fn end(&mut self, now: Instant, sequence: u64) -> Option<CompletedWrite> {
+        let InFlightWrite { held, synced, begun, .. } = self.open.pop_front_if(|w| w.sequence <= sequence)?;
         if synced {
             self.pace.wrote(now, begun);
         }
-        Some(Written { held, synced })
+        Some(CompletedWrite { held, synced })
     }
 
     /// Drops the held messages of a removed replica.

@@ -19,7 +19,7 @@
 //! down, or skipped the mark by a snapshot, has no tree; the requester reports that and retries later. Nothing here
 //! repairs a difference or decides which replica is correct.
 
-mod kept;
+mod recent_hashes;
 pub mod tree;
 
 use std::sync::Arc;
@@ -31,14 +31,14 @@ use crate::{
     log::Position,
 };
 
-pub(crate) use kept::Kept;
-pub use tree::{Tree, differences};
+pub(crate) use recent_hashes::RecentHashes;
+pub use tree::{MerkleTree, differences};
 
 /// The maximum number of marks queued for hashing. Each holds an engine snapshot, which keeps old files alive.
 pub const WAITING_AT_MOST: usize = 4;
 
 /// A region at a mark, to be hashed.
-pub struct Marked {
+pub struct HashTask {
     /// The mark's id.
     pub id: u64,
     /// The region's metadata at the mark's entry.
@@ -51,7 +51,7 @@ pub struct Marked {
 
 /// A replica's hashing result for a mark.
 #[derive(Clone, Debug)]
-pub struct Verified {
+pub struct HashedReplica {
     /// The mark's id.
     pub id: u64,
     /// The region as of the entry.
@@ -59,28 +59,28 @@ pub struct Verified {
     /// The index of the mark's entry.
     pub index: LogIndex,
     /// The hash tree, or the reason why the region was not hashed.
-    pub tree: Result<Arc<Tree>, String>,
+    pub tree: Result<Arc<MerkleTree>, String>,
 }
 
-impl Marked {
+impl HashTask {
     /// Hashes the region. It reads all of its data, so never call it on the store loop.
-    pub fn hash(self) -> Verified {
+    pub fn hash(self) -> HashedReplica {
         let tree = tree_of(&*self.snapshot, &self.region).map(Arc::new).map_err(|e| e.to_string());
         self.with(tree)
     }
 
     /// Returns a result that says why the region was not hashed.
-    pub fn refuse(self, why: &str) -> Verified {
+    pub fn refuse(self, why: &str) -> HashedReplica {
         self.with(Err(why.into()))
     }
 
-    fn with(self, tree: Result<Arc<Tree>, String>) -> Verified {
-        Verified { id: self.id, region: self.region, index: self.position.index, tree }
+    fn with(self, tree: Result<Arc<MerkleTree>, String>) -> HashedReplica {
+        HashedReplica { id: self.id, region: self.region, index: self.position.index, tree }
     }
 }
 
 /// Builds the hash tree of a region's data and locks, merged in key order.
-pub fn tree_of(snapshot: &dyn Snapshot, region: &Region) -> Result<Tree, EngineError> {
+pub fn tree_of(snapshot: &dyn Snapshot, region: &Region) -> Result<MerkleTree, EngineError> {
     let range = &region.range;
     let mut tree = tree::Builder::new(range.clone());
     let mut cursors = [Cf::Data, Cf::Lock].map(|cf| (cf, snapshot.cursor(cf, &range.start, &range.end)));

@@ -50,7 +50,7 @@ pub struct Level {
 
 /// The Merkle tree of a key range.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Tree {
+pub struct MerkleTree {
     /// The range that the tree covers.
     pub range: KeyRange,
     /// The number of records in the range.
@@ -61,7 +61,7 @@ pub struct Tree {
     pub levels: Vec<Level>,
 }
 
-/// Builds a `Tree` from records in key order.
+/// Builds a `MerkleTree` from records in key order.
 pub struct Builder {
     range: KeyRange,
     records: u64,
@@ -107,7 +107,7 @@ impl Builder {
     }
 
     /// Builds the upper levels and returns the tree.
-    pub fn finish(mut self) -> Tree {
+    pub fn finish(mut self) -> MerkleTree {
         self.close(Bytes::new());
         let mut levels = vec![Level { bits: LOWEST_BITS, nodes: self.nodes }];
         while let Some(above) = levels.last().filter(|l| l.nodes.len() > 1).and_then(above) {
@@ -118,7 +118,7 @@ impl Builder {
         let root = if let [only] = &*top.nodes { only.hash } else { over(&top.nodes) };
         let small = levels.iter().take_while(|l| l.nodes.len() <= NODES_KEPT).count();
         levels.truncate(small.max(1));
-        Tree { range: self.range, records: self.records, root, levels }
+        MerkleTree { range: self.range, records: self.records, root, levels }
     }
 }
 
@@ -149,7 +149,7 @@ fn above(level: &Level) -> Option<Level> {
 }
 
 /// Returns the ranges in which two trees differ: as narrow as both trees allow, sorted, and not adjacent.
-pub fn differences(a: &Tree, b: &Tree) -> Vec<KeyRange> {
+pub fn differences(a: &MerkleTree, b: &MerkleTree) -> Vec<KeyRange> {
     if a.range != b.range {
         return vec![KeyRange::new(a.range.start.clone().min(b.range.start.clone()), later_end(&a.range, &b.range))];
     }
@@ -213,7 +213,7 @@ mod tests {
 
     type Records = BTreeMap<(Vec<u8>, u8), Vec<u8>>;
 
-    fn tree(records: &Records) -> Tree {
+    fn tree(records: &Records) -> MerkleTree {
         let mut builder = Builder::new(KeyRange::new("a", "z"));
         for ((key, cf), value) in records {
             builder.add(if *cf == 0 { Cf::Data } else { Cf::Lock }, key, value);

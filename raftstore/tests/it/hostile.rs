@@ -19,10 +19,10 @@ use raft::eraftpb::{Entry, Message, MessageType};
 use raftstore::{
     Applier, Event, Instant, MonotonicClock, SnapshotDriver, StoreConfig, StoreCore, StoreHandle, Target, Transport,
     bootstrap,
-    effect::{ArrivedSnapshot, ProposeRequest, Ticket},
+    effect::{ArrivedSnapshot, ProposeRequest, RequestId},
     engine::memory::MemoryEngine,
     log::{LogEngine, MemoryLog},
-    snapshot::Outgoing,
+    snapshot::OutgoingSnapshot,
 };
 
 #[derive(Default)]
@@ -55,11 +55,11 @@ struct Victim {
 }
 
 /// A transport that drops everything.
-struct Nowhere;
+struct NullTransport;
 
-impl Transport for Nowhere {
+impl Transport for NullTransport {
     fn send(&self, _: StoreId, _: Vec<RaftMessage>) {}
-    fn send_snapshot(&self, snapshot: Outgoing) {
+    fn send_snapshot(&self, snapshot: OutgoingSnapshot) {
         snapshot.finish(Err("nowhere".into()));
     }
 }
@@ -72,7 +72,7 @@ impl Victim {
         let config = StoreConfig::new(StoreId(1), 1);
         let applier = Applier::new(engine.clone(), &config);
         let (core, handle) = StoreCore::open(config, engine.clone(), log.clone(), clock.clone()).unwrap();
-        let snapshots = SnapshotDriver::new(engine, log.clone(), Arc::new(Nowhere), handle.clone());
+        let snapshots = SnapshotDriver::new(engine, log.clone(), Arc::new(NullTransport), handle.clone());
         Victim { clock, core, handle, log, applier, snapshots }
     }
 
@@ -253,7 +253,7 @@ fn event(step: Step) -> Event {
             let mut batch = Batch::default();
             batch.put(Cf::Data, "key".into(), Timestamp::MAX.to_string().into());
             let target = Target { region: RegionId(1), epoch: region().epoch, term: None };
-            Event::Propose(ProposeRequest { ticket: Ticket(1), target, ops: batch.ops, bytes: 10 })
+            Event::Propose(ProposeRequest { ticket: RequestId(1), target, ops: batch.ops, bytes: 10 })
         }
         Step::Snapshot { from, numbers, end, peers, data } => arrived(from, numbers, end, &peers, data),
         Step::Bytes(bytes) => Event::Received(vec![envelope(bytes, 2, 0)]),

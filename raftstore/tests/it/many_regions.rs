@@ -12,7 +12,7 @@ use std::{
 use proto::{Batch, Cf, Epoch, KeyRange, Peer, PeerId, PeerRole, Region, RegionId, StoreId, wire::RaftMessage};
 use raftstore::{
     Applier, Event, Instant, MonotonicClock, Role, StoreConfig, StoreCore, StoreHandle, Target, bootstrap,
-    effect::{ProposeRequest, Ticket},
+    effect::{ProposeRequest, RequestId},
     engine::memory::MemoryEngine,
     log::{LogEngine, MemoryLog},
 };
@@ -125,7 +125,7 @@ fn a_thousand_regions_share_a_store() {
         let target = Target { region: id, epoch: region(id.0).epoch, term: None };
         let mut batch = Batch::default();
         batch.put(Cf::Data, format!("{:06}/key", id.0 - 1).into(), "value".into());
-        Event::Propose(ProposeRequest { ticket: Ticket(ticket as u64), target, ops: batch.ops, bytes: 20 })
+        Event::Propose(ProposeRequest { ticket: RequestId(ticket as u64), target, ops: batch.ops, bytes: 20 })
     };
     let proposals: Vec<_> = led[0].iter().enumerate().map(propose).collect();
     let (count, before) = (proposals.len(), cluster.answers);

@@ -21,8 +21,8 @@ use raftstore::{
         rocks::{RocksEngine, RocksOptions},
     },
     log::FileLog,
-    snapshot::Outgoing,
-    verify::{Tree, differences},
+    snapshot::OutgoingSnapshot,
+    verify::{MerkleTree, differences},
 };
 
 struct Clock(OnceLock<std::time::Instant>);
@@ -48,19 +48,19 @@ impl Peers {
 }
 
 /// Hands messages to the other stores' inboxes.
-struct Direct {
+struct DirectTransport {
     from: StoreId,
     peers: Arc<Peers>,
 }
 
-impl Transport for Direct {
+impl Transport for DirectTransport {
     fn send(&self, to: StoreId, messages: Vec<RaftMessage>) {
         if let Some(handle) = self.peers.get(to) {
             handle.deliver(RaftFrame { from_store: self.from.0, to_store: to.0, messages, ..RaftFrame::default() });
         }
     }
 
-    fn send_snapshot(&self, snapshot: Outgoing) {
+    fn send_snapshot(&self, snapshot: OutgoingSnapshot) {
         let to = self.peers.get(snapshot.to());
         self.peers.snapshots.fetch_add(1, Ordering::Relaxed);
         snapshot.carry(|message| to.ok_or("it is down")?.receive_snapshot(message));
@@ -119,7 +119,7 @@ impl Cluster {
         };
         let (core, handle) = StoreCore::open(config, engine.clone(), log.clone(), self.clock.clone()).unwrap();
         self.engines.lock().unwrap().push(Arc::downgrade(&engine));
-        let transport = Arc::new(Direct { from: store, peers: self.peers.clone() });
+        let transport = Arc::new(DirectTransport { from: store, peers: self.peers.clone() });
         let failed = Arc::new(move |reason| panic!("store {store} failed: {reason}"));
         let drivers = Drivers {
             engine: engine.clone(),
@@ -307,7 +307,7 @@ const MARKS: u64 = 10;
 const MARK_PATIENCE: Duration = Duration::from_secs(10);
 
 /// Proposes a new mark, and returns every store's hash tree for it.
-async fn verified(cluster: &Cluster, region: &Region, id: u64) -> Vec<Arc<Tree>> {
+async fn verified(cluster: &Cluster, region: &Region, id: u64) -> Vec<Arc<MerkleTree>> {
     for id in (id * MARKS..).take(MARKS as usize) {
         cluster.leader(region.id).await.mark(&target(region), id).await.unwrap();
         if let Ok(trees) = tokio::time::timeout(MARK_PATIENCE, said_to(cluster, region, id)).await {
@@ -317,7 +317,7 @@ async fn verified(cluster: &Cluster, region: &Region, id: u64) -> Vec<Arc<Tree>>
     panic!("no mark of {MARKS} was answered by all");
 }
 
-async fn said_to(cluster: &Cluster, region: &Region, id: u64) -> Vec<Arc<Tree>> {
+async fn said_to(cluster: &Cluster, region: &Region, id: u64) -> Vec<Arc<MerkleTree>> {
     loop {
         let said: Vec<_> = cluster.handles.iter().filter_map(|handle| handle.verified(region.id, id)).collect();
         if said.len() == cluster.handles.len() {

@@ -6,7 +6,8 @@
 //!      └── finish(outcome) ◀────────────── SnapshotReceived or a broken stream ┘
 //! ```
 //!
-//! On any failure the receiver drops its `Receiving`, which deletes the files, and the sender notifies its store.
+//! On any failure the receiver drops its `SnapshotReceiver`, which deletes the files, and the sender notifies its
+//! store.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,7 +16,7 @@ use platform::{channels::Channels, clock::SystemClock, stubs::raft_client::RaftC
 use proto::wire::{SnapshotChunk, SnapshotHead, snapshot_chunk::Kind};
 use raftstore::{
     MonotonicClock,
-    snapshot::{Outgoing, Receiving},
+    snapshot::{OutgoingSnapshot, SnapshotReceiver},
 };
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -42,7 +43,7 @@ async fn on_disk<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -
 }
 
 /// Sends a snapshot to `address`, and reports the outcome to the local store.
-pub(super) async fn send(channels: Arc<Channels>, address: String, head: SnapshotHead, snapshot: Outgoing) {
+pub(super) async fn send(channels: Arc<Channels>, address: String, head: SnapshotHead, snapshot: OutgoingSnapshot) {
     let limit = TRANSFER_AT_LEAST + snapshot.pace_of_all() * TRANSFER_TIMES;
     let (sender, blocks) = mpsc::channel(BLOCKS_AHEAD);
     let call = async {
@@ -68,10 +69,10 @@ pub(super) async fn send(channels: Arc<Channels>, address: String, head: Snapsho
 /// Sends the head and then the blocks, rate-limited, until all are sent or the call has ended.
 async fn feed(
     head: SnapshotHead,
-    mut snapshot: Outgoing,
+    mut snapshot: OutgoingSnapshot,
     to: mpsc::Sender<SnapshotChunk>,
     ended: &CancellationToken,
-) -> Result<Outgoing, String> {
+) -> Result<OutgoingSnapshot, String> {
     let start = SystemClock.now();
     let mut next = Some(Kind::Head(head));
     while let Some(kind) = next.take() {
@@ -90,7 +91,7 @@ async fn feed(
 /// Receives a snapshot from its stream, or returns why it failed. `begin` accepts or refuses it by its head.
 pub(super) async fn receive(
     mut chunks: Streaming<SnapshotChunk>,
-    begin: impl FnOnce(SnapshotHead) -> Result<Receiving, String>,
+    begin: impl FnOnce(SnapshotHead) -> Result<SnapshotReceiver, String>,
 ) -> Result<(), String> {
     let Some(Kind::Head(head)) = next(&mut chunks).await? else {
         return Err("the stream does not begin with a head".into());
@@ -162,11 +163,11 @@ mod tests {
 
     /// A transport that keeps the outgoing snapshot for the test.
     #[derive(Default)]
-    struct Desk(Mutex<Option<Outgoing>>);
+    struct Desk(Mutex<Option<OutgoingSnapshot>>);
 
     impl Transport for Desk {
         fn send(&self, _: StoreId, _: Vec<RaftMessage>) {}
-        fn send_snapshot(&self, snapshot: Outgoing) {
+        fn send_snapshot(&self, snapshot: OutgoingSnapshot) {
             *self.0.lock().unwrap() = Some(snapshot);
         }
     }
@@ -193,7 +194,7 @@ mod tests {
     }
 
     /// Builds a snapshot of a few blocks at `index`, ready to send from store 1 to store 2.
-    fn outgoing(from: &Store, number: u64, index: u64) -> Outgoing {
+    fn outgoing(from: &Store, number: u64, index: u64) -> OutgoingSnapshot {
         let value = vec![7; 1 << 20];
         from.engine.write(WriteBatch { ops: vec![WriteOp::Put(Cf::Data, "k".into(), value.into())] }).unwrap();
         let id = SnapshotId { region: RegionId(1), number };
@@ -222,7 +223,7 @@ mod tests {
         let server = tonic::transport::Server::builder().add_service(RaftServer::new(Door(to.handle.clone())));
         let tasks = Tasks::default();
         tasks.run("server", async { server.serve_with_incoming(TcpListenerStream::new(listener)).await.unwrap() });
-        let carry = async |snapshot: Outgoing, address: &str| {
+        let carry = async |snapshot: OutgoingSnapshot, address: &str| {
             let head = SnapshotHead { message: Some(snapshot.message().clone()), ..SnapshotHead::default() };
             send(Arc::default(), address.into(), head, snapshot).await;
         };

@@ -31,7 +31,7 @@ use platform::{
     stubs::raft_client::RaftClient,
 };
 use proto::wire::{RaftFrame, RaftMessage, SnapshotHead};
-use raftstore::snapshot::Outgoing;
+use raftstore::snapshot::OutgoingSnapshot;
 use tokio::sync::mpsc;
 use tonic::{Status, transport::Channel};
 
@@ -110,7 +110,7 @@ impl FrameSender for RaftStreams {
         if is_small { queue.connection.inline(push) } else { push() }
     }
 
-    fn send_snapshot(&self, address: &str, head: SnapshotHead, snapshot: Outgoing) {
+    fn send_snapshot(&self, address: &str, head: SnapshotHead, snapshot: OutgoingSnapshot) {
         let transfer = snapshots::send(self.channels.clone(), address.into(), head, snapshot);
         self.tasks.run("snapshot", transfer);
     }

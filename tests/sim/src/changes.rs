@@ -16,7 +16,7 @@ use raftstore::{
     AdminError, NewRegion, PeerChange, ReplicaStatus, StoreHandle, Target,
     engine::{Engine, memory::MemoryEngine},
     keys,
-    verify::{Tree, differences, tree_of},
+    verify::{MerkleTree, differences, tree_of},
 };
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
@@ -316,7 +316,7 @@ impl Changes {
         if indexes.values().any(|other| *other != index) {
             return Err(format!("replicas of {} have not applied the same yet: {indexes:?}", region.id));
         }
-        let differ = |(store, (_, other)): (&StoreId, &(_, Tree))| {
+        let differ = |(store, (_, other)): (&StoreId, &(_, MerkleTree))| {
             let ranges = differences(tree, other);
             let reason = || format!("{} differs on {first} and {store} at {index:?} in {ranges:?}", region.id);
             (!ranges.is_empty()).then(reason)

@@ -22,10 +22,10 @@ use prost::Message;
 use proto::{LogIndex, PD_REGION, Peer, PeerRole, RegionId, Term, wire};
 use raftstore::{
     Applier, Effects, Event, MonotonicClock, ReplicaStatus, Role, SnapshotDriver, StoreCore, StoreHandle, Transport,
-    effect::{Applied, ApplyTask, ApplyWork, LogWrite, MergeStep, RegionChange, SnapshotTask},
+    effect::{ApplyResult, ApplyTask, ApplyWork, LogWrite, MergeStep, RegionChange, SnapshotTask},
     engine::Engine,
     log::LogEngine,
-    snapshot::Taking,
+    snapshot::SnapshotInstaller,
 };
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
@@ -220,12 +220,12 @@ impl StoreHost {
         self.apply();
         self.next_snapshot(0);
         self.next_snapshot(1);
-        if effects.upkeep {
+        if effects.maintenance {
             let time = self.drivers.machine.disk.sync_time();
             self.later(time, "upkeep", 0, |host| {
                 host.drivers.machine.engine.sync().expect("memory does not fail");
                 host.drivers.machine.log.purge().expect("memory does not fail");
-                host.handle.complete(Event::UpkeepDone);
+                host.handle.complete(Event::MaintenanceDone);
             });
         }
     }
@@ -324,7 +324,7 @@ impl StoreHost {
     }
 
     /// Applies a snapshot step by step. Each step takes a sync, and the node may crash between any two.
-    fn take_snapshot(self: &Arc<Self>, thread: usize, mut taking: Taking) {
+    fn take_snapshot(self: &Arc<Self>, thread: usize, mut taking: SnapshotInstaller) {
         let time = self.drivers.machine.disk.sync_time();
         self.later(time, "snapshot step", taking.region().0, move |host| {
             match taking.step().expect("memory does not fail") {
@@ -384,8 +384,8 @@ impl StoreHost {
 }
 
 /// Returns whether the applied entries include a completed region merge.
-fn merges(applied: &Applied) -> bool {
-    let Applied::Entries { outcomes, .. } = applied else { return false };
+fn merges(applied: &ApplyResult) -> bool {
+    let ApplyResult::Entries { outcomes, .. } = applied else { return false };
     let absorbs =
         |change: &RegionChange| matches!(change, RegionChange::Merge { step: MergeStep::Absorbed { .. }, .. });
     outcomes.iter().any(|outcome| matches!(&outcome.change, Some(Ok(change)) if absorbs(change)))

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use proto::wire::SnapshotBlock;
-use raftstore::snapshot::{Outgoing, Receiving};
+use raftstore::snapshot::{OutgoingSnapshot, SnapshotReceiver};
 
 use crate::{
     network::{CallFailure, Network},
@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// The receiver's state of a transfer, in the incarnation in which the transfer began.
-type Slot = Arc<Mutex<Option<Receiving>>>;
+type Slot = Arc<Mutex<Option<SnapshotReceiver>>>;
 
 /// One snapshot transfer.
 pub struct Transfer {
@@ -28,7 +28,11 @@ pub struct Transfer {
 
 impl Transfer {
     /// Starts transferring `snapshot`. `begin` runs on the receiver.
-    pub fn start(self, mut snapshot: Outgoing, begin: impl FnOnce() -> Result<Receiving, String> + Send + 'static) {
+    pub fn start(
+        self,
+        mut snapshot: OutgoingSnapshot,
+        begin: impl FnOnce() -> Result<SnapshotReceiver, String> + Send + 'static,
+    ) {
         let Some(owner) = self.world.owner(self.from) else { return };
         self.world.clone().spawn(owner, async move {
             let outcome = self.carry(&mut snapshot, begin).await;
@@ -40,8 +44,8 @@ impl Transfer {
 
     async fn carry(
         &self,
-        snapshot: &mut Outgoing,
-        begin: impl FnOnce() -> Result<Receiving, String> + Send + 'static,
+        snapshot: &mut OutgoingSnapshot,
+        begin: impl FnOnce() -> Result<SnapshotReceiver, String> + Send + 'static,
     ) -> Result<(), String> {
         let slot = Slot::default();
         let receiving = slot.clone();
@@ -75,7 +79,7 @@ impl Transfer {
     }
 }
 
-fn in_slot(slot: &Slot, work: impl FnOnce(&mut Receiving) -> Result<(), String>) -> Result<(), String> {
+fn in_slot(slot: &Slot, work: impl FnOnce(&mut SnapshotReceiver) -> Result<(), String>) -> Result<(), String> {
     let mut receiving = slot.lock();
     let result = work(receiving.as_mut().ok_or("it was broken off")?);
     if result.is_err() {

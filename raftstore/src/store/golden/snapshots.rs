@@ -15,15 +15,15 @@ use proto::{StoreId, wire::RaftMessage};
 use super::Script;
 use crate::{
     Event, SnapshotDriver, StoreHandle, Transport, effect::SnapshotTask, engine::Engine, log::LogEngine,
-    snapshot::Outgoing,
+    snapshot::OutgoingSnapshot,
 };
 
 /// A transport that queues outgoing snapshots for the script to deliver.
-struct Couriers(Sender<Outgoing>);
+struct SnapshotTransport(Sender<OutgoingSnapshot>);
 
-impl Transport for Couriers {
+impl Transport for SnapshotTransport {
     fn send(&self, _: StoreId, _: Vec<RaftMessage>) {}
-    fn send_snapshot(&self, snapshot: Outgoing) {
+    fn send_snapshot(&self, snapshot: OutgoingSnapshot) {
         self.0.send(snapshot).expect("the script receives as long as the store lives");
     }
 }
@@ -31,14 +31,14 @@ impl Transport for Couriers {
 /// A running store's pending snapshot tasks and transfers.
 pub(super) struct Snapshots {
     driver: SnapshotDriver,
-    on_their_way: Receiver<Outgoing>,
+    on_their_way: Receiver<OutgoingSnapshot>,
     pub(super) tasks: VecDeque<SnapshotTask>,
 }
 
 impl Snapshots {
     pub(super) fn new(engine: Arc<dyn Engine>, log: Arc<dyn LogEngine>, handle: StoreHandle) -> Self {
         let (couriers, on_their_way) = mpsc::channel();
-        let driver = SnapshotDriver::new(engine, log, Arc::new(Couriers(couriers)), handle);
+        let driver = SnapshotDriver::new(engine, log, Arc::new(SnapshotTransport(couriers)), handle);
         Snapshots { driver, on_their_way, tasks: VecDeque::new() }
     }
 }

@@ -6,7 +6,7 @@ use futures::future::select;
 use proto::{KeyRange, StoreId};
 use raftstore::{
     StoreHandle,
-    verify::{Verified, differences},
+    verify::{HashedReplica, differences},
 };
 use rand::Rng;
 
@@ -63,7 +63,7 @@ impl Changes {
     }
 
     /// Proposes a mark in a region's log, and collects each store's hash tree for it.
-    async fn verify_one(&self, led: &Led, id: u64) -> BTreeMap<StoreId, Verified> {
+    async fn verify_one(&self, led: &Led, id: u64) -> BTreeMap<StoreId, HashedReplica> {
         let (store, target): (StoreHandle, _) = (led.store.clone(), led.target());
         let marking = async move { drop(store.mark(&target, id).await) };
         // Ignore the proposal's outcome: replicas may have applied the mark even after an error.
@@ -82,7 +82,7 @@ impl Changes {
 }
 
 /// Describes the first difference between the replicas' results, if there is one.
-fn compare(said: &BTreeMap<StoreId, Verified>) -> Option<String> {
+fn compare(said: &BTreeMap<StoreId, HashedReplica>) -> Option<String> {
     let (first_store, first) = said.first_key_value()?;
     for (store, other) in said {
         let id = first.region.id;

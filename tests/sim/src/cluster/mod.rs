@@ -19,7 +19,7 @@ use proto::{PeerRole, RegionId, StoreId, Term, wire::RaftMessage};
 use raftstore::{
     Role, StoreHandle,
     engine::memory::MemoryEngine,
-    snapshot::{Outgoing, Receiving},
+    snapshot::{OutgoingSnapshot, SnapshotReceiver},
 };
 use tokio::sync::oneshot;
 
@@ -182,8 +182,8 @@ impl<S: Software> Cluster<S> {
     fn send_snapshot(
         self: &Arc<Self>,
         (from, to): (NodeIndex, NodeIndex),
-        snapshot: Outgoing,
-        begin: impl FnOnce(S::Life) -> Result<Receiving, String> + Send + 'static,
+        snapshot: OutgoingSnapshot,
+        begin: impl FnOnce(S::Life) -> Result<SnapshotReceiver, String> + Send + 'static,
     ) {
         let receiver = Arc::downgrade(self);
         let transfer = Transfer { world: self.world.clone(), network: self.network().clone(), from, to };

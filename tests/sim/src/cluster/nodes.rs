@@ -16,7 +16,7 @@ use proto::{
         kv_request::Body as Asked, kv_response::Body as Answered,
     },
 };
-use raftstore::{StoreConfig, StoreCore, StoreHandle, Transport, snapshot::Outgoing};
+use raftstore::{StoreConfig, StoreCore, StoreHandle, Transport, snapshot::OutgoingSnapshot};
 use rand::Rng;
 
 use super::{
@@ -243,7 +243,7 @@ impl<T: Tenant> FrameSender for Frames<T> {
         });
     }
 
-    fn send_snapshot(&self, address: &str, head: SnapshotHead, snapshot: Outgoing) {
+    fn send_snapshot(&self, address: &str, head: SnapshotHead, snapshot: OutgoingSnapshot) {
         let (Some(cluster), Some(to)) = (self.cluster.upgrade(), index_of(address)) else { return };
         cluster.send_snapshot((self.from, to), snapshot, move |life| life.node.receive_snapshot(head));
     }

@@ -14,7 +14,8 @@ use proto::{
     wire::{RaftFrame, RaftMessage},
 };
 use raftstore::{
-    LogBounds, ProposeError, StoreConfig, StoreCore, StoreHandle, Target, Transport, bootstrap, snapshot::Outgoing,
+    LogBounds, ProposeError, StoreConfig, StoreCore, StoreHandle, Target, Transport, bootstrap,
+    snapshot::OutgoingSnapshot,
 };
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
@@ -128,7 +129,7 @@ impl Transport for Wire {
         });
     }
 
-    fn send_snapshot(&self, snapshot: Outgoing) {
+    fn send_snapshot(&self, snapshot: OutgoingSnapshot) {
         let Some(cluster) = self.cluster.upgrade() else { return };
         let (to, message) = (node_of(snapshot.to()), snapshot.message().clone());
         cluster.send_snapshot((self.from, to), snapshot, move |host| host.handle().receive_snapshot(message));

@@ -15,15 +15,15 @@ use proto::{PeerId, PeerRole, StoreId};
 use tracing::{debug, info};
 
 use super::Replica;
-use crate::{api::PeerProgress, clock::Instant, config::Planted, effect::Ticket};
+use crate::{api::PeerProgress, clock::Instant, config::Planted, effect::RequestId};
 
 /// The maximum lag of the target when Raft's transfer starts: one message's worth of entries.
 pub(super) const LAG_ENTRIES: u64 = 128;
 
 /// A leader transfer that a caller waits for.
 #[derive(Debug)]
-pub(super) struct Handover {
-    pub(super) ticket: Ticket,
+pub(super) struct PendingLeaderTransfer {
+    pub(super) ticket: RequestId,
     pub(super) to: PeerId,
     pub(super) store: StoreId,
     /// The ticks until the current stage times out.

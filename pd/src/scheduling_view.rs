@@ -11,8 +11,8 @@ pub use eligibility::Eligibility;
 use proto::{Region, RegionId, StoreId, placement::PlacementPolicy, wire::StoreState};
 
 use crate::{
-    Cluster, Now,
-    cluster::{Cpu, RegionView},
+    ClockReading, Cluster,
+    cluster::{CpuLevel, RegionView},
     operator::{Operators, Plan},
     placement,
     rules::{LABEL_LEVELS, Rules},
@@ -28,7 +28,7 @@ const FREE_BYTES_MIN: u64 = 4 << 30;
 
 /// A store's state and totals, for planning.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Site {
+pub struct StoreStats {
     /// The store's id.
     pub store: StoreId,
     /// The state derived from the store's record and heartbeats.
@@ -42,7 +42,7 @@ pub struct Site {
     /// Whether the store's process is shutting down.
     pub stopping: bool,
     /// The CPU load of the store's process.
-    pub cpu: Cpu,
+    pub cpu: CpuLevel,
     /// The store's values of the `Rules::spread_over` labels, interned as numbers; `None` for a missing label.
     pub labels: [Option<u32>; LABEL_LEVELS],
     /// The number of replicas on the store.
@@ -61,7 +61,7 @@ pub struct Site {
     pub leaders_moving: usize,
 }
 
-impl Site {
+impl StoreStats {
     /// Returns whether the store may receive new replicas.
     pub fn takes_replicas(&self) -> bool {
         self.state == StoreState::Up && self.live && !self.full
@@ -74,7 +74,7 @@ impl Site {
 
 /// The cluster state for one planning round.
 #[derive(Clone, Debug)]
-pub struct Survey<'a> {
+pub struct SchedulingView<'a> {
     /// The reported stores and regions.
     pub cluster: &'a Cluster,
     /// The running operators.
@@ -82,8 +82,8 @@ pub struct Survey<'a> {
     /// The scheduling configuration.
     pub rules: &'a Rules,
     /// The time of the round.
-    pub now: Now,
-    sites: BTreeMap<StoreId, Site>,
+    pub now: ClockReading,
+    sites: BTreeMap<StoreId, StoreStats>,
     /// The stores that each placement policy admits, indexed by policy id.
     eligibilities: Arc<[Eligibility]>,
     /// The number of splits and merges in progress.
@@ -100,9 +100,9 @@ pub fn weight(view: &RegionView) -> u64 {
     view.approximate_bytes + EMPTY_REGION_BYTES
 }
 
-impl<'a> Survey<'a> {
+impl<'a> SchedulingView<'a> {
     /// Computes the totals of all stores in one pass over the regions and the running operators.
-    pub fn new(cluster: &'a Cluster, operators: &'a Operators, rules: &'a Rules, now: Now) -> Self {
+    pub fn new(cluster: &'a Cluster, operators: &'a Operators, rules: &'a Rules, now: ClockReading) -> Self {
         let mut numbers = BTreeMap::new();
         let mut number_of = |value: &'a String| {
             let next = numbers.len() as u32;
@@ -111,7 +111,7 @@ impl<'a> Survey<'a> {
         let mut sites: BTreeMap<_, _> = cluster
             .store_looks(now)
             .map(|look| {
-                let site = Site {
+                let site = StoreStats {
                     store: StoreId(look.record.id),
                     state: look.state,
                     live: look.live,
@@ -150,7 +150,7 @@ impl<'a> Survey<'a> {
             eligibility
         };
         let eligibilities = cluster.placement_rules().policies().iter().map(eligibility).collect();
-        let mut survey = Survey { cluster, operators, rules, now, sites, eligibilities, borders: 0 };
+        let mut survey = SchedulingView { cluster, operators, rules, now, sites, eligibilities, borders: 0 };
         operators.running().for_each(|op| survey.count(&op.plan));
         survey
     }
@@ -193,11 +193,11 @@ impl<'a> Survey<'a> {
     }
 
     /// All stores, by id.
-    pub fn sites(&self) -> impl Iterator<Item = &Site> {
+    pub fn sites(&self) -> impl Iterator<Item = &StoreStats> {
         self.sites.values()
     }
     /// Returns a store by id.
-    pub fn site(&self, store: StoreId) -> Option<&Site> {
+    pub fn site(&self, store: StoreId) -> Option<&StoreStats> {
         self.sites.get(&store)
     }
     /// Returns whether PD has had a recent heartbeat from the store.
@@ -220,11 +220,11 @@ impl<'a> Survey<'a> {
     /// Whether a scheduler may make `store` the region's leader: it is preferred, or no preferred voter can lead.
     pub fn may_lead(&self, view: &RegionView, store: StoreId) -> bool {
         let eligibility = self.eligibility(view);
-        let can_lead = |store| eligibility.prefers(store) && self.site(store).is_some_and(Site::takes_leaders);
+        let can_lead = |store| eligibility.prefers(store) && self.site(store).is_some_and(StoreStats::takes_leaders);
         eligibility.prefers(store) || !view.voters().any(|peer| can_lead(peer.store))
     }
     /// Returns whether the store may receive one more replica now.
-    pub fn may_arrive(&self, site: &Site) -> bool {
+    pub fn may_arrive(&self, site: &StoreStats) -> bool {
         site.takes_replicas() && site.arriving < self.rules.limits.arriving_per_store
     }
     /// Returns whether one more replica may move off the store now. A store that is down does no work for that and has
@@ -264,8 +264,8 @@ impl<'a> Survey<'a> {
     pub fn is_bound(&self, view: &RegionView) -> bool {
         let Some(home) = self.home(view).and_then(|home| self.site(home)) else { return false };
         let holds = match view.is_led_by(home.store) {
-            true => home.cpu != Cpu::Overloaded,
-            false => home.cpu == Cpu::Spare && home.takes_leaders() && view.is_on(home.store),
+            true => home.cpu != CpuLevel::Overloaded,
+            false => home.cpu == CpuLevel::Spare && home.takes_leaders() && view.is_on(home.store),
         };
         holds && self.may_lead(view, home.store) && !self.rules.disabled.contains(colocate_leader::RULE)
     }

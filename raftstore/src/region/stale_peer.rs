@@ -38,12 +38,12 @@ const ASKS_AFTER_TIMEOUTS: u32 = 5;
 
 /// The senders not yet known as members (newest last), and the number of ticks without a leader.
 #[derive(Default)]
-pub(super) struct Acquaintances {
+pub(super) struct UnknownPeers {
     peers: VecDeque<Peer>,
     lonely_ticks: u32,
 }
 
-impl Acquaintances {
+impl UnknownPeers {
     pub(super) fn peer(&self, id: PeerId) -> Option<Peer> {
         self.peers.iter().copied().find(|p| p.id == id)
     }
@@ -58,25 +58,30 @@ impl Acquaintances {
 }
 
 /// Extracts the sending peer and its epoch from an envelope.
-fn sender_of(envelope: &wire::RaftMessage) -> Result<(Peer, Epoch), message::Refused> {
-    let from = envelope.from.and_then(|p| Peer::try_from(p).ok()).ok_or(message::Refused("it names no sender"))?;
+fn sender_of(envelope: &wire::RaftMessage) -> Result<(Peer, Epoch), message::DroppedMessage> {
+    let from =
+        envelope.from.and_then(|p| Peer::try_from(p).ok()).ok_or(message::DroppedMessage("it names no sender"))?;
     Ok((from, envelope.epoch.map(Epoch::from).unwrap_or_default()))
 }
 
 impl Replica {
     /// Returns the message's sender, or refuses the message if the sender cannot be a member.
-    pub(super) fn sender(&mut self, message: &Message, envelope: &wire::RaftMessage) -> Result<Peer, message::Refused> {
+    pub(super) fn sender(
+        &mut self,
+        message: &Message,
+        envelope: &wire::RaftMessage,
+    ) -> Result<Peer, message::DroppedMessage> {
         if let Some(peer) = self.region.peer(message.from.into()) {
             return Ok(peer);
         }
         let (from, epoch) = sender_of(envelope)?;
         if from.id.0 != message.from {
-            return Err(message::Refused("its sender is not the one who wrote it"));
+            return Err(message::DroppedMessage("its sender is not the one who wrote it"));
         }
         if epoch.conf_ver <= self.region.epoch.conf_ver {
-            return Err(message::Refused("its sender is no peer"));
+            return Err(message::DroppedMessage("its sender is no peer"));
         }
-        self.acquaintances.remember(from);
+        self.unknown_peers.remember(from);
         Ok(from)
     }
 
@@ -128,15 +133,15 @@ impl Replica {
         let recent = raft.election_elapsed < self.config.election_ticks as usize;
         let hears = raft.state == StateRole::Follower && raft.leader_id != raft::INVALID_ID && recent;
         if raft.state == StateRole::Leader || hears {
-            self.acquaintances.lonely_ticks = 0;
+            self.unknown_peers.lonely_ticks = 0;
             return;
         }
-        self.acquaintances.lonely_ticks += 1;
-        if self.acquaintances.lonely_ticks < ASKS_AFTER_TIMEOUTS * self.config.election_ticks {
+        self.unknown_peers.lonely_ticks += 1;
+        if self.unknown_peers.lonely_ticks < ASKS_AFTER_TIMEOUTS * self.config.election_ticks {
             return;
         }
-        self.acquaintances.lonely_ticks = 0;
-        for &peer in self.region.peers.iter().chain(&self.acquaintances.peers).filter(|p| p.id != self.peer.id) {
+        self.unknown_peers.lonely_ticks = 0;
+        for &peer in self.region.peers.iter().chain(&self.unknown_peers.peers).filter(|p| p.id != self.peer.id) {
             let question = wire::RaftMessage {
                 region_id: self.region.id.0,
                 from: Some(self.peer.into()),

@@ -6,11 +6,11 @@
 //!   follower   a read at or below R: same epoch? applied up to i? no snapshot or merge in progress? ─► read the engine
 //! ```
 //!
-//! The meaning of timestamps, and keeping writes above R, are up to the caller (`kv`). A `Mark` is equivalent to a
-//! leaseholder's read of the whole region at R, so the same read is correct on any replica that has applied at least as
-//! much. A mark therefore stays valid across elections, and even on a removed replica. It is valid only in its epoch,
-//! because a merge adds keys that it does not cover. The leader of a prepared merge source has no lease and sends no
-//! marks.
+//! The meaning of timestamps, and keeping writes above R, are up to the caller (`kv`). A `ResolvedTsMark` is equivalent
+//! to a leaseholder's read of the whole region at R, so the same read is correct on any replica that has applied at
+//! least as much. A mark therefore stays valid across elections, and even on a removed replica. It is valid only in its
+//! epoch, because a merge adds keys that it does not cover. The leader of a prepared merge source has no lease and
+//! sends no marks.
 //!
 //! Followers apply entries slightly after the leader, so a replica keeps two marks: one that it has reached and one
 //! pending. It ignores newer marks until it has reached the pending one; otherwise a lagging replica would never reach
@@ -20,7 +20,7 @@ use proto::{Epoch, LogIndex, Timestamp};
 
 /// A resolved timestamp: a replica that has applied up to `index` in `epoch` has every write visible at `ts`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Mark {
+pub struct ResolvedTsMark {
     /// The region's epoch in which the mark is valid.
     pub epoch: Epoch,
     /// The resolved timestamp.
@@ -31,16 +31,17 @@ pub struct Mark {
 
 /// One replica's latest reached mark, and its pending one.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Resolved {
-    reached: Option<Mark>,
-    coming: Option<Mark>,
+pub struct ResolvedTsState {
+    reached: Option<ResolvedTsMark>,
+    coming: Option<ResolvedTsMark>,
 }
 
-impl Resolved {
+impl ResolvedTsState {
     /// Records a mark from the leader. `applied` is this replica's applied index.
-    pub fn told(&mut self, mark: Mark, applied: LogIndex) {
+    pub fn told(&mut self, mark: ResolvedTsMark, applied: LogIndex) {
         self.advance(applied);
-        let is_news = |known: &Mark| mark.epoch > known.epoch || (mark.epoch == known.epoch && mark.ts > known.ts);
+        let is_news =
+            |known: &ResolvedTsMark| mark.epoch > known.epoch || (mark.epoch == known.epoch && mark.ts > known.ts);
         if !self.reached.as_ref().is_none_or(is_news) {
             return;
         }
@@ -72,8 +73,8 @@ impl Resolved {
 mod tests {
     use super::*;
 
-    fn mark(version: u64, ts: u64, index: u64) -> Mark {
-        Mark { epoch: epoch(version), ts: Timestamp(ts), index: LogIndex(index) }
+    fn mark(version: u64, ts: u64, index: u64) -> ResolvedTsMark {
+        ResolvedTsMark { epoch: epoch(version), ts: Timestamp(ts), index: LogIndex(index) }
     }
 
     fn epoch(version: u64) -> Epoch {
@@ -82,8 +83,9 @@ mod tests {
 
     #[test]
     fn a_mark_counts_when_it_is_reached_and_the_one_before_until_then() {
-        let mut known = Resolved::default();
-        let readable = |known: &mut Resolved, applied| known.readable(epoch(1), LogIndex(applied)).map(|ts| ts.0);
+        let mut known = ResolvedTsState::default();
+        let readable =
+            |known: &mut ResolvedTsState, applied| known.readable(epoch(1), LogIndex(applied)).map(|ts| ts.0);
         known.told(mark(1, 100, 7), LogIndex(7));
         known.told(mark(1, 200, 9), LogIndex(7));
         assert_eq!((readable(&mut known, 8), known.latest()), (Some(100), Some(Timestamp(200))));
@@ -97,7 +99,7 @@ mod tests {
 
     #[test]
     fn a_mark_does_not_outlive_its_epoch() {
-        let mut known = Resolved::default();
+        let mut known = ResolvedTsState::default();
         known.told(mark(1, 100, 7), LogIndex(7));
         assert_eq!(known.readable(epoch(2), LogIndex(8)), None);
         known.told(mark(1, 200, 20), LogIndex(8));

@@ -21,7 +21,7 @@ const HELD_BYTES_AT_MOST: usize = 64 << 10;
 
 /// The unsent messages for one store.
 #[derive(Default)]
-struct Lane {
+struct StoreQueue {
     held: Vec<RaftMessage>,
     bytes: usize,
     /// The time until which appends for a spare follower are held.
@@ -30,13 +30,13 @@ struct Lane {
 
 /// The ranking of the other stores, and the messages held for each.
 #[derive(Default)]
-pub(super) struct Spares {
+pub(super) struct DeferredAppends {
     /// Stores whose acknowledgement was needed for a quorum, the latest first.
     order: Vec<StoreId>,
-    lanes: BTreeMap<StoreId, Lane>,
+    lanes: BTreeMap<StoreId, StoreQueue>,
 }
 
-impl Spares {
+impl DeferredAppends {
     /// Ranks `store` first, because a quorum needed its acknowledgement.
     pub(super) fn was_needed(&mut self, store: StoreId) {
         if self.order.first() != Some(&store) {
@@ -60,8 +60,10 @@ impl Spares {
 
     /// Takes the messages that are due, and starts a new `pause` for their stores.
     pub(super) fn take_due(&mut self, now: Instant, pause: Duration) -> BTreeMap<StoreId, Vec<RaftMessage>> {
-        let is_due = |lane: &Lane| !lane.held.is_empty() && lane.pause_ends.is_none_or(|end| end <= now);
-        let take = |lane: &mut Lane| std::mem::replace(lane, Lane { pause_ends: Some(now + pause), ..Lane::default() });
+        let is_due = |lane: &StoreQueue| !lane.held.is_empty() && lane.pause_ends.is_none_or(|end| end <= now);
+        let take = |lane: &mut StoreQueue| {
+            std::mem::replace(lane, StoreQueue { pause_ends: Some(now + pause), ..StoreQueue::default() })
+        };
         self.lanes.iter_mut().filter(|(_, lane)| is_due(lane)).map(|(store, lane)| (*store, take(lane).held)).collect()
     }
 

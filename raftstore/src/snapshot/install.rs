@@ -24,21 +24,21 @@ use protobuf::Message as _;
 use raft::eraftpb::HardState;
 use tracing::info;
 
-use super::content::{Content, from_wire, to_wire};
+use super::content::{SnapshotMeta, from_wire, to_wire};
 use crate::{
     apply::burial,
     engine::{Engine, EngineError, PART_FAMILIES, WriteBatch, WriteOp, check_parts},
     keys::{self, ApplyState, Tombstone},
     log::{LogBatch, LogEngine, LogError, Position, RegionLog},
-    region::merge::Merges,
+    region::merge::MergeState,
     store::BootError,
 };
 
 /// A task to install a snapshot whose files have arrived.
 #[derive(Clone, Debug, PartialEq)]
-pub struct TakeTask {
+pub struct InstallTask {
     /// The snapshot's metadata.
-    pub content: Content,
+    pub content: SnapshotMeta,
     /// The replica's term and vote, with the snapshot's index as the commit index.
     pub hard_state: HardState,
     /// The folder with the snapshot's parts.
@@ -46,12 +46,12 @@ pub struct TakeTask {
     /// The key ranges whose records are deleted before the parts are ingested.
     pub cleared: Vec<KeyRange>,
     /// The merged-away replicas that the installation destroys.
-    pub merged_away: Vec<MergedAway>,
+    pub merged_away: Vec<MergedSource>,
 }
 
 /// A replica whose region was merged into another one by an entry that a snapshot holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct MergedAway {
+pub struct MergedSource {
     /// The merge's source region.
     pub region: RegionId,
     /// The source's tombstone, which names the merge's target.
@@ -60,7 +60,7 @@ pub struct MergedAway {
 
 /// A failure to install a snapshot, which stops the store.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum TakeError {
+pub enum InstallError {
     /// The state engine failed.
     #[error(transparent)]
     Engine(#[from] EngineError),
@@ -69,17 +69,17 @@ pub enum TakeError {
     Log(#[from] LogError),
 }
 
-impl From<TakeError> for BootError {
-    fn from(error: TakeError) -> Self {
+impl From<InstallError> for BootError {
+    fn from(error: InstallError) -> Self {
         match error {
-            TakeError::Engine(e) => BootError::Engine(e),
-            TakeError::Log(e) => BootError::Log(e),
+            InstallError::Engine(e) => BootError::Engine(e),
+            InstallError::Log(e) => BootError::Log(e),
         }
     }
 }
 
-fn encode_marker(task: &TakeTask) -> Bytes {
-    let Content { position, region, merges, parts } = &task.content;
+fn encode_marker(task: &InstallTask) -> Bytes {
+    let SnapshotMeta { position, region, merges, parts } = &task.content;
     let marker = wire::SnapshotMarker {
         content: Some(to_wire(region, merges, parts)),
         index: position.index.0,
@@ -95,7 +95,7 @@ fn encode_marker(task: &TakeTask) -> Bytes {
     value.freeze()
 }
 
-fn encode_merged_away(away: &MergedAway) -> wire::MergedAway {
+fn encode_merged_away(away: &MergedSource) -> wire::MergedAway {
     let (target, version) = away.tombstone.merged.unwrap_or_default();
     wire::MergedAway {
         region_id: away.region.0,
@@ -106,13 +106,16 @@ fn encode_merged_away(away: &MergedAway) -> wire::MergedAway {
     }
 }
 
-fn decode_merged_away(away: wire::MergedAway) -> MergedAway {
+fn decode_merged_away(away: wire::MergedAway) -> MergedSource {
     let epoch = away.epoch.map(Epoch::from).unwrap_or_default();
     let merged = Some((RegionId(away.target_id), away.target_version));
-    MergedAway { region: RegionId(away.region_id), tombstone: Tombstone { peer: PeerId(away.peer_id), epoch, merged } }
+    MergedSource {
+        region: RegionId(away.region_id),
+        tombstone: Tombstone { peer: PeerId(away.peer_id), epoch, merged },
+    }
 }
 
-fn decode_marker(value: &[u8]) -> Result<TakeTask, EngineError> {
+fn decode_marker(value: &[u8]) -> Result<InstallTask, EngineError> {
     let corrupt = |why: String| EngineError::Corrupt(format!("snapshot marker: {why}"));
     let Some((&keys::VERSION, body)) = value.split_first() else {
         return Err(corrupt(format!("version {:?}, this program knows {}", value.first(), keys::VERSION)));
@@ -121,8 +124,8 @@ fn decode_marker(value: &[u8]) -> Result<TakeTask, EngineError> {
     let (region, merges, parts) = from_wire(marker.content.unwrap_or_default()).map_err(corrupt)?;
     let hard_state = HardState::parse_from_bytes(&marker.hard_state).map_err(|e| corrupt(e.to_string()))?;
     let position = Position { index: LogIndex(marker.index), term: Term(marker.term) };
-    Ok(TakeTask {
-        content: Content { position, region, merges, parts },
+    Ok(InstallTask {
+        content: SnapshotMeta { position, region, merges, parts },
         hard_state,
         folder: marker.folder,
         cleared: marker.cleared.into_iter().map(Into::into).collect(),
@@ -140,17 +143,17 @@ enum Step {
 }
 
 /// A snapshot installation in progress.
-pub struct Taking {
+pub struct SnapshotInstaller {
     engine: Arc<dyn Engine>,
     log: Arc<dyn LogEngine>,
-    task: TakeTask,
+    task: InstallTask,
     next: Step,
 }
 
-impl Taking {
+impl SnapshotInstaller {
     /// Starts an installation at its first step. `unmarked` skips the marker, for a planted bug.
-    pub(super) fn new(engine: Arc<dyn Engine>, log: Arc<dyn LogEngine>, task: TakeTask, unmarked: bool) -> Self {
-        Taking { engine, log, task, next: if unmarked { Step::Cut } else { Step::Mark } }
+    pub(super) fn new(engine: Arc<dyn Engine>, log: Arc<dyn LogEngine>, task: InstallTask, unmarked: bool) -> Self {
+        SnapshotInstaller { engine, log, task, next: if unmarked { Step::Cut } else { Step::Mark } }
     }
 
     /// The region whose state is being replaced.
@@ -159,7 +162,7 @@ impl Taking {
     }
 
     /// Runs one step, and returns whether it was the last. An error means that the store must stop.
-    pub fn step(&mut self) -> Result<bool, TakeError> {
+    pub fn step(&mut self) -> Result<bool, InstallError> {
         let region = self.region();
         self.next = match self.next {
             Step::Mark => {
@@ -209,7 +212,7 @@ impl Taking {
     }
 
     fn settle(&self) -> Result<(), EngineError> {
-        let Content { position, region, merges, .. } = &self.task.content;
+        let SnapshotMeta { position, region, merges, .. } = &self.task.content;
         let apply = ApplyState { applied: *position, commit: position.index };
         let merges = match merges.is_empty() {
             true => WriteOp::Delete(Cf::Meta, keys::merges_key(region.id)),
@@ -237,10 +240,11 @@ pub(crate) fn recover(engine: &Arc<dyn Engine>, log: &Arc<dyn LogEngine>) -> Res
     let mut on = cursor.seek_to_first()?;
     while on {
         let task = decode_marker(cursor.value())?;
-        let Content { position, region, .. } = &task.content;
+        let SnapshotMeta { position, region, .. } = &task.content;
         info!(region = region.id.0, index = position.index.0, "a snapshot is taken again after a restart");
         check_parts(engine.files(), &task.folder, &task.content.parts)?;
-        let mut taking = Taking { next: Step::Cut, ..Taking::new(engine.clone(), log.clone(), task, false) };
+        let mut taking =
+            SnapshotInstaller { next: Step::Cut, ..SnapshotInstaller::new(engine.clone(), log.clone(), task, false) };
         while !taking.step()? {}
         on = cursor.next()?;
     }
@@ -255,7 +259,7 @@ pub(crate) fn recover(engine: &Arc<dyn Engine>, log: &Arc<dyn LogEngine>) -> Res
 pub(super) fn state_of(
     snapshot: &dyn crate::engine::Snapshot,
     region: RegionId,
-) -> Result<(Region, Position, Merges), String> {
+) -> Result<(Region, Position, MergeState), String> {
     let get = |key: Bytes| {
         let value = snapshot.get(Cf::Meta, &key).map_err(|e| e.to_string())?;
         value.ok_or_else(|| format!("{region} is not here"))

@@ -16,31 +16,31 @@ use crate::{Event, StoreHandle};
 const DISK_EVERY: Duration = Duration::from_millis(250);
 
 /// Owns the upkeep thread. Dropping it ends the thread.
-pub(super) struct Upkeep {
-    starter: Option<Starter>,
+pub(super) struct MaintenanceThread {
+    starter: Option<MaintenanceTrigger>,
     thread: Option<JoinHandle<()>>,
 }
 
 /// Starts a round of upkeep.
 #[derive(Clone)]
-pub(super) struct Starter(SyncSender<Order>);
+pub(super) struct MaintenanceTrigger(SyncSender<MaintenanceCommand>);
 
-enum Order {
+enum MaintenanceCommand {
     Round,
     End,
 }
 
-impl Starter {
+impl MaintenanceTrigger {
     /// Requests a round. The channel is never full, because the core requests one round at a time.
     pub(super) fn start(&self) {
-        if self.0.try_send(Order::Round).is_err() {
+        if self.0.try_send(MaintenanceCommand::Round).is_err() {
             debug!("the upkeep thread has ended");
         }
     }
 }
 
-impl Upkeep {
-    pub(super) fn start(drivers: &Drivers, handle: StoreHandle) -> std::io::Result<Upkeep> {
+impl MaintenanceThread {
+    pub(super) fn start(drivers: &Drivers, handle: StoreHandle) -> std::io::Result<MaintenanceThread> {
         // The capacity holds one `Round` and the `End`.
         let (sender, orders) = mpsc::sync_channel(2);
         let (engine, log, failed) = (drivers.engine.clone(), drivers.log.clone(), drivers.failed.clone());
@@ -52,12 +52,12 @@ impl Upkeep {
                     engine.compaction_debt().map_err(|e| format!("reading the state's properties failed: {e}"))?;
                 handle.counters().compaction_debt.set(debt.into());
                 match orders.recv_timeout(DISK_EVERY) {
-                    Ok(Order::Round) => {
+                    Ok(MaintenanceCommand::Round) => {
                         engine.sync().map_err(|e| format!("syncing the state failed: {e}"))?;
                         log.purge().map_err(|e| format!("purging the Raft log failed: {e}"))?;
-                        handle.complete(Event::UpkeepDone);
+                        handle.complete(Event::MaintenanceDone);
                     }
-                    Ok(Order::End) | Err(RecvTimeoutError::Disconnected) => {
+                    Ok(MaintenanceCommand::End) | Err(RecvTimeoutError::Disconnected) => {
                         // Sync on shutdown, so that the next start has little log to replay.
                         return engine.sync().map_err(|e| format!("syncing the state failed: {e}"));
                     }
@@ -75,19 +75,19 @@ impl Upkeep {
             error!(reason, "the store stops");
             failed(reason);
         })?;
-        Ok(Upkeep { starter: Some(Starter(sender)), thread: Some(thread) })
+        Ok(MaintenanceThread { starter: Some(MaintenanceTrigger(sender)), thread: Some(thread) })
     }
 
-    pub(super) fn starter(&self) -> Starter {
+    pub(super) fn starter(&self) -> MaintenanceTrigger {
         self.starter.clone().expect("present until dropped")
     }
 }
 
-impl Drop for Upkeep {
+impl Drop for MaintenanceThread {
     fn drop(&mut self) {
-        if let Some(Starter(sender)) = self.starter.take() {
+        if let Some(MaintenanceTrigger(sender)) = self.starter.take() {
             // The thread may have ended already.
-            let _ = sender.send(Order::End);
+            let _ = sender.send(MaintenanceCommand::End);
         }
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();

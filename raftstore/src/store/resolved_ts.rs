@@ -1,4 +1,4 @@
-//! Sends and receives resolved timestamps for follower reads; see [`crate::region::resolved`].
+//! Sends and receives resolved timestamps for follower reads; see [`crate::region::resolved_ts`].
 
 use std::collections::BTreeMap;
 
@@ -8,8 +8,8 @@ use super::StoreCore;
 use crate::{
     clock::Instant,
     region::{
-        outbox::{Addressed, Outbox},
-        resolved::Mark,
+        outbox::{AddressedMessage, Outbox},
+        resolved_ts::ResolvedTsMark,
     },
 };
 
@@ -24,12 +24,12 @@ impl StoreCore {
         for (id, epoch) in regions {
             let Some(replica) = self.replicas.get(id) else { continue };
             let Some(index) = replica.resolves(now, *epoch) else { continue };
-            out.resolved.push((*id, Mark { epoch: *epoch, ts, index }));
+            out.resolved.push((*id, ResolvedTsMark { epoch: *epoch, ts, index }));
             let region = wire::ResolvedRegion { region_id: id.0, epoch: Some((*epoch).into()), index: index.0 };
             let others = replica.region().peers.iter().filter(|peer| peer.store != self.config.store);
             others.for_each(|peer| told.entry(peer.store).or_default().push(region));
         }
-        let message = |(store, regions): (StoreId, &[wire::ResolvedRegion])| -> Addressed {
+        let message = |(store, regions): (StoreId, &[wire::ResolvedRegion])| -> AddressedMessage {
             let resolved = wire::Resolved { ts: ts.0, regions: regions.to_vec() };
             (store, wire::RaftMessage { resolved: Some(resolved), ..wire::RaftMessage::default() })
         };
@@ -41,7 +41,7 @@ impl StoreCore {
     pub(super) fn heard_resolved(&self, resolved: &wire::Resolved, out: &mut Outbox) {
         for region in &resolved.regions {
             let (Some(epoch), ts) = (region.epoch.map(Epoch::from), Timestamp(resolved.ts)) else { continue };
-            let mark = Mark { epoch, ts, index: LogIndex(region.index) };
+            let mark = ResolvedTsMark { epoch, ts, index: LogIndex(region.index) };
             out.resolved.push((RegionId(region.region_id), mark));
         }
     }

@@ -29,7 +29,7 @@ const STALL_MAX: Duration = Duration::from_secs(3);
 
 /// The slow score of one disk.
 #[derive(Debug)]
-pub(super) struct Pace {
+pub(super) struct SlowScore {
     slow_from: Duration,
     score: f64,
     /// When the last write ended. A write queued behind it counts as starting then.
@@ -39,9 +39,9 @@ pub(super) struct Pace {
     slow: Duration,
 }
 
-impl Pace {
+impl SlowScore {
     pub(super) fn new(now: Instant, election: Duration) -> Self {
-        Pace { slow_from: election / SLOW_PART, score: 0.0, ended: now, looked: now, slow: Duration::ZERO }
+        SlowScore { slow_from: election / SLOW_PART, score: 0.0, ended: now, looked: now, slow: Duration::ZERO }
     }
 
     /// Records that a write issued at `begun` is durable. Writes complete in order.
@@ -73,7 +73,7 @@ mod tests {
     }
 
     /// Simulates back-to-back writes of `took` ms for `seconds`, and returns the score afterwards.
-    fn write(pace: &mut Pace, from: u64, seconds: u64, took: u64) -> u32 {
+    fn write(pace: &mut SlowScore, from: u64, seconds: u64, took: u64) -> u32 {
         let (end, mut now, mut score) = (from + seconds * 1000, from, 0);
         while now < end {
             pace.wrote(at(now + took), at(now));
@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn a_slow_disk_is_out_of_office_in_seconds_and_back_in_a_minute() {
-        let mut pace = Pace::new(at(0), Duration::from_secs(1));
+        let mut pace = SlowScore::new(at(0), Duration::from_secs(1));
         assert_eq!(write(&mut pace, 0, 60, 20), 0, "a spinning disk is no slow one");
         assert!(write(&mut pace, 60_000, 3, 150) < 50);
         assert!(write(&mut pace, 63_150, 2, 150) > 50);
@@ -96,7 +96,7 @@ mod tests {
 
     #[test]
     fn one_long_write_is_a_hiccup_and_those_that_wait_for_it_are_not_counted_twice() {
-        let mut pace = Pace::new(at(0), Duration::from_secs(1));
+        let mut pace = SlowScore::new(at(0), Duration::from_secs(1));
         for n in 0..10 {
             pace.wrote(at(2_000), at(n * 100));
         }

@@ -11,7 +11,7 @@ const ENTRIES: u64 = 32 << 10;
 
 /// The schedule of state engine syncs.
 #[derive(Debug)]
-pub(super) struct Upkeep {
+pub(super) struct MaintenanceState {
     /// The interval between syncs, which keep the replay after a restart short and let the log be truncated.
     interval: Duration,
     last_at: Instant,
@@ -20,9 +20,9 @@ pub(super) struct Upkeep {
     running: Option<BTreeMap<RegionId, LogIndex>>,
 }
 
-impl Upkeep {
+impl MaintenanceState {
     pub(super) fn new(interval: Duration, now: Instant) -> Self {
-        Upkeep { interval, last_at: now, entries_since: 0, running: None }
+        MaintenanceState { interval, last_at: now, entries_since: 0, running: None }
     }
 
     pub(super) fn applied(&mut self, entries: usize) {

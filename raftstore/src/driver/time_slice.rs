@@ -19,7 +19,7 @@ pub(super) fn set_slice(slice_ns: u64) {
     /// `struct sched_attr` of the kernel, its first version.
     #[repr(C)]
     #[derive(Default)]
-    struct Attributes {
+    struct SchedAttr {
         size: u32,
         policy: u32,
         flags: u64,
@@ -29,9 +29,9 @@ pub(super) fn set_slice(slice_ns: u64) {
         deadline: u64,
         period: u64,
     }
-    const SIZE: u32 = size_of::<Attributes>() as u32;
+    const SIZE: u32 = size_of::<SchedAttr>() as u32;
 
-    let mut attributes = Attributes::default();
+    let mut attributes = SchedAttr::default();
     // SAFETY: the kernel writes at most SIZE bytes to a struct of that size and layout; 0 is the calling thread.
     let got = unsafe { libc::syscall(libc::SYS_sched_getattr, 0, &raw mut attributes, SIZE, 0) };
     if got != 0 || attributes.policy != libc::SCHED_OTHER as u32 {

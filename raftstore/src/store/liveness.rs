@@ -19,7 +19,7 @@ use super::StoreCore;
 use crate::{clock::Instant, config::Planted, region::outbox::Outbox};
 
 /// What the beats of another store have reported.
-struct Neighbour {
+struct RemoteStore {
     boot_id: u64,
     heard: Instant,
     silent: bool,
@@ -27,8 +27,8 @@ struct Neighbour {
 }
 
 /// The liveness and disk space of other stores, and the time of the last local log sync.
-pub(super) struct Beats {
-    neighbours: BTreeMap<StoreId, Neighbour>,
+pub(super) struct StoreLiveness {
+    neighbours: BTreeMap<StoreId, RemoteStore>,
     /// The other stores whose free disk space is below their reserve.
     full: Arc<BTreeSet<StoreId>>,
     ticks: u32,
@@ -38,9 +38,15 @@ pub(super) struct Beats {
     targets: BTreeSet<StoreId>,
 }
 
-impl Beats {
+impl StoreLiveness {
     pub(super) fn new(now: Instant) -> Self {
-        Beats { neighbours: BTreeMap::new(), full: Arc::default(), ticks: 0, synced: now, targets: BTreeSet::new() }
+        StoreLiveness {
+            neighbours: BTreeMap::new(),
+            full: Arc::default(),
+            ticks: 0,
+            synced: now,
+            targets: BTreeSet::new(),
+        }
     }
 
     /// Records a completed log sync.
@@ -76,7 +82,7 @@ impl Beats {
     /// Records another store's beat. Returns whether that store is new or has restarted.
     fn heard(&mut self, now: Instant, beat: wire::StoreBeat) -> bool {
         let (store, room) = (StoreId(beat.store_id), beat.room());
-        let neighbour = Neighbour { boot_id: beat.boot_id, heard: now, silent: false, room };
+        let neighbour = RemoteStore { boot_id: beat.boot_id, heard: now, silent: false, room };
         let before = self.neighbours.insert(store, neighbour);
         if (room != DiskRoom::Enough) != self.full.contains(&store) {
             let full = Arc::make_mut(&mut self.full);
@@ -153,7 +159,7 @@ mod tests {
 
     #[test]
     fn silence_and_restarts_are_noticed_once() {
-        let (mut beats, election) = (Beats::new(at(0)), Duration::from_millis(1000));
+        let (mut beats, election) = (StoreLiveness::new(at(0)), Duration::from_millis(1000));
         let beat = |boot_id| wire::StoreBeat { store_id: 2, boot_id, room: 0 };
         assert!(beats.heard(at(0), beat(7)), "it was not known");
         assert!(!beats.heard(at(900), beat(7)) && beats.lives(StoreId(2)));

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use parking_lot::Mutex;
 use proto::RegionId;
 
-use super::Verified;
+use super::HashedReplica;
 
 /// The number of trees kept: enough for concurrent comparisons, not one per region. Each takes at most a few hundred
 /// KiB ([`super::tree::NODES_KEPT`]).
@@ -13,10 +13,10 @@ const KEPT_AT_MOST: usize = 32;
 
 /// The results of recent marks. The oldest are evicted first.
 #[derive(Default)]
-pub(crate) struct Kept(Mutex<VecDeque<Verified>>);
+pub(crate) struct RecentHashes(Mutex<VecDeque<HashedReplica>>);
 
-impl Kept {
-    pub(crate) fn keep(&self, verified: Verified) {
+impl RecentHashes {
+    pub(crate) fn keep(&self, verified: HashedReplica) {
         let mut kept = self.0.lock();
         // A mark that is replayed after a restart, or hashed again, counts once.
         kept.retain(|old| old.id != verified.id || old.region.id != verified.region.id);
@@ -26,7 +26,7 @@ impl Kept {
         kept.push_back(verified);
     }
 
-    pub(crate) fn of(&self, region: RegionId, id: u64) -> Option<Verified> {
+    pub(crate) fn of(&self, region: RegionId, id: u64) -> Option<HashedReplica> {
         self.0.lock().iter().rev().find(|v| v.id == id && v.region.id == region).cloned()
     }
 }

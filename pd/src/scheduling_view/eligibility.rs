@@ -2,7 +2,7 @@
 
 use proto::{StoreId, placement::PlacementPolicy};
 
-use crate::{Cluster, Rules, placement::Crowding};
+use crate::{Cluster, Rules, placement::IsolationScore};
 
 /// The stores that one policy admits.
 #[derive(Clone, Debug)]
@@ -10,7 +10,7 @@ pub struct Eligibility {
     /// The number of voters that a region should have, if there are enough stores.
     pub replicas: usize,
     /// The lowest crowding achievable on the allowed stores that can take replicas.
-    pub least_crowding: Crowding,
+    pub least_crowding: IsolationScore,
     /// The stores that match the constraints, sorted. `None`: all.
     allowed: Option<Vec<StoreId>>,
     /// The allowed stores that match the leader preference, sorted; `None` if there is no preference.
@@ -26,7 +26,7 @@ impl Eligibility {
         let preferred = allowed().filter(|store| policy.leader_preference.matches(&store.labels));
         Eligibility {
             replicas: policy.replicas.map_or(rules.replicas, |replicas| replicas as usize),
-            least_crowding: Crowding::default(),
+            least_crowding: IsolationScore::default(),
             allowed: (!policy.constraints.is_empty()).then(|| allowed().map(|store| StoreId(store.id)).collect()),
             preferred: (!policy.leader_preference.is_empty()).then(|| preferred.map(|s| StoreId(s.id)).collect()),
         }
