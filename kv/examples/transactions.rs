@@ -6,7 +6,7 @@
 use std::{future::Future, time::Duration};
 
 use bytes::Bytes;
-use kv::{CommitOptions, Floor, local::Local};
+use kv::{CommitOptions, CommitTsFloor, local::LocalKv};
 
 const KEYS: u64 = 100_000;
 const ROUNDS: u64 = 100_000;
@@ -15,7 +15,7 @@ fn key(n: u64) -> Bytes {
     Bytes::from([b"\0\0\0\x01\0\0\0\x64\0\0\0\0", &n.to_be_bytes()[..]].concat())
 }
 
-async fn measure<F: Future<Output = ()>>(local: &Local, what: &str, mut operation: impl FnMut(u64) -> F) {
+async fn measure<F: Future<Output = ()>>(local: &LocalKv, what: &str, mut operation: impl FnMut(u64) -> F) {
     let begun = local.clock.now();
     for n in 0..ROUNDS {
         operation(n.wrapping_mul(7_919) % KEYS).await;
@@ -28,7 +28,7 @@ async fn measure<F: Future<Output = ()>>(local: &Local, what: &str, mut operatio
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
-    let local = Local::start(&[key(KEYS / 2)], None);
+    let local = LocalKv::start(&[key(KEYS / 2)], None);
     let client = &local.client;
     let value = Bytes::from(vec![7; 100]);
     for batch in 0..KEYS / 1000 {
@@ -45,7 +45,7 @@ async fn main() {
         txn.get(&key(n)).await.expect("readable").expect("there");
     })
     .await;
-    let autocommit = || CommitOptions { floor: Floor::StartTs, max_commit_ts: None };
+    let autocommit = || CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None };
     let value = &value;
     measure(&local, "begin, get, put, commit in one region", |n| async move {
         let txn = client.begin().await.expect("begun");

@@ -47,7 +47,7 @@ use crate::newest::NewestReads;
 
 /// The state that a store's reads and one-phase commits share.
 #[derive(Default)]
-pub struct Concurrency {
+pub struct ConcurrencyManager {
     /// A timestamp at or above every snapshot read on this store, and not above what PD has issued.
     max_ts: AtomicU64,
     /// Reads that have no timestamp.
@@ -56,7 +56,7 @@ pub struct Concurrency {
     locked: AtomicU64,
     locks: Mutex<Locks>,
     /// For each region, the term and epoch version for which `max_ts` is known to cover all earlier reads.
-    synced: Mutex<BTreeMap<RegionId, Reign>>,
+    synced: Mutex<BTreeMap<RegionId, LeadershipPeriod>>,
 }
 
 #[derive(Default)]
@@ -73,7 +73,7 @@ const NO_TURN: u64 = u64::MAX;
 
 /// A period in which one leader has served an unchanged key range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Reign {
+pub struct LeadershipPeriod {
     /// The leader's term.
     pub term: Term,
     /// The region's epoch version, which changes with its boundaries.
@@ -102,7 +102,7 @@ impl InFlight {
     }
 }
 
-impl Concurrency {
+impl ConcurrencyManager {
     /// Raises `max_ts` to `ts`. Call it before reading a snapshot at `ts`.
     pub fn raise(&self, ts: Timestamp) {
         self.max_ts.fetch_max(ts.0, Ordering::SeqCst);
@@ -113,7 +113,8 @@ impl Concurrency {
         Timestamp(self.max_ts.load(Ordering::SeqCst))
     }
 
-    /// A write in flight on one of `keys` that may commit at or below `read_ts`. Call after [`Concurrency::raise`].
+    /// A write in flight on one of `keys` that may commit at or below `read_ts`. Call after
+    /// [`ConcurrencyManager::raise`].
     pub fn in_flight_on<'a>(&self, keys: impl IntoIterator<Item = &'a Bytes>, read_ts: Timestamp) -> Option<InFlight> {
         if self.locked.load(Ordering::SeqCst) == 0 {
             return None;
@@ -133,7 +134,7 @@ impl Concurrency {
     }
 
     /// Returns an in-flight write in `range` that chose its commit timestamp earlier than `chosen`, and at or below it.
-    pub fn in_flight_before(&self, chosen: Chosen, range: &KeyRange) -> Option<InFlight> {
+    pub fn in_flight_before(&self, chosen: ChosenCommitTs, range: &KeyRange) -> Option<InFlight> {
         self.find(range, |lock| lock.turn < chosen.turn && lock.commit_ts <= chosen.commit_ts)
     }
 
@@ -160,7 +161,7 @@ impl Concurrency {
     }
 
     /// Publishes in-memory locks on `keys`, whose latches the caller holds. Dropping the result removes them.
-    pub fn publish(self: &Arc<Self>, keys: Vec<Bytes>, start_ts: Timestamp) -> Published {
+    pub fn publish(self: &Arc<Self>, keys: Vec<Bytes>, start_ts: Timestamp) -> MemoryLockGuard {
         let mut locks = self.locks.lock();
         let (sender, done) = watch::channel(());
         for key in &keys {
@@ -169,21 +170,22 @@ impl Concurrency {
             assert!(before.is_none(), "two writes in flight on one key: latches do not hold");
         }
         self.locked.fetch_add(keys.len() as u64, Ordering::SeqCst);
-        Published { concurrency: self.clone(), keys, _done: sender }
+        MemoryLockGuard { concurrency: self.clone(), keys, _done: sender }
     }
 
-    /// Whether `max_ts` covers all reads before `reign`.
-    pub fn is_synced(&self, region: RegionId, reign: Reign) -> bool {
-        self.synced.lock().get(&region) == Some(&reign)
+    /// Whether `max_ts` covers all reads before `leadership`.
+    pub fn is_synced(&self, region: RegionId, leadership: LeadershipPeriod) -> bool {
+        self.synced.lock().get(&region) == Some(&leadership)
     }
 
-    /// Makes `max_ts` cover all reads before `reign`. `fresh` must have been issued by PD after `reign` began.
-    pub fn sync(&self, region: RegionId, reign: Reign, fresh: Timestamp) {
+    /// Makes `max_ts` cover all reads before `leadership`. `fresh` must have been issued by PD after `leadership`
+    /// began.
+    pub fn sync(&self, region: RegionId, leadership: LeadershipPeriod, fresh: Timestamp) {
         self.raise(fresh);
         self.newest.name_life(fresh);
         let mut synced = self.synced.lock();
         let known = synced.entry(region).or_default();
-        *known = (*known).max(reign);
+        *known = (*known).max(leadership);
     }
 }
 
@@ -199,20 +201,20 @@ impl MemoryLock {
 
 /// A commit timestamp, and when it was chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Chosen {
+pub struct ChosenCommitTs {
     /// The commit timestamp.
     pub commit_ts: Timestamp,
     turn: u64,
 }
 
 /// A write in flight; while this lives, reads above its commit timestamp wait for it.
-pub struct Published {
-    concurrency: Arc<Concurrency>,
+pub struct MemoryLockGuard {
+    concurrency: Arc<ConcurrencyManager>,
     keys: Vec<Bytes>,
     _done: watch::Sender<()>,
 }
 
-impl Published {
+impl MemoryLockGuard {
     /// Returns whether the newest version of one of the write's keys was read since this store reported `known`. Later
     /// such reads wait for the write.
     pub fn was_read_since(&self, known: Option<wire::NewestReads>) -> bool {
@@ -229,7 +231,7 @@ impl Published {
 
     /// Like `choose_commit_ts`, for a transaction with reads: no later commit chooses a lower timestamp. `floor` must
     /// have been issued by PD.
-    pub fn choose_as_reader(&self, floor: Timestamp) -> Chosen {
+    pub fn choose_as_reader(&self, floor: Timestamp) -> ChosenCommitTs {
         let mut locks = self.concurrency.locks.lock();
         let before = self.concurrency.max_ts().max(floor);
         // Raise `max_ts` to `before`, not to the commit timestamp: repeated commits would otherwise climb above what PD
@@ -237,7 +239,7 @@ impl Published {
         self.concurrency.raise(before);
         let commit_ts = before.next();
         locks.chosen_by_reader = locks.chosen_by_reader.max(commit_ts);
-        Chosen { commit_ts, turn: self.promise(&mut locks, commit_ts) }
+        ChosenCommitTs { commit_ts, turn: self.promise(&mut locks, commit_ts) }
     }
 
     /// Tries to use `commit_ts`, at which only this transaction has announced a read. Returns `false` if a later read
@@ -262,7 +264,7 @@ impl Published {
     }
 }
 
-impl Drop for Published {
+impl Drop for MemoryLockGuard {
     fn drop(&mut self) {
         let mut locks = self.concurrency.locks.lock();
         for key in &self.keys {
@@ -284,7 +286,7 @@ mod tests {
 
     #[test]
     fn a_write_lands_above_every_read_announced_before_it_chose() {
-        let shared = Arc::new(Concurrency::default());
+        let shared = Arc::new(ConcurrencyManager::default());
         shared.raise(Timestamp(50));
         let write = shared.publish(vec![key("a")], Timestamp(10));
         // The write could still commit at 11, so a read at 60 waits. The read raises max_ts before it checks for locks.
@@ -298,7 +300,7 @@ mod tests {
 
     #[test]
     fn of_two_that_write_what_the_other_reads_one_waits() {
-        let shared = Arc::new(Concurrency::default());
+        let shared = Arc::new(ConcurrencyManager::default());
         shared.raise(Timestamp(50));
         let (a, b) = (shared.publish(vec![key("a")], Timestamp(10)), shared.publish(vec![key("b")], Timestamp(11)));
         let (first, second) = (b.choose_as_reader(Timestamp(20)), a.choose_as_reader(Timestamp(20)));
@@ -311,7 +313,7 @@ mod tests {
 
     #[test]
     fn nobody_commits_below_one_that_has_read() {
-        let shared = Arc::new(Concurrency::default());
+        let shared = Arc::new(ConcurrencyManager::default());
         shared.raise(Timestamp(50));
         let reader = shared.publish(vec![key("a")], Timestamp(10)).choose_as_reader(Timestamp(20));
         let (plain, exact) =
@@ -323,7 +325,7 @@ mod tests {
 
     #[test]
     fn a_read_of_the_newest_version_waits_or_leaves_a_note() {
-        let shared = Arc::new(Concurrency::default());
+        let shared = Arc::new(ConcurrencyManager::default());
         let early = shared.publish(vec![key("a")], Timestamp(10));
         assert!(!early.was_read_since(None));
         early.choose_commit_ts(Timestamp(10));
@@ -334,7 +336,7 @@ mod tests {
 
     #[test]
     fn a_given_timestamp_is_taken_unless_somebody_has_read_later() {
-        let shared = Arc::new(Concurrency::default());
+        let shared = Arc::new(ConcurrencyManager::default());
         shared.raise(Timestamp(50));
         let write = shared.publish(vec![key("a")], Timestamp(10));
         assert!(!write.take_commit_ts(Timestamp(49)));
@@ -346,7 +348,7 @@ mod tests {
 
     #[test]
     fn a_reader_that_waits_is_woken_when_the_write_is_done() {
-        let shared = Arc::new(Concurrency::default());
+        let shared = Arc::new(ConcurrencyManager::default());
         let write = shared.publish(vec![key("a")], Timestamp(10));
         let waiting = shared.in_flight_on([&key("a")], Timestamp(10)).unwrap();
         let mut done = Box::pin(waiting.done());
@@ -358,12 +360,12 @@ mod tests {
 
     #[test]
     fn a_reign_is_synced_once_and_older_ones_do_not_undo_it() {
-        let shared = Concurrency::default();
-        let reign = |term, version| Reign { term: Term(term), version };
-        assert!(!shared.is_synced(RegionId(2), reign(5, 1)));
-        shared.sync(RegionId(2), reign(5, 1), Timestamp(100));
-        shared.sync(RegionId(2), reign(4, 1), Timestamp(90));
-        assert!(shared.is_synced(RegionId(2), reign(5, 1)) && shared.max_ts() == Timestamp(100));
-        assert!(!shared.is_synced(RegionId(2), reign(5, 2)), "it has other keys");
+        let shared = ConcurrencyManager::default();
+        let leadership = |term, version| LeadershipPeriod { term: Term(term), version };
+        assert!(!shared.is_synced(RegionId(2), leadership(5, 1)));
+        shared.sync(RegionId(2), leadership(5, 1), Timestamp(100));
+        shared.sync(RegionId(2), leadership(4, 1), Timestamp(90));
+        assert!(shared.is_synced(RegionId(2), leadership(5, 1)) && shared.max_ts() == Timestamp(100));
+        assert!(!shared.is_synced(RegionId(2), leadership(5, 2)), "it has other keys");
     }
 }

@@ -28,7 +28,7 @@ use std::{
 use proto::{Timestamp, wire};
 use raftstore::Instant;
 
-use crate::row_locks::Wait;
+use crate::row_locks::WaitEdge;
 
 /// The interval of a store's reports while it has waiters. A deadlock across two stores is found within two or three
 /// intervals.
@@ -53,12 +53,12 @@ pub struct Deadlock {
     /// queue.
     pub victim: Timestamp,
     /// The waits, starting with the victim's. Each one waits for the waiter of the next.
-    pub cycle: Vec<Wait>,
+    pub cycle: Vec<WaitEdge>,
 }
 
 impl Deadlock {
     /// Returns the wait that reordering its queue would end, if there is one.
-    pub fn soft_wait(&self) -> Option<&Wait> {
+    pub fn soft_wait(&self) -> Option<&WaitEdge> {
         self.cycle.first().filter(|wait| wait.soft)
     }
 }
@@ -74,21 +74,21 @@ pub struct Detector {
 #[derive(Debug)]
 struct Report {
     heard: Instant,
-    waits: BTreeMap<Wait, Seen>,
+    waits: BTreeMap<WaitEdge, ReportSpan>,
 }
 
 /// The sequence numbers of the first and the last report that had a wait.
 #[derive(Clone, Copy, Debug)]
-struct Seen {
+struct ReportSpan {
     first: u64,
     last: u64,
 }
 
-type Edge<'a> = (&'a Wait, Seen);
+type Edge<'a> = (&'a WaitEdge, ReportSpan);
 
 impl Detector {
     /// Replaces a store's waits with `waits`. Returns the deadlocks whose victim waits at that store.
-    pub fn report(&mut self, store: u64, waits: Vec<Wait>, now: Instant) -> Vec<Deadlock> {
+    pub fn report(&mut self, store: u64, waits: Vec<WaitEdge>, now: Instant) -> Vec<Deadlock> {
         self.count += 1;
         let count = self.count;
         let before = self.reports.remove(&store).map(|report| report.waits).unwrap_or_default();
@@ -96,7 +96,8 @@ impl Detector {
         if waits.is_empty() {
             return Vec::new();
         }
-        let seen = |wait: &Wait| Seen { first: before.get(wait).map_or(count, |seen| seen.first), last: count };
+        let seen =
+            |wait: &WaitEdge| ReportSpan { first: before.get(wait).map_or(count, |seen| seen.first), last: count };
         let waits = waits.into_iter().take(MAX_WAITS).map(|wait| (wait.clone(), seen(&wait))).collect();
         self.reports.insert(store, Report { heard: now, waits });
         self.deadlocks(store)
@@ -185,11 +186,11 @@ fn cycle_of(graph: &BTreeMap<Timestamp, Vec<Edge<'_>>>, victim: Timestamp) -> Op
 
 /// Removes the waits between twins from a cycle, and rotates it to its first soft wait if it has one. Returns `None` if
 /// no other waits remain.
-fn between_clients(mut cycle: Vec<Wait>) -> Option<Deadlock> {
+fn between_clients(mut cycle: Vec<WaitEdge>) -> Option<Deadlock> {
     let soft = cycle.iter().position(|wait| wait.soft);
     let first = soft.or_else(|| cycle.iter().position(|wait| !wait.key.is_empty()))?;
     cycle.rotate_left(first);
-    let mut waits: Vec<Wait> = Vec::with_capacity(cycle.len());
+    let mut waits: Vec<WaitEdge> = Vec::with_capacity(cycle.len());
     for wait in cycle {
         match waits.last_mut() {
             Some(last) if wait.key.is_empty() => last.holder = wait.holder,
@@ -206,8 +207,8 @@ fn is_real(cycle: &[Edge<'_>]) -> bool {
     closed <= confirmed
 }
 
-impl From<Wait> for wire::RowWait {
-    fn from(wait: Wait) -> Self {
+impl From<WaitEdge> for wire::RowWait {
+    fn from(wait: WaitEdge) -> Self {
         wire::RowWait {
             waiter: wait.waiter.0,
             holder: wait.holder.0,
@@ -218,9 +219,9 @@ impl From<Wait> for wire::RowWait {
     }
 }
 
-impl From<wire::RowWait> for Wait {
+impl From<wire::RowWait> for WaitEdge {
     fn from(wait: wire::RowWait) -> Self {
-        Wait {
+        WaitEdge {
             waiter: Timestamp(wait.waiter),
             holder: Timestamp(wait.holder),
             key: wait.key,
@@ -238,7 +239,7 @@ impl From<Deadlock> for wire::Deadlock {
 
 impl From<wire::Deadlock> for Deadlock {
     fn from(deadlock: wire::Deadlock) -> Self {
-        let cycle: Vec<Wait> = deadlock.cycle.into_iter().map(Into::into).collect();
+        let cycle: Vec<WaitEdge> = deadlock.cycle.into_iter().map(Into::into).collect();
         Deadlock { victim: cycle.first().map_or(Timestamp::ZERO, |wait| wait.waiter), cycle }
     }
 }

@@ -15,7 +15,7 @@ use proto::{
 };
 use raftstore::MonotonicClock;
 
-use crate::{deadlock::Deadlock, row_locks::Wait};
+use crate::{deadlock::Deadlock, row_locks::WaitEdge};
 
 /// The failure of a call that got no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -92,7 +92,7 @@ pub trait Pd: Send + Sync + 'static {
     async fn operator(&self, id: u64) -> Result<Option<OperatorStatus>, PdError>;
     /// Reports all row lock waits of this node's store, and returns the deadlocks whose victim waits there. Retries
     /// only briefly, because lasting waits are reported again.
-    async fn report_waits(&self, waits: Vec<Wait>) -> Result<Vec<Deadlock>, PdError>;
+    async fn report_waits(&self, waits: Vec<WaitEdge>) -> Result<Vec<Deadlock>, PdError>;
     /// Acknowledges a catalog version and renews the gateway's lease.
     /// Waits up to `wait` for a version newer than `acknowledged`.
     async fn catalog_lease(
@@ -178,7 +178,7 @@ pub trait ScanSink: Send {
 
 /// Handles requests to this node's SQL gateway. The SQL layer implements it, and `server` wires it up.
 #[async_trait]
-pub trait GatewayDoor: Send + Sync + 'static {
+pub trait GatewayService: Send + Sync + 'static {
     /// Answers a request from any gateway, including this node's own.
     async fn call(&self, request: GatewayRequest) -> GatewayResponse;
 }

@@ -90,7 +90,7 @@ impl From<crate::PdError> for Error {
 }
 
 /// A key error from a store, split into the cases that the client handles itself and final errors.
-pub(crate) enum Refusal {
+pub(crate) enum KeyErrorClass {
     /// A lock blocks the request. Resolve it or wait, then retry.
     Locked(LockRecord),
     /// The commit timestamp must be at least this.
@@ -101,12 +101,12 @@ pub(crate) enum Refusal {
     Error(Error),
 }
 
-impl From<KeyError> for Refusal {
+impl From<KeyError> for KeyErrorClass {
     fn from(e: KeyError) -> Self {
-        Refusal::Error(match e.kind {
-            Some(Kind::Locked(lock)) => return Refusal::Locked(lock),
-            Some(Kind::CommitTsTooLow(low)) => return Refusal::CommitTsTooLow(Timestamp(low.min_commit_ts)),
-            Some(Kind::TxnNotFound(_)) => return Refusal::TxnNotFound,
+        KeyErrorClass::Error(match e.kind {
+            Some(Kind::Locked(lock)) => return KeyErrorClass::Locked(lock),
+            Some(Kind::CommitTsTooLow(low)) => return KeyErrorClass::CommitTsTooLow(Timestamp(low.min_commit_ts)),
+            Some(Kind::TxnNotFound(_)) => return KeyErrorClass::TxnNotFound,
             Some(Kind::Conflict(c)) => Error::Conflict { key: c.key },
             Some(Kind::ReadConflict(c)) => Error::ReadConflict { key: c.key },
             Some(Kind::AlreadyExists(c)) => Error::AlreadyExists { key: c.key },

@@ -20,7 +20,7 @@ use raftstore::engine::Snapshot;
 use crate::{
     codec,
     mvcc::{
-        Fault, Version, WriteKind,
+        MvccError, Version, WriteKind,
         lock::{LockCfRecord, decode, is_rollback},
     },
 };
@@ -45,7 +45,7 @@ pub struct Page {
 
 /// A scan for garbage among the versions of a range.
 #[derive(Debug)]
-pub struct Sweep {
+pub struct GcSweep {
     safe_point: Timestamp,
     /// A planted bug for tests: deletes delete markers before the versions that they hide.
     marker_first: bool,
@@ -60,10 +60,10 @@ pub struct Sweep {
     next_garbage: Option<Timestamp>,
 }
 
-impl Sweep {
+impl GcSweep {
     /// Creates a sweep that finds the garbage at `safe_point`.
     pub fn new(safe_point: Timestamp) -> Self {
-        Sweep {
+        GcSweep {
             safe_point,
             marker_first: false,
             key: Vec::new(),
@@ -88,7 +88,13 @@ impl Sweep {
     }
 
     /// Continues the sweep over the engine keys `from..end`. An empty `end` means unbounded.
-    pub fn page(&mut self, snapshot: &dyn Snapshot, from: &[u8], end: &[u8], limit: PageLimit) -> Result<Page, Fault> {
+    pub fn page(
+        &mut self,
+        snapshot: &dyn Snapshot,
+        from: &[u8],
+        end: &[u8],
+        limit: PageLimit,
+    ) -> Result<Page, MvccError> {
         let mut page = Page::default();
         let mut cursor = snapshot.cursor(Cf::Data, from, end);
         let mut stands = cursor.seek_to_first()?;
@@ -106,9 +112,9 @@ impl Sweep {
         Ok(page)
     }
 
-    fn version(&mut self, at: &[u8], record: &[u8], goes: &mut Vec<(Cf, Bytes)>) -> Result<(), Fault> {
+    fn version(&mut self, at: &[u8], record: &[u8], goes: &mut Vec<(Cf, Bytes)>) -> Result<(), MvccError> {
         let Some((user, commit_ts)) = codec::split_versioned(at) else {
-            return Err(Fault::corrupt(at, "too short for a versioned key"));
+            return Err(MvccError::corrupt(at, "too short for a versioned key"));
         };
         if self.key != user {
             self.end_key(goes);
@@ -162,7 +168,7 @@ pub fn rollbacks(
     end: &[u8],
     safe_point: Timestamp,
     limit: PageLimit,
-) -> Result<(Page, Option<Timestamp>), Fault> {
+) -> Result<(Page, Option<Timestamp>), MvccError> {
     let (mut page, mut stay) = (Page::default(), None::<Timestamp>);
     let mut cursor = snapshot.cursor(Cf::Lock, from, end);
     let mut stands = cursor.seek_to_first()?;
@@ -175,14 +181,14 @@ pub fn rollbacks(
         seen += 1;
         if is_rollback(cursor.value()) {
             let Some((_, start_ts)) = codec::split_versioned(cursor.key()) else {
-                return Err(Fault::corrupt(cursor.key(), "too short for a rollback record"));
+                return Err(MvccError::corrupt(cursor.key(), "too short for a rollback record"));
             };
             match start_ts < safe_point {
                 true => page.goes.push((Cf::Lock, Bytes::copy_from_slice(cursor.key()))),
                 false => stay = Some(stay.map_or(start_ts, |known| known.min(start_ts))),
             }
         } else if let LockCfRecord::Rollback = decode(cursor.key(), cursor.value())? {
-            return Err(Fault::corrupt(cursor.key(), "a rollback record of two forms"));
+            return Err(MvccError::corrupt(cursor.key(), "a rollback record of two forms"));
         }
         stands = cursor.next()?;
     }
@@ -196,7 +202,7 @@ mod tests {
     use raftstore::engine::{Engine, WriteBatch, WriteOp, memory::MemoryEngine};
 
     use crate::mvcc::{
-        Reader, Seen, lock,
+        BypassedLocks, Reader, lock,
         scan::{PageEnd, ScanSpec, scan_page},
         version::record,
     };
@@ -235,7 +241,8 @@ mod tests {
                     rows.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
                     Ok(())
                 };
-                let (end, _) = scan_page(&*snapshot, &KeyRange::default(), spec, &Seen::default(), row).unwrap();
+                let (end, _) =
+                    scan_page(&*snapshot, &KeyRange::default(), spec, &BypassedLocks::default(), row).unwrap();
                 assert_eq!(end, PageEnd::Done);
                 rows.sort();
                 rows
@@ -267,7 +274,7 @@ mod tests {
     }
 
     /// Collects garbage in pages of `size`, and calls `check` after each deleted record.
-    fn collect(engine: &MemoryEngine, mut sweep: Sweep, size: usize, check: impl Fn()) -> Option<Timestamp> {
+    fn collect(engine: &MemoryEngine, mut sweep: GcSweep, size: usize, check: impl Fn()) -> Option<Timestamp> {
         let mut from = Bytes::new();
         loop {
             let limit = PageLimit { records: size, goes: size };
@@ -292,15 +299,15 @@ mod tests {
         fn nobody_at_or_above_the_safe_point_sees_a_difference(writes in writes(), safe_point in 1..HORIZON, size in 1usize..5) {
             let engine = filled(&writes);
             let before = seen(&engine, safe_point);
-            let sweep = Sweep::new(Timestamp(safe_point));
+            let sweep = GcSweep::new(Timestamp(safe_point));
             let next = collect(&engine, sweep, size, || assert_eq!(before, seen(&engine, safe_point)));
             // No garbage is left at this safe point, and new garbage appears exactly at `next_garbage`.
             let left = count(&engine);
-            collect(&engine, Sweep::new(Timestamp(safe_point)), size, || panic!("something was left"));
+            collect(&engine, GcSweep::new(Timestamp(safe_point)), size, || panic!("something was left"));
             let until = next.map_or(HORIZON, |ts| ts.0 - 1).max(safe_point);
-            collect(&engine, Sweep::new(Timestamp(until)), size, || panic!("something goes before it was promised"));
+            collect(&engine, GcSweep::new(Timestamp(until)), size, || panic!("something goes before it was promised"));
             if let Some(ts) = next {
-                collect(&engine, Sweep::new(ts), size, || ());
+                collect(&engine, GcSweep::new(ts), size, || ());
                 prop_assert!(count(&engine) < left);
             }
         }
@@ -309,7 +316,7 @@ mod tests {
         fn in_the_end_the_values_are_left(writes in writes(), size in 1usize..5) {
             let engine = filled(&writes);
             let values = seen(&engine, HORIZON)[0].len();
-            collect(&engine, Sweep::new(Timestamp(HORIZON)), size, || ());
+            collect(&engine, GcSweep::new(Timestamp(HORIZON)), size, || ());
             prop_assert_eq!(count(&engine), values);
         }
     }
@@ -319,7 +326,7 @@ mod tests {
         let engine = filled(&[(0, 3, 0), (0, 5, 1)]);
         let before = seen(&engine, 5);
         let differs = std::cell::Cell::new(false);
-        let sweep = Sweep::new(Timestamp(5)).markers_first(true);
+        let sweep = GcSweep::new(Timestamp(5)).markers_first(true);
         collect(&engine, sweep, 9, || differs.set(differs.get() || before != seen(&engine, 5)));
         assert!(differs.get());
     }

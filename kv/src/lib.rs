@@ -32,7 +32,7 @@
 //!   read them from there. Writes carry generations, so that ROLLBACK TO can drop some. The client remembers ranges
 //!   instead of keys, and resolves the locks by range. Readers do not wait for such locks: they push the commit
 //!   timestamp above their snapshot ([`client`], `spill.rs`; [`mvcc::spilled`]).
-//! - **Serializable transactions** record their reads ([`client`], `reads.rs`). At COMMIT they take a timestamp from
+//! - **Serializable transactions** record their reads ([`client`], `read_set.rs`). At COMMIT they take a timestamp from
 //!   PD, the leaders validate that the reads are unchanged at that timestamp ([`txn`], `validate.rs`), and the writes
 //!   commit at exactly that timestamp. So each transaction appears to happen at one instant between its start and its
 //!   end. If reads and writes are in one region, the 1PC also validates. Read-only transactions need no validation. If
@@ -45,8 +45,8 @@
 //!   otherwise waits. After the TTL (by PD's time) it ends the transaction: it rolls it back, or commits it if it is an
 //!   async commit with all locks written ([`txn`]).
 //! - **Historical reads** are served by any replica that has all commits up to the read's timestamp. Leaders publish
-//!   such a timestamp every half second, one second behind PD's time ([`service`], `past.rs`), and clients ask their
-//!   own node's store first ([`client`], `near.rs`).
+//!   such a timestamp every half second, one second behind PD's time ([`service`], `follower_read.rs`), and clients ask
+//!   their own node's store first ([`client`], `follower_read.rs`).
 //! - **Garbage collection**: every store refuses reads and prewrites below PD's safe point. Then the locks below it are
 //!   resolved, and obsolete versions are deleted through the Raft log ([`gc`]). Each client reports its oldest
 //!   transaction, which holds the safe point back.
@@ -56,7 +56,7 @@
 //!   learnt before the deadline, it is reported as unknown, never as a failure ([`client::committer`]).
 //!
 //! These modules are pure (no clock, no lock, no `async`): [`blocks`], [`row_cache`], [`codec`], [`mvcc`], [`txn`],
-//! [`gc`], [`latch`], [`row_locks`], [`deadlock`], [`client::region_map`], [`client::committer`], `client::reads`.
+//! [`gc`], [`latch`], [`row_locks`], [`deadlock`], [`client::region_map`], [`client::committer`], `client::read_set`.
 //! [`Service`] and [`Client`] do the waiting and sending for them.
 //!
 //! This crate knows nothing of SQL rows or tables, and opens no sockets.
@@ -81,8 +81,8 @@ mod packed;
 pub mod planted;
 pub mod row_cache;
 pub mod row_locks;
-mod run;
 pub mod service;
+mod sorted_run;
 pub mod space;
 pub mod store;
 mod tickets;
@@ -90,11 +90,11 @@ pub mod txn;
 
 pub use blocks::BlockLimits;
 pub use client::{
-    COMMIT_MEMORY, Client, ClientConfig, CommitBound, CommitOptions, DetachedRows, Floor, LockPlace, LockRelease,
-    LockedRow, OnLocked, OwnChange, Page, RegionRoute, ReinsertedKey, RoundTrips, RowFate, RowLock, Savepoint, Scan,
-    ScanOptions, SpanOptions, SpanPage, SubstituteSnapshot, Tickets, Twin, Txn,
+    COMMIT_MEMORY, Client, ClientConfig, CommitBound, CommitOptions, CommitTsFloor, DetachedRows, LockPlace,
+    LockRelease, LockedRow, OnLocked, OwnChange, Page, PairedTxnId, RegionRoute, ReinsertedKey, RoundTrips, RowLock,
+    RowStatus, Savepoint, Scan, ScanOptions, SpanOptions, SpanPage, SubstituteSnapshot, Tickets, Txn,
 };
-pub use driver::{Clock, GatewayDoor, Pd, PdError, Reply, Rpc, RpcError, ScanChunk, ScanSink, Spawn, StoreScan};
+pub use driver::{Clock, GatewayService, Pd, PdError, Reply, Rpc, RpcError, ScanChunk, ScanSink, Spawn, StoreScan};
 pub use error::Error;
 pub use flow_control::Replication;
 pub use jobs::{Job, JobKind, JobScheduler};
@@ -103,7 +103,7 @@ pub use proto::wire::RowLockMode;
 /// Monotonic time, with which the SQL layer measures its leases and timeouts.
 pub use raftstore::{Instant, MonotonicClock};
 pub use row_cache::{RowCacheLimits, SHORT_SCAN_ROWS};
-pub use run::{Rows, Run};
-pub use service::{CacheLimits, PastReads, Quiesced, Service};
-pub use space::{SpaceError, Spaces};
+pub use service::{CacheLimits, FollowerReads, QuiesceGuard, Service};
+pub use sorted_run::{SortedRun, SortedRunBuilder};
+pub use space::{Namespaces, SpaceError};
 pub use store::RegionStore;

@@ -76,16 +76,16 @@ pub enum Planted {
 
 /// The bug planted in a client or a service, if any.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Plant {
+pub struct PlantedSlot {
     #[cfg(feature = "planted-bugs")]
     bug: Option<Planted>,
 }
 
-impl Plant {
+impl PlantedSlot {
     /// Plants `bug`.
     #[cfg(feature = "planted-bugs")]
     pub fn of(bug: Planted) -> Self {
-        Plant { bug: Some(bug) }
+        PlantedSlot { bug: Some(bug) }
     }
 
     #[cfg(feature = "planted-bugs")]

@@ -18,7 +18,7 @@ const MAX_KEYS: usize = 10_000;
 
 /// The tickets of one version.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Stock {
+pub(crate) struct TicketStock {
     pub(crate) commit_ts: Timestamp,
     pub(crate) tag: u64,
     pub(crate) left: u64,
@@ -27,13 +27,13 @@ pub(crate) struct Stock {
 /// The tickets of one store.
 #[derive(Debug, Default)]
 pub(crate) struct TicketTable {
-    stocks: BTreeMap<Bytes, Stock>,
+    stocks: BTreeMap<Bytes, TicketStock>,
     /// The newest version whose tickets were dropped. Deposits up to it are ignored, because they may be duplicates.
     forgotten: Timestamp,
 }
 
 impl TicketTable {
-    pub(crate) fn deposit(&mut self, key: &[u8], stock: Stock) {
+    pub(crate) fn deposit(&mut self, key: &[u8], stock: TicketStock) {
         if self.stocks.len() >= MAX_KEYS {
             let versions = std::mem::take(&mut self.stocks).into_values().map(|stock| stock.commit_ts);
             self.forgotten = versions.fold(self.forgotten, Timestamp::max);
@@ -61,7 +61,7 @@ mod tests {
 
     #[test]
     fn no_ticket_is_given_twice_or_for_another_version() {
-        let (mut table, stock) = (TicketTable::default(), Stock { commit_ts: Timestamp(5), tag: 1, left: 3 });
+        let (mut table, stock) = (TicketTable::default(), TicketStock { commit_ts: Timestamp(5), tag: 1, left: 3 });
         table.deposit(b"k", stock);
         assert_eq!([(6, 1), (5, 2), (5, 1)].map(|(ts, tag)| table.take(b"k", Timestamp(ts), tag, 2)), [0, 0, 3]);
         table.deposit(b"k", stock);

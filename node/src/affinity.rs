@@ -67,7 +67,7 @@ pub enum Majority {
 
 /// Counts the short requests of one region during one leadership.
 #[derive(Default)]
-pub struct Tally {
+pub struct AffinityCounter {
     /// The rule that decides the affinity.
     pub majority: Majority,
     window: Window,
@@ -109,7 +109,7 @@ impl Window {
     }
 }
 
-impl Tally {
+impl AffinityCounter {
     /// Counts a request. The affinity is decided once a window has as many requests as `least_per_s` gives in
     /// [`WINDOW`]. Returns true if it has changed and should be reported to PD now.
     pub fn count(&mut self, now: Instant, request: &Request<'_>, least_per_s: u64) -> bool {
@@ -157,7 +157,7 @@ mod tests {
     }
 
     /// Counts one window from second `from` on, with `counts` requests from the gateways 1, 2, …
-    fn window(tally: &mut Tally, from: u64, counts: &[u64]) -> bool {
+    fn window(tally: &mut AffinityCounter, from: u64, counts: &[u64]) -> bool {
         let request = |gateway, count| Request { gateway: StoreId(gateway), count, commit: None };
         (1..).zip(counts).for_each(|(gateway, count)| assert!(!tally.count(at(from), &request(gateway, *count), 10)));
         tally.count(at(from + 3), &request(1, 0), 10)
@@ -165,8 +165,9 @@ mod tests {
 
     #[test]
     fn a_gateway_needs_two_thirds_of_enough_requests() {
-        let mut tally = Tally::default();
-        let gateway = |tally: &mut Tally, second| tally.affinity(at(second), Term(5)).map(|known| known.gateway_store);
+        let mut tally = AffinityCounter::default();
+        let gateway =
+            |tally: &mut AffinityCounter, second| tally.affinity(at(second), Term(5)).map(|known| known.gateway_store);
         assert!(!window(&mut tally, 0, &[0, 29]));
         assert_eq!(gateway(&mut tally, 3), None);
         assert!(
@@ -186,7 +187,7 @@ mod tests {
     #[test]
     fn a_relative_majority_needs_a_clear_lead() {
         for (counts, gateway) in [([30, 45, 15], 2), ([40, 45, 15], 0)] {
-            let mut tally = Tally { majority: Majority::Relative, ..Tally::default() };
+            let mut tally = AffinityCounter { majority: Majority::Relative, ..AffinityCounter::default() };
             assert!(window(&mut tally, 0, &counts));
             assert_eq!(tally.affinity(at(3), Term(1)).unwrap().gateway_store, gateway);
         }
@@ -196,7 +197,7 @@ mod tests {
     fn a_single_busy_gateway_decides_the_first_affinity_early() {
         let request = |gateway, count| Request { gateway: StoreId(gateway), count, commit: None };
         for (first, count, is_news) in [(2, 149, true), (2, 148, false), (1, 1000, false)] {
-            let mut tally = Tally::default();
+            let mut tally = AffinityCounter::default();
             assert!(!tally.count(at(0), &request(first, 1), 10));
             assert_eq!(tally.count(at(1), &request(2, count), 10), is_news);
             assert!(
@@ -210,7 +211,7 @@ mod tests {
     fn primaries_are_reported_when_most_commits_span_regions() {
         let primary = Bytes::from("a");
         for (here, reported) in [(20, PRIMARIES), (21, 0)] {
-            let mut tally = Tally::default();
+            let mut tally = AffinityCounter::default();
             let commits = (0..20).map(|_| Commit::Spanning(&primary)).chain((0..here).map(|_| Commit::Here));
             for commit in commits {
                 tally.count(at(0), &Request { gateway: StoreId(1), count: 1, commit: Some(commit) }, 1);

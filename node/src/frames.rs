@@ -25,20 +25,20 @@ pub struct Sender {
 }
 
 /// The `Transport` of `raftstore`: resolves store ids to addresses, and adds the sender's identity.
-pub struct Envelopes {
+pub struct FrameTransport {
     sender: Sender,
     book: Arc<AddressBook>,
     frames: Arc<dyn FrameSender>,
 }
 
-impl Envelopes {
+impl FrameTransport {
     /// Creates the transport of `sender`.
     pub fn new(sender: Sender, book: Arc<AddressBook>, frames: Arc<dyn FrameSender>) -> Self {
-        Envelopes { sender, book, frames }
+        FrameTransport { sender, book, frames }
     }
 }
 
-impl Transport for Envelopes {
+impl Transport for FrameTransport {
     fn send(&self, to: StoreId, messages: Vec<RaftMessage>) {
         // A store without an address has lost its data directory, so drop its messages.
         let Some(address) = self.book.address(to) else { return };
@@ -73,28 +73,28 @@ impl Transport for Envelopes {
 }
 
 /// The cluster, sender and receiver that an incoming frame or snapshot claims.
-pub struct Claim<'a> {
+pub struct ClaimedRoute<'a> {
     cluster: u64,
     from: u64,
     uuid: &'a Bytes,
     to: u64,
 }
 
-impl<'a> From<&'a RaftFrame> for Claim<'a> {
+impl<'a> From<&'a RaftFrame> for ClaimedRoute<'a> {
     fn from(frame: &'a RaftFrame) -> Self {
-        Claim { cluster: frame.cluster_id, from: frame.from_store, uuid: &frame.from_uuid, to: frame.to_store }
+        ClaimedRoute { cluster: frame.cluster_id, from: frame.from_store, uuid: &frame.from_uuid, to: frame.to_store }
     }
 }
 
-impl<'a> From<&'a SnapshotHead> for Claim<'a> {
+impl<'a> From<&'a SnapshotHead> for ClaimedRoute<'a> {
     fn from(head: &'a SnapshotHead) -> Self {
-        Claim { cluster: head.cluster_id, from: head.from_store, uuid: &head.from_uuid, to: head.to_store }
+        ClaimedRoute { cluster: head.cluster_id, from: head.from_store, uuid: &head.from_uuid, to: head.to_store }
     }
 }
 
 /// Returns the reason to refuse a frame that names another cluster, another receiver or the wrong data directory.
-pub fn refusal<'a>(me: &Sender, book: &AddressBook, said: impl Into<Claim<'a>>) -> Option<String> {
-    let Claim { cluster, from, uuid, to } = said.into();
+pub fn refusal<'a>(me: &Sender, book: &AddressBook, said: impl Into<ClaimedRoute<'a>>) -> Option<String> {
+    let ClaimedRoute { cluster, from, uuid, to } = said.into();
     if cluster != me.cluster.0 {
         return Some(format!("Raft frame of cluster {cluster:x}, this node belongs to {:x}", me.cluster.0));
     }

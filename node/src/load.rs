@@ -18,7 +18,7 @@ use proto::{
 use raftstore::Instant;
 
 use crate::{
-    affinity::{self, Commit, Tally},
+    affinity::{self, AffinityCounter, Commit},
     split_keys::Sample,
 };
 
@@ -50,7 +50,7 @@ struct Meter {
     samples: VecDeque<Sample>,
     /// The number of requests that had a key.
     keyed: u64,
-    tally: Tally,
+    tally: AffinityCounter,
 }
 
 impl Meter {
@@ -84,7 +84,7 @@ impl Default for LoadMeter {
 }
 
 /// The facts about a request that the meter needs, extracted before the request is consumed.
-pub struct Counted {
+pub struct RequestSample {
     region: RegionId,
     write: bool,
     sample: Option<Sample>,
@@ -95,9 +95,9 @@ pub struct Counted {
     prewrite: Option<Option<Bytes>>,
 }
 
-impl Counted {
+impl RequestSample {
     /// Extracts the facts to count from a request. Returns `None` for kinds of requests that are not counted.
-    pub fn of(request: &KvRequest) -> Option<Counted> {
+    pub fn of(request: &KvRequest) -> Option<RequestSample> {
         let (header, body) = request.header.as_ref().zip(request.body.as_ref())?;
         let (write, first, is_short) = match body {
             Asked::Get(r) => (false, r.keys.first(), true),
@@ -114,7 +114,7 @@ impl Counted {
         };
         let prewrite = if let Asked::Prewrite(prewrite) = body { Some(prewrite) } else { None };
         let last = prewrite.and_then(|r| r.mutations.last()).map(|m| m.key.clone());
-        Some(Counted {
+        Some(RequestSample {
             region: RegionId(header.region_id),
             write,
             // Do not sample the empty start key of an unbounded range, which says nothing about where the load is.
@@ -132,7 +132,7 @@ impl LoadMeter {
     }
 
     /// Counts an answered request. `chunk_bytes` is the size of a scan's result that is not in the response's rows.
-    pub fn count(&self, now: Instant, request: Counted, response: &KvResponse, chunk_bytes: usize) {
+    pub fn count(&self, now: Instant, request: RequestSample, response: &KvResponse, chunk_bytes: usize) {
         if response.region_error.is_some() {
             return;
         }
@@ -244,7 +244,7 @@ mod tests {
         let meter = LoadMeter::default();
         let at = |s: u64| Instant(Duration::from_secs(s));
         for n in 0..100 {
-            let request = Counted::of(&get(7, if n % 2 == 0 { "a" } else { "b" })).expect("counts");
+            let request = RequestSample::of(&get(7, if n % 2 == 0 { "a" } else { "b" })).expect("counts");
             meter.count(at(10), request, &KvResponse::default(), 0);
         }
         assert_eq!(meter.load(at(12), RegionId(7)), None, "a burst is no load yet");
@@ -265,7 +265,7 @@ mod tests {
             let key = Bytes::from(format!("{}{name}", n % 4));
             let body = Asked::Get(GetRequest { keys: vec![key], read_ts: 1, ..GetRequest::default() });
             let request = KvRequest { body: Some(body), ..get(7, "") };
-            meter.count(at(n as u64), Counted::of(&request).expect("counts"), &KvResponse::default(), 0);
+            meter.count(at(n as u64), RequestSample::of(&request).expect("counts"), &KvResponse::default(), 0);
             meter.load(at(n as u64), RegionId(7));
         }
         let samples = Vec::from_iter(meter.samples(RegionId(7)).into_iter().map(|sample| sample.first));
@@ -283,7 +283,7 @@ mod tests {
         let meter = LoadMeter::default();
         let refused =
             KvResponse { region_error: Some(RegionError::region_not_found(RegionId(7))), ..KvResponse::default() };
-        let request = Counted::of(&get(7, "a")).expect("counts");
+        let request = RequestSample::of(&get(7, "a")).expect("counts");
         meter.count(Instant(Duration::ZERO), request, &refused, 0);
         assert!(meter.samples(RegionId(7)).is_empty());
     }

@@ -16,7 +16,7 @@ use raftstore::engine::EngineError;
 use crate::{
     NodeRpc,
     founding::{
-        Answers, Founding, Step,
+        Answers, FoundingState, Step,
         record::{Founder, Proposal},
         show_uuid,
     },
@@ -45,7 +45,7 @@ pub enum FoundingError {
 
 /// The outcome of a founding for this data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Founded {
+pub enum FoundingOutcome {
     /// The directory is this store of the cluster, and may run.
     As(StoreId),
     /// This directory holds the cluster's record and must be registered with its PD as a new store.
@@ -53,7 +53,7 @@ pub enum Founded {
 }
 
 struct State {
-    founding: Founding,
+    founding: FoundingState,
     identity: Identity,
 }
 
@@ -77,11 +77,11 @@ pub struct Membership {
 }
 
 /// The action to perform after the lock is released.
-enum Next {
+enum NextAction {
     Wait(String),
     Again,
     Hand(Vec<String>, FoundingRecord, String),
-    Done(Founded),
+    Done(FoundingOutcome),
 }
 
 impl Membership {
@@ -90,7 +90,7 @@ impl Membership {
     pub fn new(identity: Identity, address: String, join: &[String], proposal: Proposal) -> Self {
         let me = Founder { address: address.clone(), uuid: identity.uuid.clone() };
         let (held, started) = (identity.record.clone(), identity.store.is_some());
-        let founding = Founding::new(me, join, proposal, held, started);
+        let founding = FoundingState::new(me, join, proposal, held, started);
         Membership { address, state: Mutex::new(State { founding, identity }) }
     }
 
@@ -163,18 +163,18 @@ impl Membership {
     }
 
     /// Takes part in the founding until this directory is either a founder's store or known to be a newcomer.
-    pub async fn found(&self, rpc: &dyn NodeRpc, clock: &dyn Clock) -> Result<Founded, FoundingError> {
+    pub async fn found(&self, rpc: &dyn NodeRpc, clock: &dyn Clock) -> Result<FoundingOutcome, FoundingError> {
         if let Some(store) = self.store() {
-            return Ok(Founded::As(store));
+            return Ok(FoundingOutcome::As(store));
         }
         let (mut said, mut rounds) = (String::new(), 0);
         loop {
             let answers = self.ask_all(rpc, clock).await;
             let reason = match self.decide(&answers)? {
-                Next::Again => continue,
-                Next::Done(founded) => return Ok(founded),
-                Next::Wait(reason) => reason,
-                Next::Hand(to, record, reason) => {
+                NextAction::Again => continue,
+                NextAction::Done(founded) => return Ok(founded),
+                NextAction::Wait(reason) => reason,
+                NextAction::Hand(to, record, reason) => {
                     self.hand(rpc, clock, to, record).await;
                     reason
                 }
@@ -188,23 +188,23 @@ impl Membership {
         }
     }
 
-    fn decide(&self, answers: &Answers) -> Result<Next, FoundingError> {
+    fn decide(&self, answers: &Answers) -> Result<NextAction, FoundingError> {
         let mut state = self.state.lock();
         Ok(match state.founding.round(answers) {
-            Step::Wait(reason) => Next::Wait(reason),
+            Step::Wait(reason) => NextAction::Wait(reason),
             Step::Sync(record) => {
                 tracing::info!(address = self.address, cluster = %format!("{:x}", record.cluster_id), "holds the founding record");
                 state.hold(record)?;
-                Next::Again
+                NextAction::Again
             }
             Step::Hand(to, reason) => match state.identity.record.clone() {
-                Some(record) => Next::Hand(to, record, reason),
-                None => Next::Again,
+                Some(record) => NextAction::Hand(to, record, reason),
+                None => NextAction::Again,
             },
             Step::Start(store) => {
                 state.start(store)?;
                 tracing::info!(address = self.address, %store, "the cluster is founded");
-                Next::Done(Founded::As(store))
+                NextAction::Done(FoundingOutcome::As(store))
             }
             Step::Join(record) => {
                 tracing::info!(
@@ -216,7 +216,7 @@ impl Membership {
                 if state.identity.record.is_none() {
                     state.hold(record)?;
                 }
-                Next::Done(Founded::Newcomer)
+                NextAction::Done(FoundingOutcome::Newcomer)
             }
             Step::Fail(reason) => return Err(FoundingError::Refused(reason)),
         })

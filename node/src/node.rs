@@ -28,25 +28,25 @@ use tokio::sync::watch;
 use crate::{
     AddressBook, CpuProbe, DiskProbe, FoundingError, FrameSender, Membership, NodeRpc, PdClient, PublicKv, StoreRunner,
     drain,
-    eventual::Eventual,
+    eventual::EventualWriter,
     founding::{Answers, record},
-    frames::{self, Envelopes, Sender},
-    gc::{GcCounts, OldVersions, rounds::Rounds as GcRounds},
+    frames::{self, FrameTransport, Sender},
+    gc::{GcCounts, OldVersions, coordinator::GcCoordinator as GcRounds},
     identity::{Identity, UUID_LEN},
-    kv_door::KvDoor,
+    kv_rpc::KvRpc,
     load::LoadMeter,
-    measure::Sizes,
-    membership::Founded,
+    membership::FoundingOutcome,
+    operator_steps::StepRunner,
     pd::{
-        client::Doors,
+        client::PdClientDrivers,
         heartbeat::{Heartbeat, region_status},
-        role::{Origin, PdRole},
+        role::{PdBootstrap, PdRole},
     },
-    steps::Steps,
+    region_size::RegionSizes,
     verify::{
         Verifier,
         answer::answer,
-        rounds::{Rounds, VerifyCounts},
+        periodic::{PeriodicVerifier, VerifyCounts},
     },
 };
 
@@ -139,7 +139,7 @@ pub struct Node {
     drivers: Drivers,
     membership: Arc<Membership>,
     book: Arc<AddressBook>,
-    running: OnceLock<Running>,
+    running: OnceLock<RunningNode>,
     /// The last reason for refusing each sender's Raft frames, so that it is logged once and not at every reconnection.
     refused: Mutex<BTreeMap<u64, String>>,
     /// Set when the node starts to transfer its leaderships before it stops.
@@ -149,16 +149,16 @@ pub struct Node {
 }
 
 /// The parts of a node that exist once it is in a cluster.
-struct Running {
+struct RunningNode {
     cluster: ClusterId,
     sender: Sender,
     store: StoreHandle,
     role: Arc<PdRole>,
     pd: PdClient,
-    door: Arc<KvDoor>,
+    kv_rpc: Arc<KvRpc>,
     client: kv::Client,
     load: Arc<LoadMeter>,
-    sizes: Arc<Sizes>,
+    sizes: Arc<RegionSizes>,
     verifier: Arc<Verifier>,
     verified: Arc<VerifyCounts>,
     public_kv: PublicKv,
@@ -209,12 +209,12 @@ impl Node {
         let regions = record::regions(&record).map_err(StartError::Refused)?;
         let pd = self.find_pd(&record, &regions[0])?;
         let store = match founded {
-            Founded::As(store) => {
+            FoundingOutcome::As(store) => {
                 let founded = Some(wire::ClusterVersion::at(record.cluster_version));
                 self.drivers.version.learn(founded).map_err(StartError::Refused)?;
                 store
             }
-            Founded::Newcomer => self.register(&pd).await?,
+            FoundingOutcome::Newcomer => self.register(&pd).await?,
         };
         let (engine, log) = (self.drivers.engine.clone(), self.drivers.log.clone());
         bootstrap(&*engine, &*log, store, &regions)?;
@@ -222,7 +222,7 @@ impl Node {
         let (core, handle) = StoreCore::open(store_config, engine, log, self.drivers.clock.clone())?;
         let cluster = ClusterId(record.cluster_id);
         let sender = Sender { cluster, store, uuid: self.membership.uuid(), boot_id: self.membership.boot_id() };
-        let envelopes = Envelopes::new(sender.clone(), self.book.clone(), self.drivers.frames.clone());
+        let envelopes = FrameTransport::new(sender.clone(), self.book.clone(), self.drivers.frames.clone());
         let running = self.assemble(cluster, sender, record, regions, handle.clone(), pd)?;
         if self.running.set(running).is_err() {
             return Err(StartError::Refused("the node was started before".into()));
@@ -238,13 +238,13 @@ impl Node {
         self.book.update(&record.founders);
         self.book.update(&addresses);
         let region = remembered.and_then(|r| proto::Region::try_from(r).ok());
-        let doors = Doors {
+        let drivers = PdClientDrivers {
             rpc: self.drivers.rpc.clone(),
             book: self.book.clone(),
             clock: self.drivers.clock.clone(),
             spawn: self.drivers.spawn.clone(),
         };
-        Ok(PdClient::new(ClusterId(record.cluster_id), doors, region.as_ref().unwrap_or(founded)))
+        Ok(PdClient::new(ClusterId(record.cluster_id), drivers, region.as_ref().unwrap_or(founded)))
     }
 
     /// Asks PD for a store id until it gives one.
@@ -289,9 +289,9 @@ impl Node {
         founded: Vec<proto::Region>,
         store: StoreHandle,
         pd: PdClient,
-    ) -> Result<Running, StartError> {
+    ) -> Result<RunningNode, StartError> {
         let Drivers { clock, spawn, scan, rpc, engine, .. } = self.drivers.clone();
-        let origin = Origin {
+        let origin = PdBootstrap {
             cluster,
             founded_version: record.cluster_version,
             founders: record.founders,
@@ -315,7 +315,7 @@ impl Node {
             book: self.book.clone(),
             clock: clock.clone(),
         });
-        let door = Arc::new(KvDoor {
+        let kv_rpc = Arc::new(KvRpc {
             cluster,
             store: sender.store,
             boot_id: sender.boot_id,
@@ -327,22 +327,22 @@ impl Node {
             clock: clock.clone(),
         });
         let config = self.config.client.clone();
-        let client = kv::Client::with_config(door.clone(), Arc::new(pd.clone()), clock.clone(), spawn, config);
-        door.service.serve_client(&client, sender.boot_id > 1);
-        let spaces = kv::Spaces::new(client.clone());
-        let eventual = Eventual::open(engine.clone(), store.clone(), spaces.clone(), clock.clone());
+        let client = kv::Client::with_config(kv_rpc.clone(), Arc::new(pd.clone()), clock.clone(), spawn, config);
+        kv_rpc.service.serve_client(&client, sender.boot_id > 1);
+        let spaces = kv::Namespaces::new(client.clone());
+        let eventual = EventualWriter::open(engine.clone(), store.clone(), spaces.clone(), clock.clone());
         let eventual = eventual.map_err(BootError::Engine)?;
-        let serving = (door.service.clone(), client.clone());
+        let serving = (kv_rpc.service.clone(), client.clone());
         let old_versions = OldVersions::new((store.clone(), engine), serving, clock, self.config.client.plant);
         let public_kv = PublicKv { spaces, eventual: Arc::new(eventual) };
         let (sizes, verified, old_versions) = (Arc::default(), Arc::default(), Arc::new(old_versions));
-        Ok(Running {
+        Ok(RunningNode {
             cluster,
             sender,
             store,
             role,
             pd,
-            door,
+            kv_rpc,
             client,
             load,
             sizes,
@@ -356,8 +356,8 @@ impl Node {
     fn spawn_tasks(self: &Arc<Self>) {
         let running = self.running();
         let Drivers { engine, clock, spawn, .. } = self.drivers.clone();
-        let serving = (running.store.clone(), running.door.service.clone(), running.client.clone());
-        let steps = Steps::new(serving, engine, running.load.clone(), clock.clone(), spawn);
+        let serving = (running.store.clone(), running.kv_rpc.service.clone(), running.client.clone());
+        let steps = StepRunner::new(serving, engine, running.load.clone(), clock.clone(), spawn);
         let heartbeat = Arc::new(Heartbeat {
             membership: self.membership.clone(),
             cluster: running.cluster,
@@ -375,7 +375,7 @@ impl Node {
             end: self.end.clone(),
         });
         if !self.config.verify_every.is_zero() {
-            let rounds = Rounds {
+            let rounds = PeriodicVerifier {
                 verifier: running.verifier.clone(),
                 role: running.role.clone(),
                 every: self.config.verify_every,
@@ -393,7 +393,7 @@ impl Node {
         let (role, client, clock) = (running.role.clone(), running.client.clone(), self.drivers.clock.clone());
         self.drivers.spawn.spawn_bulk(Box::pin(GcRounds { role, client, clock }.run()));
         self.drivers.spawn.spawn_bulk(Box::pin(running.old_versions.clone().run()));
-        self.drivers.spawn.spawn(Box::pin(running.door.service.clone().keep_resolving()));
+        self.drivers.spawn.spawn(Box::pin(running.kv_rpc.service.clone().keep_resolving()));
         self.drivers.spawn.spawn(Box::pin(self.clone().look_around()));
     }
 
@@ -424,7 +424,7 @@ impl Node {
         }
     }
 
-    fn running(&self) -> &Running {
+    fn running(&self) -> &RunningNode {
         self.running.get().expect("the node was started")
     }
 
@@ -491,8 +491,8 @@ impl Node {
         self.running().client.clone()
     }
     /// Registers this node's SQL gateway, so that other nodes' gateways can call it.
-    pub fn serve_gateway(&self, gateway: Arc<dyn kv::GatewayDoor>) {
-        self.running().door.service.serve_gateway(gateway);
+    pub fn serve_gateway(&self, gateway: Arc<dyn kv::GatewayService>) {
+        self.running().kv_rpc.service.serve_gateway(gateway);
     }
     /// The public KV service, once this node runs.
     pub fn public_kv(&self) -> Option<PublicKv> {
@@ -523,12 +523,12 @@ impl Node {
         self.running.get().map(|r| r.old_versions.counts())
     }
     /// Returns the counters of the store's follower reads, once this node runs.
-    pub fn past_reads(&self) -> Option<&kv::PastReads> {
-        self.running.get().map(|r| r.door.service.past_reads())
+    pub fn past_reads(&self) -> Option<&kv::FollowerReads> {
+        self.running.get().map(|r| r.kv_rpc.service.past_reads())
     }
     /// The store's kv service, once this node runs.
     pub fn kv_service(&self) -> Option<&kv::Service> {
-        self.running.get().map(|r| &r.door.service)
+        self.running.get().map(|r| &r.kv_rpc.service)
     }
     /// Returns PD's counters, if this node is PD.
     pub fn pd_counts(&self) -> Option<::pd::Counts> {
@@ -583,7 +583,7 @@ impl Node {
     /// Answers a request to this store's regions.
     pub async fn kv(&self, request: KvRequest) -> KvResponse {
         match self.running.get() {
-            Some(running) => running.door.answer(request).await,
+            Some(running) => running.kv_rpc.answer(request).await,
             None => {
                 let region = proto::RegionId(request.header.as_ref().map_or(0, |h| h.region_id));
                 KvResponse { region_error: Some(RegionError::region_not_found(region)), ..KvResponse::default() }

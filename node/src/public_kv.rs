@@ -4,19 +4,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kv::{
-    SpaceError, Spaces,
+    Namespaces, SpaceError,
     space::{Change, Mode, Namespace, ScanQuery, SpacePage},
 };
 
-use crate::eventual::Eventual;
+use crate::eventual::EventualWriter;
 
 /// The operations of the public KV service. Cheap to clone.
 #[derive(Clone)]
 pub struct PublicKv {
     /// The namespace registry, and the operations of strong namespaces.
-    pub spaces: Spaces,
+    pub spaces: Namespaces,
     /// The operations of eventual namespaces.
-    pub eventual: Arc<Eventual>,
+    pub eventual: Arc<EventualWriter>,
 }
 
 impl PublicKv {

@@ -1,7 +1,7 @@
 //! Chooses the keys at which a region is split. PURE.
 //!
-//! By size: `measure::Outliner` passes keys with their bytes to an [`Outline`], which divides them into parts of
-//! similar size. The boundary of a table or index is preferred if it is nearly as good:
+//! By size: `region_size::SizeHistogramBuilder` passes keys with their bytes to an [`SizeHistogram`], which divides
+//! them into parts of similar size. The boundary of a table or index is preferred if it is nearly as good:
 //!
 //! ```text
 //!   bytes     0 ──────────── P ──────────── 2P ──────────── 3P
@@ -39,13 +39,13 @@ pub struct Sample {
 /// The distribution of a region's bytes over its keys. It grows with the logarithm of the bytes, and with the number of
 /// tables and indexes.
 #[derive(Debug, Default)]
-pub struct Outline {
+pub struct SizeHistogram {
     /// The first key and the bytes of each span of records. A span lies within one index.
     spans: Vec<(Bytes, u64)>,
     total: u64,
 }
 
-impl Outline {
+impl SizeHistogram {
     /// Adds the next record in key order, or the first key and total bytes of several records.
     pub fn push(&mut self, key: &[u8], bytes: u64) {
         let index_of = |key: &[u8]| keyspace::split_prefix(key).map(|(space, table, index, _)| (space, table, index));
@@ -58,7 +58,7 @@ impl Outline {
 
     /// Returns up to `parts - 1` ascending split keys inside `range`.
     pub fn cuts(&self, range: KeyRange, parts: usize) -> Vec<Bytes> {
-        let mut cutter = Cutter::new(range, self.total, parts);
+        let mut cutter = SplitKeyFinder::new(range, self.total, parts);
         self.spans.iter().all(|(key, bytes)| cutter.push(key, *bytes));
         cutter.finish()
     }
@@ -74,7 +74,7 @@ pub fn between(first: &[u8], last: &[u8]) -> Option<Bytes> {
 
 /// Divides a region into parts of similar size.
 #[derive(Debug)]
-struct Cutter {
+struct SplitKeyFinder {
     range: KeyRange,
     /// Bytes of a part.
     part: u64,
@@ -89,11 +89,20 @@ struct Cutter {
     last: Option<Bytes>,
 }
 
-impl Cutter {
+impl SplitKeyFinder {
     /// Creates a cutter that divides about `total` bytes into `parts` parts.
     fn new(range: KeyRange, total: u64, parts: usize) -> Self {
         let part = (total / parts.max(1) as u64).max(1);
-        Cutter { range, part, most: parts.saturating_sub(1), seen: 0, cuts: vec![], border: None, at: None, last: None }
+        SplitKeyFinder {
+            range,
+            part,
+            most: parts.saturating_sub(1),
+            seen: 0,
+            cuts: vec![],
+            border: None,
+            at: None,
+            last: None,
+        }
     }
 
     fn target(&self) -> u64 {
@@ -212,7 +221,7 @@ mod tests {
         [&keyspace::index_prefix(1, table, 0)[..], &row.to_be_bytes()].concat()
     }
     fn cuts(rows: &[(u32, u32)], parts: usize) -> Vec<Bytes> {
-        let mut outline = Outline::default();
+        let mut outline = SizeHistogram::default();
         rows.iter().for_each(|(table, row)| outline.push(&key(*table, *row), 10));
         outline.cuts(range(), parts)
     }
@@ -243,7 +252,7 @@ mod tests {
 
     #[test]
     fn versions_of_a_key_stay_together() {
-        let mut cutter = Cutter::new(range(), 1_000, 2);
+        let mut cutter = SplitKeyFinder::new(range(), 1_000, 2);
         cutter.push(&key(100, 1), 10);
         for _ in 0..98 {
             cutter.push(&key(100, 2), 10);
@@ -286,7 +295,7 @@ mod tests {
             parts in 1..10usize,
         ) {
             let total: u64 = sizes.iter().map(|(_, size)| size).sum();
-            let mut cutter = Cutter::new(range(), total, parts);
+            let mut cutter = SplitKeyFinder::new(range(), total, parts);
             let mut at = (100, 0);
             for (table, size) in &sizes {
                 at = if *table == 0 { (at.0 + 1, 0) } else { (at.0, at.1 + 1) };

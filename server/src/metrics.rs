@@ -142,7 +142,7 @@ fn pd(look: &Look, counts: &pd::Counts) {
     look.counter("pd_timestamps_total", "Timestamps handed out.", counts.timestamps);
 }
 
-fn verified(look: &Look, counts: &node::verify::rounds::VerifyCounts) {
+fn verified(look: &Look, counts: &node::verify::periodic::VerifyCounts) {
     let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     let values = [
         (vec!["equal"], load(&counts.equal)),
@@ -159,7 +159,7 @@ fn collected(look: &Look, counts: &node::gc::GcCounts) {
     look.counter("gc_sweeps_total", "Walks over a region for old versions.", load(&counts.sweeps));
 }
 
-fn past(look: &Look, counts: &kv::PastReads) {
+fn past(look: &Look, counts: &kv::FollowerReads) {
     let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     let values = [
         (vec!["served"], load(&counts.served)),

@@ -12,8 +12,8 @@ use raftstore::engine::Snapshot;
 use super::{BlockLimits, keys::Keys};
 use crate::{
     ScanChunk, StoreScan,
-    mvcc::{Fault, Reader, Seen},
-    run::shared_len,
+    mvcc::{BypassedLocks, MvccError, Reader},
+    sorted_run::shared_len,
 };
 
 /// A block ends after this many bytes of stored rows, so that its columns fit into a message.
@@ -35,7 +35,7 @@ pub struct Block {
 }
 
 /// The context of a read from column blocks.
-pub struct Read<'a> {
+pub struct BlockRead<'a> {
     /// The row store.
     pub snapshot: &'a dyn Snapshot,
     /// The SQL layer's implementation of pushed-down scans, which builds the columns.
@@ -45,18 +45,22 @@ pub struct Read<'a> {
 }
 
 /// An overlay of a block's changed keys, in key order, with their values; `None` for a key without a row.
-pub struct Layer(Vec<(Bytes, Option<Bytes>)>);
+pub struct DeltaLayer(Vec<(Bytes, Option<Bytes>)>);
 
 /// A piece of a page: either consecutive rows from the block, or one newer row from the overlay.
-enum Piece<'a> {
+enum BlockSlice<'a> {
     Kept(Range<usize>),
     Newer(&'a [u8], &'a [u8]),
 }
 
-impl Layer {
+impl DeltaLayer {
     /// Reads `keys` from the row store, or returns the first blocking lock. Returns `None` if the values are too large
     /// for one page.
-    pub fn read(read: &Read<'_>, keys: &[Bytes], seen: &Seen) -> Result<Result<Option<Layer>, LockRecord>, Fault> {
+    pub fn read(
+        read: &BlockRead<'_>,
+        keys: &[Bytes],
+        seen: &BypassedLocks,
+    ) -> Result<Result<Option<DeltaLayer>, LockRecord>, MvccError> {
         let reader = Reader::for_keys(read.snapshot, keys);
         let (mut rows, mut bytes) = (Vec::with_capacity(keys.len()), 0);
         for key in keys {
@@ -70,7 +74,7 @@ impl Layer {
             }
             rows.push((key.clone(), value));
         }
-        Ok(Ok(Some(Layer(rows))))
+        Ok(Ok(Some(DeltaLayer(rows))))
     }
 }
 
@@ -78,37 +82,37 @@ impl Block {
     /// Builds the block at the start of `range`, and returns it with its changed keys. Returns `None` if too many keys
     /// have changed.
     pub fn build(
-        read: &Read<'_>,
+        read: &BlockRead<'_>,
         range: &KeyRange,
         spec: Bytes,
         limits: BlockLimits,
-    ) -> Result<Option<(Block, Vec<Bytes>)>, Fault> {
-        let mut sink = read.scan.start(&spec).map_err(Fault::Pushdown)?;
+    ) -> Result<Option<(Block, Vec<Bytes>)>, MvccError> {
+        let mut sink = read.scan.start(&spec).map_err(MvccError::Pushdown)?;
         let (mut keys, mut bytes) = (Keys::new(shared_len(&range.start, &range.end)), 0);
         let walked = Reader::new(read.snapshot).committed(range, read.ts, limits.most_changed(), |key, value| {
-            sink.push(key, value).map_err(Fault::Pushdown)?;
+            sink.push(key, value).map_err(MvccError::Pushdown)?;
             keys.push(key);
             bytes += key.len() + value.len();
             Ok(keys.len() < limits.rows && bytes < ROW_BYTES)
         })?;
         let Some(walked) = walked else { return Ok(None) };
-        let columns = sink.finish().map_err(Fault::Pushdown)?;
+        let columns = sink.finish().map_err(MvccError::Pushdown)?;
         Ok(Some((Block::new(read, walked.range, walked.newest_ts, spec, keys, columns)?, walked.changed)))
     }
 
     fn new(
-        read: &Read<'_>,
+        read: &BlockRead<'_>,
         range: KeyRange,
         ts: Timestamp,
         spec: Bytes,
         keys: Keys,
         columns: ScanChunk,
-    ) -> Result<Block, Fault> {
+    ) -> Result<Block, MvccError> {
         // Copy the request's bytes: they may be slices that keep a large buffer alive.
         let (range, spec) = (KeyRange::new(range.start.to_vec(), range.end.to_vec()), Bytes::from(spec.to_vec()));
         let keys = keys.packed(shared_len(&range.start, &range.end));
         let bytes = read.scan.bytes(&columns) + keys.bytes() + spec.len();
-        let statistics = read.scan.statistics(&columns, &spec).map_err(Fault::Pushdown)?;
+        let statistics = read.scan.statistics(&columns, &spec).map_err(MvccError::Pushdown)?;
         Ok(Block { range, ts, spec, bytes, keys, columns, statistics })
     }
 
@@ -124,16 +128,16 @@ impl Block {
     /// If the block's statistics rule out an interval of `wanted`, only the layer's rows are returned.
     pub fn page(
         &self,
-        read: &Read<'_>,
+        read: &BlockRead<'_>,
         part: &KeyRange,
         (spec, wanted): (&Bytes, &[Interval]),
-        layer: &Layer,
-    ) -> Result<(ScanChunk, u64), Fault> {
+        layer: &DeltaLayer,
+    ) -> Result<(ScanChunk, u64), MvccError> {
         let mut pieces = self.pieces(part, layer);
         if self.rules_out(wanted) {
-            pieces.retain(|piece| matches!(piece, Piece::Newer(..)));
+            pieces.retain(|piece| matches!(piece, BlockSlice::Newer(..)));
         }
-        self.assemble(read.scan, spec, &pieces).map_err(Fault::Pushdown)
+        self.assemble(read.scan, spec, &pieces).map_err(MvccError::Pushdown)
     }
 
     /// Returns whether the statistics prove that no row of the block lies in all intervals of `wanted`.
@@ -146,7 +150,7 @@ impl Block {
 
     /// Merges `layer`, which must have all changed keys, into a new block at the read's timestamp. Also returns the
     /// keys that still count as changed.
-    pub fn fold(&self, read: &Read<'_>, layer: &Layer) -> Result<(Block, Vec<Bytes>), Fault> {
+    pub fn fold(&self, read: &BlockRead<'_>, layer: &DeltaLayer) -> Result<(Block, Vec<Bytes>), MvccError> {
         let reader = Reader::new(read.snapshot);
         let mut changed = Vec::new();
         for (key, _) in &layer.0 {
@@ -159,37 +163,42 @@ impl Block {
         let (pieces, mut keys) = (self.pieces(&self.range, layer), Keys::new(self.keys.shared()));
         for piece in &pieces {
             match piece {
-                Piece::Kept(rows) => rows.clone().for_each(|at| keys.push_suffix(self.keys.suffix(at))),
-                Piece::Newer(key, _) => keys.push(key),
+                BlockSlice::Kept(rows) => rows.clone().for_each(|at| keys.push_suffix(self.keys.suffix(at))),
+                BlockSlice::Newer(key, _) => keys.push(key),
             }
         }
-        let (columns, _) = self.assemble(read.scan, &self.spec, &pieces).map_err(Fault::Pushdown)?;
+        let (columns, _) = self.assemble(read.scan, &self.spec, &pieces).map_err(MvccError::Pushdown)?;
         Ok((Block::new(read, self.range.clone(), read.ts, self.spec.clone(), keys, columns)?, changed))
     }
 
-    fn pieces<'a>(&self, part: &KeyRange, layer: &'a Layer) -> Vec<Piece<'a>> {
+    fn pieces<'a>(&self, part: &KeyRange, layer: &'a DeltaLayer) -> Vec<BlockSlice<'a>> {
         let end = if part.end == self.range.end { self.keys.len() } else { self.keys.find(&part.end).start };
         let (mut pieces, mut next) = (Vec::new(), self.keys.find(&part.start).start);
         for (key, value) in &layer.0 {
             let replaced = self.keys.find(key);
-            pieces.push(Piece::Kept(next..replaced.start));
-            pieces.extend(value.as_ref().map(|value| Piece::Newer(key, value)));
+            pieces.push(BlockSlice::Kept(next..replaced.start));
+            pieces.extend(value.as_ref().map(|value| BlockSlice::Newer(key, value)));
             next = replaced.end;
         }
-        pieces.push(Piece::Kept(next..end));
+        pieces.push(BlockSlice::Kept(next..end));
         pieces
     }
 
-    fn assemble(&self, scan: &dyn StoreScan, spec: &Bytes, pieces: &[Piece<'_>]) -> Result<(ScanChunk, u64), String> {
+    fn assemble(
+        &self,
+        scan: &dyn StoreScan,
+        spec: &Bytes,
+        pieces: &[BlockSlice<'_>],
+    ) -> Result<(ScanChunk, u64), String> {
         let kept = scan.project(&self.columns, &self.spec, spec)?;
-        if matches!(pieces, [Piece::Kept(rows)] if rows.len() == self.keys.len()) {
+        if matches!(pieces, [BlockSlice::Kept(rows)] if rows.len() == self.keys.len()) {
             return Ok((kept, self.keys.len() as u64));
         }
         let (mut sink, mut newer, mut slices) = (scan.start(spec)?, 0, Vec::with_capacity(pieces.len()));
         for piece in pieces {
             slices.push(match piece {
-                Piece::Kept(rows) => (0, rows.clone()),
-                Piece::Newer(key, value) => {
+                BlockSlice::Kept(rows) => (0, rows.clone()),
+                BlockSlice::Newer(key, value) => {
                     sink.push(key, value)?;
                     newer += 1;
                     (1, newer - 1..newer)

@@ -20,7 +20,7 @@ const PROTECTED_FOR: Duration = Duration::from_secs(30);
 const KEY_OVERHEAD_BYTES: usize = 64;
 
 /// The result of a cache lookup at the start of a range.
-pub enum Found {
+pub enum BlockLookup {
     /// A block, and its changed keys inside of the range.
     Block(Arc<Block>, Vec<Bytes>),
     /// The first part of the range, which has no block.
@@ -88,14 +88,14 @@ impl BlockCache {
     }
 
     /// Returns the block at the start of `range`, or the gap before the next block.
-    pub fn find(&mut self, range: &KeyRange, now: Instant) -> Found {
+    pub fn find(&mut self, range: &KeyRange, now: Instant) -> BlockLookup {
         if let Some(entry) = self.holding(&range.start) {
             entry.used = now;
             let changed = entry.changed.iter().filter(|key| range.contains(key));
-            return Found::Block(Arc::clone(&entry.block), changed.cloned().collect());
+            return BlockLookup::Block(Arc::clone(&entry.block), changed.cloned().collect());
         }
         let next = self.entries.range(range.start.clone()..).next().map(|(start, _)| start);
-        Found::Gap(KeyRange::new(
+        BlockLookup::Gap(KeyRange::new(
             range.start.clone(),
             next.filter(|start| range.contains(start)).unwrap_or(&range.end).clone(),
         ))

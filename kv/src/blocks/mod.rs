@@ -25,8 +25,8 @@ mod block;
 mod cache;
 mod keys;
 
-pub use block::{Block, Layer, Read};
-pub use cache::{BlockCache, Found};
+pub use block::{Block, BlockRead, DeltaLayer};
+pub use cache::{BlockCache, BlockLookup};
 
 /// Bounds of a store's column blocks.
 #[derive(Clone, Copy, Debug)]

@@ -20,7 +20,7 @@ use proto::{
 
 use crate::Error;
 
-use super::marks::{Mark, Marks};
+use super::undo_marks::{UndoMark, UndoMarks};
 
 /// Maximum bytes of buffered keys and values. A transaction that calls `make_room` stays far below this.
 const MAX_BYTES: usize = 64 << 20;
@@ -56,7 +56,7 @@ pub(crate) enum Write {
 
 /// The transaction's own value of a key, according to the buffer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Own {
+pub(crate) enum BufferLookup {
     /// The transaction has written this value.
     Value(Bytes),
     /// The transaction has deleted the key.
@@ -67,11 +67,11 @@ pub(crate) enum Own {
 
 impl Write {
     /// Returns the value that the transaction itself reads after this write.
-    pub(crate) fn own(&self) -> Own {
+    pub(crate) fn own(&self) -> BufferLookup {
         match self {
-            Write::Put(value) | Write::Insert(value) => Own::Value(value.clone()),
-            Write::Delete | Write::Undone => Own::Gone,
-            Write::Lock => Own::Unknown,
+            Write::Put(value) | Write::Insert(value) => BufferLookup::Value(value.clone()),
+            Write::Delete | Write::Undone => BufferLookup::Gone,
+            Write::Lock => BufferLookup::Unknown,
         }
     }
 
@@ -96,16 +96,16 @@ impl Write {
 
 /// A savepoint in a transaction's writes.
 #[derive(Clone, Debug)]
-pub(crate) struct Place {
+pub(crate) struct BufferPosition {
     /// The number of undo records before the savepoint, counted from the transaction's start.
     undo: usize,
     /// Holds the generation of the writes before the savepoint.
-    pub(crate) mark: Mark,
+    pub(crate) mark: UndoMark,
 }
 
 /// A write with its generation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Dated {
+struct BufferedWrite {
     generation: u64,
     write: Write,
     /// The key's earlier writes that views read, with their generations, oldest first.
@@ -120,13 +120,13 @@ struct Dated {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Lineage {
     /// How the key's committed row was removed from it, and in which generation.
-    departure: Option<(Departure, u64)>,
+    departure: Option<(RowRemoval, u64)>,
     /// The key under which the current row is committed, if the row was moved here.
     origin: Option<Bytes>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Departure {
+enum RowRemoval {
     Deleted,
     /// The row moved to the key whose `origin` is this key. If there is no such key, the row was deleted later.
     Moved,
@@ -134,12 +134,12 @@ enum Departure {
     Untraceable,
 }
 
-impl Dated {
+impl BufferedWrite {
     fn seen_ts(&self) -> u64 {
         if self.is_covered { COVERED } else { 0 }
     }
 
-    fn departure(&self) -> Option<(Departure, u64)> {
+    fn departure(&self) -> Option<(RowRemoval, u64)> {
         self.lineage.as_ref()?.departure
     }
 
@@ -150,7 +150,7 @@ impl Dated {
     /// Returns the key's row history after `write` has replaced this write.
     fn lineage_after(&self, write: &Write) -> Option<Box<Lineage>> {
         let has_row = matches!(write, Write::Put(_) | Write::Insert(_));
-        let replaced = (has_row && self.write == Write::Delete).then_some((Departure::Deleted, self.generation));
+        let replaced = (has_row && self.write == Write::Delete).then_some((RowRemoval::Deleted, self.generation));
         let lineage =
             Lineage { departure: self.departure().or(replaced), origin: self.origin().filter(|_| has_row).cloned() };
         (lineage != Lineage::default()).then(|| Box::new(lineage))
@@ -177,17 +177,17 @@ impl Dated {
 /// Pending changes by key.
 #[derive(Debug, Default)]
 pub(crate) struct Buffer {
-    writes: BTreeMap<Bytes, Dated>,
+    writes: BTreeMap<Bytes, BufferedWrite>,
     bytes: usize,
     /// The undo log: the entry that each write since the first savepoint replaced, oldest first.
-    undo: VecDeque<(Bytes, Option<Dated>)>,
+    undo: VecDeque<(Bytes, Option<BufferedWrite>)>,
     /// The number of undo records that were discarded, because no savepoint needed them or their writes were spilled.
     undone: usize,
     undo_bytes: usize,
     /// All held generations: those of savepoints and those of readers.
-    marks: Marks,
-    savepoints: Marks,
-    views: Marks,
+    marks: UndoMarks,
+    savepoints: UndoMarks,
+    views: UndoMarks,
     /// The generation of the last write, and the starting generation of the statement that made it.
     last_writer: (u64, Option<u64>),
     /// Rows that were deleted under their old key and not yet written under the new one. Maps the new key to the origin
@@ -197,26 +197,26 @@ pub(crate) struct Buffer {
 
 impl Buffer {
     /// Creates a savepoint. While it is held, overwritten values stay in memory.
-    pub(crate) fn savepoint(&mut self) -> Place {
+    pub(crate) fn savepoint(&mut self) -> BufferPosition {
         self.forget_undo();
-        Place { undo: self.undone + self.undo.len(), mark: self.savepoints.hold_with(&self.marks) }
+        BufferPosition { undo: self.undone + self.undo.len(), mark: self.savepoints.hold_with(&self.marks) }
     }
 
     /// Marks the current point for a reader. Later writes get a newer generation.
-    pub(crate) fn mark(&self) -> Mark {
+    pub(crate) fn mark(&self) -> UndoMark {
         self.marks.hold()
     }
 
     /// Creates a view of the writes so far. While it is held, they stay readable in memory even if they are
     /// overwritten.
-    pub(crate) fn view(&self) -> Mark {
+    pub(crate) fn view(&self) -> UndoMark {
         self.views.hold_with(&self.marks)
     }
 
     /// Attributes the next write to `statement`, or to no statement. All writes of one generation belong to the same
     /// statement.
-    pub(crate) fn attribute(&mut self, statement: Option<&Mark>) {
-        let (generation, writer) = (self.marks.next(), statement.map(Mark::generation));
+    pub(crate) fn attribute(&mut self, statement: Option<&UndoMark>) {
+        let (generation, writer) = (self.marks.next(), statement.map(UndoMark::generation));
         if self.last_writer == (generation, writer) {
             return;
         }
@@ -241,7 +241,7 @@ impl Buffer {
 
     /// Undoes the writes since `savepoint`, which invalidates later savepoints. Writes that were spilled meanwhile are
     /// not undone here.
-    pub(crate) fn roll_back_to(&mut self, savepoint: &Place) {
+    pub(crate) fn roll_back_to(&mut self, savepoint: &BufferPosition) {
         while self.undone + self.undo.len() > savepoint.undo {
             let Some((key, old)) = self.undo.pop_back() else { break };
             self.undo_bytes -= undo_bytes(&key, old.as_ref());
@@ -299,7 +299,7 @@ impl Buffer {
             let (kind, value) = write.spilled();
             EarlierWrite { generation: *generation, kind: kind as i32, value }
         };
-        let mutation = |(key, dated): (&Bytes, &Dated)| {
+        let mutation = |(key, dated): (&Bytes, &BufferedWrite)| {
             let (kind, value) = dated.write.spilled();
             let mut earlier: BTreeMap<u64, &Write> = replaced.remove(key).unwrap_or_default();
             earlier.extend(dated.viewed.iter().map(|(generation, write)| (*generation, write)));
@@ -307,7 +307,7 @@ impl Buffer {
             let (kind, key, generation) = (kind as i32, key.clone(), dated.generation);
             // The row may move again after the buffer has forgotten its origin, so a spill records no new key.
             let row_end = dated.departure().map(|(departure, generation)| {
-                Box::new(RowEnd { moved: departure != Departure::Deleted, new_key: Bytes::new(), generation })
+                Box::new(RowEnd { moved: departure != RowRemoval::Deleted, new_key: Bytes::new(), generation })
             });
             Mutation { kind, key, value, seen_ts: dated.seen_ts(), generation, earlier, row_end, ..Mutation::default() }
         };
@@ -355,10 +355,10 @@ impl Buffer {
         let old = self.writes.get(&key);
         let is_stored_row =
             old.is_none_or(|old| old.lineage.is_none() && matches!(old.write, Write::Put(_) | Write::Lock));
-        let origin = if is_stored_row { Some(key.clone()) } else { old.and_then(Dated::origin).cloned() };
+        let origin = if is_stored_row { Some(key.clone()) } else { old.and_then(BufferedWrite::origin).cloned() };
         self.delete(key.clone())?;
         if is_stored_row && let Some(dated) = self.writes.get_mut(&key) {
-            let departure = if new_key.is_some() { Departure::Moved } else { Departure::Untraceable };
+            let departure = if new_key.is_some() { RowRemoval::Moved } else { RowRemoval::Untraceable };
             dated.lineage.get_or_insert_default().departure = Some((departure, dated.generation));
         }
         self.moving.extend(new_key.zip(origin.map(|origin| (origin, self.marks.next()))));
@@ -406,7 +406,7 @@ impl Buffer {
             lineage.get_or_insert_default().origin = Some(origin);
         }
         let viewed = old.map(|old| old.seen_by(&self.views.held())).unwrap_or_default();
-        let new = Dated { generation: self.marks.next(), write, viewed, lineage, is_covered };
+        let new = BufferedWrite { generation: self.marks.next(), write, viewed, lineage, is_covered };
         self.bytes += key_bytes + new.bytes();
         let undone = (!self.savepoints.is_empty()).then(|| entry.key().clone());
         let old = match entry {
@@ -431,15 +431,18 @@ impl Buffer {
     pub(crate) fn newest_write(&self, key: &[u8]) -> Option<(u64, Option<Bytes>)> {
         let dated = self.writes.get(key)?;
         match dated.write.own() {
-            Own::Value(value) => Some((dated.generation, Some(value))),
-            Own::Gone => Some((dated.generation, None)),
-            Own::Unknown => None,
+            BufferLookup::Value(value) => Some((dated.generation, Some(value))),
+            BufferLookup::Gone => Some((dated.generation, None)),
+            BufferLookup::Unknown => None,
         }
     }
 
     /// Returns the transaction's own value of `key`, considering only writes up to `generation`.
-    pub(crate) fn own(&self, key: &[u8], generation: u64) -> Own {
-        self.writes.get(key).and_then(|dated| dated.at(generation)).map_or(Own::Unknown, |(_, write)| write.own())
+    pub(crate) fn own(&self, key: &[u8], generation: u64) -> BufferLookup {
+        self.writes
+            .get(key)
+            .and_then(|dated| dated.at(generation))
+            .map_or(BufferLookup::Unknown, |(_, write)| write.own())
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -456,7 +459,7 @@ impl Buffer {
         &'a self,
         range: &'a KeyRange,
         generation: u64,
-    ) -> impl DoubleEndedIterator<Item = (Bytes, Own)> {
+    ) -> impl DoubleEndedIterator<Item = (Bytes, BufferLookup)> {
         let upper = if range.end.is_empty() { Bound::Unbounded } else { Bound::Excluded(range.end.as_ref()) };
         let bounds = (Bound::Included(range.start.as_ref()), upper);
         let inside = (!range.is_empty()).then(|| self.writes.range::<[u8], _>(bounds)).into_iter().flatten();
@@ -469,10 +472,10 @@ impl Buffer {
         (self.bytes, self.undo, self.undone, self.undo_bytes, self.moving) = Default::default();
         let arrivals = writes.iter().filter_map(|(key, dated)| Some((dated.origin()?.clone(), key.clone())));
         let mut new_keys = BTreeMap::from_iter(arrivals);
-        let mutation = |(key, dated): (Bytes, Dated)| {
+        let mutation = |(key, dated): (Bytes, BufferedWrite)| {
             let row_end = dated.departure().map(|(departure, _)| {
                 let new_key = new_keys.remove(&key);
-                let moved = new_key.is_some() || departure == Departure::Untraceable;
+                let moved = new_key.is_some() || departure == RowRemoval::Untraceable;
                 Box::new(RowEnd { moved, new_key: new_key.unwrap_or_default(), generation: 0 })
             });
             let seen_ts = dated.seen_ts();
@@ -493,8 +496,8 @@ pub(crate) fn cover_up_to(mutations: &mut [Mutation], ts: Timestamp) {
     mutations.iter_mut().filter(|mutation| mutation.seen_ts == COVERED).for_each(|mutation| mutation.seen_ts = ts.0);
 }
 
-fn undo_bytes(key: &Bytes, old: Option<&Dated>) -> usize {
-    key.len() + old.map_or(0, Dated::bytes)
+fn undo_bytes(key: &Bytes, old: Option<&BufferedWrite>) -> usize {
+    key.len() + old.map_or(0, BufferedWrite::bytes)
 }
 
 #[cfg(test)]
@@ -511,10 +514,10 @@ mod tests {
         buffer.insert(b("a"), b("1")).unwrap();
         assert_eq!(buffer.insert(b("a"), b("2")), Err(Error::AlreadyExists { key: b("a") }));
         buffer.put(b("a"), b("22")).unwrap();
-        assert_eq!((buffer.own(b"a", NEWEST), buffer.bytes()), (Own::Value(b("22")), 3));
+        assert_eq!((buffer.own(b"a", NEWEST), buffer.bytes()), (BufferLookup::Value(b("22")), 3));
         buffer.insert(b("b"), b("1")).unwrap();
         buffer.delete(b("b")).unwrap();
-        assert_eq!((buffer.own(b"b", NEWEST), buffer.own(b"c", NEWEST)), (Own::Gone, Own::Unknown));
+        assert_eq!((buffer.own(b"b", NEWEST), buffer.own(b"c", NEWEST)), (BufferLookup::Gone, BufferLookup::Unknown));
         let kinds: Vec<_> = buffer.take().iter().map(|m| m.kind()).collect();
         assert_eq!(kinds, [MutationKind::Insert, MutationKind::Lock]);
         assert_eq!((buffer.len(), buffer.bytes()), (0, 0));
@@ -580,7 +583,7 @@ mod tests {
         buffer.delete(b("a")).unwrap();
         buffer.put(b("b"), b("1")).unwrap();
         let seen = [b"a", b"b"].map(|key| buffer.own(key, view.generation()));
-        assert_eq!((seen, buffer.bytes()), ([Own::Value(b("1")), Own::Unknown], 4));
+        assert_eq!((seen, buffer.bytes()), ([BufferLookup::Value(b("1")), BufferLookup::Unknown], 4));
         assert_eq!(buffer.spilled()[0].earlier[0].value, b("1"));
         drop(view);
         buffer.delete(b("a")).unwrap();

@@ -11,12 +11,12 @@ use proto::{
 
 use super::{
     Client,
-    near::Source,
+    follower_read::ReadSource,
+    hibernated_regions,
     read::{unexpected, wrong_answer},
     resolver::LockWait,
-    sleepers,
 };
-use crate::{Error, Job, JobKind, error::Refusal};
+use crate::{Error, Job, JobKind, error::KeyErrorClass};
 
 /// The pause between two regions of a scan for old locks. The request wakes a hibernating region. At fifty regions a
 /// second few are awake at a time, and ten thousand take a few minutes.
@@ -43,7 +43,7 @@ impl<F> LockScan<F> {
 
     /// Continues the scan at `key`. Returns whether any of the range is left.
     fn move_to(&mut self, key: Bytes) -> bool {
-        let has_more = !sleepers::is_beyond(&key, &self.rest);
+        let has_more = !hibernated_regions::is_beyond(&key, &self.rest);
         self.rest.start = key;
         has_more
     }
@@ -80,7 +80,8 @@ impl Client {
             };
             tracing::debug!(%safe_point, sleepers = clear.len(), "old locks are looked for, but for sleepers that have none");
             for _ in 0..PAGES_PER_SLEEPER_LIST {
-                let has_awake = sleepers::behind(&clear, &scan.rest.start).is_none_or(|behind| scan.move_to(behind));
+                let has_awake =
+                    hibernated_regions::behind(&clear, &scan.rest.start).is_none_or(|behind| scan.move_to(behind));
                 if !has_awake || !self.finish_page(&mut scan, &job).await {
                     break 'pass;
                 }
@@ -108,12 +109,12 @@ impl Client {
     async fn clear_page(&self, scan: &mut LockScan<impl Fn(&LockRecord) -> bool>) -> Result<Option<Bytes>, Error> {
         let sought = &scan.sought;
         let body = |part: KeyRange| Body::FindLocks(FindLocksRequest { range: Some((&part).into()), ..sought.clone() });
-        let (part, reply) = self.call_clipped(&scan.rest, false, Source::Leader, self.deadline(), body).await?;
+        let (part, reply) = self.call_clipped(&scan.rest, false, ReadSource::Leader, self.deadline(), body).await?;
         let Some(kv_response::Body::FindLocks(found)) = reply.response.body else {
             return Err(wrong_answer("find locks"));
         };
         if let Some(error) = found.error {
-            return Err(unexpected(Refusal::from(error)));
+            return Err(unexpected(KeyErrorClass::from(error)));
         }
         // Resolving the first lock of a transaction also resolves its following locks.
         let mut first_locks = BTreeMap::new();
@@ -137,9 +138,9 @@ impl Client {
         let mut rest = range.clone();
         let body = |part: KeyRange| Body::UnsafeDeleteRange(UnsafeDeleteRangeRequest { range: Some((&part).into()) });
         loop {
-            let delete = async { self.call_clipped(&rest, false, Source::Leader, self.deadline(), body).await };
+            let delete = async { self.call_clipped(&rest, false, ReadSource::Leader, self.deadline(), body).await };
             match job.batch(delete).await {
-                Ok((part, _)) if sleepers::is_beyond(&part.end, range) => return,
+                Ok((part, _)) if hibernated_regions::is_beyond(&part.end, range) => return,
                 Ok((part, _)) => rest.start = part.end,
                 Err(error) => job.retry_after(error).await,
             }

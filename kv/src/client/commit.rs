@@ -23,14 +23,14 @@ use proto::{
     },
 };
 
-use crate::{Error, Reply, error::Refusal, planted::Planted};
+use crate::{Error, Reply, error::KeyErrorClass, planted::Planted};
 
 use super::{
     COMMIT_MEMORY, Client, KnownReads, Route,
     backoff::{Backoff, MANY_KEYS, patience, patience_for},
-    committer::{Committer, Effect, Event, Protocol, Repeat, Run, SendId},
+    committer::{Committer, Effect, Event, MutationRange, Protocol, RetryState, SendId},
     conflicts::commit_horizon,
-    held::Proof,
+    held_locks::LockToVerify,
     read::{unexpected, wrong_answer},
     resolver::LockWait,
     route::{Attempt, Deadline},
@@ -63,7 +63,7 @@ pub(crate) struct CommitJob {
     pub(crate) ttl: Duration,
     pub(crate) mutations: Vec<Mutation>,
     /// Rows that are locked but not written, sorted. Their row locks must be held until all writes are prewritten.
-    pub(crate) proven: Vec<Proof>,
+    pub(crate) proven: Vec<LockToVerify>,
     /// Whether the row locks of `proven` were still held after `floor` was issued, so that their next owner reads above
     /// `floor`. A commit at `floor` + 1 then needs no further lock check: the next owner either sees the commit, or has
     /// read first and so made that timestamp impossible.
@@ -112,7 +112,7 @@ impl Reads {
         txn: &super::Txn,
         tracked: Option<Box<TrackedReads>>,
         mutations: &[Mutation],
-        proven: &[Proof],
+        proven: &[LockToVerify],
     ) -> Self {
         let snapshot = txn.first_snapshot();
         let Some(mut tracked) = tracked.filter(|_| !txn.client().has(Planted::SkipValidation)) else {
@@ -165,7 +165,7 @@ impl Client {
 /// transaction.
 const WAIT_FOR_YOUNGER: Duration = Duration::from_secs(1);
 
-type Doing = BoxFuture<'static, Option<Event>>;
+type PendingEffect = BoxFuture<'static, Option<Event>>;
 
 /// Runs a commit to its end. Returns the commit timestamp.
 pub(crate) async fn run(mut job: CommitJob) -> Result<Timestamp, Error> {
@@ -176,7 +176,7 @@ pub(crate) async fn run(mut job: CommitJob) -> Result<Timestamp, Error> {
     let mut deadline = Deadline(client.deadline().0.min(latest));
     let mut asked = false;
     let mut waiting: VecDeque<Effect> = committer.step(Event::Start).into();
-    let mut doing: FuturesUnordered<Doing> = FuturesUnordered::new();
+    let mut doing: FuturesUnordered<PendingEffect> = FuturesUnordered::new();
     let mut heartbeat_armed = false;
     let mut met = BTreeMap::new();
     let mut gives_way = |lock: &LockRecord| {
@@ -354,7 +354,7 @@ impl Job {
         Ok(at)
     }
 
-    async fn pause(&self, repeat: Repeat) {
+    async fn pause(&self, repeat: RetryState) {
         if repeat.count > 0 {
             let inner = &self.job.client.inner;
             let pause = Backoff::ROUTING.nth(repeat.count, &inner.jitter).max(repeat.least);
@@ -363,7 +363,7 @@ impl Job {
     }
 
     /// Returns the longest prefix of `run` that fits into one request to one region, and the route to that region.
-    async fn head(&self, run: &Run, deadline: Deadline) -> Result<(Route, Run), Error> {
+    async fn head(&self, run: &MutationRange, deadline: Deadline) -> Result<(Route, MutationRange), Error> {
         let route = self.job.client.locate(&self.keys[run.start].key, deadline).await?;
         let (mut end, mut bytes) = (run.start, 0);
         for mutation in &self.keys[run.clone()] {
@@ -379,7 +379,7 @@ impl Job {
     }
 
     /// Splits `run` into runs that each fit into one request to one region.
-    async fn cut(&self, mut run: Run, deadline: Deadline) -> Result<Vec<Run>, Error> {
+    async fn cut(&self, mut run: MutationRange, deadline: Deadline) -> Result<Vec<MutationRange>, Error> {
         let mut runs = Vec::new();
         while !run.is_empty() {
             let (_, head) = self.head(&run, deadline).await?;
@@ -399,7 +399,7 @@ impl Job {
     async fn prewrite(
         &self,
         id: SendId,
-        run: Run,
+        run: MutationRange,
         (protocol, validated): (Protocol, Option<Timestamp>),
         patience: Duration,
         deadline: Deadline,
@@ -449,18 +449,18 @@ impl Job {
         if response.one_pc_commit_ts != 0 {
             return Ok(Event::IsCommitted(id, Timestamp(response.one_pc_commit_ts)));
         }
-        match response.errors.into_iter().next().map(Refusal::from) {
+        match response.errors.into_iter().next().map(KeyErrorClass::from) {
             None if asynchronous && response.undecided && !self.job.client.has(Planted::TakeUndecided) => {
                 Ok(Event::Undecided(id))
             }
             None => Ok(Event::Prewritten(id, Timestamp(response.min_commit_ts))),
-            Some(Refusal::Locked(lock)) => Ok(Event::Locked(id, lock)),
-            Some(Refusal::Error(Error::ReadConflict { .. } | Error::Fenced)) if !reads.is_empty() => {
+            Some(KeyErrorClass::Locked(lock)) => Ok(Event::Locked(id, lock)),
+            Some(KeyErrorClass::Error(Error::ReadConflict { .. } | Error::Fenced)) if !reads.is_empty() => {
                 self.is_declined.store(true, Ordering::Relaxed);
                 Ok(Event::ReadsElsewhere(id))
             }
             // Another transaction holds the row lock, so this one never locked the row or has lost its lock.
-            Some(Refusal::Error(Error::RowLocked { key })) => Err(Error::Conflict { key }),
+            Some(KeyErrorClass::Error(Error::RowLocked { key })) => Err(Error::Conflict { key }),
             Some(refusal) => Err(unexpected(refusal)),
         }
     }
@@ -468,7 +468,7 @@ impl Job {
     async fn commit_primary(
         &self,
         id: SendId,
-        run: Run,
+        run: MutationRange,
         commit_ts: Timestamp,
         patience: Duration,
         deadline: Deadline,
@@ -485,13 +485,13 @@ impl Job {
         };
         match commit_refusal(reply)? {
             None => Ok(Event::Committed(id)),
-            Some(Refusal::CommitTsTooLow(_)) => Ok(Event::CommitTsTooLow(id)),
-            Some(Refusal::TxnNotFound) => Err(Error::Aborted),
+            Some(KeyErrorClass::CommitTsTooLow(_)) => Ok(Event::CommitTsTooLow(id)),
+            Some(KeyErrorClass::TxnNotFound) => Err(Error::Aborted),
             Some(refusal) => Err(unexpected(refusal)),
         }
     }
 
-    fn commit_body(&self, run: &Run, commit_ts: Timestamp) -> Body {
+    fn commit_body(&self, run: &MutationRange, commit_ts: Timestamp) -> Body {
         Body::Commit(CommitRequest {
             keys: self.keys[run.clone()].iter().map(|m| m.key.clone()).collect(),
             start_ts: self.job.start_ts.0,
@@ -530,7 +530,7 @@ impl Job {
     }
 
     /// Rolls back keys of one region. Returns their commit timestamp if they turn out to be committed.
-    async fn roll_back_run(&self, run: &Run, deadline: Deadline) -> Result<Option<Timestamp>, Error> {
+    async fn roll_back_run(&self, run: &MutationRange, deadline: Deadline) -> Result<Option<Timestamp>, Error> {
         let keys: Vec<Bytes> = self.keys[run.clone()].iter().map(|m| m.key.clone()).collect();
         let request = || Body::Rollback(RollbackRequest { keys: keys.clone(), start_ts: self.job.start_ts.0 });
         let (_, reply) = self.job.client.call(&keys[0], deadline, request).await?;
@@ -540,7 +540,7 @@ impl Job {
         if response.committed_ts != 0 {
             return Ok(Some(Timestamp(response.committed_ts)));
         }
-        response.error.map_or(Ok(None), |error| Err(unexpected(Refusal::from(error))))
+        response.error.map_or(Ok(None), |error| Err(unexpected(KeyErrorClass::from(error))))
     }
 
     /// Spawns the cleanup that follows a known outcome, as bulk work if the transaction is large.
@@ -549,7 +549,7 @@ impl Job {
         if self.keys.len() >= MANY_KEYS { spawn.spawn_bulk(task) } else { spawn.spawn(task) }
     }
 
-    fn roll_back(self: &Arc<Self>, runs: Vec<Run>) {
+    fn roll_back(self: &Arc<Self>, runs: Vec<MutationRange>) {
         let job = self.clone();
         let task = async move {
             let deadline = job.job.client.deadline();
@@ -564,14 +564,14 @@ impl Job {
         self.spawn(task.boxed());
     }
 
-    async fn roll_back_all(&self, run: Run, deadline: Deadline) -> Result<(), Error> {
+    async fn roll_back_all(&self, run: MutationRange, deadline: Deadline) -> Result<(), Error> {
         for part in self.cut(run, deadline).await? {
             self.roll_back_run(&part, deadline).await?;
         }
         Ok(())
     }
 
-    fn commit_rest(self: &Arc<Self>, runs: Vec<Run>, commit_ts: Timestamp) {
+    fn commit_rest(self: &Arc<Self>, runs: Vec<MutationRange>, commit_ts: Timestamp) {
         if self.job.client.inner.config.plant.has(Planted::DropSecondaryCommit) {
             return self.roll_back(runs);
         }
@@ -585,7 +585,7 @@ impl Job {
         self.spawn(task.boxed());
     }
 
-    async fn commit_runs(&self, runs: Vec<Run>, commit_ts: Timestamp) -> Result<(), Error> {
+    async fn commit_runs(&self, runs: Vec<MutationRange>, commit_ts: Timestamp) -> Result<(), Error> {
         let deadline = self.job.client.deadline();
         let mut parts = Vec::with_capacity(runs.len());
         for run in runs {
@@ -600,7 +600,7 @@ impl Job {
     }
 
     /// Commits a run of secondaries.
-    async fn commit_all(&self, mut run: Run, commit_ts: Timestamp, deadline: Deadline) -> Result<(), Error> {
+    async fn commit_all(&self, mut run: MutationRange, commit_ts: Timestamp, deadline: Deadline) -> Result<(), Error> {
         let mut backoff = Backoff::ROUTING;
         while !run.is_empty() {
             let (route, head) = self.head(&run, deadline).await?;
@@ -637,9 +637,9 @@ impl Job {
     }
 }
 
-fn commit_refusal(reply: Reply) -> Result<Option<Refusal>, Error> {
+fn commit_refusal(reply: Reply) -> Result<Option<KeyErrorClass>, Error> {
     match reply.response.body {
-        Some(kv_response::Body::Commit(response)) => Ok(response.error.map(Refusal::from)),
+        Some(kv_response::Body::Commit(response)) => Ok(response.error.map(KeyErrorClass::from)),
         _ => Err(wrong_answer("commit")),
     }
 }

@@ -55,11 +55,11 @@ const ASYNC_KEY_BYTES: usize = 16 << 10;
 pub type SendId = u32;
 
 /// A run of the transaction's sorted mutations, by position.
-pub type Run = Range<usize>;
+pub type MutationRange = Range<usize>;
 
 /// The retry state of a request: its earlier attempts, and the minimum pause that the store asked for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Repeat {
+pub struct RetryState {
     /// The number of earlier attempts. The first attempt has no pause.
     pub count: u32,
     /// Pause at least this long.
@@ -85,14 +85,14 @@ pub enum Effect {
         /// The id to report the result under.
         id: SendId,
         /// The keys.
-        run: Run,
+        run: MutationRange,
         /// The commit protocol.
         protocol: Protocol,
         /// The timestamp at which the reads were validated, and at which to commit. `None` if there are no reads, or if
         /// the 1PC request validates them.
         validated: Option<Timestamp>,
         /// Determines the pause before sending.
-        repeat: Repeat,
+        repeat: RetryState,
     },
     /// Take a timestamp from PD and validate the transaction's reads at it; then report `Validated`.
     Validate,
@@ -110,28 +110,28 @@ pub enum Effect {
         /// The id to report the result under.
         id: SendId,
         /// The keys.
-        run: Run,
+        run: MutationRange,
         /// The commit timestamp.
         commit_ts: Timestamp,
         /// Determines the pause before sending.
-        repeat: Repeat,
+        repeat: RetryState,
     },
     /// Roll back the primary, which tells whether it was committed.
     AskPrimary {
         /// Determines the pause before sending.
-        repeat: Repeat,
+        repeat: RetryState,
     },
     /// Commit the remaining keys in the background. No event is reported.
     CommitRest {
         /// The keys.
-        runs: Vec<Run>,
+        runs: Vec<MutationRange>,
         /// The commit timestamp.
         commit_ts: Timestamp,
     },
     /// Roll back the keys that may be locked, in the background. No event is reported.
     Rollback {
         /// The keys.
-        runs: Vec<Run>,
+        runs: Vec<MutationRange>,
     },
     /// The outcome of the commit. This is the last effect.
     Finish(Result<Timestamp, Error>),
@@ -143,7 +143,7 @@ pub enum Event {
     /// Begin.
     Start,
     /// The run lies in several regions (or is too big for a request); nothing was sent.
-    Split(SendId, Vec<Run>),
+    Split(SendId, Vec<MutationRange>),
     /// The 1PC cannot validate the reads: some lie in another region, or the leader has declined. This attempt wrote
     /// nothing.
     ReadsElsewhere(SendId),
@@ -181,8 +181,8 @@ pub enum Event {
 }
 
 #[derive(Debug)]
-struct Sending {
-    run: Run,
+struct InFlightRequest {
+    run: MutationRange,
     protocol: Protocol,
     sent: u32,
     /// Whether an earlier attempt may have been executed, or may still be.
@@ -195,13 +195,13 @@ enum Phase {
     /// Validating the reads before `runs` are prewritten. `lost`: an earlier request for these keys may have been
     /// executed.
     Validating {
-        runs: Vec<Run>,
+        runs: Vec<MutationRange>,
         lost: bool,
     },
     Timestamp,
     Committing {
         id: SendId,
-        run: Run,
+        run: MutationRange,
         commit_ts: Timestamp,
         sent: u32,
         lost: bool,
@@ -219,8 +219,8 @@ enum Phase {
 pub struct Committer {
     mutations: Vec<Mutation>,
     phase: Phase,
-    pending: BTreeMap<SendId, Sending>,
-    locked: Vec<Run>,
+    pending: BTreeMap<SendId, InFlightRequest>,
+    locked: Vec<MutationRange>,
     /// The protocol to use if the transaction does not fit into one request to one region.
     otherwise: Protocol,
     /// Whether async-commit prewrites were sent, so that the transaction is committed once all of them succeed.
@@ -370,7 +370,7 @@ impl Committer {
 
     /// Starts to validate the reads. No lock is known to be written yet, but a 1PC may have been sent and its response
     /// lost.
-    fn validate(&mut self, runs: Vec<Run>, lost: bool, effects: &mut Vec<Effect>) {
+    fn validate(&mut self, runs: Vec<MutationRange>, lost: bool, effects: &mut Vec<Effect>) {
         self.phase = Phase::Validating { runs, lost };
         effects.push(Effect::Validate);
     }
@@ -409,7 +409,7 @@ impl Committer {
                 let at = self.locked.iter().position(|run| run.start == 0).expect("the primary is prewritten");
                 let run = self.locked.swap_remove(at);
                 let id = self.take_id();
-                effects.push(Effect::CommitPrimary { id, run: run.clone(), commit_ts, repeat: Repeat::default() });
+                effects.push(Effect::CommitPrimary { id, run: run.clone(), commit_ts, repeat: RetryState::default() });
                 self.phase = Phase::Committing { id, run, commit_ts, sent: 1, lost: false };
             }
             Event::Timestamp(Err(error)) => self.fail(error, effects),
@@ -426,18 +426,18 @@ impl Committer {
             Event::Split(of, runs) if of == id => {
                 let mut runs = runs.into_iter();
                 *run = runs.next().expect("a run is cut into runs");
-                let repeat = Repeat::default();
+                let repeat = RetryState::default();
                 effects.push(Effect::CommitPrimary { id, run: run.clone(), commit_ts, repeat });
                 self.locked.extend(runs);
             }
             Event::Again(of, least) if of == id => {
-                let repeat = Repeat { count: *sent, least };
+                let repeat = RetryState { count: *sent, least };
                 *sent += 1;
                 effects.push(Effect::CommitPrimary { id, run: run.clone(), commit_ts, repeat });
             }
             Event::Lost(of) if of == id => {
                 *lost = true;
-                let repeat = Repeat { count: *sent, least: Duration::ZERO };
+                let repeat = RetryState { count: *sent, least: Duration::ZERO };
                 *sent += 1;
                 effects.push(Effect::CommitPrimary { id, run: run.clone(), commit_ts, repeat });
             }
@@ -475,7 +475,7 @@ impl Committer {
                 self.abort(error, effects);
             }
             Event::NoOutcome(least) => {
-                effects.push(Effect::AskPrimary { repeat: Repeat { count: *asked, least } });
+                effects.push(Effect::AskPrimary { repeat: RetryState { count: *asked, least } });
                 *asked += 1;
             }
             Event::IsCommitted(_, ts) => self.committed(ts, effects),
@@ -492,19 +492,19 @@ impl Committer {
         self.next_id
     }
 
-    fn send(&mut self, run: Run, protocol: Protocol, lost: bool, effects: &mut Vec<Effect>) {
+    fn send(&mut self, run: MutationRange, protocol: Protocol, lost: bool, effects: &mut Vec<Effect>) {
         let id = self.take_id();
         self.asynchronous |= protocol == Protocol::Async && !self.undecided;
-        let (validated, repeat) = (self.validated, Repeat::default());
+        let (validated, repeat) = (self.validated, RetryState::default());
         effects.push(Effect::Prewrite { id, run: run.clone(), protocol, validated, repeat });
-        self.pending.insert(id, Sending { run, protocol, sent: 1, lost });
+        self.pending.insert(id, InFlightRequest { run, protocol, sent: 1, lost });
     }
 
     fn resend(&mut self, id: SendId, pause: Option<Duration>, lost: bool, effects: &mut Vec<Effect>) {
         let Some(sending) = self.pending.get_mut(&id) else { return };
         sending.lost |= lost;
         self.one_pc_lost |= lost && sending.protocol == Protocol::OnePc;
-        let repeat = pause.map_or(Repeat::default(), |least| Repeat { count: sending.sent, least });
+        let repeat = pause.map_or(RetryState::default(), |least| RetryState { count: sending.sent, least });
         sending.sent += 1;
         let (run, protocol, validated) = (sending.run.clone(), sending.protocol, self.validated);
         effects.push(Effect::Prewrite { id, run, protocol, validated, repeat });
@@ -529,7 +529,7 @@ impl Committer {
     /// anyway.
     fn fail(&mut self, error: Error, effects: &mut Vec<Effect>) {
         let pending = self.pending.values().map(|sending| &sending.run);
-        let may_be_locked: usize = self.locked.iter().chain(pending).map(Run::len).sum();
+        let may_be_locked: usize = self.locked.iter().chain(pending).map(MutationRange::len).sum();
         if self.one_pc_lost || (self.asynchronous && may_be_locked == self.mutations.len()) {
             return self.ask(error, None, effects);
         }
@@ -549,7 +549,7 @@ impl Committer {
 
     fn ask(&mut self, otherwise: Error, commit_ts: Option<Timestamp>, effects: &mut Vec<Effect>) {
         self.phase = Phase::Asking { otherwise, commit_ts, asked: 1 };
-        effects.push(Effect::AskPrimary { repeat: Repeat::default() });
+        effects.push(Effect::AskPrimary { repeat: RetryState::default() });
     }
 
     fn finish(&mut self, outcome: Result<Timestamp, Error>, effects: &mut Vec<Effect>) {

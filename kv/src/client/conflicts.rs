@@ -16,7 +16,7 @@ use std::{
 use parking_lot::Mutex;
 use proto::{KeyRange, Timestamp, wire::ReorderRequest};
 
-use super::reads::{ReadSpans, SpanList};
+use super::read_set::{ReadSpans, SpanList};
 
 /// Memory for the reads of committed transactions, in bytes: about 30,000 short transactions. The oldest are evicted.
 const MAX_COMMITTED_BYTES: usize = 8 << 20;
@@ -52,13 +52,13 @@ pub(super) struct ReadSet {
 }
 
 /// The writes of a reordered transaction.
-struct Notice {
+struct ReorderNotice {
     first_change: Timestamp,
     commit_ts: Timestamp,
     writes: SpanList,
 }
 
-impl Notice {
+impl ReorderNotice {
     /// Whether a snapshot comes after the transaction in the serial order, but does not see it.
     fn is_hidden_from(&self, snapshot: Timestamp) -> bool {
         (self.first_change..self.commit_ts).contains(&snapshot)
@@ -90,7 +90,7 @@ struct State {
     /// ones. `None` if no task is fetching timestamps.
     unstamped: Option<[ReadSpans; 2]>,
     /// The accepted notices, by commit timestamp and start timestamp.
-    notices: BTreeMap<(Timestamp, Timestamp), Notice>,
+    notices: BTreeMap<(Timestamp, Timestamp), ReorderNotice>,
     notice_bytes: usize,
     /// The highest commit timestamp of a notice that was dropped for lack of memory.
     dropped_notices: Timestamp,
@@ -101,7 +101,7 @@ impl State {
         !self.has_unknown_past && position > self.low_water
     }
 
-    fn notices_above(&self, snapshot: Timestamp) -> impl Iterator<Item = &Notice> {
+    fn notices_above(&self, snapshot: Timestamp) -> impl Iterator<Item = &ReorderNotice> {
         self.notices.range((snapshot.next(), Timestamp::ZERO)..).map(|(_, notice)| notice)
     }
 
@@ -119,7 +119,7 @@ impl State {
         }
     }
 
-    fn has_conflict(&self, writer: Timestamp, notice: &Notice) -> bool {
+    fn has_conflict(&self, writer: Timestamp, notice: &ReorderNotice) -> bool {
         let mut committed = self.committed.range((notice.first_change, Timestamp::ZERO)..);
         self.open.iter().any(|(start_ts, reads)| *start_ts != writer && notice.conflicts_with(&reads.lock()))
             || self.unstamped.iter().flatten().any(|spans| notice.writes.overlaps_any(spans.iter()))
@@ -129,7 +129,8 @@ impl State {
     /// Drops the oldest notices that no open snapshot needs. Returns `false` if `bytes` more still do not fit.
     fn make_room(&mut self, bytes: usize) -> bool {
         while self.notice_bytes + bytes > MAX_NOTICE_BYTES {
-            let is_needed = |notice: &Notice| self.open.values().any(|set| notice.is_hidden_from(set.lock().snapshot));
+            let is_needed =
+                |notice: &ReorderNotice| self.open.values().any(|set| notice.is_hidden_from(set.lock().snapshot));
             let Some((&key, _)) = self.notices.iter().find(|(_, notice)| !is_needed(notice)) else { return false };
             self.dropped_notices = self.dropped_notices.max(key.0);
             self.remove_notice(key);
@@ -157,7 +158,8 @@ impl ConflictTracker {
         let (writer, commit_ts) = (Timestamp(request.start_ts), Timestamp(request.commit_ts));
         let mut writes = ReadSpans::default();
         request.writes.into_iter().for_each(|span| writes.add(&span.into()));
-        let notice = Notice { first_change: Timestamp(request.first_change_ts), commit_ts, writes: writes.to_list() };
+        let notice =
+            ReorderNotice { first_change: Timestamp(request.first_change_ts), commit_ts, writes: writes.to_list() };
         let mut state = self.state.lock();
         if notice.writes.is_empty() {
             let later = state.notices.range((writer, writer)..).map(|(key, _)| *key);
@@ -203,8 +205,9 @@ impl ConflictTracker {
 
     /// Whether a read of `range` at `snapshot` misses a write that comes before it in the serial order.
     pub(super) fn has_hidden_write(&self, snapshot: Timestamp, range: &KeyRange) -> bool {
-        let hides =
-            |notice: &Notice| notice.is_hidden_from(snapshot) && notice.writes.overlaps(&range.start, &range.end);
+        let hides = |notice: &ReorderNotice| {
+            notice.is_hidden_from(snapshot) && notice.writes.overlaps(&range.start, &range.end)
+        };
         self.has_notice_above(snapshot) && self.state.lock().notices_above(snapshot).any(hides)
     }
 

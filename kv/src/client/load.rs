@@ -9,13 +9,13 @@ use proto::{
     wire::{LoadRequest, ScanRequest, kv_request::Body, kv_response, region_error},
 };
 
-use crate::{Error, Rows, Run, error::Refusal};
+use crate::{Error, SortedRun, SortedRunBuilder, error::KeyErrorClass};
 
 use super::{
     Client, Route, ScanOptions,
     backoff::Backoff,
     commit::MAX_REQUEST_BYTES,
-    near::Source,
+    follower_read::ReadSource,
     read::{unexpected, wrong_answer},
     resolver::LockWait,
 };
@@ -31,7 +31,7 @@ impl Client {
     ///
     /// With `distinct`, fails with [`Error::AlreadyExists`] if a key has a value from another timestamp. Such loads of
     /// one range must not run concurrently.
-    pub async fn load(&self, ts: Timestamp, mut run: Run, distinct: bool) -> Result<(), Error> {
+    pub async fn load(&self, ts: Timestamp, mut run: SortedRun, distinct: bool) -> Result<(), Error> {
         let mut requests = Vec::new();
         let bytes = run.bytes().len();
         // Split into equal parts, so that no small remainder is left.
@@ -46,7 +46,7 @@ impl Client {
     }
 
     /// Sorts and loads `rows` in a background task, at a fresh timestamp. Dropping the result does not stop the task.
-    pub fn load_in_background(&self, rows: Rows, distinct: bool) -> BoxFuture<'static, Result<(), Error>> {
+    pub fn load_in_background(&self, rows: SortedRunBuilder, distinct: bool) -> BoxFuture<'static, Result<(), Error>> {
         let client = self.clone();
         self.in_background(async move {
             let run = rows.sort()?;
@@ -88,7 +88,7 @@ impl Client {
         loop {
             let (part, pushdown) = (Some((&range).into()), pushdown.clone());
             let scan = ScanRequest { range: part, read_ts, keys_only: true, pushdown, ..ScanRequest::default() };
-            let request = self.request(&route, Body::Scan(scan), self.remaining(deadline), Source::Nearest);
+            let request = self.request(&route, Body::Scan(scan), self.remaining(deadline), ReadSource::Nearest);
             let reply = self.inner.rpc.call(store, request).await;
             let response = reply.map_err(|error| Error::Unavailable(error.to_string()))?.response;
             match (response.region_error, response.body) {
@@ -113,7 +113,7 @@ impl Client {
     }
 
     /// Sends one request to each region of the run.
-    async fn load_part(&self, ts: Timestamp, mut run: Run, distinct: bool) -> Result<(), Error> {
+    async fn load_part(&self, ts: Timestamp, mut run: SortedRun, distinct: bool) -> Result<(), Error> {
         let (mut backoff, mut deadline, mut wait) = (Backoff::ROUTING, self.deadline(), LockWait::on_keys());
         while let Some(first) = run.first_key() {
             let route = self.locate(first, deadline).await?;
@@ -128,9 +128,9 @@ impl Client {
             }
             let Some(reply) = self.settle(attempt, &mut backoff, deadline).await? else { continue };
             let Some(kv_response::Body::Load(response)) = reply.response.body else { return Err(wrong_answer("load")) };
-            match response.error.map(Refusal::from) {
+            match response.error.map(KeyErrorClass::from) {
                 None => (run, backoff, deadline) = (rest, Backoff::ROUTING, self.deadline()),
-                Some(Refusal::Locked(lock)) => self.clear_lock(&lock, &mut wait, deadline).await?,
+                Some(KeyErrorClass::Locked(lock)) => self.clear_lock(&lock, &mut wait, deadline).await?,
                 Some(refusal) => return Err(unexpected(refusal)),
             }
         }

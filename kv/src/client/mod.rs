@@ -5,28 +5,28 @@
 //!                        │ put, insert, …  (buffer.rs)          ├─► route.rs ──► Rpc ──► a store
 //!                        └─ commit ──► committer.rs (decides) ──┘      │
 //!                                       commit.rs (does)               └─ region_map.rs (where), PD asked last
-//!                  blocking locks: resolver.rs                historical reads from followers: near.rs
+//!                  blocking locks: resolver.rs                historical reads from followers: follower_read.rs
 //! ```
 //!
 //! Every operation retries until its deadline. All requests of the kv service are idempotent, so a request whose
 //! response was lost is sent again.
 
+mod active_timestamps;
 mod backoff;
 mod buffer;
 mod cleanup;
 mod commit;
 pub mod committer;
 pub(crate) mod conflicts;
+mod follower_read;
 mod gateways;
-mod held;
-mod in_use;
-mod keeper;
+mod held_locks;
+mod hibernated_regions;
 mod load;
-mod marks;
-mod near;
-mod packs;
+mod lock_heartbeat;
+mod lock_packs;
 mod read;
-mod reads;
+mod read_set;
 pub mod region_map;
 mod reinsert;
 mod reorder;
@@ -37,7 +37,6 @@ mod route;
 mod row_locks;
 mod scan;
 mod size;
-mod sleepers;
 mod snapshot;
 mod spans;
 mod speculation;
@@ -47,6 +46,7 @@ mod substitute;
 mod tickets;
 mod tracked_reads;
 mod txn;
+mod undo_marks;
 mod validate;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -58,14 +58,14 @@ use raftstore::Instant;
 
 use crate::{
     Clock, Error, JobScheduler, Pd, Rpc, Spawn,
-    planted::{Plant, Planted},
+    planted::{Planted, PlantedSlot},
 };
 
+use active_timestamps::ActiveTimestamps;
 use backoff::Jitter;
 use conflicts::ConflictTracker;
-use in_use::InUse;
-use keeper::Keeper;
-use near::Source;
+use follower_read::ReadSource;
+use lock_heartbeat::LockHeartbeat;
 use region_map::RegionMap;
 use speculation::HotRows;
 
@@ -73,13 +73,13 @@ pub(crate) use buffer::cover_up_to;
 pub use region_map::Route;
 pub use reinsert::ReinsertedKey;
 pub use round_trips::RoundTrips;
-pub use row_locks::{LockRelease, LockedRow, OnLocked, RowFate, RowLock};
+pub use row_locks::{LockRelease, LockedRow, OnLocked, RowLock, RowStatus};
 pub use scan::{Page, Scan, ScanOptions};
 pub use spans::{SpanOptions, SpanPage};
 pub use statement::OwnChange;
 pub use substitute::SubstituteSnapshot;
 pub use tickets::Tickets;
-pub use txn::{CommitBound, CommitOptions, DetachedRows, Floor, LockPlace, Savepoint, Twin, Txn};
+pub use txn::{CommitBound, CommitOptions, CommitTsFloor, DetachedRows, LockPlace, PairedTxnId, Savepoint, Txn};
 
 /// The maximum time from the start of a commit in which its outcome is queried, even if the process was paused. Later
 /// the outcome is reported as unknown. The primary's commit record must be retained for this long. Exceeds the sum of
@@ -110,7 +110,7 @@ pub struct ClientConfig {
     /// compactions.
     pub ingest_bytes: usize,
     /// A deliberately planted bug, to check that the tests find it.
-    pub plant: Plant,
+    pub plant: PlantedSlot,
 }
 
 impl ClientConfig {
@@ -134,7 +134,7 @@ impl Default for ClientConfig {
             flush_keys: 48_000,
             spill_rows: 100_000,
             ingest_bytes: 256 << 10,
-            plant: Plant::default(),
+            plant: PlantedSlot::default(),
         }
     }
 }
@@ -157,8 +157,8 @@ struct Inner {
     spawn: Arc<dyn Spawn>,
     regions: RwLock<RegionMap>,
     jitter: Jitter,
-    keeper: Keeper,
-    in_use: Arc<InUse>,
+    lock_heartbeat: LockHeartbeat,
+    in_use: Arc<ActiveTimestamps>,
     conflicts: Arc<ConflictTracker>,
     /// The newest timestamp from PD, and when it was requested.
     recent: Mutex<(Timestamp, Instant)>,
@@ -197,7 +197,7 @@ impl Client {
         config: ClientConfig,
     ) -> Self {
         let jitter = Jitter::new(config.seed);
-        let (regions, keeper, in_use) = (RwLock::default(), Keeper::default(), Arc::default());
+        let (regions, lock_heartbeat, in_use) = (RwLock::default(), LockHeartbeat::default(), Arc::default());
         let (conflicts, recent, newest_reads, stores) = Default::default();
         let inner = Inner {
             jobs: JobScheduler::new(Arc::clone(&clock)),
@@ -207,7 +207,7 @@ impl Client {
             spawn,
             regions,
             jitter,
-            keeper,
+            lock_heartbeat,
             in_use,
             conflicts,
             recent,
@@ -260,7 +260,7 @@ impl Client {
 
     /// A read-only transaction at a timestamp that PD has issued before.
     pub fn begin_at(&self, ts: Timestamp) -> Txn {
-        Txn::reading(self.clone(), ts, Source::Leader)
+        Txn::reading(self.clone(), ts, ReadSource::Leader)
     }
 
     /// Returns the newest committed value of a key without asking PD for a timestamp, for an autocommit read of one
@@ -332,11 +332,11 @@ mod tests {
     use proto::{Epoch, Peer, PeerId, PeerRole, Region, RegionId, Term};
 
     use super::*;
-    use crate::local::Local;
+    use crate::local::LocalKv;
 
     #[tokio::test]
     async fn the_parts_of_a_range_adjoin_though_the_map_is_older_than_a_merge() {
-        let client = Local::start(&[Bytes::from("d"), Bytes::from("m")], None).client;
+        let client = LocalKv::start(&[Bytes::from("d"), Bytes::from("m")], None).client;
         // Put a stale region into the map, as if it had since been merged into the start of region 2.
         let before = Region {
             id: RegionId(9),

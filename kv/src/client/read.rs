@@ -7,20 +7,20 @@ use proto::{
     wire::{GetRequest, KeyValue, OwnWrites, kv_request::Body, kv_response},
 };
 
-use crate::{Error, Reply, error::Refusal};
+use crate::{Error, Reply, error::KeyErrorClass};
 
-use super::{Client, backoff::Backoff, near::Source, resolver::LockWait, route::Deadline};
+use super::{Client, backoff::Backoff, follower_read::ReadSource, resolver::LockWait, route::Deadline};
 
 /// Maximum number of keys in one request. Bounds the memory that a store uses for one caller.
 const MAX_KEYS: usize = 1024;
 
 /// The parameters of a read.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct At {
+pub(crate) struct PointReadOptions {
     /// The snapshot.
     pub(crate) ts: Timestamp,
     /// Which replicas may answer.
-    pub(crate) from: Source,
+    pub(crate) from: ReadSource,
     /// For a transaction that has spilled: which of its own spilled writes the read sees.
     pub(crate) own: Option<OwnWrites>,
 }
@@ -34,22 +34,22 @@ impl Client {
         let (_, reply) = self.call(&key, deadline, request).await?;
         match answer(reply)? {
             Ok(pairs) => Ok(pairs.into_iter().next().map(|p| p.value)),
-            Err(Refusal::Locked(_)) => {
+            Err(KeyErrorClass::Locked(_)) => {
                 let ts = self.timestamp().await?;
-                Box::pin(self.read_at(key, At { ts, from: Source::Leader, own: None })).await
+                Box::pin(self.read_at(key, PointReadOptions { ts, from: ReadSource::Leader, own: None })).await
             }
             Err(refusal) => Err(unexpected(refusal)),
         }
     }
 
     /// Returns the value of `key` that is visible at `at`.
-    pub(crate) async fn read_at(&self, key: Bytes, at: At) -> Result<Option<Bytes>, Error> {
+    pub(crate) async fn read_at(&self, key: Bytes, at: PointReadOptions) -> Result<Option<Bytes>, Error> {
         let pairs = self.read_region(vec![key], at, self.deadline()).await?;
         Ok(pairs.into_iter().next().map(|p| p.value))
     }
 
     /// Reads sorted, distinct keys, and returns those that exist, in order.
-    pub(crate) async fn read_many(&self, keys: Vec<Bytes>, at: At) -> Result<Vec<KeyValue>, Error> {
+    pub(crate) async fn read_many(&self, keys: Vec<Bytes>, at: PointReadOptions) -> Result<Vec<KeyValue>, Error> {
         let deadline = self.deadline();
         let is_in_one_region = |first: &Bytes, last: &Bytes| {
             self.inner.regions.read().locate(first).is_some_and(|route| route.region.range.contains(last))
@@ -67,14 +67,14 @@ impl Client {
     async fn read_region(
         &self,
         keys: Vec<Bytes>,
-        At { ts, from, own }: At,
+        PointReadOptions { ts, from, own }: PointReadOptions,
         deadline: Deadline,
     ) -> Result<Vec<KeyValue>, Error> {
         let mut found: Vec<KeyValue> = Vec::new();
         let mut rest = keys;
         let mut backoff = Backoff::ROUTING;
         let mut wait = LockWait::reading_keys(ts);
-        let mut ask_near = from == Source::Nearest;
+        let mut ask_near = from == ReadSource::Nearest;
         while !rest.is_empty() {
             let route = self.locate(&rest[0], deadline).await?;
             let inside = rest.partition_point(|k| route.region.range.contains(k)).max(1);
@@ -99,9 +99,9 @@ impl Client {
                     }
                     found.append(&mut pairs);
                     rest.drain(..inside);
-                    ask_near = from == Source::Nearest;
+                    ask_near = from == ReadSource::Nearest;
                 }
-                Err(Refusal::Locked(lock)) => self.clear_lock(&lock, &mut wait, deadline).await?,
+                Err(KeyErrorClass::Locked(lock)) => self.clear_lock(&lock, &mut wait, deadline).await?,
                 Err(refusal) => return Err(unexpected(refusal)),
             }
         }
@@ -109,10 +109,10 @@ impl Client {
     }
 }
 
-fn answer(reply: Reply) -> Result<Result<Vec<KeyValue>, Refusal>, Error> {
+fn answer(reply: Reply) -> Result<Result<Vec<KeyValue>, KeyErrorClass>, Error> {
     match reply.response.body {
         Some(kv_response::Body::Get(get)) => Ok(match get.error {
-            Some(error) => Err(Refusal::from(error)),
+            Some(error) => Err(KeyErrorClass::from(error)),
             None => Ok(get.pairs),
         }),
         _ => Err(wrong_answer("get")),
@@ -125,11 +125,15 @@ pub(crate) fn wrong_answer(what: &str) -> Error {
 }
 
 /// Converts a refusal that the caller has no special handling for into an error.
-pub(crate) fn unexpected(refusal: Refusal) -> Error {
+pub(crate) fn unexpected(refusal: KeyErrorClass) -> Error {
     match refusal {
-        Refusal::Error(error) => error,
-        Refusal::Locked(lock) => Error::Corrupt(format!("unexpected lock on key {}", crate::error::hex(&lock.key))),
-        Refusal::CommitTsTooLow(ts) => Error::Corrupt(format!("unexpected demand for a commit timestamp of {ts}")),
-        Refusal::TxnNotFound => Error::Corrupt("unexpected answer: transaction not found".into()),
+        KeyErrorClass::Error(error) => error,
+        KeyErrorClass::Locked(lock) => {
+            Error::Corrupt(format!("unexpected lock on key {}", crate::error::hex(&lock.key)))
+        }
+        KeyErrorClass::CommitTsTooLow(ts) => {
+            Error::Corrupt(format!("unexpected demand for a commit timestamp of {ts}"))
+        }
+        KeyErrorClass::TxnNotFound => Error::Corrupt("unexpected answer: transaction not found".into()),
     }
 }

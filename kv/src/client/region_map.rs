@@ -31,7 +31,7 @@ pub struct Route {
 
 /// What to do after a region error.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum RetryDecision {
     /// The map was updated; route the request again at once.
     Retry,
     /// Route again after a pause of at least this many milliseconds (0: the usual back-off).
@@ -57,10 +57,10 @@ struct Entry {
     /// dropped and PD is asked.
     misses: usize,
     /// A store that did not answer. It is avoided for a while, even if hints name it, since asking it costs a timeout.
-    silent: Option<Silent>,
+    silent: Option<UnresponsiveStore>,
 }
 
-struct Silent {
+struct UnresponsiveStore {
     store: StoreId,
     /// How many more leader hints that name this store are ignored.
     declines: usize,
@@ -161,18 +161,18 @@ impl RegionMap {
     /// Records that the store of `route` did not answer, so that another peer is tried next.
     pub fn on_silence(&mut self, route: &Route) {
         if let Some(entry) = self.entry_of(route) {
-            entry.silent = Some(Silent { store: route.store, declines: DECLINES });
+            entry.silent = Some(UnresponsiveStore { store: route.store, declines: DECLINES });
         }
         self.miss(route);
     }
 
     /// Updates the map from a region error, and returns how to retry.
-    pub fn on_error(&mut self, route: &Route, error: &RegionError) -> Verdict {
+    pub fn on_error(&mut self, route: &Route, error: &RegionError) -> RetryDecision {
         match &error.kind {
             Some(Kind::NotLeader(not)) => {
                 let Some(leader) = error.leader_hint() else {
                     self.miss(route);
-                    return Verdict::Pause(0);
+                    return RetryDecision::Pause(0);
                 };
                 self.set_leader(route, leader.store, Term(not.term))
             }
@@ -186,22 +186,22 @@ impl RegionMap {
                 // the same route again.
                 let now = self.locate(&route.region.range.start);
                 let is_news = |r: &Route| (r.region.id, r.region.epoch) != (route.region.id, route.region.epoch);
-                if now.as_ref().is_some_and(is_news) { Verdict::Retry } else { Verdict::Pause(0) }
+                if now.as_ref().is_some_and(is_news) { RetryDecision::Retry } else { RetryDecision::Pause(0) }
             }
             Some(Kind::KeyNotInRegion(_)) => {
                 self.forget(route);
-                Verdict::Pause(0)
+                RetryDecision::Pause(0)
             }
             Some(Kind::RegionNotFound(_)) => {
                 self.miss(route);
-                Verdict::Pause(0)
+                RetryDecision::Pause(0)
             }
-            Some(Kind::ServerBusy(busy)) => Verdict::Pause(busy.backoff_ms.max(1)),
-            Some(Kind::StaleCommand(_)) => Verdict::Pause(0),
-            Some(Kind::DeadlineExceeded(_)) => Verdict::Deadline,
-            Some(Kind::OutcomeUnknown(_)) => Verdict::Unknown,
-            Some(Kind::DiskFull(_)) => Verdict::DiskFull,
-            Some(Kind::ClusterMismatch(_)) | None => Verdict::Fatal,
+            Some(Kind::ServerBusy(busy)) => RetryDecision::Pause(busy.backoff_ms.max(1)),
+            Some(Kind::StaleCommand(_)) => RetryDecision::Pause(0),
+            Some(Kind::DeadlineExceeded(_)) => RetryDecision::Deadline,
+            Some(Kind::OutcomeUnknown(_)) => RetryDecision::Unknown,
+            Some(Kind::DiskFull(_)) => RetryDecision::DiskFull,
+            Some(Kind::ClusterMismatch(_)) | None => RetryDecision::Fatal,
         }
     }
 
@@ -214,13 +214,13 @@ impl RegionMap {
         self.by_start.get_mut(&route.region.range.start).filter(|e| e.region.id == route.region.id)
     }
 
-    fn set_leader(&mut self, route: &Route, leader: StoreId, term: Term) -> Verdict {
+    fn set_leader(&mut self, route: &Route, leader: StoreId, term: Term) -> RetryDecision {
         let asked = route.store;
-        let Some(entry) = self.entry_of(route) else { return Verdict::Retry };
+        let Some(entry) = self.entry_of(route) else { return RetryDecision::Retry };
         // A lagging follower may name a former leader, so ignore hints from older terms.
         if term < entry.term || leader == asked || entry.region.peer_on(leader).is_none() {
             self.miss(route);
-            return Verdict::Pause(0);
+            return RetryDecision::Pause(0);
         }
         let no_newer = entry.term == Term(0) || term == entry.term;
         if let Some(silent) = entry.silent.as_mut().filter(|s| s.store == leader && no_newer) {
@@ -228,14 +228,14 @@ impl RegionMap {
             silent.declines = silent.declines.saturating_sub(1);
             if silent.declines > 0 {
                 self.miss(route);
-                return Verdict::Pause(0);
+                return RetryDecision::Pause(0);
             }
             entry.silent = None;
         }
         let news = entry.leader != Some(leader) || entry.leader == Some(asked);
         entry.leader = Some(leader);
         entry.term = term;
-        if news { Verdict::Retry } else { Verdict::Pause(0) }
+        if news { RetryDecision::Retry } else { RetryDecision::Pause(0) }
     }
 
     fn miss(&mut self, route: &Route) {

@@ -18,7 +18,7 @@ use proto::{
     },
 };
 
-use crate::{Error, error::Refusal, planted::Planted};
+use crate::{Error, error::KeyErrorClass, planted::Planted};
 
 use super::{
     Client,
@@ -82,7 +82,7 @@ impl LockWait {
 
 /// The status of a transaction, according to its primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum TxnOutcome {
     /// Committed at this timestamp.
     Committed(Timestamp),
     /// Permanently rolled back.
@@ -109,14 +109,16 @@ impl Client {
             let now = self.timestamp().await?;
             let expired = now.physical_ms() >= start_ts.physical_ms().saturating_add(lock.ttl_ms);
             match self.ask_primary(&lock.primary, start_ts, now, wait.read_ts, expired, deadline).await? {
-                Fate::Committed(commit_ts) => self.resolve(lock, commit_ts, wait.neighbours, deadline).await,
-                Fate::RolledBack => self.resolve(lock, Timestamp::ZERO, wait.neighbours, deadline).await,
-                Fate::Above => {
+                TxnOutcome::Committed(commit_ts) => self.resolve(lock, commit_ts, wait.neighbours, deadline).await,
+                TxnOutcome::RolledBack => self.resolve(lock, Timestamp::ZERO, wait.neighbours, deadline).await,
+                TxnOutcome::Above => {
                     wait.passed.push(lock.start_ts);
                     Ok(())
                 }
-                Fate::Alive(_) if wait.yields && lock.spilled => Err(Error::Conflict { key: lock.key.clone() }),
-                Fate::Alive(_) | Fate::Absent => self.pause(&mut wait.backoff, Duration::ZERO, deadline, &why()).await,
+                TxnOutcome::Alive(_) if wait.yields && lock.spilled => Err(Error::Conflict { key: lock.key.clone() }),
+                TxnOutcome::Alive(_) | TxnOutcome::Absent => {
+                    self.pause(&mut wait.backoff, Duration::ZERO, deadline, &why()).await
+                }
             }
         })
     }
@@ -131,7 +133,7 @@ impl Client {
         read_ts: Option<Timestamp>,
         rollback_if_absent: bool,
         deadline: Deadline,
-    ) -> Result<Fate, Error> {
+    ) -> Result<TxnOutcome, Error> {
         let request = || {
             Body::CheckTxn(CheckTxnRequest {
                 primary: primary.clone(),
@@ -146,16 +148,16 @@ impl Client {
             return Err(wrong_answer("transaction check"));
         };
         if let Some(error) = check.error {
-            return match Refusal::from(error) {
-                Refusal::TxnNotFound => Ok(Fate::Absent),
+            return match KeyErrorClass::from(error) {
+                KeyErrorClass::TxnNotFound => Ok(TxnOutcome::Absent),
                 other => Err(unexpected(other)),
             };
         }
         match check.outcome {
-            Some(Outcome::CommitTs(ts)) => Ok(Fate::Committed(Timestamp(ts))),
-            Some(Outcome::RolledBack(_)) => Ok(Fate::RolledBack),
-            Some(Outcome::TtlMs(_)) if check.passed => Ok(Fate::Above),
-            Some(Outcome::TtlMs(ms)) => Ok(Fate::Alive(Duration::from_millis(ms))),
+            Some(Outcome::CommitTs(ts)) => Ok(TxnOutcome::Committed(Timestamp(ts))),
+            Some(Outcome::RolledBack(_)) => Ok(TxnOutcome::RolledBack),
+            Some(Outcome::TtlMs(_)) if check.passed => Ok(TxnOutcome::Above),
+            Some(Outcome::TtlMs(ms)) => Ok(TxnOutcome::Alive(Duration::from_millis(ms))),
             Some(Outcome::AsyncLock(lock)) => self.end_async(primary, start_ts, lock, deadline).await,
             None => Err(wrong_answer("transaction check")),
         }
@@ -168,7 +170,7 @@ impl Client {
         start_ts: Timestamp,
         lock: AsyncLock,
         deadline: Deadline,
-    ) -> Result<Fate, Error> {
+    ) -> Result<TxnOutcome, Error> {
         let alone = self.inner.config.plant.has(Planted::PrimaryAlone);
         let others = if alone { Vec::new() } else { lock.secondaries };
         let committed_at = self.ask_secondaries(others, start_ts, deadline).await?;
@@ -181,9 +183,9 @@ impl Client {
         };
         let (_, reply) = self.call(primary, deadline, request).await?;
         let Some(kv_response::Body::Commit(response)) = reply.response.body else { return Err(wrong_answer("commit")) };
-        match response.error.map(Refusal::from) {
-            None => Ok(Fate::Committed(Timestamp(response.commit_ts))),
-            Some(Refusal::Error(Error::Aborted)) => Ok(Fate::RolledBack),
+        match response.error.map(KeyErrorClass::from) {
+            None => Ok(TxnOutcome::Committed(Timestamp(response.commit_ts))),
+            Some(KeyErrorClass::Error(Error::Aborted)) => Ok(TxnOutcome::RolledBack),
             Some(refusal) => Err(unexpected(refusal)),
         }
     }
@@ -209,7 +211,7 @@ impl Client {
                 return Err(wrong_answer("check of secondaries"));
             };
             if let Some(error) = check.error {
-                return Err(unexpected(Refusal::from(error)));
+                return Err(unexpected(KeyErrorClass::from(error)));
             }
             match check.outcome {
                 Some(Found::MinCommitTs(ts)) => commit_ts = commit_ts.max(Timestamp(ts)),
@@ -222,16 +224,21 @@ impl Client {
         Ok(Some(commit_ts))
     }
 
-    async fn roll_back_primary(&self, primary: &Bytes, start_ts: Timestamp, deadline: Deadline) -> Result<Fate, Error> {
+    async fn roll_back_primary(
+        &self,
+        primary: &Bytes,
+        start_ts: Timestamp,
+        deadline: Deadline,
+    ) -> Result<TxnOutcome, Error> {
         let request = || Body::Rollback(RollbackRequest { keys: vec![primary.clone()], start_ts: start_ts.0 });
         let (_, reply) = self.call(primary, deadline, request).await?;
         let Some(kv_response::Body::Rollback(response)) = reply.response.body else {
             return Err(wrong_answer("rollback"));
         };
         match response.error {
-            Some(error) => Err(unexpected(Refusal::from(error))),
-            None if response.committed_ts != 0 => Ok(Fate::Committed(Timestamp(response.committed_ts))),
-            None => Ok(Fate::RolledBack),
+            Some(error) => Err(unexpected(KeyErrorClass::from(error))),
+            None if response.committed_ts != 0 => Ok(TxnOutcome::Committed(Timestamp(response.committed_ts))),
+            None => Ok(TxnOutcome::RolledBack),
         }
     }
 
@@ -258,7 +265,7 @@ impl Client {
         let (_, reply) = self.call(&lock.key, deadline, request).await?;
         match reply.response.body {
             Some(kv_response::Body::Resolve(resolve)) => {
-                resolve.error.map_or(Ok(()), |e| Err(unexpected(Refusal::from(e))))
+                resolve.error.map_or(Ok(()), |e| Err(unexpected(KeyErrorClass::from(e))))
             }
             _ => Err(wrong_answer("resolve")),
         }

@@ -11,7 +11,7 @@ use raftstore::Instant;
 
 use crate::{Error, Reply, RpcError};
 
-use super::{Client, Route, backoff::Backoff, near::Source, region_map::Verdict};
+use super::{Client, Route, backoff::Backoff, follower_read::ReadSource, region_map::RetryDecision};
 
 /// The time until which an operation is retried.
 #[derive(Clone, Copy, Debug)]
@@ -132,16 +132,16 @@ impl Client {
 
     /// Sends a request once, with the timeout `patience`, and updates the region map from the result.
     pub(crate) async fn attempt(&self, route: &Route, body: Body, patience: Duration, deadline: Deadline) -> Attempt {
-        self.attempt_from(route, Source::Leader, body, patience, deadline).await
+        self.attempt_from(route, ReadSource::Leader, body, patience, deadline).await
     }
 
-    pub(super) fn request(&self, route: &Route, body: Body, patience: Duration, from: Source) -> KvRequest {
+    pub(super) fn request(&self, route: &Route, body: Body, patience: Duration, from: ReadSource) -> KvRequest {
         let header = RequestHeader {
             deadline_ms: patience.as_millis() as u64,
             protocol_version: PROTOCOL_VERSION,
             region_id: route.region.id.0,
             epoch: Some(route.region.epoch.into()),
-            any_replica: from == Source::Nearest,
+            any_replica: from == ReadSource::Nearest,
             ..RequestHeader::default()
         };
         KvRequest { header: Some(header), body: Some(body) }
@@ -151,7 +151,7 @@ impl Client {
     pub(crate) async fn attempt_from(
         &self,
         route: &Route,
-        from: Source,
+        from: ReadSource,
         body: Body,
         patience: Duration,
         deadline: Deadline,
@@ -198,13 +198,13 @@ impl Client {
         let verdict = self.inner.regions.write().on_error(route, &error);
         let why = format!("{} on {}: {error}", route.region.id, route.store);
         match verdict {
-            Verdict::Retry => Attempt::Again { pause: None, why },
-            Verdict::Pause(ms) => Attempt::Again { pause: Some(Duration::from_millis(ms)), why },
-            Verdict::Unknown => Attempt::Lost(why),
-            Verdict::DiskFull => Attempt::Failed(Error::DiskFull(why)),
+            RetryDecision::Retry => Attempt::Again { pause: None, why },
+            RetryDecision::Pause(ms) => Attempt::Again { pause: Some(Duration::from_millis(ms)), why },
+            RetryDecision::Unknown => Attempt::Lost(why),
+            RetryDecision::DiskFull => Attempt::Failed(Error::DiskFull(why)),
             // Only this attempt has timed out. The operation's own deadline is checked before the next attempt.
-            Verdict::Deadline => Attempt::Again { pause: Some(Duration::ZERO), why },
-            Verdict::Fatal => Attempt::Failed(Error::Unavailable(why)),
+            RetryDecision::Deadline => Attempt::Again { pause: Some(Duration::ZERO), why },
+            RetryDecision::Fatal => Attempt::Failed(Error::Unavailable(why)),
         }
     }
 
@@ -233,12 +233,12 @@ impl Client {
         &self,
         range: &KeyRange,
         reverse: bool,
-        from: Source,
+        from: ReadSource,
         deadline: Deadline,
         body: impl Fn(KeyRange) -> Body,
     ) -> Result<(KeyRange, Reply), Error> {
         let mut backoff = Backoff::ROUTING;
-        let mut near = from == Source::Nearest;
+        let mut near = from == ReadSource::Nearest;
         loop {
             let route = if reverse {
                 self.locate_before(range, deadline).await?

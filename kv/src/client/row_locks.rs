@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use crate::{Error, error::Refusal, row_locks::Place};
+use crate::{Error, error::KeyErrorClass, row_locks::LockScope};
 use bytes::Bytes;
 use futures::{
     FutureExt,
@@ -23,8 +23,8 @@ use proto::{
 use super::{
     Client, OwnChange,
     backoff::Backoff,
-    buffer::{NEWEST, Own},
-    held::{Downgrade, Proof},
+    buffer::{BufferLookup, NEWEST},
+    held_locks::{Downgrade, LockToVerify},
     read::{unexpected, wrong_answer},
     resolver::LockWait,
     route::Deadline,
@@ -84,12 +84,12 @@ pub struct LockedRow {
     /// Whether this transaction has changed the key since the handle's statement began.
     pub own_change: OwnChange,
     /// What other transactions have done to the row that the key had in the handle's snapshot. Not for [`RowLock::absent`].
-    pub fate: RowFate,
+    pub fate: RowStatus,
 }
 
 /// What has happened to a row since a snapshot. Unless it is `Same`, any value under the key belongs to another row.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum RowFate {
+pub enum RowStatus {
     /// The row still has its key, and may have been updated.
     #[default]
     Same,
@@ -126,8 +126,8 @@ impl Txn {
         let downgrade = {
             let Ok(mut state) = self.state() else { return };
             let weaker = |key: &Bytes| match (state.own(key, NEWEST), state.locks.mode(key)?) {
-                (Own::Unknown, RowLockMode::NoKeyWrite) => Some((key.clone(), RowLockMode::NoKeyUpdate)),
-                (Own::Unknown, RowLockMode::KeyWrite) => Some((key.clone(), RowLockMode::Update)),
+                (BufferLookup::Unknown, RowLockMode::NoKeyWrite) => Some((key.clone(), RowLockMode::NoKeyUpdate)),
+                (BufferLookup::Unknown, RowLockMode::KeyWrite) => Some((key.clone(), RowLockMode::Update)),
                 _ => None,
             };
             let rows = Vec::from_iter(keys.iter().filter_map(weaker));
@@ -172,7 +172,7 @@ impl Txn {
             let answer = client.inner.rpc.call(store, request).await.map(|reply| reply.response.body);
             match answer {
                 Ok(Some(kv_response::Body::RowLocks(answer))) => {
-                    if let Some(refusal) = answer.error.map(Refusal::from) {
+                    if let Some(refusal) = answer.error.map(KeyErrorClass::from) {
                         return unexpected(refusal);
                     }
                 }
@@ -205,18 +205,18 @@ impl Txn {
     }
 
     /// Follows a row that [`Txn::lock_rows`] has returned through all changes of its key, and locks it there. Returns its present key
-    /// and the row, which has no value if it was deleted or is [`RowFate::Untraceable`].
+    /// and the row, which has no value if it was deleted or is [`RowStatus::Untraceable`].
     pub async fn follow_row(
         &self,
         mut key: Bytes,
         mut row: LockedRow,
         lock: &RowLock,
     ) -> Result<(Bytes, LockedRow), Error> {
-        while let RowFate::Moved { key: new_key, at } = row.fate {
+        while let RowStatus::Moved { key: new_key, at } = row.fate {
             row = self.lock_since(std::slice::from_ref(&new_key), lock, Some(at)).await?.pop().unwrap_or_default();
             key = new_key;
         }
-        if row.fate != RowFate::Same {
+        if row.fate != RowStatus::Same {
             (row.value, row.own_change) = (None, OwnChange::None);
         }
         Ok((key, row))
@@ -253,7 +253,7 @@ impl Txn {
                 if is_reinserted { Timestamp::ZERO } else { row.commit_ts.max(version.unwrap_or_default()) };
             if row.own_change == OwnChange::None || is_reinserted {
                 // The statement saw the transaction's own write, so changes to the snapshot's row do not matter.
-                row.fate = RowFate::Same;
+                row.fate = RowStatus::Same;
             }
         }
         Ok(rows)
@@ -300,7 +300,7 @@ impl Txn {
         let keys = self
             .state()
             .map(|state| Vec::from_iter(state.locks.locked().filter(|key| !state.locks.is_anchor(key)).cloned()))?;
-        let (mut rest, mut waits) = (&keys[..], Waits::new(self.client(), None));
+        let (mut rest, mut waits) = (&keys[..], LockWaitState::new(self.client(), None));
         while !rest.is_empty() {
             let rows = self.lock_head(rest, &lock, &mut waits).await?;
             let mut state = self.state()?;
@@ -325,7 +325,7 @@ impl Txn {
             _ => None,
         };
         self.keep_alive();
-        let mut waits = Waits::new(client, snapshot);
+        let mut waits = LockWaitState::new(client, snapshot);
         let mut rows = Vec::with_capacity(keys.len());
         while rows.len() < keys.len() {
             let rest = &keys[rows.len()..];
@@ -350,7 +350,12 @@ impl Txn {
 
     /// Locks the leading `keys` that lie in one region. Returns the rows of a prefix of them, or none if the request
     /// must be repeated.
-    async fn lock_head(&self, keys: &[Bytes], lock: &RowLock, waits: &mut Waits) -> Result<Vec<LockedRow>, Error> {
+    async fn lock_head(
+        &self,
+        keys: &[Bytes],
+        lock: &RowLock,
+        waits: &mut LockWaitState,
+    ) -> Result<Vec<LockedRow>, Error> {
         let client = self.asking();
         let route = client.locate(&keys[0], waits.deadline).await?;
         let inside = keys.partition_point(|key| route.region.range.contains(key)).clamp(1, MAX_KEYS);
@@ -367,14 +372,14 @@ impl Txn {
         // The store is responsive, so renew the deadline: a lock wait may take any time.
         waits.deadline = client.deadline();
         waits.snapshot_ts = response.snapshot_ts;
-        match response.error.map(Refusal::from) {
+        match response.error.map(KeyErrorClass::from) {
             None if response.waiting => Ok(Vec::new()),
             None if (1..=keys.len()).contains(&response.rows.len()) => {
-                let place = Place { region: RegionId(response.region_id), term: Term(response.term) };
+                let place = LockScope { region: RegionId(response.region_id), term: Term(response.term) };
                 self.granted((keys, place), lock, response.rows)
             }
             None => Err(wrong_answer("row lock")),
-            Some(Refusal::Locked(lock)) => {
+            Some(KeyErrorClass::Locked(lock)) => {
                 client.clear_lock(&lock, &mut waits.locks, waits.deadline).await?;
                 Ok(Vec::new())
             }
@@ -410,7 +415,7 @@ impl Txn {
 
     fn granted(
         &self,
-        (keys, place): (&[Bytes], Place),
+        (keys, place): (&[Bytes], LockScope),
         lock: &RowLock,
         rows: Vec<wire::LockedRow>,
     ) -> Result<Vec<LockedRow>, Error> {
@@ -438,10 +443,10 @@ impl Txn {
             let is_reinserted = row.own_generation > 0 && state.reinserted.contains_key(key);
             let commit_ts = if is_reinserted { Timestamp::ZERO } else { commit_ts };
             let fate = match row.row_end.filter(|_| !is_reinserted) {
-                None => RowFate::Same,
-                Some(end) if !end.moved => RowFate::Deleted,
-                Some(end) if end.new_key.is_empty() => RowFate::Untraceable,
-                Some(end) => RowFate::Moved { key: end.new_key, at: Timestamp(row.ended_ts) },
+                None => RowStatus::Same,
+                Some(end) if !end.moved => RowStatus::Deleted,
+                Some(end) if end.new_key.is_empty() => RowStatus::Untraceable,
+                Some(end) => RowStatus::Moved { key: end.new_key, at: Timestamp(row.ended_ts) },
             };
             let (value, own_change) = (row.exists.then_some(row.value), self.change_in(row.own_generation));
             locked.push(LockedRow { value, commit_ts, skipped: row.skipped, own_change, fate });
@@ -468,7 +473,7 @@ fn releases(
 }
 
 /// The retry state shared by the requests of one call that locks rows.
-struct Waits {
+struct LockWaitState {
     deadline: Deadline,
     backoff: Backoff,
     locks: LockWait,
@@ -476,10 +481,15 @@ struct Waits {
     snapshot_ts: u64,
 }
 
-impl Waits {
+impl LockWaitState {
     fn new(client: &Client, snapshot: Option<Timestamp>) -> Self {
         let snapshot_ts = snapshot.unwrap_or_default().0;
-        Waits { deadline: client.deadline(), backoff: Backoff::ROUTING, locks: LockWait::on_keys(), snapshot_ts }
+        LockWaitState {
+            deadline: client.deadline(),
+            backoff: Backoff::ROUTING,
+            locks: LockWait::on_keys(),
+            snapshot_ts,
+        }
     }
 }
 
@@ -564,7 +574,7 @@ impl Client {
     pub(crate) async fn check_rows(
         &self,
         start_ts: Timestamp,
-        proofs: Vec<Proof>,
+        proofs: Vec<LockToVerify>,
         deadline: Deadline,
     ) -> Result<(), Error> {
         for anchor in proofs.iter().filter(|proof| proof.pack.is_some()) {
@@ -578,7 +588,7 @@ impl Client {
     async fn check_region_rows(
         &self,
         start_ts: Timestamp,
-        mut rest: &[Proof],
+        mut rest: &[LockToVerify],
         deadline: Deadline,
     ) -> Result<(), Error> {
         let mut backoff = Backoff::ROUTING;

@@ -9,16 +9,16 @@ use proto::{
     wire::{ScanRequest, ScanResponse, kv_request::Body, kv_response},
 };
 
-use crate::{Error, ScanChunk, error::Refusal};
+use crate::{Error, ScanChunk, error::KeyErrorClass};
 
 use super::{
     Client,
-    buffer::Own,
-    near::Source,
+    buffer::BufferLookup,
+    follower_read::ReadSource,
     read::{unexpected, wrong_answer},
     resolver::LockWait,
     snapshot::Snapshot,
-    spill::Spills,
+    spill::SpillReadView,
     txn,
 };
 
@@ -61,20 +61,20 @@ pub struct Page {
 pub struct Scan {
     client: Client,
     snapshot: Snapshot,
-    from: Source,
+    from: ReadSource,
     options: ScanOptions,
-    own: Vec<(Bytes, Own)>,
+    own: Vec<(Bytes, BufferLookup)>,
     /// The transaction that must record the scanned ranges, if it is serializable.
     reader: Option<Arc<txn::Inner>>,
-    spills: Spills,
+    spills: SpillReadView,
     rest: Option<KeyRange>,
     left: Option<u64>,
     changed_after: Timestamp,
-    fetching: Option<oneshot::Receiver<Result<Fetched, Error>>>,
+    fetching: Option<oneshot::Receiver<Result<FetchedPage, Error>>>,
 }
 
 /// A page as the store returned it.
-struct Fetched {
+struct FetchedPage {
     /// The key range that the page covers completely.
     covered: KeyRange,
     /// What is left of the scan's range.
@@ -86,11 +86,11 @@ struct Fetched {
 impl Scan {
     pub(crate) fn new(
         client: Client,
-        (snapshot, from): (Snapshot, Source),
+        (snapshot, from): (Snapshot, ReadSource),
         options: ScanOptions,
-        own: Vec<(Bytes, Own)>,
+        own: Vec<(Bytes, BufferLookup)>,
         reader: Option<Arc<txn::Inner>>,
-        spills: Spills,
+        spills: SpillReadView,
     ) -> Self {
         let rest = (!options.range.is_empty()).then(|| options.range.clone());
         let left = (options.limit > 0).then_some(options.limit);
@@ -207,15 +207,15 @@ impl Scan {
         let reverse = self.options.reverse;
         let from = self.own.partition_point(|(key, _)| *key < covered.start);
         let to = self.own.partition_point(|(key, _)| covered.end.is_empty() || *key < covered.end);
-        let mut own: Vec<&(Bytes, Own)> = self.own[from..to.max(from)].iter().collect();
+        let mut own: Vec<&(Bytes, BufferLookup)> = self.own[from..to.max(from)].iter().collect();
         if reverse {
             own.reverse();
         }
         let before = |a: &Bytes, b: &Bytes| if reverse { a > b } else { a < b };
         let mut merged = Vec::with_capacity(stored.len() + own.len());
         let mut own = own.into_iter().peekable();
-        let push_own = |merged: &mut Vec<(Bytes, Bytes)>, (key, own): &(Bytes, Own)| {
-            if let Own::Value(value) = own {
+        let push_own = |merged: &mut Vec<(Bytes, Bytes)>, (key, own): &(Bytes, BufferLookup)| {
+            if let BufferLookup::Value(value) = own {
                 let value = if self.options.keys_only { Bytes::new() } else { value.clone() };
                 merged.push((key.clone(), value));
             }
@@ -225,7 +225,7 @@ impl Scan {
                 push_own(&mut merged, write);
             }
             match own.next_if(|(key, _)| *key == row.0) {
-                Some((_, Own::Unknown)) | None => merged.push(row),
+                Some((_, BufferLookup::Unknown)) | None => merged.push(row),
                 Some(write) => push_own(&mut merged, write),
             }
         }
@@ -235,7 +235,7 @@ impl Scan {
 }
 
 /// One page from the region at the start (the end, in reverse) of the request's range.
-async fn fetch(client: &Client, request: ScanRequest, mut from: Source) -> Result<Fetched, Error> {
+async fn fetch(client: &Client, request: ScanRequest, mut from: ReadSource) -> Result<FetchedPage, Error> {
     let deadline = client.deadline();
     let range: KeyRange = request.range.clone().unwrap_or_default().into();
     let mut wait = LockWait::reading_range(Timestamp(request.read_ts));
@@ -249,17 +249,17 @@ async fn fetch(client: &Client, request: ScanRequest, mut from: Source) -> Resul
         let Some(kv_response::Body::Scan(mut response)) = reply.response.body else {
             return Err(wrong_answer("scan"));
         };
-        match response.error.take().map(Refusal::from) {
+        match response.error.take().map(KeyErrorClass::from) {
             None => {}
-            Some(Refusal::Locked(lock)) => {
+            Some(KeyErrorClass::Locked(lock)) => {
                 client.clear_lock(&lock, &mut wait, deadline).await?;
-                from = Source::Leader;
+                from = ReadSource::Leader;
                 continue;
             }
             Some(refusal) => return Err(unexpected(refusal)),
         }
         let (covered, rest) = progress(&range, part, &response, request.reverse);
-        return Ok(Fetched { covered, rest, response, chunk });
+        return Ok(FetchedPage { covered, rest, response, chunk });
     }
 }
 

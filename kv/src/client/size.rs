@@ -7,7 +7,7 @@ use proto::{
 
 use super::{
     Client,
-    near::Source,
+    follower_read::ReadSource,
     read::{unexpected, wrong_answer},
 };
 use crate::Error;
@@ -36,7 +36,7 @@ impl Client {
     /// The part of `range` in its first region, and the bytes of that part.
     async fn first_size(&self, range: &KeyRange) -> Result<(KeyRange, u64), Error> {
         let request = |part: KeyRange| Body::Size(SizeRequest { range: Some((&part).into()) });
-        let (part, reply) = self.call_clipped(range, false, Source::Leader, self.deadline(), request).await?;
+        let (part, reply) = self.call_clipped(range, false, ReadSource::Leader, self.deadline(), request).await?;
         let Some(kv_response::Body::Size(size)) = reply.response.body else { return Err(wrong_answer("size")) };
         size.error.map_or(Ok((part, size.bytes)), |error| Err(unexpected(error.into())))
     }

@@ -19,15 +19,15 @@ use proto::{
 use super::{
     Client, Route, Txn,
     backoff::Backoff,
-    buffer::Own,
-    near::Source,
-    read::{At, unexpected, wrong_answer},
+    buffer::BufferLookup,
+    follower_read::ReadSource,
+    read::{PointReadOptions, unexpected, wrong_answer},
     resolver::LockWait,
     route::Deadline,
-    spill::Spilled,
+    spill::SpillState,
     txn::State,
 };
-use crate::{Error, PackedRows, error::Refusal, packed};
+use crate::{Error, PackedRows, error::KeyErrorClass, packed};
 
 /// Maximum number of spans in one request. Bounds how long a store works for one caller.
 const MAX_SPANS: usize = 1024;
@@ -81,7 +81,7 @@ impl Txn {
         // Always ask for own spilled writes: the first spill may begin while the request is in flight.
         at.own =
             (!self.is_historical()).then(|| OwnWrites { start_ts: self.start_ts().0, generation: self.generation() });
-        let parts_left = |state: &State| state.spilled.as_ref().map_or(0, Spilled::parts_left);
+        let parts_left = |state: &State| state.spilled.as_ref().map_or(0, SpillState::parts_left);
         loop {
             let before = parts_left(&self.inner.state.lock());
             let mut pages = self.asking().read_spans(spans, options, at).await?;
@@ -124,7 +124,7 @@ impl Txn {
         page: &mut SpanPage,
     ) -> Result<(), Error> {
         let Some(covered) = page.covered(span, options.reverse) else { return Ok(()) };
-        match state.spilled.as_ref().and_then(Spilled::leaving) {
+        match state.spilled.as_ref().and_then(SpillState::leaving) {
             Some(_) => merge(page, span, options, state.own_in(&covered, self.generation()).into_iter()),
             None => merge(page, span, options, state.buffer.range(&covered, self.generation())),
         }
@@ -141,11 +141,11 @@ fn merge(
     page: &mut SpanPage,
     span: &KeyRange,
     options: SpanOptions,
-    mut own: impl DoubleEndedIterator<Item = (Bytes, Own)>,
+    mut own: impl DoubleEndedIterator<Item = (Bytes, BufferLookup)>,
 ) {
     let SpanOptions { limit, reverse } = options;
     let own = std::iter::from_fn(|| if reverse { own.next_back() } else { own.next() });
-    let mut own = own.filter(|(_, write)| *write != Own::Unknown).peekable();
+    let mut own = own.filter(|(_, write)| *write != BufferLookup::Unknown).peekable();
     if own.peek().is_none() {
         return;
     }
@@ -158,7 +158,7 @@ fn merge(
             own.next_if(|(key, _)| ahead.is_none_or(|ahead| if reverse { **key >= *ahead } else { **key <= *ahead }));
         let row = stored.next_if(|(key, _)| write.as_ref().is_none_or(|(written, _)| **written == **key));
         let (key, value) = match (&write, row) {
-            (Some((key, Own::Value(value))), _) => (&key[..], &value[..]),
+            (Some((key, BufferLookup::Value(value))), _) => (&key[..], &value[..]),
             (Some(_), _) => continue,
             (None, Some(row)) => row,
             (None, None) => break,
@@ -175,7 +175,12 @@ fn merge(
 }
 
 impl Client {
-    async fn read_spans(&self, spans: &[KeyRange], options: SpanOptions, at: At) -> Result<Vec<SpanPage>, Error> {
+    async fn read_spans(
+        &self,
+        spans: &[KeyRange],
+        options: SpanOptions,
+        at: PointReadOptions,
+    ) -> Result<Vec<SpanPage>, Error> {
         match spans {
             [one] if !one.is_empty() => self.read_region_spans(&[one], options, at, PAGE_BYTES).await,
             _ => Box::pin(self.read_regions(spans, options, at)).await,
@@ -183,7 +188,12 @@ impl Client {
     }
 
     /// Asks the regions in which the spans begin, in parallel.
-    async fn read_regions(&self, spans: &[KeyRange], options: SpanOptions, at: At) -> Result<Vec<SpanPage>, Error> {
+    async fn read_regions(
+        &self,
+        spans: &[KeyRange],
+        options: SpanOptions,
+        at: PointReadOptions,
+    ) -> Result<Vec<SpanPage>, Error> {
         let mut groups: BTreeMap<RegionId, (Vec<usize>, Vec<&KeyRange>)> = BTreeMap::new();
         let (deadline, mut last) = (self.deadline(), None::<Route>);
         for (place, span) in spans.iter().enumerate().filter(|(_, span)| !span.is_empty()) {
@@ -217,11 +227,11 @@ impl Client {
         &self,
         spans: &[&KeyRange],
         SpanOptions { limit, reverse }: SpanOptions,
-        At { ts, from, own }: At,
+        PointReadOptions { ts, from, own }: PointReadOptions,
         mut max_bytes: u64,
     ) -> Result<Vec<SpanPage>, Error> {
         let (deadline, mut backoff, mut wait) = (self.deadline(), Backoff::ROUTING, LockWait::reading_range(ts));
-        let (mut pages, mut ask_near) = (Vec::with_capacity(spans.len()), from == Source::Nearest);
+        let (mut pages, mut ask_near) = (Vec::with_capacity(spans.len()), from == ReadSource::Nearest);
         while pages.len() < spans.len() && max_bytes > 0 {
             let pending = &spans[pages.len()..];
             let route = self.locate_span(pending[0], reverse, deadline).await?;
@@ -250,9 +260,9 @@ impl Client {
                     rest: rest_of(span, if more { &resume_key } else { region_border }, reverse),
                 });
             }
-            match response.error.map(Refusal::from) {
+            match response.error.map(KeyErrorClass::from) {
                 None => {}
-                Some(Refusal::Locked(lock)) => self.clear_lock(&lock, &mut wait, deadline).await?,
+                Some(KeyErrorClass::Locked(lock)) => self.clear_lock(&lock, &mut wait, deadline).await?,
                 Some(refusal) => return Err(unexpected(refusal)),
             }
         }

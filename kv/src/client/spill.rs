@@ -48,26 +48,26 @@ use proto::{
     },
 };
 
-use crate::{Error, Reply, error::Refusal, planted::Planted};
+use crate::{Error, Reply, error::KeyErrorClass, planted::Planted};
 
 use super::{
     Client, CommitOptions,
     backoff::{Backoff, MANY_KEYS, patience_for},
-    buffer::{self, Buffer, Own},
+    buffer::{self, Buffer, BufferLookup},
     commit::{self, CommitJob, MAX_PARALLEL_FULL, MAX_REQUEST_BYTES, MAX_REQUEST_KEYS, Reads},
-    held::Proof,
-    marks::Mark,
-    near::Source,
+    follower_read::ReadSource,
+    held_locks::LockToVerify,
     read::{unexpected, wrong_answer},
-    reads::span_of,
+    read_set::span_of,
     resolver::LockWait,
     tracked_reads::TrackedReads,
     txn::{Inner, Txn},
+    undo_marks::UndoMark,
 };
 
 /// The state of a transaction's spilled writes.
-pub(crate) struct Spilled {
-    hold: Arc<Hold>,
+pub(crate) struct SpillState {
+    hold: Arc<SpilledLocksGuard>,
     /// The number of the last part.
     parts: u64,
     /// The newest generation that was spilled.
@@ -75,29 +75,29 @@ pub(crate) struct Spilled {
     /// The newest version of the rows whose in-memory locks were replaced by spilled ones.
     newest: Timestamp,
     /// The part that is being sent.
-    leaving: Option<Arc<Part>>,
+    leaving: Option<Arc<SpillBatch>>,
     /// The result of the task that sends `leaving`. Dropping the receiver stops the task.
     flush: Option<oneshot::Receiver<Result<(), Error>>>,
 }
 
 /// One part of the spilled writes. It is resent unchanged until all its locks are written.
-struct Part {
+struct SpillBatch {
     number: u64,
     buffer: Buffer,
     mutations: Vec<Mutation>,
     /// The part's keys that have in-memory row locks.
     locked: Vec<Bytes>,
     /// Rows whose in-memory locks must be held continuously until the part's locks are written.
-    guarded: Vec<Proof>,
+    guarded: Vec<LockToVerify>,
     marks: Vec<u64>,
 }
 
 /// A part to send, and the transaction's spilled locks.
-type Leaving = (Arc<Part>, Arc<Hold>);
+type InFlightSpill = (Arc<SpillBatch>, Arc<SpilledLocksGuard>);
 
 /// A transaction's spilled locks. If this is dropped before `settled` is set, they are resolved according to the
 /// primary.
-struct Hold {
+struct SpilledLocksGuard {
     client: Client,
     start_ts: Timestamp,
     begun: raftstore::Instant,
@@ -114,14 +114,14 @@ struct Hold {
 }
 
 /// The spilled writes that a scan sees: those that its transaction made before the scan.
-pub(crate) struct Spills {
+pub(crate) struct SpillReadView {
     txn: Arc<Inner>,
-    mark: Mark,
+    mark: UndoMark,
 }
 
-impl Spills {
-    pub(crate) fn new(txn: Arc<Inner>, mark: Mark) -> Self {
-        Spills { txn, mark }
+impl SpillReadView {
+    pub(crate) fn new(txn: Arc<Inner>, mark: UndoMark) -> Self {
+        SpillReadView { txn, mark }
     }
 
     pub(crate) fn own(&self) -> Option<OwnWrites> {
@@ -129,10 +129,10 @@ impl Spills {
     }
 }
 
-impl Spilled {
+impl SpillState {
     /// Returns the value of `key` in the part that is being sent.
-    pub(crate) fn own(&self, key: &[u8], generation: u64) -> Own {
-        self.leaving().map_or(Own::Unknown, |buffer| buffer.own(key, generation))
+    pub(crate) fn own(&self, key: &[u8], generation: u64) -> BufferLookup {
+        self.leaving().map_or(BufferLookup::Unknown, |buffer| buffer.own(key, generation))
     }
 
     /// Returns the buffer of the part that is being sent.
@@ -173,7 +173,7 @@ impl Txn {
     /// Returns a counter that grows whenever writes leave the client's memory. While it is unchanged, the buffer has
     /// all writes since the earlier call.
     pub fn spill_count(&self) -> u64 {
-        self.inner.state.lock().spilled.as_ref().map_or(0, Spilled::parts_left)
+        self.inner.state.lock().spilled.as_ref().map_or(0, SpillState::parts_left)
     }
 
     /// Returns whether the transaction may have a spilled lock on one of the sorted `keys`.
@@ -271,7 +271,7 @@ impl Txn {
     }
 
     /// Finishes the part that is being sent, and turns the buffer into the next part. An error ends the transaction.
-    async fn advance_parts(&self) -> Result<Option<Leaving>, Error> {
+    async fn advance_parts(&self) -> Result<Option<InFlightSpill>, Error> {
         self.finish_part().await?;
         let has_covered = self.state()?.buffer.has_covered();
         self.next_part(match has_covered {
@@ -282,7 +282,7 @@ impl Txn {
 
     /// Turns the buffer into a part, or returns `None` if it is empty. Covered writes do not conflict with versions up
     /// to `now`.
-    fn next_part(&self, now: Timestamp) -> Result<Option<Leaving>, Error> {
+    fn next_part(&self, now: Timestamp) -> Result<Option<InFlightSpill>, Error> {
         let mut guard = self.state()?;
         let state = &mut *guard;
         if state.locks.len() > self.inner.client.inner.config.spill_rows {
@@ -297,7 +297,7 @@ impl Txn {
         buffer::cover_up_to(&mut mutations, now);
         let spilled = match &mut state.spilled {
             Some(spilled) => spilled,
-            none => none.insert(Spilled::begin(self, &mutations[0].key)),
+            none => none.insert(SpillState::begin(self, &mutations[0].key)),
         };
         spilled.hold.reach(&mutations);
         let (trusting, mut locked, mut guarded) =
@@ -319,7 +319,7 @@ impl Txn {
         spilled.generation = buffer.next_generation();
         spilled.hold.writes.fetch_add(mutations.len(), Ordering::Relaxed);
         let marks = buffer.marks();
-        let part = Arc::new(Part { number: spilled.parts, buffer, mutations, locked, guarded, marks });
+        let part = Arc::new(SpillBatch { number: spilled.parts, buffer, mutations, locked, guarded, marks });
         spilled.leaving = Some(part.clone());
         Ok(Some((part, spilled.hold.clone())))
     }
@@ -328,7 +328,7 @@ impl Txn {
     /// ends the transaction.
     async fn finish_part(&self) -> Result<(), Error> {
         let (part, hold, flush) = match &mut self.state()?.spilled {
-            Some(Spilled { hold, leaving: Some(part), flush, .. }) => (part.clone(), hold.clone(), flush.take()),
+            Some(SpillState { hold, leaving: Some(part), flush, .. }) => (part.clone(), hold.clone(), flush.take()),
             _ => return Ok(()),
         };
         let result = match flush {
@@ -357,7 +357,7 @@ impl Txn {
     }
 
     /// Allocates a part number for a rollback to generation `keep`. Returns `None` if no later generation was spilled.
-    fn drop_part(&self, keep: u64) -> Result<Option<(Arc<Hold>, u64)>, Error> {
+    fn drop_part(&self, keep: u64) -> Result<Option<(Arc<SpilledLocksGuard>, u64)>, Error> {
         let mut state = self.state()?;
         let Some(spilled) = state.spilled.as_mut().filter(|spilled| spilled.generation > keep) else { return Ok(None) };
         if self.inner.client.has(Planted::KeepDropped) {
@@ -370,8 +370,8 @@ impl Txn {
     /// Commits a transaction whose writes are all spilled, by committing its primary.
     pub(crate) fn commit_spilled<'a>(
         &'a self,
-        spilled: &'a Spilled,
-        proven: Vec<Proof>,
+        spilled: &'a SpillState,
+        proven: Vec<LockToVerify>,
         mut tracked: Option<Box<TrackedReads>>,
         options: CommitOptions,
     ) -> BoxFuture<'a, Result<Timestamp, Error>> {
@@ -394,10 +394,10 @@ impl Txn {
     }
 }
 
-impl Spilled {
+impl SpillState {
     fn begin(txn: &Txn, primary: &Bytes) -> Self {
         let (client, start_ts) = (txn.inner.client.clone(), txn.inner.start_ts);
-        let hold = Arc::new(Hold {
+        let hold = Arc::new(SpilledLocksGuard {
             client: client.clone(),
             start_ts,
             begun: txn.inner.begun,
@@ -418,11 +418,11 @@ impl Spilled {
             }
         };
         client.inner.spawn.spawn(keep.boxed());
-        Spilled { hold, parts: 0, generation: 0, newest: Timestamp::ZERO, leaving: None, flush: None }
+        SpillState { hold, parts: 0, generation: 0, newest: Timestamp::ZERO, leaving: None, flush: None }
     }
 }
 
-impl Hold {
+impl SpilledLocksGuard {
     /// Extends the per-index key ranges to cover the sorted `mutations`.
     fn reach(&self, mutations: &[Mutation]) {
         fn index_of(key: &[u8]) -> &[u8] {
@@ -448,7 +448,7 @@ impl Hold {
     }
 
     /// Sends a part to the stores. Returns once all its locks are written.
-    async fn leave(&self, part: &Part) -> Result<(), Error> {
+    async fn leave(&self, part: &SpillBatch) -> Result<(), Error> {
         if part.number == 1 {
             // Write the primary lock first, because the other locks are resolved through it.
             let at = part.mutations.binary_search_by(|mutation| mutation.key.cmp(&self.primary)).unwrap_or(0);
@@ -465,7 +465,7 @@ impl Hold {
     }
 
     /// Prewrites consecutive mutations, with one request for each of their regions.
-    async fn prewrite(&self, part: &Part, mut mutations: &[Mutation]) -> Result<(), Error> {
+    async fn prewrite(&self, part: &SpillBatch, mut mutations: &[Mutation]) -> Result<(), Error> {
         let client = &self.client;
         let (mut backoff, mut wait) = (Backoff::ROUTING, LockWait::writing_range());
         let mut deadline = client.deadline();
@@ -491,14 +491,14 @@ impl Hold {
             let Some(kv_response::Body::Prewrite(response)) = reply.response.body else {
                 return Err(wrong_answer("prewrite"));
             };
-            match response.errors.into_iter().next().map(Refusal::from) {
+            match response.errors.into_iter().next().map(KeyErrorClass::from) {
                 None => {
                     mutations = &mutations[inside..];
                     (backoff, deadline) = (Backoff::ROUTING, client.deadline());
                 }
-                Some(Refusal::Locked(lock)) => client.clear_lock(&lock, &mut wait, deadline).await?,
+                Some(KeyErrorClass::Locked(lock)) => client.clear_lock(&lock, &mut wait, deadline).await?,
                 // Another transaction holds the row lock, so this one never locked the row or has lost its lock.
-                Some(Refusal::Error(Error::RowLocked { key })) => return Err(Error::Conflict { key }),
+                Some(KeyErrorClass::Error(Error::RowLocked { key })) => return Err(Error::Conflict { key }),
                 Some(refusal) => return Err(unexpected(refusal)),
             }
         }
@@ -540,10 +540,10 @@ impl Hold {
             loop {
                 let deadline = self.client.deadline();
                 let body = |part: KeyRange| request((&part).into());
-                let (part, reply) = self.client.call_clipped(&rest, false, Source::Leader, deadline, body).await?;
+                let (part, reply) = self.client.call_clipped(&rest, false, ReadSource::Leader, deadline, body).await?;
                 let (error, resume) = answer(reply)?;
                 if let Some(error) = error {
-                    return Err(unexpected(Refusal::from(error)));
+                    return Err(unexpected(KeyErrorClass::from(error)));
                 }
                 let next = if resume.is_empty() { part.end } else { resume };
                 if next.is_empty() || next >= rest.end {
@@ -601,18 +601,18 @@ impl Hold {
             return Err(wrong_answer("rollback"));
         };
         match response.error {
-            Some(error) => Err(unexpected(Refusal::from(error))),
+            Some(error) => Err(unexpected(KeyErrorClass::from(error))),
             None => Ok(Timestamp(response.committed_ts)),
         }
     }
 }
 
-impl Drop for Hold {
+impl Drop for SpilledLocksGuard {
     fn drop(&mut self) {
         if self.settled.load(Ordering::SeqCst) {
             return;
         }
-        let rest = Hold {
+        let rest = SpilledLocksGuard {
             client: self.client.clone(),
             start_ts: self.start_ts,
             begun: self.begun,

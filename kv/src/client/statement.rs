@@ -1,6 +1,6 @@
 //! Statements of a transaction: which of its writes they read, and which they have made (PostgreSQL's command ids).
 
-use super::{Txn, buffer::NEWEST, marks::Mark};
+use super::{Txn, buffer::NEWEST, undo_marks::UndoMark};
 
 /// Whether a transaction has changed a row since one of its statements began.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -49,12 +49,12 @@ impl Txn {
     }
 
     /// Returns the mark up to which this handle reads the transaction's writes, or `None` if it reads all.
-    pub(crate) fn view(&self) -> Option<&Mark> {
+    pub(crate) fn view(&self) -> Option<&UndoMark> {
         self.statement.as_ref().filter(|_| !self.reads_newest)
     }
 
     /// The newest generation of writes that this handle sees.
     pub(crate) fn generation(&self) -> u64 {
-        self.view().map_or(NEWEST, Mark::generation)
+        self.view().map_or(NEWEST, UndoMark::generation)
     }
 }

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use bytes::Bytes;
 use proto::{KeyRange, Timestamp};
 
-use super::{Client, Txn, in_use::Use, snapshot::Snapshot};
+use super::{Client, Txn, active_timestamps::TimestampGuard, snapshot::Snapshot};
 use crate::Error;
 
 /// A timestamp that replaces a transaction's snapshot. Its versions are protected from garbage collection while it
@@ -14,7 +14,7 @@ use crate::Error;
 pub struct SubstituteSnapshot {
     pub(super) ts: Timestamp,
     newer_keys: BTreeSet<Bytes>,
-    _in_use: Use,
+    _in_use: TimestampGuard,
 }
 
 impl SubstituteSnapshot {

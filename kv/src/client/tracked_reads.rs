@@ -10,7 +10,7 @@ use proto::{KeyRange, Timestamp};
 use super::{
     Client, Txn,
     conflicts::{Phase, ReadSet, commit_horizon},
-    reads::{ReadSpans, span_of},
+    read_set::{ReadSpans, span_of},
 };
 use crate::{Error, planted::Planted};
 

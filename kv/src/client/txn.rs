@@ -23,21 +23,21 @@ use crate::{Error, planted::Planted};
 
 use super::{
     Client, KnownReads, RoundTrips,
-    buffer::{self, Buffer, NEWEST, Own},
+    active_timestamps::TimestampGuard,
+    buffer::{self, Buffer, BufferLookup, NEWEST},
     commit::{self, CommitJob, Reads},
-    held::{Downgrade, HeldRows, Proof},
-    in_use::Use,
-    marks::Mark,
-    near::Source,
-    read::At,
+    follower_read::ReadSource,
+    held_locks::{Downgrade, HeldRows, LockToVerify},
+    read::PointReadOptions,
     reinsert::Reinsertions,
     row_locks::LockRelease,
     scan::{Scan, ScanOptions},
     snapshot::Snapshot,
     speculation::SpeculativeRead,
-    spill::{Spilled, Spills},
+    spill::{SpillReadView, SpillState},
     substitute::SubstituteSnapshot,
     tracked_reads::TrackedReads,
+    undo_marks::UndoMark,
 };
 
 /// Maximum number of KEY SHARE locks with which a commit still tries 1PC. If that fails, the locks are checked a second
@@ -46,7 +46,7 @@ const MAX_EARLY_PROOFS: usize = 64;
 
 /// The source of a commit timestamp's lower bound.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Floor {
+pub enum CommitTsFloor {
     /// A timestamp taken at COMMIT, so that the commit is ordered after everything acknowledged before it was
     /// requested. For explicit transactions.
     #[default]
@@ -80,7 +80,7 @@ impl std::fmt::Debug for CommitBound {
 #[derive(Clone, Debug, Default)]
 pub struct CommitOptions {
     /// The source of the commit timestamp's lower bound.
-    pub floor: Floor,
+    pub floor: CommitTsFloor,
     /// The commit timestamp must be below this, or the commit is refused with [`Error::Fenced`].
     pub max_commit_ts: Option<CommitBound>,
 }
@@ -89,16 +89,16 @@ pub struct CommitOptions {
 /// retained.
 #[derive(Clone, Debug)]
 pub struct Savepoint {
-    pub(crate) writes: buffer::Place,
+    pub(crate) writes: buffer::BufferPosition,
     pub(crate) locks: usize,
 }
 
 /// A shared cell with the start timestamp of a caller's second transaction, which may change over time. See
 /// `Txn::pair_with`.
 #[derive(Clone, Debug, Default)]
-pub struct Twin(Arc<AtomicU64>);
+pub struct PairedTxnId(Arc<AtomicU64>);
 
-impl Twin {
+impl PairedTxnId {
     /// Sets the current transaction. Zero means none.
     pub fn set(&self, start_ts: Timestamp) {
         self.0.store(start_ts.0, Ordering::Relaxed);
@@ -128,7 +128,7 @@ pub struct Txn {
     pub(crate) inner: Arc<Inner>,
     pub(crate) snapshot: Snapshot,
     /// The point in the transaction's writes at which the handle's statement began.
-    pub(crate) statement: Option<Mark>,
+    pub(crate) statement: Option<UndoMark>,
     /// Whether the handle also reads the writes made since its statement began.
     pub(crate) reads_newest: bool,
     /// Counts the reads and row locks of this handle.
@@ -146,16 +146,16 @@ pub(crate) struct Inner {
     known: Arc<KnownReads>,
     pub(crate) begun: Instant,
     read_only: bool,
-    from: Source,
+    from: ReadSource,
     /// Whether the transaction may have read at a later snapshot than its first.
     pub(super) renewed: AtomicBool,
     pub(crate) state: Mutex<State>,
     /// Ensures that only one part is spilled at a time.
     pub(crate) spilling: tokio::sync::Mutex<()>,
     /// Another transaction of the same caller.
-    twin: OnceLock<Twin>,
+    twin: OnceLock<PairedTxnId>,
     /// Protects the versions that the transaction may still read from garbage collection.
-    _in_use: Use,
+    _in_use: TimestampGuard,
 }
 
 #[derive(Default)]
@@ -167,7 +167,7 @@ pub(crate) struct State {
     /// Whether all locked rows count as guarded when they are spilled.
     pub(crate) guard_spills: bool,
     /// The state of the writes that were spilled to the stores.
-    pub(crate) spilled: Option<Spilled>,
+    pub(crate) spilled: Option<SpillState>,
     /// The read set, while a serializable transaction is open.
     pub(crate) reads: Option<Box<TrackedReads>>,
     pub(crate) reinserted: Reinsertions,
@@ -179,21 +179,21 @@ pub(crate) struct State {
 
 impl State {
     /// Returns the transaction's own value of `key` up to `generation`, from the writes still in memory.
-    pub(crate) fn own(&self, key: &[u8], generation: u64) -> Own {
+    pub(crate) fn own(&self, key: &[u8], generation: u64) -> BufferLookup {
         match (self.buffer.own(key, generation), &self.spilled) {
-            (Own::Unknown, Some(spilled)) => spilled.own(key, generation),
+            (BufferLookup::Unknown, Some(spilled)) => spilled.own(key, generation),
             (own, _) => own,
         }
     }
 
     /// Like `own`, for all written keys of `range`, in key order.
-    pub(crate) fn own_in(&self, range: &KeyRange, generation: u64) -> Vec<(Bytes, Own)> {
+    pub(crate) fn own_in(&self, range: &KeyRange, generation: u64) -> Vec<(Bytes, BufferLookup)> {
         let here = self.buffer.range(range, generation);
-        match self.spilled.as_ref().and_then(Spilled::leaving) {
+        match self.spilled.as_ref().and_then(SpillState::leaving) {
             None => here.collect(),
             Some(leaving) => {
-                let mut all: BTreeMap<Bytes, Own> = leaving.range(range, generation).collect();
-                all.extend(here.filter(|(_, own)| *own != Own::Unknown));
+                let mut all: BTreeMap<Bytes, BufferLookup> = leaving.range(range, generation).collect();
+                all.extend(here.filter(|(_, own)| *own != BufferLookup::Unknown));
                 all.into_iter().collect()
             }
         }
@@ -206,7 +206,7 @@ impl State {
 
     /// Whether [`State::own_in`] would find a write.
     fn has_own_in(&self, range: &KeyRange, generation: u64) -> bool {
-        let mut buffers = std::iter::once(&self.buffer).chain(self.spilled.as_ref().and_then(Spilled::leaving));
+        let mut buffers = std::iter::once(&self.buffer).chain(self.spilled.as_ref().and_then(SpillState::leaving));
         buffers.any(|buffer| buffer.range(range, generation).next().is_some())
     }
 
@@ -222,7 +222,10 @@ impl Inner {
     /// Returns how long the transaction's row locks live without a heartbeat.
     pub(crate) fn lock_ttl(&self) -> Duration {
         let state = self.state.lock();
-        self.client.inner.config.lock_ttl_for(state.locks.count() + state.spilled.as_ref().map_or(0, Spilled::writes))
+        self.client
+            .inner
+            .config
+            .lock_ttl_for(state.locks.count() + state.spilled.as_ref().map_or(0, SpillState::writes))
     }
 
     /// Returns the stores that hold the transaction's row locks.
@@ -239,15 +242,15 @@ impl Inner {
 impl Txn {
     /// Creates a read-write transaction. `known` must have been taken before `start_ts` was requested.
     pub(crate) fn new(client: Client, start_ts: Timestamp, known: Arc<KnownReads>) -> Self {
-        Self::begun(client, start_ts, Some(known), Source::Leader)
+        Self::begun(client, start_ts, Some(known), ReadSource::Leader)
     }
 
     /// Creates a read-only transaction at a past timestamp.
-    pub(crate) fn reading(client: Client, start_ts: Timestamp, from: Source) -> Self {
+    pub(crate) fn reading(client: Client, start_ts: Timestamp, from: ReadSource) -> Self {
         Self::begun(client, start_ts, None, from)
     }
 
-    fn begun(client: Client, start_ts: Timestamp, writes: Option<Arc<KnownReads>>, from: Source) -> Self {
+    fn begun(client: Client, start_ts: Timestamp, writes: Option<Arc<KnownReads>>, from: ReadSource) -> Self {
         let begun = client.inner.clock.now();
         let (renewed, state) = (AtomicBool::new(false), Mutex::default());
         let in_use = client.inner.in_use.begin(start_ts);
@@ -327,13 +330,13 @@ impl Txn {
 
     /// Declares that the transaction in `twin`, which has the same caller, is blocked whenever this one waits for a
     /// lock. Deadlocks that involve the locks of both are then detected. Only the first call counts.
-    pub fn pair_with(&self, twin: &Twin) {
+    pub fn pair_with(&self, twin: &PairedTxnId) {
         let _ = self.inner.twin.set(twin.clone());
     }
 
     /// Returns the start timestamp of the paired transaction, or zero if there is none.
     pub(crate) fn twin(&self) -> Timestamp {
-        self.inner.twin.get().map(Twin::get).unwrap_or_default()
+        self.inner.twin.get().map(PairedTxnId::get).unwrap_or_default()
     }
 
     /// Returns the transaction's client.
@@ -389,9 +392,9 @@ impl Txn {
     /// it has not written the key, or has spilled the write, which only a read then finds.
     pub fn own(&self, key: &[u8]) -> Option<Option<Bytes>> {
         match self.inner.state.lock().own(key, self.generation()) {
-            Own::Value(value) => Some(Some(value)),
-            Own::Gone => Some(None),
-            Own::Unknown => None,
+            BufferLookup::Value(value) => Some(Some(value)),
+            BufferLookup::Gone => Some(None),
+            BufferLookup::Unknown => None,
         }
     }
 
@@ -400,15 +403,15 @@ impl Txn {
         let own = {
             let mut state = self.inner.state.lock();
             let own = state.own(key, self.generation());
-            if let (Own::Unknown, Some(reads)) = (&own, &mut state.reads) {
+            if let (BufferLookup::Unknown, Some(reads)) = (&own, &mut state.reads) {
                 reads.add_key(key, self.read_ts_taken())?;
             }
             own
         };
         match own {
-            Own::Value(value) => Ok(Some(value)),
-            Own::Gone => Ok(None),
-            Own::Unknown => {
+            BufferLookup::Value(value) => Ok(Some(value)),
+            BufferLookup::Gone => Ok(None),
+            BufferLookup::Unknown => {
                 let read_ts = self.read_ts().await?;
                 self.asking().read_at(Bytes::copy_from_slice(key), self.at(read_ts)).await
             }
@@ -425,18 +428,22 @@ impl Txn {
         }
     }
 
-    pub(super) fn at(&self, ts: Timestamp) -> At {
-        At { ts, from: self.inner.from, own: self.own_writes() }
+    pub(super) fn at(&self, ts: Timestamp) -> PointReadOptions {
+        PointReadOptions { ts, from: self.inner.from, own: self.own_writes() }
     }
 
     /// The values of several keys, in the order asked; regions are asked in parallel.
     pub async fn get_many(&self, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, Error> {
-        let own: Vec<Own> = {
+        let own: Vec<BufferLookup> = {
             let state = self.inner.state.lock();
             keys.iter().map(|key| state.own(key, self.generation())).collect()
         };
-        let mut ask: Vec<Bytes> =
-            keys.iter().zip(&own).filter(|(_, own)| **own == Own::Unknown).map(|(key, _)| key.clone()).collect();
+        let mut ask: Vec<Bytes> = keys
+            .iter()
+            .zip(&own)
+            .filter(|(_, own)| **own == BufferLookup::Unknown)
+            .map(|(key, _)| key.clone())
+            .collect();
         ask.sort_unstable();
         ask.dedup();
         if let Some(reads) = &mut self.inner.state.lock().reads {
@@ -452,9 +459,9 @@ impl Txn {
         let stored =
             |key: &Bytes| found.binary_search_by(|pair| pair.key.cmp(key)).ok().map(|at| found[at].value.clone());
         let value = |(key, own)| match own {
-            Own::Value(value) => Some(value),
-            Own::Gone => None,
-            Own::Unknown => stored(key),
+            BufferLookup::Value(value) => Some(value),
+            BufferLookup::Gone => None,
+            BufferLookup::Unknown => stored(key),
         };
         Ok(keys.iter().zip(own).map(value).collect())
     }
@@ -468,7 +475,7 @@ impl Txn {
             (own, state.reads.is_some(), mark)
         };
         let reader = recorded.then(|| self.inner.clone());
-        let spills = Spills::new(self.inner.clone(), mark);
+        let spills = SpillReadView::new(self.inner.clone(), mark);
         let snapshot = (self.snapshot.clone(), self.inner.from);
         Scan::new(self.asking().into_owned(), snapshot, options, own, reader, spills)
     }
@@ -506,7 +513,7 @@ impl Txn {
         {
             let state = self.inner.state.lock();
             // The buffer does not include the spill part that is being sent.
-            if state.spilled.is_some() && matches!(state.own(&key, NEWEST), Own::Value(_)) {
+            if state.spilled.is_some() && matches!(state.own(&key, NEWEST), BufferLookup::Value(_)) {
                 return Err(Error::AlreadyExists { key });
             }
         }
@@ -626,7 +633,7 @@ impl Txn {
     /// Returns the number of keys written so far.
     pub fn write_count(&self) -> usize {
         let state = self.inner.state.lock();
-        state.buffer.len() + state.spilled.as_ref().map_or(0, Spilled::writes)
+        state.buffer.len() + state.spilled.as_ref().map_or(0, SpillState::writes)
     }
 
     /// Bytes of keys and values written so far, and not spilled.
@@ -652,7 +659,7 @@ impl Txn {
         if let Some(read) = speculative {
             // A speculative commit supports neither spills nor locks on other rows.
             if spilled.is_some() || !locks.is_empty() {
-                drop(Ending { txn: self, locks });
+                drop(RowLockGuard { txn: self, locks });
                 return Err(Error::Conflict { key: read.key });
             }
             read.attach(&mut mutations)?;
@@ -661,7 +668,7 @@ impl Txn {
             return committed.inspect_err(|_| client.hot_rows.insert(&read.key, client.clock.now()));
         }
         if let Some(spilled) = spilled {
-            let ending = Ending { txn: self, locks };
+            let ending = RowLockGuard { txn: self, locks };
             let (_, proven) = ending.sort(mutations, &guarded);
             return self.commit_spilled(&spilled, proven, tracked, options).await;
         }
@@ -671,8 +678,8 @@ impl Txn {
                 false => self.commit_writes(mutations, (Vec::new(), false), (tracked, Timestamp::ZERO), options).await,
             };
         }
-        // `Ending` releases the row locks even if the commit fails or its future is dropped.
-        let mut ending = Ending { txn: self, locks };
+        // `RowLockGuard` releases the row locks even if the commit fails or its future is dropped.
+        let mut ending = RowLockGuard { txn: self, locks };
         let (mutations, proven) = ending.sort(mutations, &guarded);
         // True if all unwritten rows have only KEY SHARE locks, as foreign-key checks take them.
         let shares_keys = proven.iter().all(|proof| ending.locks.seen(&proof.key, RowLockMode::Share).is_none());
@@ -701,7 +708,7 @@ impl Txn {
     fn commit_writes(
         &self,
         mut mutations: Vec<Mutation>,
-        (proven, shares_keys): (Vec<Proof>, bool),
+        (proven, shares_keys): (Vec<LockToVerify>, bool),
         (tracked, newest): (Option<Box<TrackedReads>>, Timestamp),
         options: CommitOptions,
     ) -> BoxFuture<'_, Result<Timestamp, Error>> {
@@ -715,7 +722,7 @@ impl Txn {
             // see the commit. Committing above a version newer than `start_ts` therefore needs a new timestamp from PD.
             let followed = newest > start_ts;
             // The commit must also be ordered after every snapshot that the transaction has read.
-            let needs_pd = options.floor == Floor::Pd || renewed || followed || reads.keeps_commit_order();
+            let needs_pd = options.floor == CommitTsFloor::Pd || renewed || followed || reads.keeps_commit_order();
             if needs_pd && reads.tracked.is_none() && proven.is_empty() && client.leader_should_ask_pd(&mutations) {
                 let job = self.commit_job(mutations, proven, reads, start_ts.max(newest), options);
                 return Box::pin(commit::run(CommitJob { leader_takes_floor: true, ..job })).await;
@@ -744,7 +751,7 @@ impl Txn {
     pub(super) fn commit_job(
         &self,
         mutations: Vec<Mutation>,
-        proven: Vec<Proof>,
+        proven: Vec<LockToVerify>,
         reads: Reads,
         floor: Timestamp,
         options: CommitOptions,
@@ -779,7 +786,7 @@ impl Txn {
             std::mem::take(&mut state.locks)
         };
         if !locks.is_empty() {
-            drop(Ending { txn: self, locks });
+            drop(RowLockGuard { txn: self, locks });
         }
     }
 
@@ -803,12 +810,12 @@ impl Drop for DetachedRows {
 }
 
 /// The row locks of an ending transaction. Dropping this releases them.
-struct Ending<'a> {
+struct RowLockGuard<'a> {
     txn: &'a Txn,
     locks: HeldRows,
 }
 
-impl Ending<'_> {
+impl RowLockGuard<'_> {
     /// Releases the locks and waits for the stores, so that a following NOWAIT or SKIP LOCKED does not find them.
     async fn release(&mut self) {
         let (released, inner) = (self.locks.take_since(0), &self.txn.inner);
@@ -818,7 +825,7 @@ impl Ending<'_> {
     /// Sets each mutation's `seen_ts` and guard from its row lock, and returns proofs for the rows that are locked but
     /// not written. The prewrite of a guarded row checks the row lock itself, under the latch that the next owner needs
     /// to read the row.
-    fn sort(&self, mut mutations: Vec<Mutation>, guarded: &BTreeSet<Bytes>) -> (Vec<Mutation>, Vec<Proof>) {
+    fn sort(&self, mut mutations: Vec<Mutation>, guarded: &BTreeSet<Bytes>) -> (Vec<Mutation>, Vec<LockToVerify>) {
         let trusting = self.txn.inner.client.inner.config.plant.has(Planted::TrustRowLocks);
         for mutation in &mut mutations {
             if let Some(seen) = self.locks.version(&mutation.key) {
@@ -836,7 +843,7 @@ impl Ending<'_> {
     }
 }
 
-impl Drop for Ending<'_> {
+impl Drop for RowLockGuard<'_> {
     fn drop(&mut self) {
         let Inner { client, start_ts, .. } = &*self.txn.inner;
         client.stop_keeping(*start_ts);

@@ -7,7 +7,7 @@ use proto::{
     wire::{ValidateRequest, kv_request::Body, kv_response},
 };
 
-use crate::{Error, error::Refusal};
+use crate::{Error, error::KeyErrorClass};
 
 use super::{
     Client,
@@ -116,7 +116,7 @@ impl Client {
                 let changed_at = Timestamp(change.conflict_commit_ts);
                 (at, first_change) = (changed_at.prev(), Some((changed_at, change.key)));
             }
-            match response.error.map(Refusal::from) {
+            match response.error.map(KeyErrorClass::from) {
                 None if response.resume_key.is_empty() => {
                     let done = pieces.len();
                     let cut = pieces.last().and_then(|last| behind(&spans[done - 1], last));
@@ -127,7 +127,7 @@ impl Client {
                     let from = KeyRange::new(response.resume_key, "");
                     spans = spans.iter().filter_map(|span| span.intersect(&from)).collect();
                 }
-                Some(Refusal::Locked(lock)) => {
+                Some(KeyErrorClass::Locked(lock)) => {
                     rounds += 1;
                     let patience = if lock.start_ts < start_ts.0 { ROUNDS_FOR_OLDER } else { ROUNDS };
                     if validation.holds_locks && rounds > patience {

@@ -12,7 +12,7 @@ use proto::{
 use super::{Outcome, key, next, rest};
 use crate::{
     Error,
-    client::committer::{Committer, Effect, Event, Protocol, Repeat, Run},
+    client::committer::{Committer, Effect, Event, MutationRange, Protocol, RetryState},
 };
 
 /// The script's state: the committer of one transaction.
@@ -73,8 +73,8 @@ impl Script {
     }
 }
 
-fn runs(args: &mut ArgumentConsumer<'_>) -> Result<Vec<Run>, Box<dyn std::error::Error>> {
-    let run = |text: String| -> Result<Run, Box<dyn std::error::Error>> {
+fn runs(args: &mut ArgumentConsumer<'_>) -> Result<Vec<MutationRange>, Box<dyn std::error::Error>> {
+    let run = |text: String| -> Result<MutationRange, Box<dyn std::error::Error>> {
         let (from, to) = text.split_once('-').ok_or("a run is FROM-TO")?;
         Ok(from.parse()?..to.parse()?)
     };
@@ -93,11 +93,12 @@ fn error(name: &str) -> Result<Error, Box<dyn std::error::Error>> {
 }
 
 fn show(effect: &Effect) -> String {
-    let again = |repeat: &Repeat| match repeat.count {
+    let again = |repeat: &RetryState| match repeat.count {
         0 => String::new(),
         n => format!(" (repetition {n} after {} ms)", repeat.least.as_millis()),
     };
-    let list = |runs: &[Run]| runs.iter().map(|r| format!("{}-{}", r.start, r.end)).collect::<Vec<_>>().join(" ");
+    let list =
+        |runs: &[MutationRange]| runs.iter().map(|r| format!("{}-{}", r.start, r.end)).collect::<Vec<_>>().join(" ");
     match effect {
         Effect::Prewrite { id, run, protocol, validated, repeat } => {
             let how = match protocol {

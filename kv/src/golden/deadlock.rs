@@ -8,7 +8,7 @@ use proto::Timestamp;
 use raftstore::Instant;
 
 use super::{Outcome, next, rest};
-use crate::{deadlock::Detector, row_locks::Wait};
+use crate::{deadlock::Detector, row_locks::WaitEdge};
 
 #[derive(Default)]
 pub(super) struct Script {
@@ -33,7 +33,7 @@ impl super::Script for Script {
                     let number = |text: &str| text.parse().map(Timestamp).map_err(|_| "not a number");
                     let key = if twin.is_some() { Bytes::new() } else { Bytes::from("row") };
                     let label = Bytes::new();
-                    Ok::<_, &str>(Wait {
+                    Ok::<_, &str>(WaitEdge {
                         waiter: number(waiter)?,
                         holder: number(holder)?,
                         key,

@@ -8,7 +8,7 @@ use proto::{RegionId, Term, Timestamp, wire::RowLockMode};
 use raftstore::Instant;
 
 use super::{Outcome, key, next, rest};
-use crate::row_locks::{Claim, Claimed, Grant, Place, RowLocks, Waiter};
+use crate::row_locks::{AcquireOutcome, Grant, LockRequest, LockScope, RowLocks, Waiter};
 
 /// The script's state. Locks live for 10 ms. The region defaults to 2 and the term to 5.
 #[derive(Default)]
@@ -29,9 +29,9 @@ fn mode(args: &mut ArgumentConsumer<'_>) -> Result<RowLockMode, Box<dyn std::err
     }
 }
 
-fn place(args: &mut ArgumentConsumer<'_>) -> Result<Place, Box<dyn std::error::Error>> {
+fn place(args: &mut ArgumentConsumer<'_>) -> Result<LockScope, Box<dyn std::error::Error>> {
     let or = |value: u64, default: u64| if value == 0 { default } else { value };
-    Ok(Place { region: RegionId(or(key(args, "region")?, 2)), term: Term(or(key(args, "term")?, 5)) })
+    Ok(LockScope { region: RegionId(or(key(args, "region")?, 2)), term: Term(or(key(args, "term")?, 5)) })
 }
 
 fn show(grants: Vec<Grant>) -> Vec<String> {
@@ -41,7 +41,7 @@ fn show(grants: Vec<Grant>) -> Vec<String> {
 
 impl Script {
     fn waits(&self, name: &str, args: &mut ArgumentConsumer<'_>) -> Outcome {
-        let wait = |wait: crate::row_locks::Wait| {
+        let wait = |wait: crate::row_locks::WaitEdge| {
             format!("{} waits for {} at {}", wait.waiter.0, wait.holder.0, String::from_utf8_lossy(&wait.key))
         };
         // reported [TRANSACTION…] (the listed transactions have stopped asking, so their waits are left out)
@@ -72,13 +72,13 @@ impl super::Script for Script {
             "claim" => {
                 let mode = mode(args)?;
                 let key = Bytes::from(next::<String>(args, "key")?);
-                let claim = Claim { owner, mode, until, label: Bytes::new(), twin, downgrades };
+                let claim = LockRequest { owner, mode, until, label: Bytes::new(), twin, downgrades };
                 let mut grants = Vec::new();
                 let claimed = self.locks.claim(&key, place, claim, self.now, &mut grants);
                 let what = match claimed {
-                    Claimed::Held => "held",
-                    Claimed::Waits => "waits",
-                    Claimed::Full => "full",
+                    AcquireOutcome::Held => "held",
+                    AcquireOutcome::Waits => "waits",
+                    AcquireOutcome::Full => "full",
                 };
                 [vec![what.to_string()], show(grants)].concat()
             }

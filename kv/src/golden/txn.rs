@@ -17,10 +17,10 @@ use super::{Outcome, key, next, rest};
 use crate::{
     codec, local,
     mvcc::{
-        Reader, Seen, Version, WriteKind,
+        BypassedLocks, Reader, Version, WriteKind,
         lock::{self, LockCfRecord},
         scan::{PageEnd, ScanSpec, scan_page},
-        spilled::Spilled,
+        spilled::SpillHistory,
     },
     txn::{self, PrewriteMode},
 };
@@ -169,7 +169,8 @@ fn commit(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
 
 /// `load TS a=1 b=2 … [distinct=true]`
 fn load(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
-    let (ts, distinct, mut rows) = (Timestamp(next(args, "ts")?), key(args, "distinct")?, crate::Rows::default());
+    let (ts, distinct, mut rows) =
+        (Timestamp(next(args, "ts")?), key(args, "distinct")?, crate::SortedRunBuilder::default());
     while let Some((key, value)) = args.next_key() {
         rows.push(key.as_bytes(), value.as_bytes());
     }
@@ -260,11 +261,11 @@ fn validate(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Outcome {
 }
 
 /// Parses `[own=START] [upto=GENERATION] [passed=START]`: the locks that do not block a read.
-fn seen(args: &mut ArgumentConsumer<'_>) -> Result<Seen, Box<dyn std::error::Error>> {
+fn seen(args: &mut ArgumentConsumer<'_>) -> Result<BypassedLocks, Box<dyn std::error::Error>> {
     let (own, upto, passed): (u64, u64, u64) = (key(args, "own")?, key(args, "upto")?, key(args, "passed")?);
     let upto = if upto == 0 { u64::MAX } else { upto };
     let passed = (passed != 0).then_some(passed).into_iter().collect();
-    Ok(Seen { own: (own != 0).then_some((Timestamp(own), upto)), passed })
+    Ok(BypassedLocks { own: (own != 0).then_some((Timestamp(own), upto)), passed })
 }
 
 /// `get TS KEY…`, plus the options of `seen`.
@@ -365,7 +366,7 @@ fn show_record(cf: Cf, record: &[u8]) -> String {
     }
 }
 
-fn show_spilled(spilled: &Spilled) -> String {
+fn show_spilled(spilled: &SpillHistory) -> String {
     let earlier = spilled.earlier.iter().map(|e| format!(" {} {}@{}", show_kind(e.kind), text(&e.value), e.generation));
     format!(" spill {} generation {}, before{}:", spilled.spill, spilled.generation, earlier.collect::<String>())
 }

@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use super::*;
-use crate::{ClientConfig, CommitOptions, Error, ScanOptions, client::Txn, planted::Plant};
+use crate::{ClientConfig, CommitOptions, Error, ScanOptions, client::Txn, planted::PlantedSlot};
 
 /// An `Rpc` that loses, delays and duplicates messages, determined by a seed.
 struct BadWire {
@@ -104,8 +104,8 @@ async fn sum(txn: &Txn) -> Result<i64, Error> {
     Ok(sum)
 }
 
-async fn run(seed: u64, plant: Plant) {
-    let local = Local::start(&[Bytes::from("d"), Bytes::from("m")], None);
+async fn run(seed: u64, plant: PlantedSlot) {
+    let local = LocalKv::start(&[Bytes::from("d"), Bytes::from("m")], None);
     let (service, clock) = (local.service.clone(), local.clock.clone());
     let wire = Arc::new(BadWire { service, clock, state: AtomicU64::new(seed), lost: AtomicU32::new(0) });
     let config = ClientConfig { seed, lock_ttl: Duration::from_millis(40), plant, ..ClientConfig::default() };
@@ -149,7 +149,7 @@ async fn run(seed: u64, plant: Plant) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bad_wire_loses_no_money() {
     for seed in 1..=3 {
-        run(seed, Plant::default()).await;
+        run(seed, PlantedSlot::default()).await;
     }
 }
 
@@ -181,7 +181,7 @@ impl Rpc for LateKey {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn of_two_commits_that_wait_for_each_other_the_older_gives_way() {
-    let local = Local::start(&[Bytes::from("d"), Bytes::from("m")], None);
+    let local = LocalKv::start(&[Bytes::from("d"), Bytes::from("m")], None);
     let (done, mut both) = (tokio::sync::watch::Sender::new(0), Vec::new());
     for (primary, key) in [("a", "h"), ("b", "t")] {
         let wire = Arc::new(LateKey { service: local.service.clone(), key, done: done.clone() });
@@ -205,7 +205,7 @@ async fn of_two_commits_that_wait_for_each_other_the_older_gives_way() {
 async fn planted_bugs_of_the_client_are_found() {
     use crate::planted::Planted;
     for bug in [Planted::DropSecondaryCommit, Planted::LostIsRefused] {
-        let found = tokio::runtime::Handle::current().spawn(run(1, Plant::of(bug))).await;
+        let found = tokio::runtime::Handle::current().spawn(run(1, PlantedSlot::of(bug))).await;
         assert!(found.is_err_and(|e| e.is_panic()), "{bug:?} was not found");
     }
 }

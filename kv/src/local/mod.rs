@@ -37,7 +37,7 @@ use raftstore::{
 use crate::{
     Client, ClientConfig, Clock, Pd, PdError, RegionStore, Reply, Rpc, RpcError, Service, Spawn, StoreScan,
     deadlock::{Deadlock, Detector},
-    row_locks::Wait,
+    row_locks::WaitEdge,
 };
 
 /// The id of the only store.
@@ -49,7 +49,7 @@ const LEASE: Duration = Duration::from_secs(10);
 
 /// A self-contained kv layer in this process.
 #[derive(Clone)]
-pub struct Local {
+pub struct LocalKv {
     /// Runs transactions.
     pub client: Client,
     /// The placement driver: timestamps, ids and regions.
@@ -63,7 +63,7 @@ pub struct Local {
     store: Arc<LocalStore>,
 }
 
-impl Local {
+impl LocalKv {
     /// Starts a kv layer with a region boundary at each of `borders` (sorted). Pushed-down scans go to `scan`.
     pub fn start(borders: &[Bytes], scan: Option<Arc<dyn StoreScan>>) -> Self {
         Self::start_with(borders, scan, ClientConfig::default())
@@ -87,7 +87,7 @@ impl Local {
         let rpc = Arc::new(LocalRpc { service: service.clone() });
         let client = Client::with_config(rpc, pd.clone(), clock.clone(), spawn.clone(), config);
         service.serve_client(&client, false);
-        Local { client, pd, clock, spawn, service, store }
+        LocalKv { client, pd, clock, spawn, service, store }
     }
 
     /// Makes the store refuse one in every `proposals` proposals, as if its region had just been split. Zero turns this
@@ -402,7 +402,7 @@ impl Pd for LocalPd {
         Ok(None)
     }
 
-    async fn report_waits(&self, waits: Vec<Wait>) -> Result<Vec<Deadlock>, PdError> {
+    async fn report_waits(&self, waits: Vec<WaitEdge>) -> Result<Vec<Deadlock>, PdError> {
         Ok(self.deadlocks.lock().report(STORE.0, waits, self.clock.now()))
     }
 

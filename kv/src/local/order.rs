@@ -6,15 +6,15 @@ use proto::wire::{
 };
 
 use super::*;
-use crate::{CommitOptions, Floor};
+use crate::{CommitOptions, CommitTsFloor};
 
 fn b(s: &str) -> Bytes {
     Bytes::copy_from_slice(s.as_bytes())
 }
 
 /// Starts a store with two regions, split at "d".
-fn local() -> Local {
-    Local::start(&[b("d")], None)
+fn local() -> LocalKv {
+    LocalKv::start(&[b("d")], None)
 }
 
 async fn write(client: &Client, key: &str, value: &str) -> Timestamp {
@@ -37,7 +37,7 @@ async fn who_begins_after_many_commits_at_once_sees_them_all() {
             waiting.push(txn);
         }
         // Commit like autocommit statements, which do not ask PD for another timestamp.
-        let options = CommitOptions { floor: Floor::StartTs, ..CommitOptions::default() };
+        let options = CommitOptions { floor: CommitTsFloor::StartTs, ..CommitOptions::default() };
         for txn in &waiting {
             txn.commit(options.clone()).await.unwrap();
         }
@@ -49,7 +49,7 @@ async fn who_begins_after_many_commits_at_once_sees_them_all() {
     }
 }
 
-async fn call(local: &Local, body: Body) -> wire::KvResponse {
+async fn call(local: &LocalKv, body: Body) -> wire::KvResponse {
     let region = local.store.regions[1].clone();
     let header = RequestHeader { region_id: region.id.0, epoch: Some(region.epoch.into()), ..Default::default() };
     let response = local.service.call(KvRequest { header: Some(header), body: Some(body) }).await.response;
@@ -119,7 +119,7 @@ async fn a_span_from_the_row_cache_is_read_at_its_timestamp() {
     let reader = local.client.begin().await.unwrap();
     let before = rows(&reader).await;
     writer.put(b("f"), b("new")).unwrap();
-    writer.commit(CommitOptions { floor: Floor::StartTs, ..CommitOptions::default() }).await.unwrap();
+    writer.commit(CommitOptions { floor: CommitTsFloor::StartTs, ..CommitOptions::default() }).await.unwrap();
     assert_eq!((before.len(), rows(&reader).await), (1, before));
     // A lock blocks the read even on a key without a version, because it may be committed already.
     let mutations = vec![Mutation { key: b("g"), ..Default::default() }];

@@ -5,15 +5,15 @@ use proto::wire;
 use tokio::sync::{Notify, Semaphore};
 
 use super::*;
-use crate::{ClientConfig, CommitOptions, Error, OnLocked, RowLock, RowLockMode, Txn, planted::Plant};
+use crate::{ClientConfig, CommitOptions, Error, OnLocked, RowLock, RowLockMode, Txn, planted::PlantedSlot};
 
 fn b(s: &str) -> Bytes {
     Bytes::copy_from_slice(s.as_bytes())
 }
 
 /// Starts a store with three regions, split at "d" and "m".
-fn local() -> Local {
-    Local::start(&[b("d"), b("m")], None)
+fn local() -> LocalKv {
+    LocalKv::start(&[b("d"), b("m")], None)
 }
 
 fn lock(mode: RowLockMode) -> RowLock {
@@ -48,7 +48,7 @@ fn some(value: &str) -> Vec<Option<String>> {
 
 /// Runs forty concurrent increments of one row; half of them also increment a row in another region. Returns their
 /// results.
-async fn increments(local: &Local) -> Vec<Result<(), Error>> {
+async fn increments(local: &LocalKv) -> Vec<Result<(), Error>> {
     write(&local.client, &[("a", "0"), ("z", "0")]).await;
     let increment = |at: u64| {
         let client = local.client.clone();
@@ -66,7 +66,7 @@ async fn increments(local: &Local) -> Vec<Result<(), Error>> {
     futures::future::join_all(all).await.into_iter().map(|done| done.unwrap()).collect()
 }
 
-async fn assert_all_increments(local: &Local) {
+async fn assert_all_increments(local: &LocalKv) {
     for done in increments(local).await {
         assert_eq!(done, Ok(()), "nobody meets a conflict");
     }
@@ -89,8 +89,8 @@ async fn rows_stay_locked_while_a_refused_commit_comes_again() {
 #[cfg(feature = "planted-bugs")]
 #[tokio::test]
 async fn rows_of_a_refused_commit_given_up_is_found() {
-    let plant = crate::planted::Plant::of(crate::planted::Planted::FreeUnapplied);
-    let local = Local::start_with(&[b("d"), b("m")], None, ClientConfig { plant, ..ClientConfig::default() });
+    let plant = crate::planted::PlantedSlot::of(crate::planted::Planted::FreeUnapplied);
+    let local = LocalKv::start_with(&[b("d"), b("m")], None, ClientConfig { plant, ..ClientConfig::default() });
     local.refuse_one_of(5);
     assert!(increments(&local).await.iter().any(|done| matches!(done, Err(Error::Conflict { .. }))));
 }
@@ -170,7 +170,7 @@ async fn the_youngest_of_a_deadlock_gives_way() {
 }
 
 /// Sends a request for the first region directly to the service.
-fn to_the_store(local: &Local, body: wire::kv_request::Body) -> impl Future<Output = Reply> {
+fn to_the_store(local: &LocalKv, body: wire::kv_request::Body) -> impl Future<Output = Reply> {
     let epoch = Some(Epoch { conf_ver: 1, version: 1 }.into());
     let header = Some(wire::RequestHeader { region_id: 2, epoch, deadline_ms: 5_000, ..Default::default() });
     local.service.call(KvRequest { header, body: Some(body) })
@@ -234,14 +234,14 @@ async fn locks_without_a_write_are_proven_at_commit() {
 }
 
 /// An `Rpc` that holds back the responses to row lock checks.
-struct Gate {
+struct GatedRpc {
     service: Service,
     proven: Notify,
     closed: Semaphore,
 }
 
 #[async_trait]
-impl Rpc for Gate {
+impl Rpc for GatedRpc {
     async fn call(&self, _: StoreId, request: KvRequest) -> Result<Reply, RpcError> {
         let check = wire::RowLocksAction::Check as i32;
         let asks = matches!(&request.body, Some(wire::kv_request::Body::RowLocks(asked)) if asked.action == check);
@@ -261,12 +261,12 @@ impl Rpc for Gate {
 
 /// A transaction locks row "a" and writes "e". It loses the lock right after the check at commit, and another
 /// transaction takes it. Returns the value of "e" that the new owner sees.
-async fn seen_by_the_next_owner(plant: Plant) -> Option<Bytes> {
+async fn seen_by_the_next_owner(plant: PlantedSlot) -> Option<Bytes> {
     let config = ClientConfig { plant, ..ClientConfig::default() };
-    let local = Local::start_with(&[b("d"), b("m")], None, config.clone());
+    let local = LocalKv::start_with(&[b("d"), b("m")], None, config.clone());
     write(&local.client, &[("a", "1"), ("e", "2")]).await;
     let gate =
-        Arc::new(Gate { service: local.service.clone(), proven: Notify::new(), closed: Semaphore::const_new(0) });
+        Arc::new(GatedRpc { service: local.service.clone(), proven: Notify::new(), closed: Semaphore::const_new(0) });
     let writer = Client::with_config(gate.clone(), local.pd.clone(), local.clock.clone(), local.spawn.clone(), config);
     let txn = writer.begin().await.unwrap();
     txn.lock_rows(&[b("a")], &lock(RowLockMode::Share)).await.unwrap();
@@ -286,13 +286,13 @@ async fn seen_by_the_next_owner(plant: Plant) -> Option<Bytes> {
 
 #[tokio::test]
 async fn the_next_owner_of_a_row_lock_sees_what_was_written_under_it() {
-    assert_eq!(seen_by_the_next_owner(Plant::default()).await, Some(b("3")));
+    assert_eq!(seen_by_the_next_owner(PlantedSlot::default()).await, Some(b("3")));
 }
 
 #[cfg(feature = "planted-bugs")]
 #[tokio::test]
 async fn proving_row_locks_before_the_commit_timestamp_is_found() {
-    let plant = Plant::of(crate::planted::Planted::ProveBeforeTimestamp);
+    let plant = PlantedSlot::of(crate::planted::Planted::ProveBeforeTimestamp);
     assert_eq!(seen_by_the_next_owner(plant).await, Some(b("2")));
 }
 

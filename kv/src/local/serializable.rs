@@ -10,8 +10,8 @@ fn b(s: &str) -> Bytes {
 }
 
 /// Starts a store with three regions, split at "d" and "m".
-fn local() -> Local {
-    Local::start(&[b("d"), b("m")], None)
+fn local() -> LocalKv {
+    LocalKv::start(&[b("d"), b("m")], None)
 }
 
 async fn write(client: &Client, pairs: &[(&str, &str)]) {
@@ -24,7 +24,7 @@ async fn commit(txn: &Txn) -> Result<(), Error> {
     txn.commit(CommitOptions::default()).await.map(|_| ())
 }
 
-async fn begin(local: &Local) -> Txn {
+async fn begin(local: &LocalKv) -> Txn {
     local.client.begin_serializable().await.unwrap()
 }
 
@@ -38,14 +38,14 @@ async fn count(txn: &Txn, start: &str, end: &str) -> usize {
 }
 
 /// Reads `keys` in a new transaction, so that their writers cannot be reordered before earlier commits.
-async fn witness(local: &Local, keys: &[&str]) {
+async fn witness(local: &LocalKv, keys: &[&str]) {
     let txn = begin(local).await;
     txn.get_many(&Vec::from_iter(keys.iter().map(|key| b(key)))).await.unwrap();
     commit(&txn).await.unwrap();
 }
 
 /// Returns a transaction that has read "a" and writes `keys`, after another one has changed "a".
-async fn outdated(local: &Local, keys: &[&str]) -> Txn {
+async fn outdated(local: &LocalKv, keys: &[&str]) -> Txn {
     let txn = begin(local).await;
     txn.get(b"a").await.unwrap();
     keys.iter().for_each(|key| txn.put(b(key), b("late")).unwrap());
@@ -124,7 +124,7 @@ async fn rows_that_were_locked_and_let_go_were_read() {
 }
 
 /// Writes `key` in a new transaction. May fail with a conflict, because row locks are released asynchronously.
-async fn commit_put(local: &Local, key: &str) -> Result<(), Error> {
+async fn commit_put(local: &LocalKv, key: &str) -> Result<(), Error> {
     let txn = local.client.begin().await.unwrap();
     txn.put(b(key), b("2")).unwrap();
     commit(&txn).await

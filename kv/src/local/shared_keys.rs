@@ -6,20 +6,20 @@ use std::sync::atomic::AtomicUsize;
 use proto::wire::{RowLocksAction, kv_request::Body};
 
 use super::*;
-use crate::{CommitOptions, Error, Floor, OnLocked, RowLock, RowLockMode, Txn};
+use crate::{CommitOptions, CommitTsFloor, Error, OnLocked, RowLock, RowLockMode, Txn};
 
 const PARENT: Bytes = Bytes::from_static(b"a");
 /// Keys of children, in two other regions.
 const CHILDREN: [&[u8]; 2] = [b"e", b"z"];
 
 /// An `Rpc` that counts row lock checks. Only a two-phase commit, or one with a floor from PD, sends them.
-struct Proofs {
+struct LockCheckCounter {
     service: Service,
     count: AtomicUsize,
 }
 
 #[async_trait]
-impl Rpc for Proofs {
+impl Rpc for LockCheckCounter {
     async fn call(&self, _: StoreId, request: KvRequest) -> Result<Reply, RpcError> {
         let is_proof = matches!(&request.body, Some(Body::RowLocks(asked)) if asked.action() == RowLocksAction::Check);
         self.count.fetch_add(is_proof.into(), Ordering::Relaxed);
@@ -32,9 +32,9 @@ impl Rpc for Proofs {
 }
 
 /// Starts a store with the parent row and one commit in each region, and a client that counts row lock checks.
-async fn start() -> (Local, Client, Arc<Proofs>) {
-    let local = Local::start(&["d".into(), "m".into()], None);
-    let proofs = Arc::new(Proofs { service: local.service.clone(), count: 0.into() });
+async fn start() -> (LocalKv, Client, Arc<LockCheckCounter>) {
+    let local = LocalKv::start(&["d".into(), "m".into()], None);
+    let proofs = Arc::new(LockCheckCounter { service: local.service.clone(), count: 0.into() });
     let client = Client::with_config(
         proofs.clone(),
         local.pd.clone(),
@@ -45,12 +45,12 @@ async fn start() -> (Local, Client, Arc<Proofs>) {
     for key in [PARENT, "f".into(), "y".into()] {
         let txn = client.begin().await.unwrap();
         txn.put(key, "1").unwrap();
-        commit(&txn, Floor::StartTs).await.unwrap();
+        commit(&txn, CommitTsFloor::StartTs).await.unwrap();
     }
     (local, client, proofs)
 }
 
-async fn commit(txn: &Txn, floor: Floor) -> Result<Timestamp, Error> {
+async fn commit(txn: &Txn, floor: CommitTsFloor) -> Result<Timestamp, Error> {
     txn.commit(CommitOptions { floor, max_commit_ts: None }).await
 }
 
@@ -81,14 +81,14 @@ async fn a_child_commits_in_one_round_unless_a_later_read_has_passed() {
         if is_read {
             assert_eq!(reader.get(CHILDREN[0]).await.unwrap(), None);
         }
-        let committed = commit(&child, Floor::StartTs).await.unwrap();
+        let committed = commit(&child, CommitTsFloor::StartTs).await.unwrap();
         assert_eq!((committed > reader.start_ts(), proofs.count.load(Ordering::Relaxed)), (is_read, is_read.into()));
     }
 }
 
 #[tokio::test]
 async fn the_next_owner_of_a_lost_key_sees_the_child_or_keeps_it_from_committing() {
-    for (count, floor) in [(1, Floor::StartTs), (2, Floor::StartTs), (1, Floor::Pd)] {
+    for (count, floor) in [(1, CommitTsFloor::StartTs), (2, CommitTsFloor::StartTs), (1, CommitTsFloor::Pd)] {
         for looks_first in [false, true] {
             let (_local, client, _) = start().await;
             let child = add_children(&client, count).await;
@@ -96,7 +96,7 @@ async fn the_next_owner_of_a_lost_key_sees_the_child_or_keeps_it_from_committing
             let next = lock_parent(&client, RowLockMode::KeyWrite).await;
             let early = if looks_first { Some(next.get(CHILDREN[0]).await.unwrap()) } else { None };
             let is_committed = commit(&child, floor).await.is_ok();
-            assert_eq!(is_committed, !looks_first && floor == Floor::StartTs);
+            assert_eq!(is_committed, !looks_first && floor == CommitTsFloor::StartTs);
             assert_eq!(early.unwrap_or(next.get(CHILDREN[0]).await.unwrap()).is_some(), is_committed);
         }
     }
@@ -115,7 +115,7 @@ async fn a_guarded_parent_goes_in_one_round_and_only_under_its_lock() {
         if is_reelected {
             local.elect_again();
         }
-        let refusal = commit(&parent, Floor::StartTs).await.err();
+        let refusal = commit(&parent, CommitTsFloor::StartTs).await.err();
         assert_eq!(refusal, (is_lost || is_reelected).then_some(Error::Conflict { key: PARENT }));
         assert_eq!(proofs.count.load(Ordering::Relaxed), 0);
     }

@@ -4,19 +4,19 @@ use proto::wire::kv_request::Body;
 use tokio::sync::{Notify, Semaphore};
 
 use super::*;
-use crate::{CommitOptions, Error, OnLocked, RowLock, RowLockMode, Savepoint, ScanOptions, Txn, planted::Plant};
+use crate::{CommitOptions, Error, OnLocked, RowLock, RowLockMode, Savepoint, ScanOptions, Txn, planted::PlantedSlot};
 
 type Rows = BTreeMap<Bytes, Bytes>;
 
 /// Starts a store with three regions, split at 3 and 6, and a client that spills after a few writes.
-fn local() -> Local {
+fn local() -> LocalKv {
     let config = ClientConfig {
         spill_bytes: 400,
         spill_rows: 4,
         lock_ttl: Duration::from_millis(150),
         ..ClientConfig::default()
     };
-    Local::start_with(&[key(3), key(6)], None, config)
+    LocalKv::start_with(&[key(3), key(6)], None, config)
 }
 
 fn key(n: u64) -> Bytes {
@@ -48,7 +48,7 @@ fn next(seed: &mut u64, below: u64) -> u64 {
 }
 
 /// Runs a random transaction with savepoints, and compares it with a map. The seed also decides how it ends.
-async fn run(local: &Local, mut seed: u64) {
+async fn run(local: &LocalKv, mut seed: u64) {
     let txn = local.client.begin().await.unwrap();
     let stored = scanned(&txn, false).await;
     let mut model = stored.clone();
@@ -113,8 +113,8 @@ async fn what_is_spilled_is_as_if_it_were_in_memory() {
 }
 
 /// Starts a client that begins a background spill after every second write.
-fn flushing() -> Local {
-    Local::start_with(&[key(3), key(6)], None, ClientConfig { flush_keys: 2, ..ClientConfig::default() })
+fn flushing() -> LocalKv {
+    LocalKv::start_with(&[key(3), key(6)], None, ClientConfig { flush_keys: 2, ..ClientConfig::default() })
 }
 
 #[tokio::test]
@@ -277,16 +277,16 @@ async fn many_row_locks_are_written_down() {
 }
 
 /// Returns a new transaction that has locked `keys` with NOWAIT, or the error.
-async fn locker(local: &Local, keys: &[Bytes], mode: RowLockMode) -> Result<Txn, Error> {
+async fn locker(local: &LocalKv, keys: &[Bytes], mode: RowLockMode) -> Result<Txn, Error> {
     let txn = local.client.begin().await.unwrap();
     let lock = RowLock { mode, on_locked: OnLocked::Refuse, absent: false, label: Bytes::new() };
     txn.lock_rows(keys, &lock).await.map(|_| txn)
 }
 
 /// Starts a store with the rows 0 to 9, and a lock TTL that outlasts the test.
-async fn ten_rows() -> Local {
+async fn ten_rows() -> LocalKv {
     let config = ClientConfig { spill_rows: 4, lock_ttl: Duration::from_secs(60), ..ClientConfig::default() };
-    let local = Local::start_with(&[], None, config);
+    let local = LocalKv::start_with(&[], None, config);
     let filling = local.client.begin().await.unwrap();
     (0..10).for_each(|n| filling.put(key(n), value(n)).unwrap());
     filling.commit(CommitOptions::default()).await.unwrap();
@@ -327,14 +327,14 @@ async fn a_spilled_update_does_not_pass_an_earlier_shared_key() {
 }
 
 /// An `Rpc` that holds back every commit request until it is opened.
-struct Gate {
+struct GatedRpc {
     service: Service,
     reached: Notify,
     closed: Semaphore,
 }
 
 #[async_trait]
-impl Rpc for Gate {
+impl Rpc for GatedRpc {
     async fn call(&self, _: StoreId, request: KvRequest) -> Result<Reply, RpcError> {
         if matches!(request.body, Some(Body::Commit(_))) {
             self.reached.notify_one();
@@ -351,11 +351,11 @@ impl Rpc for Gate {
 
 /// Reads a key after a spilled transaction has taken its commit timestamp, but before it commits its primary. Returns
 /// that value, and the value at the same snapshot after the commit.
-async fn seen_around_a_commit(plant: Plant) -> [Option<Bytes>; 2] {
+async fn seen_around_a_commit(plant: PlantedSlot) -> [Option<Bytes>; 2] {
     let config = ClientConfig { spill_bytes: 0, spill_rows: 0, plant, ..ClientConfig::default() };
-    let local = Local::start_with(&[], None, config.clone());
+    let local = LocalKv::start_with(&[], None, config.clone());
     let gate =
-        Arc::new(Gate { service: local.service.clone(), reached: Notify::new(), closed: Semaphore::const_new(0) });
+        Arc::new(GatedRpc { service: local.service.clone(), reached: Notify::new(), closed: Semaphore::const_new(0) });
     let writer = Client::with_config(gate.clone(), local.pd.clone(), local.clock.clone(), local.spawn.clone(), config);
     let txn = writer.begin().await.unwrap();
     txn.put(key(1), value(1)).unwrap();
@@ -375,12 +375,12 @@ async fn seen_around_a_commit(plant: Plant) -> [Option<Bytes>; 2] {
 
 #[tokio::test]
 async fn who_passes_a_spilled_lock_does_not_see_its_transaction_later() {
-    assert_eq!(seen_around_a_commit(Plant::default()).await, [None, None]);
+    assert_eq!(seen_around_a_commit(PlantedSlot::default()).await, [None, None]);
 }
 
 #[cfg(feature = "planted-bugs")]
 #[tokio::test]
 async fn passing_a_spilled_lock_unsaid_is_found() {
-    let plant = Plant::of(crate::planted::Planted::PassUnsaid);
+    let plant = PlantedSlot::of(crate::planted::Planted::PassUnsaid);
     assert_eq!(seen_around_a_commit(plant).await, [None, Some(value(1))]);
 }

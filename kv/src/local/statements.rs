@@ -2,7 +2,7 @@
 //! during a lock wait.
 
 use super::*;
-use crate::{CommitOptions, LockedRow, OnLocked, OwnChange, RowFate, RowLock, RowLockMode, SpanOptions, Txn};
+use crate::{CommitOptions, LockedRow, OnLocked, OwnChange, RowLock, RowLockMode, RowStatus, SpanOptions, Txn};
 
 const LOCK: RowLock =
     RowLock { mode: RowLockMode::KeyWrite, on_locked: OnLocked::Wait, absent: false, label: Bytes::new() };
@@ -12,9 +12,9 @@ fn key(number: u8) -> Bytes {
 }
 
 /// Three regions with the even keys below 30. Every call of `make_room` spills.
-async fn filled() -> Local {
+async fn filled() -> LocalKv {
     let local =
-        Local::start_with(&[key(10), key(21)], None, ClientConfig { spill_bytes: 0, ..ClientConfig::default() });
+        LocalKv::start_with(&[key(10), key(21)], None, ClientConfig { spill_bytes: 0, ..ClientConfig::default() });
     let txn = local.client.begin().await.unwrap();
     (0..30).step_by(2).for_each(|number| txn.put(key(number), key(number)).unwrap());
     commit(txn).await;
@@ -132,7 +132,7 @@ async fn a_spill_keeps_that_a_row_has_left_its_key() {
     large.roll_back_to(&savepoint).await.unwrap();
     large.insert(key(2), "another").unwrap();
     commit(large).await;
-    for (number, fate) in [(0, RowFate::Untraceable), (2, RowFate::Deleted), (4, RowFate::Same)] {
+    for (number, fate) in [(0, RowStatus::Untraceable), (2, RowStatus::Deleted), (4, RowStatus::Same)] {
         assert_eq!(lock(&waiter, number).await.fate, fate);
     }
 }

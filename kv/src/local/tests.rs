@@ -3,15 +3,15 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::*;
-use crate::{CommitBound, CommitOptions, Error, Floor, ScanOptions, Txn};
+use crate::{CommitBound, CommitOptions, CommitTsFloor, Error, ScanOptions, Txn};
 
 fn b(s: &str) -> Bytes {
     Bytes::copy_from_slice(s.as_bytes())
 }
 
 /// Starts a store with three regions, split at "d" and "m".
-fn local() -> Local {
-    Local::start(&[b("d"), b("m")], None)
+fn local() -> LocalKv {
+    LocalKv::start(&[b("d"), b("m")], None)
 }
 
 async fn write(client: &Client, pairs: &[(&str, &str)]) -> Timestamp {
@@ -150,7 +150,8 @@ async fn a_commit_stays_below_its_fence() {
         let txn = local.client.begin().await.unwrap();
         keys.iter().for_each(|key| txn.put(b(key), b("1")).unwrap());
         let fence = txn.start_ts().next();
-        let options = CommitOptions { floor: Floor::StartTs, max_commit_ts: Some(CommitBound::new(move || fence)) };
+        let options =
+            CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: Some(CommitBound::new(move || fence)) };
         assert_eq!(txn.commit(options).await, Err(Error::Fenced));
         assert_eq!(local.client.get_latest(b"a").await.unwrap(), None);
     }
@@ -165,7 +166,7 @@ async fn a_commit_goes_on_when_its_lease_was_renewed_meanwhile() {
     (0..1000).for_each(|n| txn.put(b(&format!("k{n}")), b("1")).unwrap());
     let (asked, first) = (AtomicBool::new(false), Timestamp(txn.start_ts().0 + 2));
     let bound = move || if asked.swap(true, Ordering::SeqCst) { Timestamp(u64::MAX) } else { first };
-    let options = CommitOptions { floor: Floor::StartTs, max_commit_ts: Some(CommitBound::new(bound)) };
+    let options = CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: Some(CommitBound::new(bound)) };
     assert!(txn.commit(options).await.unwrap() > first);
     assert_eq!(local.client.get_latest(b"k999").await.unwrap(), Some(b("1")));
 }
@@ -406,7 +407,7 @@ async fn malformed_requests_are_refused_and_do_no_harm() {
 #[tokio::test]
 async fn more_regions_than_requests_at_once() {
     let border = |n: usize| b(&format!("{n:02}"));
-    let local = Local::start(&(1..60).map(border).collect::<Vec<_>>(), None);
+    let local = LocalKv::start(&(1..60).map(border).collect::<Vec<_>>(), None);
     let all = |value: &'static str| {
         let client = local.client.clone();
         async move {
@@ -429,7 +430,7 @@ async fn a_range_is_filled_without_transactions() {
     let client = &local.client;
     let txn = client.begin().await.unwrap();
     let rows = |pairs: &[(&str, &str)]| {
-        let mut rows = crate::Rows::default();
+        let mut rows = crate::SortedRunBuilder::default();
         pairs.iter().for_each(|(key, value)| rows.push(key.as_bytes(), value.as_bytes()));
         rows
     };

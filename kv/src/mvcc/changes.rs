@@ -6,9 +6,9 @@ use proto::{Cf, KeyRange, Timestamp, wire::LockRecord};
 use crate::codec;
 
 use super::{
-    Fault, Reader,
+    MvccError, Reader,
     lock::{self, LockCfRecord, WriteKind},
-    reader::Newest,
+    reader::NewestWrite,
     version::Version,
 };
 
@@ -23,12 +23,17 @@ pub enum Changes {
     /// Nothing has changed below this key, at which the search reached its limit.
     NoneUpTo(Bytes),
     /// A changed key, with its newest change in the interval.
-    One(Bytes, Newest),
+    One(Bytes, NewestWrite),
 }
 
 impl Reader<'_> {
     /// Returns the first lock in `range` that blocks a read at `ts`, ignoring those of transaction `own`.
-    pub fn blocking_lock(&self, range: &KeyRange, ts: Timestamp, own: Timestamp) -> Result<Option<LockRecord>, Fault> {
+    pub fn blocking_lock(
+        &self,
+        range: &KeyRange,
+        ts: Timestamp,
+        own: Timestamp,
+    ) -> Result<Option<LockRecord>, MvccError> {
         let mut cursor = self.snapshot.cursor(Cf::Lock, &range.start, &range.end);
         let mut stands = cursor.seek_to_first()?;
         while stands {
@@ -52,14 +57,14 @@ impl Reader<'_> {
         (own, since): (Timestamp, Timestamp),
         until: Timestamp,
         left: &mut usize,
-    ) -> Result<Changes, Fault> {
+    ) -> Result<Changes, MvccError> {
         let mut cursor = self.snapshot.cursor(Cf::Data, &range.start, &range.end);
         let mut stands = cursor.seek_to_first()?;
         let (mut key, mut seek_to) = (Vec::new(), Vec::new());
         let mut steps = 0;
         while stands {
             let Some((user, commit_ts)) = codec::split_versioned(cursor.key()) else {
-                return Err(Fault::corrupt(cursor.key(), "too short for a versioned key"));
+                return Err(MvccError::corrupt(cursor.key(), "too short for a versioned key"));
             };
             if user != key {
                 if *left == 0 {
@@ -73,7 +78,7 @@ impl Reader<'_> {
             if commit_ts > since && commit_ts <= until {
                 let Version { kind, start_ts, .. } = Version::decode(user, cursor.value())?;
                 if kind != WriteKind::Lock && start_ts != own {
-                    let newest = Newest { commit_ts, start_ts, kind };
+                    let newest = NewestWrite { commit_ts, start_ts, kind };
                     return Ok(Changes::One(Bytes::copy_from_slice(user), newest));
                 }
             }

@@ -7,13 +7,13 @@ use bytes::Bytes;
 use proto::{Cf, KeyRange, Timestamp};
 
 use super::{
-    Fault, Reader, Version, WriteKind,
+    MvccError, Reader, Version, WriteKind,
     scan::{MAX_VISITED, STEPS_BEFORE_SEEK},
 };
 use crate::codec;
 
 /// The result of a scan of committed rows.
-pub struct Walked {
+pub struct WalkSummary {
     /// The prefix of the requested range that was scanned.
     pub range: KeyRange,
     /// The newest commit timestamp that the scan saw. The returned rows are valid from this timestamp on.
@@ -30,15 +30,15 @@ impl Reader<'_> {
         range: &KeyRange,
         ts: Timestamp,
         most_changed: usize,
-        mut row: impl FnMut(&[u8], &[u8]) -> Result<bool, Fault>,
-    ) -> Result<Option<Walked>, Fault> {
+        mut row: impl FnMut(&[u8], &[u8]) -> Result<bool, MvccError>,
+    ) -> Result<Option<WalkSummary>, MvccError> {
         let mut cursor = self.snapshot.cursor(Cf::Data, &range.start, &range.end);
         let (mut range, mut newest_ts, mut changed) = (range.clone(), Timestamp::ZERO, BTreeSet::new());
         let (mut key, mut decided, mut steps) = (Vec::new(), false, 0);
         let (mut stands, mut wants_more, mut visited) = (cursor.seek_to_first()?, true, 0);
         while stands {
             let Some((user, commit_ts)) = codec::split_versioned(cursor.key()) else {
-                return Err(Fault::corrupt(cursor.key(), "too short for a versioned key"));
+                return Err(MvccError::corrupt(cursor.key(), "too short for a versioned key"));
             };
             if user != key {
                 if !wants_more || visited >= MAX_VISITED {
@@ -69,7 +69,7 @@ impl Reader<'_> {
         // Rollback records count towards the limit too, because stepping over them costs as much.
         let (locks, rest) = self.locks_where(&range, 4 * most_changed, |_| true)?;
         changed.extend(locks.into_iter().map(|lock| lock.key));
-        Ok((rest.is_none() && changed.len() <= most_changed).then(|| Walked {
+        Ok((rest.is_none() && changed.len() <= most_changed).then(|| WalkSummary {
             range,
             newest_ts,
             changed: Vec::from_iter(changed),

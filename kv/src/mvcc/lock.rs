@@ -18,7 +18,7 @@ use proto::{
     wire::{LockRecord, RowEnd},
 };
 
-use super::{Fault, row_end, spilled::Spilled};
+use super::{MvccError, row_end, spilled::SpillHistory};
 
 /// The format's version, first byte of every record.
 const FORMAT: u8 = 1;
@@ -70,7 +70,7 @@ pub struct Lock {
     /// Set for an async commit: the transaction's other keys in the primary lock, and an empty list in the other locks.
     pub secondaries: Option<Vec<Bytes>>,
     /// Set if the lock was written by a spill.
-    pub spilled: Option<Spilled>,
+    pub spilled: Option<SpillHistory>,
     /// How the key's previous row was deleted or moved, if `kind` does not show that.
     pub row_end: Option<Box<RowEnd>>,
 }
@@ -117,7 +117,7 @@ impl Lock {
     /// Where the value starts in the stored form.
     pub fn value_offset(&self) -> u64 {
         let listed = |keys: &Vec<Bytes>| 4 + keys.iter().map(|key| 4 + key.len()).sum::<usize>();
-        let spilled = self.spilled.as_ref().map_or(0, Spilled::encoded_len);
+        let spilled = self.spilled.as_ref().map_or(0, SpillHistory::encoded_len);
         let ended = self.row_end.as_deref().map_or(0, row_end::encoded_len);
         (HEADER_LEN + self.primary.len() + self.secondaries.as_ref().map_or(0, listed) + spilled + ended) as u64
     }
@@ -162,11 +162,11 @@ pub fn start_ts_of(record: &[u8]) -> Option<Timestamp> {
 }
 
 /// Decodes the record stored under `key` in the `lock` column family.
-pub fn decode(key: &[u8], record: &[u8]) -> Result<LockCfRecord, Fault> {
+pub fn decode(key: &[u8], record: &[u8]) -> Result<LockCfRecord, MvccError> {
     if is_rollback(record) {
         return Ok(LockCfRecord::Rollback);
     }
-    decode_lock(record).map(LockCfRecord::Lock).ok_or_else(|| Fault::corrupt(key, "lock record does not decode"))
+    decode_lock(record).map(LockCfRecord::Lock).ok_or_else(|| MvccError::corrupt(key, "lock record does not decode"))
 }
 
 fn decode_lock(mut record: &[u8]) -> Option<Lock> {
@@ -186,7 +186,7 @@ fn decode_lock(mut record: &[u8]) -> Option<Lock> {
         }
         false => None,
     };
-    let spilled = if is_spilled { Some(Spilled::decode(&mut record)?) } else { None };
+    let spilled = if is_spilled { Some(SpillHistory::decode(&mut record)?) } else { None };
     let row_end = if has_end { row_end::decode(row_end::split_off(&mut record)?) } else { None };
     let value = Bytes::copy_from_slice(record);
     Some(Lock { kind, start_ts, ttl_ms, min_commit_ts, primary, value, secondaries, spilled, row_end })
@@ -204,7 +204,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::mvcc::spilled::Earlier;
+    use crate::mvcc::spilled::SupersededWrite;
 
     proptest! {
         #[test]
@@ -219,8 +219,8 @@ mod tests {
             ),
             spilled in proptest::option::of((any::<u64>(), any::<u64>(), proptest::collection::vec(any::<u64>(), 0..3))),
         ) {
-            let earlier = |generation| Earlier { generation, kind: WriteKind::Put, value: Bytes::from_static(b"old") };
-            let spilled = spilled.map(|(spill, generation, earlier_ones): (u64, u64, Vec<u64>)| Spilled {
+            let earlier = |generation| SupersededWrite { generation, kind: WriteKind::Put, value: Bytes::from_static(b"old") };
+            let spilled = spilled.map(|(spill, generation, earlier_ones): (u64, u64, Vec<u64>)| SpillHistory {
                 spill,
                 generation,
                 earlier: earlier_ones.into_iter().map(earlier).collect(),

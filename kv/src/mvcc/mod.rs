@@ -13,7 +13,6 @@
 //!
 //! Garbage collection is in [`crate::gc`].
 
-mod along;
 pub mod changes;
 pub mod committed;
 pub mod lock;
@@ -24,18 +23,19 @@ mod row_end;
 pub mod scan;
 pub mod spilled;
 pub mod version;
+mod version_cursor;
 
 use bytes::Bytes;
 use proto::wire;
 use raftstore::engine::EngineError;
 
 pub use lock::{Lock, WriteKind};
-pub use reader::{Reader, Seen};
+pub use reader::{BypassedLocks, Reader};
 pub use version::Version;
 
 /// The stored state can't be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Fault {
+pub enum MvccError {
     /// The disk failed.
     #[error(transparent)]
     Engine(#[from] EngineError),
@@ -52,17 +52,17 @@ pub enum Fault {
     Pushdown(String),
 }
 
-impl Fault {
+impl MvccError {
     /// Returns the fault for a malformed record under `key`.
     pub fn corrupt(key: &[u8], reason: &'static str) -> Self {
-        Fault::Corrupt { key: Bytes::copy_from_slice(key), reason }
+        MvccError::Corrupt { key: Bytes::copy_from_slice(key), reason }
     }
 }
 
-impl From<Fault> for wire::KeyError {
-    fn from(fault: Fault) -> Self {
+impl From<MvccError> for wire::KeyError {
+    fn from(fault: MvccError) -> Self {
         let corrupt = match fault {
-            Fault::Corrupt { key, reason } => wire::Corrupt { key, reason: reason.into() },
+            MvccError::Corrupt { key, reason } => wire::Corrupt { key, reason: reason.into() },
             other => wire::Corrupt { key: Bytes::new(), reason: other.to_string() },
         };
         wire::KeyError { kind: Some(wire::key_error::Kind::Corrupt(corrupt)) }

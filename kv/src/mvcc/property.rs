@@ -11,7 +11,7 @@ use proto::{
 use raftstore::engine::{Engine, memory::MemoryEngine};
 
 use super::{
-    Reader, Seen,
+    BypassedLocks, Reader,
     scan::{PageEnd, ScanSpec, scan_page},
 };
 use crate::{
@@ -136,7 +136,7 @@ fn scan(engine: &MemoryEngine, mut range: KeyRange, spec: ScanSpec) -> (Vec<(u8,
     let view = engine.snapshot();
     let mut rows = Vec::new();
     loop {
-        let page = scan_page(view.as_ref(), &range, spec, &Seen::default(), |key, value| {
+        let page = scan_page(view.as_ref(), &range, spec, &BypassedLocks::default(), |key, value| {
             rows.push((key[1], value[0]));
             Ok(())
         });

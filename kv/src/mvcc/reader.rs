@@ -12,16 +12,16 @@ use raftstore::engine::Snapshot;
 use crate::codec;
 
 use super::{
-    Fault,
-    along::Along,
+    MvccError,
     lock::{self, Lock, LockCfRecord, WriteKind},
     spilled::OwnWrite,
     version::Version,
+    version_cursor::VersionCursor,
 };
 
 /// The locks that do not block a read.
 #[derive(Clone, Debug, Default)]
-pub struct Seen {
+pub struct BypassedLocks {
     /// The reader's own spilled transaction, and the generation up to which it reads its spilled writes.
     pub own: Option<(Timestamp, u64)>,
     /// Transactions that can only commit above the snapshot.
@@ -29,7 +29,7 @@ pub struct Seen {
 }
 
 /// The effect of a lock on a read.
-pub enum Met {
+pub enum LockCheck {
     /// The lock blocks the read until it is resolved.
     Blocked(LockRecord),
     /// The lock is the reader's own spilled write.
@@ -38,20 +38,22 @@ pub enum Met {
     Nothing,
 }
 
-impl Seen {
+impl BypassedLocks {
     /// Returns the effect of the lock on `key` on a read at `ts`.
-    pub fn meet(&self, key: &[u8], lock: &Lock, ts: Timestamp) -> Met {
+    pub fn meet(&self, key: &[u8], lock: &Lock, ts: Timestamp) -> LockCheck {
         match self.own {
-            Some((own, generation)) if own == lock.start_ts => Met::Own(lock.own(generation)),
-            _ if lock.blocks_read_at(ts) && !self.passed.contains(&lock.start_ts.0) => Met::Blocked(lock.to_wire(key)),
-            _ => Met::Nothing,
+            Some((own, generation)) if own == lock.start_ts => LockCheck::Own(lock.own(generation)),
+            _ if lock.blocks_read_at(ts) && !self.passed.contains(&lock.start_ts.0) => {
+                LockCheck::Blocked(lock.to_wire(key))
+            }
+            _ => LockCheck::Nothing,
         }
     }
 }
 
 /// The newest write of a key, without its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Newest {
+pub struct NewestWrite {
     /// The commit timestamp.
     pub commit_ts: Timestamp,
     /// The start timestamp of the writing transaction.
@@ -62,9 +64,9 @@ pub struct Newest {
 
 /// The newest state of a key that has no lock.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Latest {
+pub struct LatestState {
     /// The newest write; `None` for a key without versions.
-    pub newest: Option<Newest>,
+    pub newest: Option<NewestWrite>,
     /// The current value; `None` for a key without a row.
     pub value: Option<Bytes>,
     /// No version above this timestamp has deleted or moved the row. Saves each waiter for a hot row from reading all
@@ -79,8 +81,8 @@ const MANY_KEYS: usize = if cfg!(test) { 2 } else { 16 };
 /// Reads keys of one snapshot.
 pub struct Reader<'a> {
     pub(super) snapshot: &'a dyn Snapshot,
-    along: Option<RefCell<Along<'a>>>,
-    known: Vec<(Bytes, Latest)>,
+    along: Option<RefCell<VersionCursor<'a>>>,
+    known: Vec<(Bytes, LatestState)>,
 }
 
 impl<'a> Reader<'a> {
@@ -93,38 +95,38 @@ impl<'a> Reader<'a> {
     /// order.
     pub fn for_keys(snapshot: &'a dyn Snapshot, keys: &[Bytes]) -> Self {
         let ends = keys.first().zip(keys.last()).filter(|(first, last)| keys.len() >= MANY_KEYS && first < last);
-        let along = ends.map(|(first, last)| RefCell::new(Along::new(snapshot, first, last)));
+        let along = ends.map(|(first, last)| RefCell::new(VersionCursor::new(snapshot, first, last)));
         Reader { along, ..Reader::new(snapshot) }
     }
 
     /// Gives the reader the known state of some keys in this snapshot, in key order, which saves their lookups.
-    pub fn knowing(self, known: Vec<(Bytes, Latest)>) -> Self {
+    pub fn knowing(self, known: Vec<(Bytes, LatestState)>) -> Self {
         Reader { known, ..self }
     }
 
-    fn known(&self, key: &[u8]) -> Option<&Latest> {
+    fn known(&self, key: &[u8]) -> Option<&LatestState> {
         self.known.binary_search_by(|(known, _)| known[..].cmp(key)).ok().map(|at| &self.known[at].1)
     }
 
     /// The lock on a key.
-    pub fn lock(&self, key: &[u8]) -> Result<Option<Lock>, Fault> {
+    pub fn lock(&self, key: &[u8]) -> Result<Option<Lock>, MvccError> {
         if self.known(key).is_some() {
             return Ok(None);
         }
         let Some(record) = self.snapshot.get(Cf::Lock, key)? else { return Ok(None) };
         match lock::decode(key, &record)? {
             LockCfRecord::Lock(lock) => Ok(Some(lock)),
-            LockCfRecord::Rollback => Err(Fault::corrupt(key, "a rollback record stands where a lock should")),
+            LockCfRecord::Rollback => Err(MvccError::corrupt(key, "a rollback record stands where a lock should")),
         }
     }
 
     /// Returns whether the key has a rollback record of transaction `start_ts`.
-    pub fn is_rolled_back(&self, key: &[u8], start_ts: Timestamp) -> Result<bool, Fault> {
+    pub fn is_rolled_back(&self, key: &[u8], start_ts: Timestamp) -> Result<bool, MvccError> {
         Ok(self.snapshot.get(Cf::Lock, &codec::versioned(key, start_ts))?.is_some())
     }
 
     /// Returns the value visible at `ts`, ignoring locks.
-    pub fn get(&self, key: &[u8], ts: Timestamp) -> Result<Option<Bytes>, Fault> {
+    pub fn get(&self, key: &[u8], ts: Timestamp) -> Result<Option<Bytes>, MvccError> {
         let mut value = None;
         self.versions(key, ts, Timestamp::ZERO, |_, version| {
             if version.kind == WriteKind::Put {
@@ -136,32 +138,37 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns the value that a read at `ts` sees, or the lock that blocks it.
-    pub fn read(&self, key: &[u8], ts: Timestamp, seen: &Seen) -> Result<Result<Option<Bytes>, LockRecord>, Fault> {
-        let met = self.lock(key)?.map_or(Met::Nothing, |lock| seen.meet(key, &lock, ts));
+    pub fn read(
+        &self,
+        key: &[u8],
+        ts: Timestamp,
+        seen: &BypassedLocks,
+    ) -> Result<Result<Option<Bytes>, LockRecord>, MvccError> {
+        let met = self.lock(key)?.map_or(LockCheck::Nothing, |lock| seen.meet(key, &lock, ts));
         Ok(match met {
-            Met::Blocked(lock) => Err(lock),
-            Met::Own(OwnWrite::Value(value)) => Ok(Some(value)),
-            Met::Own(OwnWrite::Gone) => Ok(None),
-            Met::Own(OwnWrite::Unchanged) | Met::Nothing => Ok(self.get(key, ts)?),
+            LockCheck::Blocked(lock) => Err(lock),
+            LockCheck::Own(OwnWrite::Value(value)) => Ok(Some(value)),
+            LockCheck::Own(OwnWrite::Gone) => Ok(None),
+            LockCheck::Own(OwnWrite::Unchanged) | LockCheck::Nothing => Ok(self.get(key, ts)?),
         })
     }
 
     /// The newest write of a key, of any kind.
-    pub fn newest(&self, key: &[u8]) -> Result<Option<Newest>, Fault> {
+    pub fn newest(&self, key: &[u8]) -> Result<Option<NewestWrite>, MvccError> {
         if let Some(known) = self.known(key) {
             return Ok(known.newest);
         }
         let mut newest = None;
         self.versions(key, Timestamp::MAX, Timestamp::ZERO, |commit_ts, version| {
-            newest = Some(Newest { commit_ts, start_ts: version.start_ts, kind: version.kind });
+            newest = Some(NewestWrite { commit_ts, start_ts: version.start_ts, kind: version.kind });
             false
         })?;
         Ok(newest)
     }
 
     /// Returns the key's last commit timestamp (zero if none) and its current value.
-    pub fn newest_value(&self, key: &[u8]) -> Result<(Timestamp, Option<Bytes>), Fault> {
-        if let Some(Latest { newest, value, .. }) = self.known(key) {
+    pub fn newest_value(&self, key: &[u8]) -> Result<(Timestamp, Option<Bytes>), MvccError> {
+        if let Some(LatestState { newest, value, .. }) = self.known(key) {
             return Ok((newest.map_or(Timestamp::ZERO, |newest| newest.commit_ts), value.clone()));
         }
         let (mut newest, mut value) = (Timestamp::ZERO, None);
@@ -176,7 +183,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns when and how the row that the key had at `ts` was deleted or moved, if it was.
-    pub fn row_end(&self, key: &[u8], ts: Timestamp) -> Result<Option<(Timestamp, Box<RowEnd>)>, Fault> {
+    pub fn row_end(&self, key: &[u8], ts: Timestamp) -> Result<Option<(Timestamp, Box<RowEnd>)>, MvccError> {
         if self.known(key).and_then(|latest| latest.same_row_since).is_some_and(|since| since <= ts) {
             return Ok(None);
         }
@@ -191,7 +198,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Whether the key has a value now.
-    pub fn exists(&self, key: &[u8]) -> Result<bool, Fault> {
+    pub fn exists(&self, key: &[u8]) -> Result<bool, MvccError> {
         let mut exists = false;
         self.versions(key, Timestamp::MAX, Timestamp::ZERO, |_, version| {
             exists = version.kind == WriteKind::Put;
@@ -206,7 +213,7 @@ impl<'a> Reader<'a> {
         range: &KeyRange,
         keys: impl Iterator<Item = &'k [u8]>,
         own: Timestamp,
-    ) -> Result<Option<Bytes>, Fault> {
+    ) -> Result<Option<Bytes>, MvccError> {
         let mut cursor = self.snapshot.cursor(Cf::Data, &range.start, &range.end);
         let mut stands = cursor.seek_to_first()?;
         for key in keys {
@@ -227,7 +234,7 @@ impl<'a> Reader<'a> {
     }
 
     /// When transaction `start_ts` committed its write of this key, if it did.
-    pub fn commit_of(&self, key: &[u8], start_ts: Timestamp) -> Result<Option<Timestamp>, Fault> {
+    pub fn commit_of(&self, key: &[u8], start_ts: Timestamp) -> Result<Option<Timestamp>, MvccError> {
         let mut found = None;
         self.versions(key, Timestamp::MAX, start_ts.next(), |commit_ts, version| {
             if version.start_ts == start_ts {
@@ -240,7 +247,7 @@ impl<'a> Reader<'a> {
 
     /// Returns up to `limit` keys of `range` that transaction `start_ts` has locked, among the first `MAX_VISITED`
     /// records.
-    pub fn locks_of(&self, start_ts: Timestamp, range: &KeyRange, limit: usize) -> Result<Vec<Bytes>, Fault> {
+    pub fn locks_of(&self, start_ts: Timestamp, range: &KeyRange, limit: usize) -> Result<Vec<Bytes>, MvccError> {
         /// Bounds the search in a range where other transactions have many locks.
         const MAX_VISITED: usize = 4096;
         let mut keys = Vec::new();
@@ -266,7 +273,7 @@ impl<'a> Reader<'a> {
         range: &KeyRange,
         limit: usize,
         visit: usize,
-    ) -> Result<(Vec<Bytes>, Option<Bytes>), Fault> {
+    ) -> Result<(Vec<Bytes>, Option<Bytes>), MvccError> {
         let mut keys = Vec::new();
         let mut cursor = self.snapshot.cursor(Cf::Lock, &range.start, &range.end);
         let mut stands = cursor.seek_to_first()?;
@@ -288,7 +295,7 @@ impl<'a> Reader<'a> {
         range: &KeyRange,
         visit: usize,
         wanted: impl Fn(&Lock) -> bool,
-    ) -> Result<(Vec<LockRecord>, Option<Bytes>), Fault> {
+    ) -> Result<(Vec<LockRecord>, Option<Bytes>), MvccError> {
         let mut locks = Vec::new();
         let mut cursor = self.snapshot.cursor(Cf::Lock, &range.start, &range.end);
         let mut stands = cursor.seek_to_first()?;
@@ -313,7 +320,7 @@ impl<'a> Reader<'a> {
         from: Timestamp,
         to: Timestamp,
         mut visit: impl FnMut(Timestamp, Version<'_>) -> bool,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), MvccError> {
         let lower = codec::versioned(key, from);
         // The exclusive upper bound: the engine key right after the version at `to`.
         let mut upper = Vec::with_capacity(key.len() + codec::TS_LEN + 1);
@@ -323,8 +330,8 @@ impl<'a> Reader<'a> {
         let mut record = |engine_key: &[u8], value: &[u8]| {
             let (_, commit_ts) = codec::split_versioned(engine_key)
                 .filter(|(user, _)| *user == key)
-                .ok_or_else(|| Fault::corrupt(engine_key, "not a versioned key"))?;
-            Ok::<_, Fault>(visit(commit_ts, Version::decode(key, value)?))
+                .ok_or_else(|| MvccError::corrupt(engine_key, "not a versioned key"))?;
+            Ok::<_, MvccError>(visit(commit_ts, Version::decode(key, value)?))
         };
         let Some(mut along) = self.along.as_ref().map(RefCell::borrow_mut).filter(|along| along.covers(key)) else {
             let mut cursor = self.snapshot.group_cursor(&lower, &upper);

@@ -19,9 +19,9 @@ use raftstore::engine::{Cursor, Snapshot};
 use crate::codec;
 
 use super::{
-    Fault, Seen,
+    BypassedLocks, MvccError,
     lock::{self, LockCfRecord, WriteKind},
-    reader::Met,
+    reader::LockCheck,
     spilled::OwnWrite,
     version::Version,
 };
@@ -68,13 +68,13 @@ pub fn scan_page(
     snapshot: &dyn Snapshot,
     range: &KeyRange,
     spec: ScanSpec,
-    seen: &Seen,
-    mut row: impl FnMut(&[u8], &[u8]) -> Result<(), Fault>,
-) -> Result<(PageEnd, u64), Fault> {
-    let mut versions = Versions::new(snapshot, range, spec)?;
+    seen: &BypassedLocks,
+    mut row: impl FnMut(&[u8], &[u8]) -> Result<(), MvccError>,
+) -> Result<(PageEnd, u64), MvccError> {
+    let mut versions = VersionScanner::new(snapshot, range, spec)?;
     let mut window = Window::new(range);
     window.advance(&mut versions, (spec.limit, spec.max_bytes))?;
-    let mut locks = Locks::new(snapshot, &window.range, spec, seen)?;
+    let mut locks = LockScanner::new(snapshot, &window.range, spec, seen)?;
     let (mut rows, mut bytes) = (0u64, 0u64);
     // The last key that was processed.
     let mut last = Vec::new();
@@ -84,15 +84,15 @@ pub fn scan_page(
         }
         let key = window.key();
         let own = match locks.up_to(key)? {
-            Some(Ahead::Blocked(lock)) => {
+            Some(ScanLockCheck::Blocked(lock)) => {
                 return Ok(match rows {
                     0 => (PageEnd::Locked(lock), 0),
                     _ if spec.reverse => (PageEnd::More(last.into()), rows),
                     _ => (PageEnd::More(lock.key), rows),
                 });
             }
-            Some(Ahead::Bound(resume)) => return Ok((PageEnd::More(resume), rows)),
-            Some(Ahead::Own(own)) => Some(own),
+            Some(ScanLockCheck::Bound(resume)) => return Ok((PageEnd::More(resume), rows)),
+            Some(ScanLockCheck::Own(own)) => Some(own),
             None => None,
         };
         // Only visited locks count here: the window's versions are already read, so its rows are returned in any case.
@@ -151,7 +151,7 @@ impl Window {
     }
 
     /// Loads the next rows, up to the rows and bytes that are `left` in the page.
-    fn advance(&mut self, versions: &mut Versions<'_>, left: (u64, u64)) -> Result<(), Fault> {
+    fn advance(&mut self, versions: &mut VersionScanner<'_>, left: (u64, u64)) -> Result<(), MvccError> {
         let Some((rest, _)) = self.rest.take() else { return Ok(()) };
         let (rows, bytes) = (left.0.min(WINDOW_ROWS), left.1.min(WINDOW_BYTES));
         self.bytes.clear();
@@ -206,8 +206,8 @@ impl Window {
         &mut self,
         spec: ScanSpec,
         (rows, bytes): (&mut u64, &mut u64),
-        mut row: impl FnMut(&[u8], &[u8]) -> Result<(), Fault>,
-    ) -> Result<(), Fault> {
+        mut row: impl FnMut(&[u8], &[u8]) -> Result<(), MvccError>,
+    ) -> Result<(), MvccError> {
         while self.at + 1 < self.rows.len() && *rows + 1 < spec.limit {
             let (start, (key_end, end)) = (self.start(), self.rows[self.at]);
             let total = *bytes + (end - start) as u64;
@@ -227,7 +227,7 @@ impl Window {
 }
 
 /// Iterates over the user keys of a range, and finds the visible version of each.
-struct Versions<'a> {
+struct VersionScanner<'a> {
     cursor: Box<dyn Cursor + 'a>,
     spec: ScanSpec,
     /// Whether the cursor is on a record.
@@ -246,14 +246,14 @@ struct Versions<'a> {
     visited: usize,
 }
 
-impl<'a> Versions<'a> {
-    fn new(snapshot: &'a dyn Snapshot, range: &KeyRange, spec: ScanSpec) -> Result<Self, Fault> {
+impl<'a> VersionScanner<'a> {
+    fn new(snapshot: &'a dyn Snapshot, range: &KeyRange, spec: ScanSpec) -> Result<Self, MvccError> {
         let mut cursor = snapshot.cursor(Cf::Data, &range.start, &range.end);
         let stands = if spec.reverse { cursor.seek_to_last()? } else { cursor.seek_to_first()? };
         let (key, copy, seek_to) = (Vec::new(), Vec::new(), Vec::new());
         let (found, visible, visited) = (false, false, 0);
         let mut versions =
-            Versions { cursor, spec, stands, key, found, visible, value_start: 0, copy, seek_to, visited };
+            VersionScanner { cursor, spec, stands, key, found, visible, value_start: 0, copy, seek_to, visited };
         versions.advance()?;
         Ok(versions)
     }
@@ -269,7 +269,7 @@ impl<'a> Versions<'a> {
     }
 
     /// Moves to the next user key in the scan's direction, if there is one.
-    fn advance(&mut self) -> Result<(), Fault> {
+    fn advance(&mut self) -> Result<(), MvccError> {
         // In a forward scan the cursor is still on the visible version.
         if std::mem::take(&mut self.visible) && !self.spec.reverse {
             self.step()?;
@@ -278,7 +278,7 @@ impl<'a> Versions<'a> {
         Ok(())
     }
 
-    fn advance_forward(&mut self) -> Result<bool, Fault> {
+    fn advance_forward(&mut self) -> Result<bool, MvccError> {
         if !self.key.is_empty() {
             self.leave_forward()?;
         }
@@ -308,7 +308,7 @@ impl<'a> Versions<'a> {
     }
 
     /// Skips the remaining versions of the current key.
-    fn leave_forward(&mut self) -> Result<(), Fault> {
+    fn leave_forward(&mut self) -> Result<(), MvccError> {
         for _ in 0..STEPS_BEFORE_SEEK {
             if !self.on_key() {
                 return Ok(());
@@ -326,7 +326,7 @@ impl<'a> Versions<'a> {
 
     /// Finds the visible version of the key whose oldest version the cursor is on. Leaves the cursor on the oldest
     /// version of the previous key.
-    fn advance_back(&mut self) -> Result<bool, Fault> {
+    fn advance_back(&mut self) -> Result<bool, MvccError> {
         if !self.enter()? {
             return Ok(false);
         }
@@ -360,7 +360,7 @@ impl<'a> Versions<'a> {
     }
 
     /// Finds the visible version of a key with many old versions, by a seek to the read timestamp.
-    fn find_visible_back(&mut self) -> Result<(), Fault> {
+    fn find_visible_back(&mut self) -> Result<(), MvccError> {
         self.visible = false;
         self.seek_visible()?;
         while self.on_key() {
@@ -373,7 +373,7 @@ impl<'a> Versions<'a> {
         Ok(())
     }
 
-    fn take_value(&mut self) -> Result<(), Fault> {
+    fn take_value(&mut self) -> Result<(), MvccError> {
         self.visible = true;
         self.copy.clear();
         self.copy.extend_from_slice(&self.cursor.value()[self.value_start..]);
@@ -381,12 +381,12 @@ impl<'a> Versions<'a> {
     }
 
     /// Makes the user key under the cursor the current one.
-    fn enter(&mut self) -> Result<bool, Fault> {
+    fn enter(&mut self) -> Result<bool, MvccError> {
         if !self.stands {
             return Ok(false);
         }
         let Some((user, _)) = codec::split_versioned(self.cursor.key()) else {
-            return Err(Fault::corrupt(self.cursor.key(), "too short for a versioned key"));
+            return Err(MvccError::corrupt(self.cursor.key(), "too short for a versioned key"));
         };
         self.key.clear();
         self.key.extend_from_slice(user);
@@ -397,34 +397,34 @@ impl<'a> Versions<'a> {
         self.stands && codec::split_versioned(self.cursor.key()).is_some_and(|(user, _)| user == self.key)
     }
 
-    fn timestamp(&self) -> Result<Timestamp, Fault> {
+    fn timestamp(&self) -> Result<Timestamp, MvccError> {
         match codec::split_versioned(self.cursor.key()) {
             Some((_, ts)) => Ok(ts),
-            None => Err(Fault::corrupt(self.cursor.key(), "too short for a versioned key")),
+            None => Err(MvccError::corrupt(self.cursor.key(), "too short for a versioned key")),
         }
     }
 
-    fn kind(&mut self) -> Result<WriteKind, Fault> {
+    fn kind(&mut self) -> Result<WriteKind, MvccError> {
         let record = self.cursor.value();
         let version = Version::decode(&self.key, record)?;
         self.value_start = record.len() - version.value.len();
         Ok(version.kind)
     }
 
-    fn seek_visible(&mut self) -> Result<(), Fault> {
+    fn seek_visible(&mut self) -> Result<(), MvccError> {
         codec::versioned_into(&mut self.seek_to, &self.key, self.spec.read_ts);
         self.visited += 1;
         self.stands = self.cursor.seek(&self.seek_to)?;
         Ok(())
     }
 
-    fn step(&mut self) -> Result<(), Fault> {
+    fn step(&mut self) -> Result<(), MvccError> {
         self.visited += 1;
         self.stands = self.cursor.next()?;
         Ok(())
     }
 
-    fn step_back(&mut self) -> Result<(), Fault> {
+    fn step_back(&mut self) -> Result<(), MvccError> {
         self.visited += 1;
         self.stands = self.cursor.prev()?;
         Ok(())
@@ -432,44 +432,49 @@ impl<'a> Versions<'a> {
 }
 
 /// Iterates over the locks of a range, alongside the versions.
-struct Locks<'a> {
+struct LockScanner<'a> {
     cursor: Box<dyn Cursor + 'a>,
     spec: ScanSpec,
-    seen: &'a Seen,
+    seen: &'a BypassedLocks,
     stands: bool,
     visited: usize,
 }
 
 /// The next lock that affects a scan.
-enum Ahead {
+enum ScanLockCheck {
     Blocked(LockRecord),
     /// Too many locks were visited. The page ends, and the next one resumes at this key.
     Bound(Bytes),
     Own((Bytes, OwnWrite)),
 }
 
-impl<'a> Locks<'a> {
-    fn new(snapshot: &'a dyn Snapshot, range: &KeyRange, spec: ScanSpec, seen: &'a Seen) -> Result<Self, Fault> {
+impl<'a> LockScanner<'a> {
+    fn new(
+        snapshot: &'a dyn Snapshot,
+        range: &KeyRange,
+        spec: ScanSpec,
+        seen: &'a BypassedLocks,
+    ) -> Result<Self, MvccError> {
         let cursor = snapshot.cursor(Cf::Lock, &range.start, &range.end);
-        let mut locks = Locks { cursor, spec, seen, stands: false, visited: 0 };
+        let mut locks = LockScanner { cursor, spec, seen, stands: false, visited: 0 };
         locks.stand_first()?;
         Ok(locks)
     }
 
     /// Continues with the locks of another range.
-    fn look_in(&mut self, snapshot: &'a dyn Snapshot, range: &KeyRange) -> Result<(), Fault> {
+    fn look_in(&mut self, snapshot: &'a dyn Snapshot, range: &KeyRange) -> Result<(), MvccError> {
         self.cursor = snapshot.cursor(Cf::Lock, &range.start, &range.end);
         self.stand_first()
     }
 
-    fn stand_first(&mut self) -> Result<(), Fault> {
+    fn stand_first(&mut self) -> Result<(), MvccError> {
         self.stands = if self.spec.reverse { self.cursor.seek_to_last()? } else { self.cursor.seek_to_first()? };
         Ok(())
     }
 
     /// Advances up to `key` (to the end if `None`), and returns the first lock that blocks the read or is the reader's
     /// own. The next call continues after an own lock.
-    fn up_to(&mut self, key: Option<&[u8]>) -> Result<Option<Ahead>, Fault> {
+    fn up_to(&mut self, key: Option<&[u8]>) -> Result<Option<ScanLockCheck>, MvccError> {
         let mut rollbacks = 0;
         while self.stands {
             let record = self.cursor.value();
@@ -485,9 +490,9 @@ impl<'a> Locks<'a> {
             }
             let ahead = match lock::decode(at, record)? {
                 LockCfRecord::Lock(lock) => match self.seen.meet(at, &lock, self.spec.read_ts) {
-                    Met::Blocked(lock) => return Ok(Some(Ahead::Blocked(lock))),
-                    Met::Own(OwnWrite::Unchanged) | Met::Nothing => None,
-                    Met::Own(own) => Some(Ahead::Own((Bytes::copy_from_slice(at), own))),
+                    LockCheck::Blocked(lock) => return Ok(Some(ScanLockCheck::Blocked(lock))),
+                    LockCheck::Own(OwnWrite::Unchanged) | LockCheck::Nothing => None,
+                    LockCheck::Own(own) => Some(ScanLockCheck::Own((Bytes::copy_from_slice(at), own))),
                 },
                 LockCfRecord::Rollback => None,
             };
@@ -499,7 +504,7 @@ impl<'a> Locks<'a> {
                 if self.spec.reverse { codec::behind_versions(at).into() } else { Bytes::copy_from_slice(at) }
             });
             self.stands = if self.spec.reverse { self.cursor.prev()? } else { self.cursor.next()? };
-            if let Some(ahead) = ahead.or(bound.map(Ahead::Bound)) {
+            if let Some(ahead) = ahead.or(bound.map(ScanLockCheck::Bound)) {
                 return Ok(Some(ahead));
             }
         }
@@ -507,13 +512,13 @@ impl<'a> Locks<'a> {
     }
 
     /// Skips a rollback record. A contended key collects many of them, so this seeks after a few steps.
-    fn pass_rollback(&mut self, met: usize) -> Result<(), Fault> {
+    fn pass_rollback(&mut self, met: usize) -> Result<(), MvccError> {
         if met <= STEPS_BEFORE_SEEK {
             self.stands = if self.spec.reverse { self.cursor.prev()? } else { self.cursor.next()? };
             return Ok(());
         }
         let Some((user, _)) = codec::split_versioned(self.cursor.key()) else {
-            return Err(Fault::corrupt(self.cursor.key(), "too short for a rollback record"));
+            return Err(MvccError::corrupt(self.cursor.key(), "too short for a rollback record"));
         };
         self.stands = if self.spec.reverse {
             let user = user.to_vec();
@@ -539,12 +544,12 @@ mod tests {
     use crate::mvcc::version;
 
     /// A snapshot that records the ranges of the lock cursors opened on it.
-    struct Spied {
+    struct RecordingSnapshot {
         inner: Arc<dyn Snapshot>,
         locks: Mutex<Vec<KeyRange>>,
     }
 
-    impl Snapshot for Spied {
+    impl Snapshot for RecordingSnapshot {
         fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
             self.inner.get(cf, key)
         }
@@ -572,7 +577,8 @@ mod tests {
             loop {
                 let spec =
                     ScanSpec { read_ts: Timestamp(9), limit: 1000, max_bytes: u64::MAX, reverse, changed_after: None };
-                let page = scan_page(&*engine.snapshot(), &range, spec, &Seen::default(), |_, _| Ok(())).unwrap();
+                let page =
+                    scan_page(&*engine.snapshot(), &range, spec, &BypassedLocks::default(), |_, _| Ok(())).unwrap();
                 (found, pages) = (found + page.1, pages + 1);
                 match page.0 {
                     PageEnd::More(border) if reverse => range.end = border,
@@ -601,10 +607,10 @@ mod tests {
         for reverse in [false, true] {
             let mut range = KeyRange::new("k", "l");
             for page in 0..10 {
-                let spied = Spied { inner: engine.snapshot(), locks: Mutex::default() };
+                let spied = RecordingSnapshot { inner: engine.snapshot(), locks: Mutex::default() };
                 let spec =
                     ScanSpec { read_ts: Timestamp(9), limit: 10, max_bytes: u64::MAX, reverse, changed_after: None };
-                let (end, rows) = scan_page(&spied, &range, spec, &Seen::default(), |_, _| Ok(())).unwrap();
+                let (end, rows) = scan_page(&spied, &range, spec, &BypassedLocks::default(), |_, _| Ok(())).unwrap();
                 assert_eq!(rows, 10);
                 let PageEnd::More(border) = end else {
                     assert_eq!((end, page), (PageEnd::Done, 9));

@@ -23,7 +23,7 @@ pub const MAX_EARLIER_BYTES: usize = 16 << 20;
 
 /// A write that a later one has replaced.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Earlier {
+pub struct SupersededWrite {
     /// The write's generation.
     pub generation: u64,
     /// The kind of the write.
@@ -34,13 +34,13 @@ pub struct Earlier {
 
 /// The fields that only a spilled lock has.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Spilled {
+pub struct SpillHistory {
     /// The number of the last spill request that touched the key.
     pub spill: u64,
     /// The generation of the current write.
     pub generation: u64,
     /// The key's earlier writes, oldest first.
-    pub earlier: Vec<Earlier>,
+    pub earlier: Vec<SupersededWrite>,
 }
 
 /// The value that a transaction reads from one of its own locks.
@@ -54,8 +54,8 @@ pub enum OwnWrite {
     Unchanged,
 }
 
-impl Spilled {
-    /// Returns the length of the output of [`Spilled::encode`].
+impl SpillHistory {
+    /// Returns the length of the output of [`SpillHistory::encode`].
     pub fn encoded_len(&self) -> usize {
         8 + 8 + 4 + self.earlier.iter().map(|earlier| 8 + 1 + 4 + earlier.value.len()).sum::<usize>()
     }
@@ -65,7 +65,7 @@ impl Spilled {
         out.put_u64(self.spill);
         out.put_u64(self.generation);
         out.put_u32(self.earlier.len() as u32);
-        for Earlier { generation, kind, value } in &self.earlier {
+        for SupersededWrite { generation, kind, value } in &self.earlier {
             out.put_u64(*generation);
             out.put_u8(*kind as u8);
             out.put_u32(value.len() as u32);
@@ -83,10 +83,10 @@ impl Spilled {
             let len = record.try_get_u32().ok()? as usize;
             let (value, rest) = record.split_at_checked(len)?;
             *record = rest;
-            Some(Earlier { generation, kind, value: Bytes::copy_from_slice(value) })
+            Some(SupersededWrite { generation, kind, value: Bytes::copy_from_slice(value) })
         };
-        let earlier = (0..count).map(one).collect::<Option<Vec<Earlier>>>()?;
-        Some(Spilled { spill, generation, earlier })
+        let earlier = (0..count).map(one).collect::<Option<Vec<SupersededWrite>>>()?;
+        Some(SpillHistory { spill, generation, earlier })
     }
 
     /// Drops the earlier writes that no savepoint or statement needs: only the newest write at or below each of `marks`
@@ -126,8 +126,9 @@ impl Lock {
         let spilled = self.spilled.as_ref().filter(|spilled| spilled.generation > keep && spilled.spill < spill)?;
         let mut earlier = spilled.earlier.clone();
         earlier.retain(|earlier| earlier.generation <= keep);
-        let top = earlier.pop().unwrap_or(Earlier { generation: 0, kind: WriteKind::Lock, value: Bytes::new() });
-        let spilled = Spilled { spill, generation: top.generation, earlier };
+        let top =
+            earlier.pop().unwrap_or(SupersededWrite { generation: 0, kind: WriteKind::Lock, value: Bytes::new() });
+        let spilled = SpillHistory { spill, generation: top.generation, earlier };
         let row_end = self.row_end.clone().filter(|end| end.generation <= keep);
         Some(Lock { row_end, kind: top.kind, value: top.value, spilled: Some(spilled), ..self.clone() })
     }
@@ -145,17 +146,17 @@ fn own(kind: WriteKind, value: &Bytes) -> OwnWrite {
 mod tests {
     use super::*;
 
-    fn earlier(generation: u64) -> Earlier {
-        Earlier { generation, kind: WriteKind::Put, value: Bytes::from(generation.to_string()) }
+    fn earlier(generation: u64) -> SupersededWrite {
+        SupersededWrite { generation, kind: WriteKind::Put, value: Bytes::from(generation.to_string()) }
     }
 
-    fn generations(spilled: &Spilled) -> Vec<u64> {
+    fn generations(spilled: &SpillHistory) -> Vec<u64> {
         spilled.earlier.iter().map(|earlier| earlier.generation).collect()
     }
 
     #[test]
     fn of_what_lies_between_two_marks_the_newest_is_kept() {
-        let all = Spilled { spill: 1, generation: 5, earlier: (1..5).map(earlier).collect() };
+        let all = SpillHistory { spill: 1, generation: 5, earlier: (1..5).map(earlier).collect() };
         for (marks, kept) in [(&[][..], &[][..]), (&[2, 4], &[2, 4]), (&[0], &[]), (&[4], &[4]), (&[1, 5, 9], &[1])] {
             let mut spilled = all.clone();
             spilled.prune(marks);
@@ -165,7 +166,7 @@ mod tests {
 
     #[test]
     fn a_lock_goes_back_and_is_touched() {
-        let spilled = Spilled { spill: 7, generation: 5, earlier: vec![earlier(2), earlier(4)] };
+        let spilled = SpillHistory { spill: 7, generation: 5, earlier: vec![earlier(2), earlier(4)] };
         let lock = Lock {
             kind: WriteKind::Delete,
             start_ts: proto::Timestamp(9),

@@ -8,7 +8,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use proto::{Timestamp, wire::RowEnd};
 
-use super::{Fault, lock::WriteKind, row_end};
+use super::{MvccError, lock::WriteKind, row_end};
 
 const FORMAT: u8 = 1;
 /// Length of the fields before the value, without a row end.
@@ -30,7 +30,7 @@ pub struct Version<'a> {
 impl<'a> Version<'a> {
     /// Decodes the record stored under `key`.
     #[inline]
-    pub fn decode(key: &[u8], record: &'a [u8]) -> Result<Self, Fault> {
+    pub fn decode(key: &[u8], record: &'a [u8]) -> Result<Self, MvccError> {
         let parse = || {
             let (header, mut value) = record.split_first_chunk::<HEADER_LEN>()?;
             let (&[format, kind], ts) = header.split_first_chunk::<2>()?;
@@ -39,7 +39,7 @@ impl<'a> Version<'a> {
             let kind = WriteKind::from_byte(kind & !row_end::FLAG).filter(|_| format == FORMAT)?;
             Some(Version { kind, start_ts, value, row_end })
         };
-        parse().ok_or_else(|| Fault::corrupt(key, "version record does not decode"))
+        parse().ok_or_else(|| MvccError::corrupt(key, "version record does not decode"))
     }
 
     /// Returns how the key's previous row was deleted or moved, or `None` if this version updates or keeps that row.

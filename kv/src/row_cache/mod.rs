@@ -45,7 +45,7 @@ use segment::{PREFETCH_KEYS, TombstonePruning};
 
 use crate::{
     codec,
-    mvcc::{lock, reader::Latest},
+    mvcc::{lock, reader::LatestState},
 };
 
 /// The largest cached value; a larger one ends a segment. Copying it would cost more than the seek that it saves.
@@ -93,7 +93,7 @@ pub enum ScanStop {
 }
 
 /// Tracks the writes that happen during a fill.
-struct Watch {
+struct FillWatch {
     start: Bytes,
     /// The lowest key from `start` on that was written since the watch began.
     first_written: Option<Vec<u8>>,
@@ -101,20 +101,20 @@ struct Watch {
 
 /// A segment's first key. Most keys, including uuid keys, fit inline, so a search of the tree follows no pointers to
 /// keys.
-type Start = SmallVec<[u8; 32]>;
+type SegmentStart = SmallVec<[u8; 32]>;
 
 /// Segments by their first key. Their ranges do not overlap.
 #[derive(Default)]
 pub struct RowCache {
     limits: RowCacheLimits,
-    segments: BTreeMap<Start, Segment>,
+    segments: BTreeMap<SegmentStart, Segment>,
     bytes: usize,
     /// See [`RowCache::borrow`].
     borrowed_bytes: usize,
     /// The hand of the CLOCK eviction.
-    hand: Start,
+    hand: SegmentStart,
     misses_while_full: AtomicU64,
-    watches: BTreeMap<u64, Watch>,
+    watches: BTreeMap<u64, FillWatch>,
     last_watch: u64,
 }
 
@@ -166,12 +166,12 @@ impl RowCache {
     }
 
     /// The newest state of a key. `None` for a key with a lock, for one whose tombstone may have been pruned, and outside of all segments.
-    pub fn latest(&self, key: &[u8]) -> Option<Latest> {
+    pub fn latest(&self, key: &[u8]) -> Option<LatestState> {
         self.holding(key)?.latest(key)
     }
 
     /// Like `latest`, for each of `keys`.
-    pub fn latest_of_each(&self, keys: &[Bytes]) -> impl Iterator<Item = Option<Latest>> {
+    pub fn latest_of_each(&self, keys: &[Bytes]) -> impl Iterator<Item = Option<LatestState>> {
         self.segments_of(keys).map(|(key, segment)| segment?.latest(key))
     }
 
@@ -209,7 +209,7 @@ impl RowCache {
     /// After [`ScanStop::Gap`], returns the key in `rest` at which the scan should switch from the row store back to
     /// the cache, because the cache has pruned tombstones there.
     pub fn end_of_gap(&self, rest: &KeyRange, ts: Timestamp, reverse: bool) -> Option<Bytes> {
-        let inside = |(_, segment): (&Start, &Segment)| {
+        let inside = |(_, segment): (&SegmentStart, &Segment)| {
             segment.first_pruned(ts, reverse).filter(|key| **key > rest.start && rest.contains(key)).cloned()
         };
         if !reverse {
@@ -236,7 +236,7 @@ impl RowCache {
             segment.absorb(empty);
         }
         self.bytes += segment.bytes();
-        self.segments.insert(Start::from_slice(&segment.range.start), segment);
+        self.segments.insert(SegmentStart::from_slice(&segment.range.start), segment);
     }
 
     /// Returns the segment that holds the keys just below `end`. An empty `end` means the end of the key space.
@@ -275,7 +275,7 @@ impl RowCache {
     pub fn watch(&mut self, start: Bytes) -> (u64, KeyRange) {
         let next = self.segments.range::<[u8], _>(from(&start)).next().map(|(_, next)| next.range.start.clone());
         self.last_watch += 1;
-        self.watches.insert(self.last_watch, Watch { start: start.clone(), first_written: None });
+        self.watches.insert(self.last_watch, FillWatch { start: start.clone(), first_written: None });
         (self.last_watch, KeyRange::new(start, next.unwrap_or_default()))
     }
 
@@ -365,7 +365,7 @@ impl RowCache {
     }
 
     /// The first keys of the segments that overlap `range`.
-    fn starts_in<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = &'a Start> {
+    fn starts_in<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = &'a SegmentStart> {
         let first = self.holding(&range.start).map_or(&range.start, |segment| &segment.range.start);
         let starts = self.segments.range::<[u8], _>(from(first)).map(|(start, _)| start);
         starts.take_while(|start| range.end.is_empty() || start[..] < range.end[..])

@@ -11,8 +11,8 @@ use super::{LARGEST_VALUE_BYTES, ScanStop};
 use crate::{
     codec,
     mvcc::{
-        Fault, Reader, Version, WriteKind,
-        reader::{Latest, Newest},
+        MvccError, Reader, Version, WriteKind,
+        reader::{LatestState, NewestWrite},
         scan::STEPS_BEFORE_SEEK,
     },
 };
@@ -64,11 +64,11 @@ impl Row {
         self.key_len as usize + usize::from(self.value_len)
     }
 
-    fn newest(&self) -> Option<Newest> {
-        self.kind.map(|kind| Newest { commit_ts: self.commit_ts, start_ts: self.start_ts, kind })
+    fn newest(&self) -> Option<NewestWrite> {
+        self.kind.map(|kind| NewestWrite { commit_ts: self.commit_ts, start_ts: self.start_ts, kind })
     }
 
-    /// See [`Latest::same_row_since`].
+    /// See [`LatestState::same_row_since`].
     fn same_row_since(&self) -> Option<Timestamp> {
         let since_ms = self.commit_ts.physical_ms() - u64::from(self.unbroken_ms);
         (self.unbroken_ms > 0).then(|| Timestamp::new(since_ms + 1, 0))
@@ -145,7 +145,7 @@ pub struct Segment {
 impl Segment {
     /// Returns a start key for a segment that is about half full when it reaches the end of `gap`. If segments started
     /// at the missed key, closing one small gap would take several misses.
-    pub fn start_in(snapshot: &dyn Snapshot, gap: &KeyRange, most_rows: usize) -> Result<Bytes, Fault> {
+    pub fn start_in(snapshot: &dyn Snapshot, gap: &KeyRange, most_rows: usize) -> Result<Bytes, MvccError> {
         let mut cursor = snapshot.cursor(Cf::Data, &gap.start, &gap.end);
         let (mut start, mut records, mut bytes, mut stands) = (gap.end.to_vec(), 0, 0, cursor.seek_to_last()?);
         while stands {
@@ -162,7 +162,7 @@ impl Segment {
     }
 
     /// Reads up to `most_rows` keys at the start of `range`. `None` when the first value is too large.
-    pub fn read(snapshot: &dyn Snapshot, range: &KeyRange, most_rows: usize) -> Result<Option<Segment>, Fault> {
+    pub fn read(snapshot: &dyn Snapshot, range: &KeyRange, most_rows: usize) -> Result<Option<Segment>, MvccError> {
         // Extend the cursor's bound: the range may end between a key and its versions, where a scan has begun the next
         // segment.
         let upper = if range.end.is_empty() { Vec::new() } else { codec::behind_versions(&range.end) };
@@ -171,7 +171,7 @@ impl Segment {
         let (mut records, mut rows, mut stands) = (Vec::new(), Vec::with_capacity(most_rows), cursor.seek_to_first()?);
         while stands {
             let Some((key, commit_ts)) = codec::split_versioned(cursor.key()) else {
-                return Err(Fault::corrupt(cursor.key(), "too short for a versioned key"));
+                return Err(MvccError::corrupt(cursor.key(), "too short for a versioned key"));
             };
             if !range.end.is_empty() && *key >= *range.end {
                 break;
@@ -374,11 +374,11 @@ impl Segment {
     }
 
     /// See [`super::RowCache::latest`].
-    pub(super) fn latest(&self, key: &[u8]) -> Option<Latest> {
+    pub(super) fn latest(&self, key: &[u8]) -> Option<LatestState> {
         let row = self.row_or_none(key);
         let is_known = !row.is_locked && (row.kind.is_some() || self.horizon == Timestamp::ZERO);
         let value = row.value(&self.records).filter(|_| is_known).map(Bytes::copy_from_slice);
-        is_known.then(|| Latest { newest: row.newest(), value, same_row_since: row.same_row_since() })
+        is_known.then(|| LatestState { newest: row.newest(), value, same_row_since: row.same_row_since() })
     }
 
     /// See [`super::RowCache::values_at`].

@@ -82,7 +82,7 @@ fn assert_mirrors(cache: &RowCache, reader: &Reader<'_>, ts: Timestamp) {
         let same_row_since = cache.latest(&key).and_then(|latest| latest.same_row_since);
         assert!(same_row_since.is_none_or(|since| reader.row_end(&key, since).unwrap().is_none()), "{key:?}");
         let (newest, value) = (reader.newest(&key).unwrap(), reader.get(&key, Timestamp::MAX).unwrap());
-        let stored = Latest { newest, value, same_row_since };
+        let stored = LatestState { newest, value, same_row_since };
         let is_free = reader.lock(&key).unwrap().is_none();
         match cache.latest(&key) {
             Some(latest) => assert!(is_free && latest == stored, "{key:?}"),

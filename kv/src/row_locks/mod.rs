@@ -20,7 +20,7 @@
 //! at commit ([`RowLocks::holds`]). Locks lost in a leader change only cost their owners a serialization failure
 //! (40001).
 //!
-//! So an entry belongs to a [`Place`], a region and a term, and is void in any other term of that region. Entries
+//! So an entry belongs to a [`LockScope`], a region and a term, and is void in any other term of that region. Entries
 //! survive a split, and can still be verified if this store is the new region's first leader. A waiter stays queued
 //! into the same store's next term, and may then be granted a row that another leader had granted it in between. A
 //! check therefore names the term of the grant that the owner received.
@@ -39,7 +39,7 @@ use proto::{KeyRange, RegionId, Term, Timestamp, wire::RowLockMode};
 use raftstore::Instant;
 use smallvec::SmallVec;
 
-pub use wait_edges::Wait;
+pub use wait_edges::WaitEdge;
 
 /// Maximum number of rows that are locked or waited for on one store. Each takes about 200 bytes.
 pub const MAX_ROWS: usize = 1_000_000;
@@ -57,28 +57,28 @@ const MAX_SPLITS: usize = 4096;
 
 /// The region and leader term in which a lock is valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct LockScope {
     /// The region that held the row.
     pub region: RegionId,
     /// The term of the region's leader.
     pub term: Term,
 }
 
-impl From<proto::wire::RowLockPlace> for Place {
+impl From<proto::wire::RowLockPlace> for LockScope {
     fn from(place: proto::wire::RowLockPlace) -> Self {
-        Place { region: RegionId(place.region_id), term: Term(place.term) }
+        LockScope { region: RegionId(place.region_id), term: Term(place.term) }
     }
 }
 
-impl From<Place> for proto::wire::RowLockPlace {
-    fn from(place: Place) -> Self {
+impl From<LockScope> for proto::wire::RowLockPlace {
+    fn from(place: LockScope) -> Self {
         Self { region_id: place.region.0, term: place.term.0 }
     }
 }
 
 /// A transaction's request for a row lock.
 #[derive(Clone, Debug)]
-pub struct Claim {
+pub struct LockRequest {
     /// The transaction, by its start timestamp.
     pub owner: Timestamp,
     /// The requested mode.
@@ -93,7 +93,7 @@ pub struct Claim {
     pub downgrades: u64,
 }
 
-/// Describes a holder of a row that waits for other transactions to end. The fields are as in [`Claim`].
+/// Describes a holder of a row that waits for other transactions to end. The fields are as in [`LockRequest`].
 #[derive(Clone, Debug, Default)]
 pub struct Waiter {
     /// The statement.
@@ -104,7 +104,7 @@ pub struct Waiter {
 
 /// The result of a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Claimed {
+pub enum AcquireOutcome {
     /// The owner holds the row, in the requested mode or a stronger one.
     Held,
     /// The claim waits in the row's queue.
@@ -125,19 +125,19 @@ pub struct Grant {
 /// The holders and waiters of one row. It always has at least one.
 #[derive(Debug, Default)]
 struct Row {
-    holders: SmallVec<[Part; 1]>,
+    holders: SmallVec<[LockHolder; 1]>,
     /// The waiting claims, in arrival order.
-    queue: Vec<Part>,
+    queue: Vec<LockHolder>,
     /// When the row was last checked for expired owners.
     refreshed: Instant,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Part {
+struct LockHolder {
     owner: Timestamp,
     mode: RowLockMode,
     /// The region and term in which the lock was first requested.
-    place: Place,
+    place: LockScope,
 }
 
 #[derive(Debug)]
@@ -146,7 +146,7 @@ struct Owner {
     label: Bytes,
     /// The owner's paired transaction, which is blocked while the owner waits.
     twin: Timestamp,
-    /// The greatest [`Claim::downgrades`].
+    /// The greatest [`LockRequest::downgrades`].
     downgrades: u64,
     /// The rows that the owner holds or waits for.
     keys: HashSet<Bytes>,
@@ -168,10 +168,10 @@ pub struct RowLocks {
     /// keys sorts them.
     rows: HashMap<Bytes, Row>,
     owners: BTreeMap<Timestamp, Owner>,
-    packs: Vec<packs::Pack>,
+    packs: Vec<packs::LockPack>,
     swept: Instant,
     /// The parent's and the child's region and term for each recent split, oldest first.
-    splits: VecDeque<(Place, Place)>,
+    splits: VecDeque<(LockScope, LockScope)>,
 }
 
 /// Returns whether a lock in mode `held` conflicts with another transaction's request for mode `wanted` (PostgreSQL
@@ -195,13 +195,20 @@ fn queues_behind(earlier: RowLockMode, wanted: RowLockMode) -> bool {
 impl RowLocks {
     /// Requests a row lock, or polls an earlier claim. Other claims that become grantable meanwhile are added to
     /// `grants`.
-    pub fn claim(&mut self, key: &Bytes, place: Place, claim: Claim, now: Instant, grants: &mut Vec<Grant>) -> Claimed {
+    pub fn claim(
+        &mut self,
+        key: &Bytes,
+        place: LockScope,
+        claim: LockRequest,
+        now: Instant,
+        grants: &mut Vec<Grant>,
+    ) -> AcquireOutcome {
         self.sweep(now);
         self.bury(claim.owner, now, grants);
-        let Claim { owner, mode, until, label, twin, downgrades } = claim;
-        let (part, is_full) = (Part { owner, mode, place }, self.rows.len() >= MAX_ROWS);
+        let LockRequest { owner, mode, until, label, twin, downgrades } = claim;
+        let (part, is_full) = (LockHolder { owner, mode, place }, self.rows.len() >= MAX_ROWS);
         let claimed = match self.rows.entry(key.clone()) {
-            Entry::Vacant(_) if is_full => return Claimed::Full,
+            Entry::Vacant(_) if is_full => return AcquireOutcome::Full,
             Entry::Vacant(free) => free.insert(Row::default()).claim(part),
             Entry::Occupied(_) => {
                 self.refresh(key, Some(place), now, grants);
@@ -237,7 +244,7 @@ impl RowLocks {
         let part = row.holders.swap_remove(at);
         row.queue.retain(|waiting| waiting.owner != claimant);
         row.queue.insert(0, part);
-        row.holders.push(Part { owner: holder, mode: RowLockMode::KeyWrite, place: part.place });
+        row.holders.push(LockHolder { owner: holder, mode: RowLockMode::KeyWrite, place: part.place });
         let entry = self.owners.entry(holder).or_insert_with(|| Owner::until(until));
         entry.until = entry.until.max(until);
         entry.keys.insert(key.clone());
@@ -345,7 +352,7 @@ impl RowLocks {
         key: &[u8],
         owner: Timestamp,
         mode: RowLockMode,
-        place: Place,
+        place: LockScope,
         now: Instant,
     ) -> Option<Timestamp> {
         if let Some((packer, _)) = self.blocking_pack(key, owner, mode, place, now) {
@@ -358,20 +365,20 @@ impl RowLocks {
 
     /// Returns whether the owner's lock on the row is in effect now, though perhaps not continuously since it was
     /// granted.
-    pub fn excludes(&self, key: &[u8], owner: Timestamp, place: Place, now: Instant) -> bool {
-        let held = |part: &Part| part.owner == owner && !part.is_stale(place);
+    pub fn excludes(&self, key: &[u8], owner: Timestamp, place: LockScope, now: Instant) -> bool {
+        let held = |part: &LockHolder| part.owner == owner && !part.is_stale(place);
         self.rows.get(key).is_some_and(|row| row.holders.iter().any(held)) && self.is_alive(owner, now)
     }
 
     /// Returns whether the owner has held the row continuously since it was granted at `place`.
-    pub fn holds(&self, key: &[u8], owner: Timestamp, place: Place, now: Instant) -> bool {
-        let held = |part: &Part| part.owner == owner && part.place == place;
+    pub fn holds(&self, key: &[u8], owner: Timestamp, place: LockScope, now: Instant) -> bool {
+        let held = |part: &LockHolder| part.owner == owner && part.place == place;
         self.rows.get(key).is_some_and(|row| row.holders.iter().any(held)) && self.is_alive(owner, now)
     }
 
     /// Records that this store has split a region as the leader of `parent`. `child` is the new region, in the first
     /// term that can have a leader.
-    pub fn split(&mut self, parent: Place, child: Place) {
+    pub fn split(&mut self, parent: LockScope, child: LockScope) {
         if self.splits.len() == MAX_SPLITS {
             self.splits.pop_front();
         }
@@ -379,7 +386,7 @@ impl RowLocks {
     }
 
     /// Returns whether this store has led the rows of `present` without interruption since it led them as `granted`.
-    pub fn continues(&self, granted: Place, mut present: Place) -> bool {
+    pub fn continues(&self, granted: LockScope, mut present: LockScope) -> bool {
         let mut splits = self.splits.iter().rev();
         while present != granted {
             let Some((parent, _)) = splits.find(|(_, child)| *child == present) else { return false };
@@ -403,15 +410,15 @@ impl RowLocks {
     }
 
     /// Removes a row's expired owners, and its holders from another term. Waiters move to the current term.
-    fn refresh(&mut self, key: &Bytes, place: Option<Place>, now: Instant, grants: &mut Vec<Grant>) {
+    fn refresh(&mut self, key: &Bytes, place: Option<LockScope>, now: Instant, grants: &mut Vec<Grant>) {
         let Some(row) = self.rows.get_mut(key) else { return };
-        let stale = |part: &&Part| place.is_some_and(|place| part.is_stale(place));
+        let stale = |part: &&LockHolder| place.is_some_and(|place| part.is_stale(place));
         let is_crowded = row.holders.len() + row.queue.len() > CROWD;
         if is_crowded && now.since(row.refreshed) < CROWD_REFRESH && !row.holders.iter().any(|part| stale(&part)) {
             return;
         }
         row.refreshed = now;
-        let dead = |part: &&Part| self.owners.get(&part.owner).is_none_or(|entry| entry.until <= now);
+        let dead = |part: &&LockHolder| self.owners.get(&part.owner).is_none_or(|entry| entry.until <= now);
         let holders: Vec<Timestamp> = row.holders.iter().filter(|p| dead(p) || stale(p)).map(|p| p.owner).collect();
         let waiting: Vec<Timestamp> = row.queue.iter().filter(dead).map(|part| part.owner).collect();
         if holders.is_empty() && waiting.is_empty() {
@@ -438,7 +445,7 @@ impl RowLocks {
         self.drop_packs(owner);
     }
 
-    fn drop_parts(&mut self, key: &Bytes, gone: impl Fn(&Part) -> bool, grants: &mut Vec<Grant>) {
+    fn drop_parts(&mut self, key: &Bytes, gone: impl Fn(&LockHolder) -> bool, grants: &mut Vec<Grant>) {
         let Entry::Occupied(mut entry) = self.rows.entry(key.clone()) else { return };
         let row = entry.get_mut();
         row.holders.retain(|part| !gone(part));
@@ -478,44 +485,44 @@ impl RowLocks {
     }
 }
 
-impl Part {
+impl LockHolder {
     /// Returns whether the entry is from another term of the same region. An entry of another region is not stale: a
     /// split or merge has moved its row.
-    fn is_stale(&self, place: Place) -> bool {
+    fn is_stale(&self, place: LockScope) -> bool {
         self.place.region == place.region && self.place.term != place.term
     }
 }
 
 impl Row {
-    fn claim(&mut self, claim: Part) -> Claimed {
-        let Part { owner, mode, .. } = claim;
+    fn claim(&mut self, claim: LockHolder) -> AcquireOutcome {
+        let LockHolder { owner, mode, .. } = claim;
         if let Some(held) = self.holders.iter().find(|part| part.owner == owner)
             && held.mode >= mode
         {
-            return Claimed::Held;
+            return AcquireOutcome::Held;
         }
         let is_blocked = self.is_blocked_by_holder(&claim);
         if !is_blocked && self.queue.is_empty() {
             self.admit(claim);
-            return Claimed::Held;
+            return AcquireOutcome::Held;
         }
         match self.queue.iter_mut().find(|part| part.owner == owner) {
             Some(waiting) => waiting.mode = waiting.mode.max(mode),
             None => self.queue.push(claim),
         }
         // Adding a claim to the queue cannot make any other claim grantable.
-        if !is_blocked && self.grant().contains(&owner) { Claimed::Held } else { Claimed::Waits }
+        if !is_blocked && self.grant().contains(&owner) { AcquireOutcome::Held } else { AcquireOutcome::Waits }
     }
 
-    fn is_upgrade(&self, waiting: &Part) -> bool {
+    fn is_upgrade(&self, waiting: &LockHolder) -> bool {
         self.holders.iter().any(|part| part.owner == waiting.owner)
     }
 
     /// Moves all grantable claims from the queue to the holders, and returns their owners.
     fn grant(&mut self) -> Vec<Timestamp> {
         let mut granted = Vec::new();
-        let mut passed: Vec<Part> = Vec::new();
-        let mut order: Vec<Part> = self.queue.clone();
+        let mut passed: Vec<LockHolder> = Vec::new();
+        let mut order: Vec<LockHolder> = self.queue.clone();
         // A stable sort that puts upgrades by current holders first.
         order.sort_by_cached_key(|part| !self.is_upgrade(part));
         for claim in order {
@@ -531,7 +538,7 @@ impl Row {
     }
 
     /// Moves a claim from the queue to the holders.
-    fn admit(&mut self, mut claim: Part) {
+    fn admit(&mut self, mut claim: LockHolder) {
         self.queue.retain(|part| part.owner != claim.owner);
         // An upgraded lock retains the region and term of the original grant.
         if let Some(at) = self.holders.iter().position(|part| part.owner == claim.owner) {
@@ -540,7 +547,7 @@ impl Row {
         self.holders.push(claim);
     }
 
-    fn is_blocked_by_holder(&self, claim: &Part) -> bool {
+    fn is_blocked_by_holder(&self, claim: &LockHolder) -> bool {
         self.holders.iter().any(|part| part.owner != claim.owner && conflicts(part.mode, claim.mode))
     }
 }
@@ -551,7 +558,7 @@ mod tests {
 
     #[test]
     fn a_place_continues_through_splits_but_through_no_election() {
-        let place = |region, term| Place { region: RegionId(region), term: Term(term) };
+        let place = |region, term| LockScope { region: RegionId(region), term: Term(term) };
         let mut locks = RowLocks::default();
         locks.split(place(2, 9), place(3, 6));
         locks.split(place(3, 6), place(4, 6));

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use proto::{KeyRange, Timestamp, wire::RowLockMode};
 use raftstore::Instant;
 
-use super::{Part, Place, RowLocks, conflicts};
+use super::{LockHolder, LockScope, RowLocks, conflicts};
 use crate::latch::hash;
 
 /// Maximum number of packed rows on one store: 128 MiB of hashes.
@@ -17,7 +17,7 @@ const MAX_PACKED_ROWS: usize = 1 << 24;
 const MAX_PACKS: usize = 4096;
 
 #[derive(Debug)]
-pub(super) struct Pack {
+pub(super) struct LockPack {
     owner: Timestamp,
     mode: RowLockMode,
     anchor: Bytes,
@@ -27,7 +27,7 @@ pub(super) struct Pack {
     hashes: Vec<u64>,
 }
 
-impl Pack {
+impl LockPack {
     fn contains(&self, key: &[u8]) -> bool {
         self.range.contains(key) && self.hashes.binary_search(&hash(key)).is_ok()
     }
@@ -41,13 +41,13 @@ impl RowLocks {
         owner: Timestamp,
         (anchor, keys): (&Bytes, &[Bytes]),
         mode: RowLockMode,
-        place: Place,
+        place: LockScope,
         now: Instant,
     ) -> bool {
         if self.rows.contains_key(anchor) {
             return self.holds(anchor, owner, place, now);
         }
-        let is_own = |part: &Part| (part.owner, part.mode, part.place) == (owner, mode, place);
+        let is_own = |part: &LockHolder| (part.owner, part.mode, part.place) == (owner, mode, place);
         let is_held = |key: &Bytes| self.rows.get(key).is_some_and(|row| row.holders.iter().any(is_own));
         let packed: usize = self.packs.iter().map(|pack| pack.hashes.len()).sum();
         let has_room = self.packs.len() < MAX_PACKS && packed + keys.len() <= MAX_PACKED_ROWS;
@@ -60,9 +60,9 @@ impl RowLocks {
         // Copy the keys, so that they do not keep the request's buffer alive.
         let (anchor, range) =
             (Bytes::copy_from_slice(anchor), KeyRange::new(first.to_vec(), [last, &[0][..]].concat()));
-        self.rows.entry(anchor.clone()).or_default().admit(Part { owner, mode, place });
+        self.rows.entry(anchor.clone()).or_default().admit(LockHolder { owner, mode, place });
         self.owners.entry(owner).and_modify(|entry| _ = entry.keys.insert(anchor.clone()));
-        self.packs.push(Pack { owner, mode, anchor, range, hashes });
+        self.packs.push(LockPack { owner, mode, anchor, range, hashes });
         for key in keys {
             // Waiters must not be granted the row. They repeat their claims, and then wait for the anchor.
             let queue = self.rows.get_mut(key).map(|row| std::mem::take(&mut row.queue)).unwrap_or_default();
@@ -78,7 +78,7 @@ impl RowLocks {
         key: &[u8],
         owner: Timestamp,
         mode: RowLockMode,
-        place: Place,
+        place: LockScope,
         now: Instant,
     ) -> Option<(Timestamp, &Bytes)> {
         let mut others = self.packs.iter().filter(|pack| pack.owner != owner && conflicts(pack.mode, mode));
@@ -93,7 +93,8 @@ impl RowLocks {
 
     /// Drops the packs of `owner` whose anchors it has lost.
     pub(super) fn drop_packs(&mut self, owner: Timestamp) {
-        let is_anchored = |pack: &Pack| self.owners.get(&owner).is_some_and(|entry| entry.keys.contains(&pack.anchor));
+        let is_anchored =
+            |pack: &LockPack| self.owners.get(&owner).is_some_and(|entry| entry.keys.contains(&pack.anchor));
         self.packs.retain(|pack| pack.owner != owner || is_anchored(pack));
     }
 }

@@ -9,7 +9,7 @@ use super::{RowLocks, conflicts, queues_behind};
 
 /// One transaction that waits for another.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Wait {
+pub struct WaitEdge {
     /// The waiting transaction.
     pub waiter: Timestamp,
     /// The transaction that is waited for: it holds the row, or is ahead in its queue.
@@ -43,7 +43,7 @@ impl RowLocks {
             held.chain(row.queue.iter().map(|part| (part, false))).map(move |(part, granted)| (key, part, granted))
         });
         let parts = parts.map(|(key, part, granted)| (key, part, granted && !self.is_behind(part.owner, key)));
-        let status = |(key, part, granted): (&Bytes, &super::Part, bool)| RowLockStatus {
+        let status = |(key, part, granted): (&Bytes, &super::LockHolder, bool)| RowLockStatus {
             key: key.clone(),
             owner: part.owner.0,
             mode: part.mode as i32,
@@ -56,7 +56,7 @@ impl RowLocks {
 
     /// Returns the wait-for edges of all waiters. A waiter's edges stop at the nearest earlier claim that is at least
     /// as strong, because that claim waits for all the others.
-    pub fn waits(&self) -> Vec<Wait> {
+    pub fn waits(&self) -> Vec<WaitEdge> {
         let mut waits = self.waits_behind();
         for (key, row) in first_in_key_order(self.rows.iter().filter(|(_, row)| !row.queue.is_empty()), usize::MAX) {
             let mut order: Vec<_> = row.queue.iter().collect();
@@ -67,7 +67,7 @@ impl RowLocks {
             for (at, claim) in order.iter().enumerate() {
                 let label = self.owners.get(&claim.owner).map(|entry| entry.label.clone()).unwrap_or_default();
                 let mut edge = |holder, soft| {
-                    waits.push(Wait { waiter: claim.owner, holder, key: key.clone(), label: label.clone(), soft });
+                    waits.push(WaitEdge { waiter: claim.owner, holder, key: key.clone(), label: label.clone(), soft });
                 };
                 let in_the_way = firsts.iter().filter(|(mode, _)| queues_behind(**mode, claim.mode));
                 let first = in_the_way.map(|(_, first)| *first).min().unwrap_or(at);
@@ -95,24 +95,30 @@ impl RowLocks {
     /// Returns the waits to report to the deadlock detector: those with an active request, plus a wait of each waiter's
     /// twin for that waiter. A queue entry outlives its request, for example when its owner has moved on to a new
     /// leader. A cycle through such an entry is no deadlock, and has no request to abort.
-    pub fn reported(&self, asks: impl Fn(Timestamp, &Bytes) -> bool) -> Vec<Wait> {
+    pub fn reported(&self, asks: impl Fn(Timestamp, &Bytes) -> bool) -> Vec<WaitEdge> {
         let mut waits = self.waits();
         waits.retain(|wait| asks(wait.waiter, &wait.key));
         let waiters: BTreeSet<Timestamp> = waits.iter().map(|wait| wait.waiter).collect();
         for waiter in waiters {
             let twin = self.owners.get(&waiter).map(|entry| entry.twin).filter(|twin| *twin != Timestamp::ZERO);
             if let Some(twin) = twin {
-                waits.push(Wait { waiter: twin, holder: waiter, key: Bytes::new(), label: Bytes::new(), soft: false });
+                waits.push(WaitEdge {
+                    waiter: twin,
+                    holder: waiter,
+                    key: Bytes::new(),
+                    label: Bytes::new(),
+                    soft: false,
+                });
             }
         }
         waits
     }
 
-    fn waits_behind(&self) -> Vec<Wait> {
+    fn waits_behind(&self) -> Vec<WaitEdge> {
         let mut waits = Vec::new();
         for (waiter, owner) in &self.owners {
             let Some((key, others)) = &owner.behind else { continue };
-            let wait = |holder: &Timestamp| Wait {
+            let wait = |holder: &Timestamp| WaitEdge {
                 waiter: *waiter,
                 holder: *holder,
                 key: key.clone(),

@@ -16,8 +16,8 @@ use super::{
 };
 use crate::{
     Reply,
-    blocks::{Block, BlockCache, Found, Layer, Read},
-    mvcc::{Fault, scan::PageEnd},
+    blocks::{Block, BlockCache, BlockLookup, BlockRead, DeltaLayer},
+    mvcc::{MvccError, scan::PageEnd},
     planted::Planted,
 };
 
@@ -77,7 +77,7 @@ impl Call<'_> {
         match watch.map_or(Ok(None), |watch| self.block_page(&watch, snapshot, range, request)) {
             Ok(Some(page)) => page,
             // A block may have columns that the request does not ask for. A value there that does not decode must not fail the request.
-            Ok(None) | Err(Fault::Pushdown(_)) => self.page(snapshot, range, request),
+            Ok(None) | Err(MvccError::Pushdown(_)) => self.page(snapshot, range, request),
             Err(fault) => scan_refused(fault.into()),
         }
     }
@@ -89,9 +89,9 @@ impl Call<'_> {
         snapshot: &RegionSnapshot,
         range: &KeyRange,
         request: &ScanRequest,
-    ) -> Result<Option<Reply>, Fault> {
+    ) -> Result<Option<Reply>, MvccError> {
         let Some(scan) = &self.inner.scan else { return Ok(None) };
-        let read = Read { snapshot: &*snapshot.engine, scan: &**scan, ts: Timestamp(request.read_ts) };
+        let read = BlockRead { snapshot: &*snapshot.engine, scan: &**scan, ts: Timestamp(request.read_ts) };
         let now = self.inner.clock.now();
         let offer = |(block, changed): (Block, Vec<Bytes>)| {
             let block = Arc::new(block);
@@ -102,10 +102,10 @@ impl Call<'_> {
         let limits = watch.cache.lock().limits();
         let found = watch.cache.lock().find(range, now);
         let usable = match found {
-            Found::Gap(gap) => Block::build(&read, &gap, request.pushdown.clone(), limits)?.map(offer),
-            Found::Block(block, _) if block.ts > read.ts => None,
-            Found::Block(block, changed) => {
-                match scan.widen(&block.spec, &request.pushdown).map_err(Fault::Pushdown)? {
+            BlockLookup::Gap(gap) => Block::build(&read, &gap, request.pushdown.clone(), limits)?.map(offer),
+            BlockLookup::Block(block, _) if block.ts > read.ts => None,
+            BlockLookup::Block(block, changed) => {
+                match scan.widen(&block.spec, &request.pushdown).map_err(MvccError::Pushdown)? {
                     Some(wider) => {
                         // The block may predate a split, so clip it to the region.
                         let own = block.range.intersect(&snapshot.region.range).unwrap_or_else(|| range.clone());
@@ -123,7 +123,7 @@ impl Call<'_> {
         // A rebuilt block may end before the range begins.
         let Some(part) = block.range.intersect(range) else { return Ok(None) };
         changed.retain(|key| part.contains(key));
-        let layer = match Layer::read(&read, &changed, &seen(request.own, request.passed.clone()))? {
+        let layer = match DeltaLayer::read(&read, &changed, &seen(request.own, request.passed.clone()))? {
             Ok(Some(layer)) => layer,
             Ok(None) => {
                 watch.cache.lock().remove_in(&part);

@@ -9,7 +9,7 @@ use raftstore::{
 };
 use smallvec::SmallVec;
 
-use super::{Call, fill::FillQueue};
+use super::{Call, cache_fill::FillQueue};
 use crate::{blocks::BlockCache, mvcc::Reader, planted::Planted, row_cache::RowCache, tickets::TicketTable};
 
 /// Large batches are mostly sorted, so they are checked in runs of this many operations. A cache skips a run that has
@@ -74,11 +74,11 @@ fn extent(ops: &[WriteOp]) -> Option<(&[u8], &[u8])> {
 }
 
 /// The cached value of each key of a read: `Some(None)` if it has no row, `None` if the row cache does not know.
-pub(super) type Cached = Vec<Option<Option<Bytes>>>;
+pub(super) type CachedValues = Vec<Option<Option<Bytes>>>;
 
 impl Call<'_> {
     /// Returns the row cache's values of `keys` at `ts`. Call it after announcing the read and checking the lease.
-    pub(super) fn cached_values(&self, keys: &[Bytes], ts: Timestamp) -> Cached {
+    pub(super) fn cached_values(&self, keys: &[Bytes], ts: Timestamp) -> CachedValues {
         let ts = if self.inner.plant.has(Planted::CachedFromTheFuture) { Timestamp::MAX } else { ts };
         self.inner.caches.rows.read().values_at(keys, ts).collect()
     }

@@ -55,20 +55,20 @@ pub(super) struct Callers {
 }
 
 /// Registers a write that holds latches, for as long as it may still be executed.
-pub(super) struct Writes {
+pub(super) struct WriteGuard {
     callers: Arc<Callers>,
     caller: Caller,
 }
 
 impl Callers {
     /// Registers a write. Returns `None` if the caller's process has ended.
-    fn begin(self: &Arc<Self>, caller: Caller, serves_the_dead: bool) -> Option<Writes> {
+    fn begin(self: &Arc<Self>, caller: Caller, serves_the_dead: bool) -> Option<WriteGuard> {
         let mut state = self.state.lock();
         if state.has_ended(caller) && !serves_the_dead {
             return None;
         }
         *state.writing.entry(caller).or_default() += 1;
-        Some(Writes { callers: self.clone(), caller })
+        Some(WriteGuard { callers: self.clone(), caller })
     }
 
     /// Completes when no earlier process of the caller's store writes here any more.
@@ -97,7 +97,7 @@ impl Callers {
     }
 }
 
-impl Drop for Writes {
+impl Drop for WriteGuard {
     fn drop(&mut self) {
         let ended = {
             let mut state = self.callers.state.lock();
@@ -120,7 +120,7 @@ impl Call<'_> {
     }
 
     /// Registers a write that holds its latches. Fails if the process that sent it has ended.
-    pub(super) fn begin_write(&self) -> Result<Writes, RegionError> {
+    pub(super) fn begin_write(&self) -> Result<WriteGuard, RegionError> {
         let serves_the_dead = self.inner.plant.has(Planted::ServeTheDead);
         self.inner.callers.begin(self.caller, serves_the_dead).ok_or_else(|| {
             let Caller { store, boot } = self.caller;

@@ -9,7 +9,7 @@ use proto::{
 };
 use raftstore::RegionSnapshot;
 
-use crate::{Reply, Run, mvcc::Fault, txn::load};
+use crate::{Reply, SortedRun, mvcc::MvccError, txn::load};
 
 use super::{Call, check_keys, read::reply};
 
@@ -20,12 +20,12 @@ impl Call<'_> {
         if let Err(refused) = self.check_timestamp(ts).await? {
             return answer(Some(refused));
         }
-        let run = match Run::parse(request.run.clone()) {
+        let run = match SortedRun::parse(request.run.clone()) {
             Ok(run) => run,
-            Err(reason) => return answer(Some(Fault::corrupt(&[], reason).into())),
+            Err(reason) => return answer(Some(MvccError::corrupt(&[], reason).into())),
         };
         let (Some(first), Some(last)) = (run.first_key(), run.last_key()) else {
-            return answer(Some(Fault::corrupt(&[], "a load has no rows").into()));
+            return answer(Some(MvccError::corrupt(&[], "a load has no rows").into()));
         };
         self.throttle(request.run.len()).await;
         // Register with the safe point: a late load must not restore rows that were deleted and garbage-collected
@@ -47,7 +47,7 @@ impl Call<'_> {
         &self,
         snapshot: &RegionSnapshot,
         request: &LoadRequest,
-        run: &Run,
+        run: &SortedRun,
         ends: [&[u8]; 2],
     ) -> Result<Batch, KeyError> {
         let ts = Timestamp(request.ts);
@@ -59,7 +59,7 @@ impl Call<'_> {
         if !request.ingest {
             return Ok(load::puts(run, ts));
         }
-        let file = self.inner.store.sorted_file(&|put| load::records(run, ts, put)).map_err(Fault::from)?;
+        let file = self.inner.store.sorted_file(&|put| load::records(run, ts, put)).map_err(MvccError::from)?;
         let [first_key, last_key] = ends.map(Bytes::copy_from_slice);
         let mut batch = Batch::default();
         batch.ingest(Cf::Data, first_key, last_key, file);

@@ -37,15 +37,15 @@ use raftstore::RegionSnapshot;
 
 use crate::{
     Reply,
-    mvcc::{Fault, Lock, Reader, WriteKind, spilled::OwnWrite},
+    mvcc::{Lock, MvccError, Reader, WriteKind, spilled::OwnWrite},
     planted::Planted,
-    row_locks::{Claim, MAX_ROWS, Place, Waiter},
+    row_locks::{LockRequest, LockScope, MAX_ROWS, Waiter},
 };
 
 use super::{
     Call, check_keys,
+    lock_table::{LockAttempt, WakeReason},
     read::reply,
-    rows::{Taken, Woken},
 };
 
 /// Maximum number of rows in one request.
@@ -91,8 +91,8 @@ impl super::Service {
     }
 }
 
-pub(super) fn place_of(snapshot: &RegionSnapshot) -> Place {
-    Place { region: snapshot.region.id, term: snapshot.term }
+pub(super) fn place_of(snapshot: &RegionSnapshot) -> LockScope {
+    LockScope { region: snapshot.region.id, term: snapshot.term }
 }
 
 impl Call<'_> {
@@ -108,7 +108,7 @@ impl Call<'_> {
         let (keys, owner) = (&request.keys, Timestamp(request.start_ts));
         if keys.len() > MAX_LOCK_KEYS || !keys.is_sorted_by(|a, b| a < b) {
             let reason = "the keys of a lock request are too many, not sorted, or not distinct";
-            let refused = Fault::corrupt(b"", reason).into();
+            let refused = MvccError::corrupt(b"", reason).into();
             return Ok(LockRowsResponse { error: Some(refused), ..Default::default() });
         }
         let (place, own, uncommitted) = {
@@ -165,7 +165,7 @@ impl Call<'_> {
     async fn read_taken(
         &self,
         request: &LockRowsRequest,
-        place: Place,
+        place: LockScope,
         unlocked: &BTreeMap<Bytes, LockedRow>,
         own: &BTreeSet<Bytes>,
     ) -> Result<LockRowsResponse, RegionError> {
@@ -195,7 +195,7 @@ impl Call<'_> {
 
     /// Returns the keys on which the transaction already has a spilled lock. It needs no row lock there, and must not
     /// queue behind its own waiters.
-    fn spilled_rows(&self, snapshot: &RegionSnapshot, request: &LockRowsRequest) -> Result<BTreeSet<Bytes>, Fault> {
+    fn spilled_rows(&self, snapshot: &RegionSnapshot, request: &LockRowsRequest) -> Result<BTreeSet<Bytes>, MvccError> {
         let mut own = BTreeSet::new();
         if request.spilled {
             let reader = self.reader(snapshot);
@@ -216,7 +216,7 @@ impl Call<'_> {
         &self,
         snapshot: &RegionSnapshot,
         request: &mut LockRowsRequest,
-    ) -> Result<BTreeMap<Bytes, LockedRow>, Fault> {
+    ) -> Result<BTreeMap<Bytes, LockedRow>, MvccError> {
         let (owner, mut rows) = (Timestamp(request.start_ts), BTreeMap::new());
         if request.absent || request.policy() == RowLockPolicy::Skip {
             return Ok(rows);
@@ -242,7 +242,12 @@ impl Call<'_> {
 
     /// Waits for the transactions that took KEY SHARE on a row before the caller's spilled lock, which blocks only new
     /// claims.
-    async fn outwait_sharers(&self, key: &Bytes, place: Place, request: &LockRowsRequest) -> Result<Row, RegionError> {
+    async fn outwait_sharers(
+        &self,
+        key: &Bytes,
+        place: LockScope,
+        request: &LockRowsRequest,
+    ) -> Result<Row, RegionError> {
         let (rows, owner) = (&self.inner.rows, Timestamp(request.start_ts));
         let row = self.take_row(key, place, request, SLICE).await?;
         let (Row::Held, Some(sharer)) = (&row, rows.blocker(key, owner, request.mode(), place)) else { return Ok(row) };
@@ -266,12 +271,12 @@ impl Call<'_> {
     async fn take_row(
         &self,
         key: &Bytes,
-        place: Place,
+        place: LockScope,
         request: &LockRowsRequest,
         patience: Duration,
     ) -> Result<Row, RegionError> {
         let anchor = match self.claim(key, place, request) {
-            Taken::Packed(anchor) => anchor,
+            LockAttempt::Packed(anchor) => anchor,
             taken => return self.await_claim(taken, key, request, patience).await,
         };
         let row = self.await_claim(self.claim(&anchor, place, request), key, request, patience).await;
@@ -279,9 +284,9 @@ impl Call<'_> {
         if matches!(row, Ok(Row::Held)) { Ok(Row::Waiting) } else { row }
     }
 
-    fn claim(&self, key: &Bytes, place: Place, request: &LockRowsRequest) -> Taken {
+    fn claim(&self, key: &Bytes, place: LockScope, request: &LockRowsRequest) -> LockAttempt {
         let (rows, clock) = (&self.inner.rows, &self.inner.clock);
-        let claim = Claim {
+        let claim = LockRequest {
             owner: Timestamp(request.start_ts),
             mode: request.mode(),
             until: clock.now() + Duration::from_millis(request.ttl_ms).min(MAX_TTL) + SLICE,
@@ -294,25 +299,25 @@ impl Call<'_> {
 
     async fn await_claim(
         &self,
-        taken: Taken,
+        taken: LockAttempt,
         key: &Bytes,
         request: &LockRowsRequest,
         patience: Duration,
     ) -> Result<Row, RegionError> {
         let clock = &self.inner.clock;
         let mut waiting = match taken {
-            Taken::Held => return Ok(Row::Held),
-            Taken::Full => {
+            LockAttempt::Held => return Ok(Row::Held),
+            LockAttempt::Full => {
                 return Ok(Row::Refused(Kind::TooManyRowLocks(TooManyRowLocks { limit: MAX_ROWS as u64 })));
             }
-            Taken::Gated | Taken::Packed(_) => {
+            LockAttempt::Gated | LockAttempt::Packed(_) => {
                 clock.sleep(super::quiesce::POLL).await;
                 return Ok(Row::Waiting);
             }
             // As in PostgreSQL, only holders block a lock on an existing row. Claims that may lock absent keys keep
             // strict queue order.
-            Taken::Waits(waiting) if !request.absent && waiting.jump_queue() => return Ok(Row::Held),
-            Taken::Waits(waiting) => waiting,
+            LockAttempt::Waits(waiting) if !request.absent && waiting.jump_queue() => return Ok(Row::Held),
+            LockAttempt::Waits(waiting) => waiting,
         };
         match request.policy() {
             RowLockPolicy::Wait => {}
@@ -333,11 +338,11 @@ impl Call<'_> {
         let outcome = select(woken, clock.sleep(slice)).await;
         counts.waited_us.fetch_add(clock.now().since(began).as_micros() as u64, Ordering::Relaxed);
         Ok(match outcome {
-            Either::Left((Some(Woken::Granted), _)) => {
+            Either::Left((Some(WakeReason::Granted), _)) => {
                 counts.granted.fetch_add(1, Ordering::Relaxed);
                 Row::Held
             }
-            Either::Left((Some(Woken::Deadlock(deadlock)), _)) => {
+            Either::Left((Some(WakeReason::Deadlock(deadlock)), _)) => {
                 counts.deadlocks.fetch_add(1, Ordering::Relaxed);
                 Row::Refused(Kind::Deadlock(deadlock))
             }
@@ -393,7 +398,7 @@ impl Call<'_> {
         if !unwanted.is_empty() {
             self.inner.rows.release(owner, &unwanted);
         }
-        let Place { region, term } = place_of(&snapshot);
+        let LockScope { region, term } = place_of(&snapshot);
         Ok(Ok(LockRowsResponse { rows, region_id: region.0, term: term.0, ..Default::default() }))
     }
 
@@ -467,7 +472,7 @@ fn read_rows(
     reader: &Reader<'_>,
     request: &LockRowsRequest,
     unlocked: &BTreeMap<Bytes, LockedRow>,
-) -> Result<Result<Vec<LockedRow>, (Bytes, Lock)>, Fault> {
+) -> Result<Result<Vec<LockedRow>, (Bytes, Lock)>, MvccError> {
     let (owner, mut rows) = (Timestamp(request.start_ts), Vec::with_capacity(request.keys.len()));
     for key in &request.keys {
         if let Some(row) = unlocked.get(key) {
@@ -495,7 +500,7 @@ fn read_rows(
 }
 
 /// Adds when and how the row in the caller's snapshot was deleted or moved, if it was.
-fn with_row_end(mut row: LockedRow, reader: &Reader<'_>, key: &[u8], snapshot_ts: u64) -> Result<LockedRow, Fault> {
+fn with_row_end(mut row: LockedRow, reader: &Reader<'_>, key: &[u8], snapshot_ts: u64) -> Result<LockedRow, MvccError> {
     if (1..row.commit_ts).contains(&snapshot_ts)
         && let Some((ended_ts, end)) = reader.row_end(key, Timestamp(snapshot_ts))?
     {

@@ -13,7 +13,7 @@
 //!   latches ─► snapshot ─► publish, choose commit_ts, raise max_ts ─► wait for writes ─► snapshot ─► txn ─► propose
 //! ```
 //!
-//! A historical read may be answered by any replica (`past.rs`).
+//! A historical read may be answered by any replica (`follower_read.rs`).
 //!
 //! A proposal carries its snapshot's term, and is refused if leadership has changed since. Another leader may have
 //! written under its own latches in between.
@@ -22,25 +22,25 @@
 //! Latches and in-memory locks are still held until the outcome of the proposal is known (`proposal.rs`).
 
 mod blocks;
+mod cache_fill;
 mod caches;
 mod callers;
-mod fill;
+mod follower_read;
+mod hibernated_regions;
+mod latch_table;
 mod load;
+mod lock_table;
 mod locking;
-mod past;
 mod pd_time;
 mod proposal;
 mod quiesce;
 mod read;
-mod rows;
 mod safe_point;
 mod size;
-mod sleepers;
 mod spans;
 mod spill;
 mod throttle;
 mod tickets;
-mod turns;
 mod validate;
 mod write;
 
@@ -63,25 +63,25 @@ use proto::{
 use raftstore::{Instant, RegionSnapshot, Target};
 
 use crate::{
-    Clock, GatewayDoor, Pd, RegionStore, Reply, Spawn, StoreScan,
+    Clock, GatewayService, Pd, RegionStore, Reply, Spawn, StoreScan,
     blocks::{BlockCache, BlockLimits},
     client::{Client, conflicts::ConflictTracker},
-    concurrency::Concurrency,
-    planted::Plant,
+    concurrency::ConcurrencyManager,
+    planted::PlantedSlot,
     row_cache::{RowCache, RowCacheLimits},
-    row_locks::{Place, Wait},
+    row_locks::{LockScope, WaitEdge},
 };
 
 use caches::Caches;
 use callers::{Caller, Callers};
+pub use follower_read::FollowerReads;
+use latch_table::LatchTable;
+use lock_table::RowLockTable;
 pub use locking::LockWaitCounts;
-pub use past::PastReads;
 use pd_time::PdTime;
-pub use quiesce::Quiesced;
-use rows::Rows;
+pub use quiesce::QuiesceGuard;
 use safe_point::SafePoint;
 use throttle::WriteThrottle;
-use turns::Turns;
 
 /// How long a client should wait before it retries a request that the store was too busy for.
 const BUSY_BACKOFF_MS: u64 = 20;
@@ -117,19 +117,19 @@ struct Inner {
     node: NodeServices,
     pd_time: PdTime,
     safe_point: SafePoint,
-    turns: Arc<Turns>,
-    rows: Arc<Rows>,
-    concurrency: Arc<Concurrency>,
+    turns: Arc<LatchTable>,
+    rows: Arc<RowLockTable>,
+    concurrency: Arc<ConcurrencyManager>,
     callers: Arc<Callers>,
-    past: PastReads,
+    past: FollowerReads,
     throttle: WriteThrottle,
-    plant: Plant,
+    plant: PlantedSlot,
 }
 
 /// The handlers of requests that address the store's node instead of a region.
 #[derive(Default)]
 struct NodeServices {
-    gateway: OnceLock<Arc<dyn GatewayDoor>>,
+    gateway: OnceLock<Arc<dyn GatewayService>>,
     conflicts: OnceLock<Arc<ConflictTracker>>,
 }
 
@@ -152,7 +152,7 @@ impl Service {
         spawn: Arc<dyn Spawn>,
         scan: Option<Arc<dyn StoreScan>>,
     ) -> Self {
-        let rows = Rows::new(pd.clone(), clock.clone(), spawn.clone());
+        let rows = RowLockTable::new(pd.clone(), clock.clone(), spawn.clone());
         let caches = Arc::<Caches>::default();
         store.observe(caches.clone());
         let inner = Inner {
@@ -164,19 +164,19 @@ impl Service {
             node: NodeServices::default(),
             pd_time: PdTime::new(pd.clone(), clock.clone()),
             safe_point: SafePoint::new(pd, clock),
-            turns: Turns::new(),
+            turns: LatchTable::new(),
             rows,
             concurrency: Arc::default(),
             callers: Arc::default(),
-            past: PastReads::default(),
+            past: FollowerReads::default(),
             throttle: WriteThrottle::default(),
-            plant: Plant::default(),
+            plant: PlantedSlot::default(),
         };
         Service { inner: Arc::new(inner) }
     }
 
     /// Plants a bug. Panics if the service has already been cloned.
-    pub fn plant(mut self, plant: Plant) -> Self {
+    pub fn plant(mut self, plant: PlantedSlot) -> Self {
         Arc::get_mut(&mut self.inner).expect("the service is not shared yet").plant = plant;
         self
     }
@@ -226,15 +226,15 @@ impl Service {
     }
 
     /// Registers the node's SQL gateway. Only the first call counts.
-    pub fn serve_gateway(&self, gateway: Arc<dyn GatewayDoor>) {
+    pub fn serve_gateway(&self, gateway: Arc<dyn GatewayService>) {
         let _ = self.inner.node.gateway.set(gateway);
     }
 
     /// Records that this store has split `child` off a region that it led in one term throughout, so that row locks in
     /// `child` can still be verified.
-    pub fn region_split(&self, parent: Place, child: RegionId) {
+    pub fn region_split(&self, parent: LockScope, child: RegionId) {
         let first_term = proto::Term(raftstore::keys::INITIAL.term.0 + 1);
-        self.inner.rows.split(parent, Place { region: child, term: first_term });
+        self.inner.rows.split(parent, LockScope { region: child, term: first_term });
     }
 
     /// Registers this node's only client, so that other nodes can check the reads of its serializable transactions.
@@ -248,7 +248,7 @@ impl Service {
     }
 
     /// Returns the row lock waits on this store.
-    pub fn row_waits(&self) -> Vec<Wait> {
+    pub fn row_waits(&self) -> Vec<WaitEdge> {
         self.inner.rows.waits()
     }
 

@@ -10,7 +10,7 @@ use std::{sync::Arc, time::Duration};
 
 use proto::{Region, RegionId};
 
-use super::{Service, rows::Rows};
+use super::{Service, lock_table::RowLockTable};
 
 /// The initial interval between checks of the lock owners, and the retry pause of a transaction at the gate.
 pub(super) const POLL: Duration = Duration::from_millis(2);
@@ -20,12 +20,12 @@ const WATCH: Duration = Duration::from_millis(500);
 const GATE: Duration = Duration::from_millis(250);
 
 /// A guard for a region without row locks. None are granted until it is dropped.
-pub struct Quiesced {
-    rows: Arc<Rows>,
+pub struct QuiesceGuard {
+    rows: Arc<RowLockTable>,
     region: RegionId,
 }
 
-impl Drop for Quiesced {
+impl Drop for QuiesceGuard {
     fn drop(&mut self) {
         self.rows.open_gate(self.region);
     }
@@ -34,11 +34,11 @@ impl Drop for Quiesced {
 impl Service {
     /// Waits until no row of `region` is locked. Returns `None` if transactions hold rows for too long. Calls for one
     /// region must not overlap.
-    pub async fn quiesce_row_locks(&self, region: &Region) -> Option<Quiesced> {
+    pub async fn quiesce_row_locks(&self, region: &Region) -> Option<QuiesceGuard> {
         let rows = &self.inner.rows;
         let present = rows.owners_in(&region.range);
         self.poll(WATCH, || rows.owners_in(&region.range).is_disjoint(&present)).await?;
-        let quiesced = Quiesced { rows: rows.clone(), region: region.id };
+        let quiesced = QuiesceGuard { rows: rows.clone(), region: region.id };
         self.poll(GATE, || rows.narrow_gate(region.id, &region.range)).await.map(|()| quiesced)
     }
 

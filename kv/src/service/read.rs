@@ -14,13 +14,13 @@ use crate::{
     Reply, ScanChunk,
     concurrency::InFlight,
     mvcc::{
-        Fault, Reader, Seen,
+        BypassedLocks, MvccError, Reader,
         scan::{PageEnd, ScanSpec, scan_page},
     },
     planted::Planted,
 };
 
-use super::{Call, caches::Cached, check_keys, fill::MISSES_OF_A_REQUEST};
+use super::{Call, cache_fill::MISSES_OF_A_REQUEST, caches::CachedValues, check_keys};
 
 /// The default size of a page, in bytes.
 const DEFAULT_PAGE_BYTES: u64 = 1 << 20;
@@ -91,10 +91,10 @@ impl Call<'_> {
     pub(super) fn read_keys(
         &self,
         snapshot: &RegionSnapshot,
-        (keys, cached): (Vec<Bytes>, Cached),
+        (keys, cached): (Vec<Bytes>, CachedValues),
         read_ts: Timestamp,
-        seen: &Seen,
-    ) -> Result<Result<Vec<KeyValue>, KeyError>, Fault> {
+        seen: &BypassedLocks,
+    ) -> Result<Result<Vec<KeyValue>, KeyError>, MvccError> {
         let reader = Reader::for_keys(snapshot.engine.as_ref(), &keys);
         let (mut pairs, mut cached) = (Vec::with_capacity(keys.len()), cached.into_iter());
         for key in keys {
@@ -192,15 +192,15 @@ impl Call<'_> {
         snapshot: &RegionSnapshot,
         range: &KeyRange,
         request: &ScanRequest,
-        seen: &Seen,
-    ) -> Result<Reply, Fault> {
+        seen: &BypassedLocks,
+    ) -> Result<Reply, MvccError> {
         let Some(scan) = &self.inner.scan else {
-            return Err(Fault::Pushdown("this store has no such half".into()));
+            return Err(MvccError::Pushdown("this store has no such half".into()));
         };
-        let mut sink = scan.start(&request.pushdown).map_err(Fault::Pushdown)?;
-        let push = |key: &[u8], value: &[u8]| sink.push(key, value).map_err(Fault::Pushdown);
+        let mut sink = scan.start(&request.pushdown).map_err(MvccError::Pushdown)?;
+        let push = |key: &[u8], value: &[u8]| sink.push(key, value).map_err(MvccError::Pushdown);
         let (end, rows) = scan_page(snapshot.engine.as_ref(), range, spec(request), seen, push)?;
-        let chunk: ScanChunk = sink.finish().map_err(Fault::Pushdown)?;
+        let chunk: ScanChunk = sink.finish().map_err(MvccError::Pushdown)?;
         let mut page = page_reply(end, rows, Vec::new());
         page.chunk = Some(chunk);
         Ok(page)
@@ -211,7 +211,7 @@ impl Call<'_> {
     pub(super) async fn announce_read(
         &self,
         read_ts: Timestamp,
-        in_flight: impl Fn(&crate::concurrency::Concurrency, Timestamp) -> Option<InFlight>,
+        in_flight: impl Fn(&crate::concurrency::ConcurrencyManager, Timestamp) -> Option<InFlight>,
     ) -> Result<Result<(), KeyError>, RegionError> {
         if read_ts == Timestamp::ZERO {
             return Ok(Err(bad_timestamp(read_ts, "a scan needs a snapshot")));
@@ -264,8 +264,8 @@ impl Call<'_> {
     }
 }
 
-pub(super) fn seen(own: Option<OwnWrites>, passed: Vec<u64>) -> Seen {
-    Seen { own: own.map(|own| (Timestamp(own.start_ts), own.generation)), passed }
+pub(super) fn seen(own: Option<OwnWrites>, passed: Vec<u64>) -> BypassedLocks {
+    BypassedLocks { own: own.map(|own| (Timestamp(own.start_ts), own.generation)), passed }
 }
 
 pub(super) fn spec(request: &ScanRequest) -> ScanSpec {
@@ -278,7 +278,12 @@ pub(super) fn spec(request: &ScanRequest) -> ScanSpec {
     ScanSpec { read_ts: Timestamp(request.read_ts), limit, max_bytes, reverse: request.reverse, changed_after }
 }
 
-fn plain_page(snapshot: &RegionSnapshot, range: &KeyRange, request: &ScanRequest, seen: &Seen) -> Result<Reply, Fault> {
+fn plain_page(
+    snapshot: &RegionSnapshot,
+    range: &KeyRange,
+    request: &ScanRequest,
+    seen: &BypassedLocks,
+) -> Result<Reply, MvccError> {
     let mut arena = BytesMut::new();
     let mut cut = |bytes: &[u8]| {
         if arena.capacity() < bytes.len() {

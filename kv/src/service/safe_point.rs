@@ -41,12 +41,12 @@ pub(super) struct SafePoint {
     good_until: AtomicU64,
     /// Lets concurrent callers share one request to PD.
     asking: tokio::sync::Mutex<()>,
-    writing: Arc<Writing>,
+    writing: Arc<InFlightPrewrites>,
 }
 
 /// The running prewrites, counted by their start_ts.
 #[derive(Default)]
-struct Writing {
+struct InFlightPrewrites {
     begun: Mutex<BTreeMap<Timestamp, usize>>,
     ended: Notify,
 }
@@ -118,9 +118,9 @@ impl SafePoint {
     }
 
     /// Registers a prewrite. Call it before checking its timestamp against the safe point.
-    pub(super) fn begin_write(&self, start_ts: Timestamp) -> Begun {
+    pub(super) fn begin_write(&self, start_ts: Timestamp) -> PrewriteGuard {
         *self.writing.begun.lock().entry(start_ts).or_default() += 1;
-        Begun { writing: self.writing.clone(), start_ts }
+        PrewriteGuard { writing: self.writing.clone(), start_ts }
     }
 
     /// Completes when no prewrite below `safe_point` is running. Later ones are refused once this store knows the safe
@@ -140,12 +140,12 @@ impl SafePoint {
 }
 
 /// Registers a running prewrite until it is dropped.
-pub(super) struct Begun {
-    writing: Arc<Writing>,
+pub(super) struct PrewriteGuard {
+    writing: Arc<InFlightPrewrites>,
     start_ts: Timestamp,
 }
 
-impl Drop for Begun {
+impl Drop for PrewriteGuard {
     fn drop(&mut self) {
         {
             let mut begun = self.writing.begun.lock();

@@ -7,7 +7,7 @@ use proto::{
 use raftstore::engine::Snapshot;
 
 use super::{Call, read::reply};
-use crate::{Reply, mvcc::Fault};
+use crate::{Reply, mvcc::MvccError};
 
 /// A range estimated below this size is measured by reading it, which takes milliseconds. The engine's estimate counts
 /// only whole blocks, and omits memtables.
@@ -26,7 +26,7 @@ impl Call<'_> {
         })))
     }
 
-    fn bytes_of(&self, snapshot: &dyn Snapshot, range: &KeyRange) -> Result<u64, Fault> {
+    fn bytes_of(&self, snapshot: &dyn Snapshot, range: &KeyRange) -> Result<u64, MvccError> {
         let estimate = self.inner.store.approximate_bytes(range)?;
         if estimate >= READ_BYTES {
             return Ok(estimate);

@@ -15,13 +15,13 @@ use raftstore::RegionSnapshot;
 
 use super::{
     Call,
-    fill::MISSES_OF_A_REQUEST,
+    cache_fill::MISSES_OF_A_REQUEST,
     read::{page_reply, reply, scan_refused, seen, spec},
 };
 use crate::{
     PackedRows, Reply, SHORT_SCAN_ROWS, codec,
     mvcc::{
-        Fault, Seen,
+        BypassedLocks, MvccError,
         scan::{PageEnd, ScanSpec, scan_page},
     },
     packed,
@@ -36,7 +36,7 @@ const FIRST_BYTES: usize = 2048;
 /// The pages of one request, while they are being built.
 struct Pages {
     spec: ScanSpec,
-    seen: Seen,
+    seen: BypassedLocks,
     keys_only: bool,
     uses_cache: bool,
     buffer: Vec<u8>,
@@ -49,7 +49,7 @@ struct Pages {
 }
 
 impl Pages {
-    fn new(spec: ScanSpec, seen: Seen, keys_only: bool) -> Self {
+    fn new(spec: ScanSpec, seen: BypassedLocks, keys_only: bool) -> Self {
         let buffer = Vec::with_capacity(FIRST_BYTES);
         Pages {
             spec,
@@ -182,7 +182,7 @@ impl Call<'_> {
         rest: &mut KeyRange,
         pages: &mut Pages,
         snapshot: Option<&RegionSnapshot>,
-    ) -> Result<Option<PageEnd>, Fault> {
+    ) -> Result<Option<PageEnd>, MvccError> {
         let ScanSpec { read_ts, reverse, .. } = pages.spec;
         while !rest.is_empty() {
             if pages.is_full() {
@@ -229,7 +229,7 @@ impl Call<'_> {
         rest: &mut KeyRange,
         pages: &mut Pages,
         snapshot: &RegionSnapshot,
-    ) -> Result<Option<PageEnd>, Fault> {
+    ) -> Result<Option<PageEnd>, MvccError> {
         let ScanSpec { read_ts, reverse, .. } = pages.spec;
         let border = pages.uses_cache.then(|| self.inner.caches.rows.read().end_of_gap(rest, read_ts, reverse));
         let Some(border) = border.flatten() else { return self.scan_row_store(rest, pages, snapshot).map(Some) };
@@ -246,7 +246,12 @@ impl Call<'_> {
     }
 
     /// Reads the remainder of a page from the row store. A short page also fills the row cache.
-    fn scan_row_store(&self, rest: &KeyRange, pages: &mut Pages, snapshot: &RegionSnapshot) -> Result<PageEnd, Fault> {
+    fn scan_row_store(
+        &self,
+        rest: &KeyRange,
+        pages: &mut Pages,
+        snapshot: &RegionSnapshot,
+    ) -> Result<PageEnd, MvccError> {
         let (limit, max_bytes) = (pages.spec.limit - pages.rows, pages.spec.max_bytes - pages.bytes);
         let (spec, seen) = (ScanSpec { limit, max_bytes, ..pages.spec }, pages.seen.clone());
         let (end, _) = scan_page(&*snapshot.engine, rest, spec, &seen, |key, value| {

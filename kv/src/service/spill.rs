@@ -12,7 +12,7 @@ use proto::{
 
 use crate::{
     Reply,
-    mvcc::{Fault, Reader},
+    mvcc::{MvccError, Reader},
     txn,
 };
 
@@ -20,7 +20,7 @@ use super::{
     Call,
     locking::place_of,
     read::reply,
-    write::{Stage, row_lock_of},
+    write::{LatchedSnapshot, row_lock_of},
 };
 
 /// Maximum number of locks changed in one proposal, so that its log entry does not delay later entries for long.
@@ -35,7 +35,7 @@ impl Call<'_> {
         &self,
         request: PrewriteRequest,
         keys: &[Bytes],
-        stage: Stage,
+        stage: LatchedSnapshot,
     ) -> Result<PrewriteResponse, RegionError> {
         let (owner, place) = (Timestamp(request.start_ts), place_of(&stage.snapshot));
         let blocker = |m: &Mutation| self.inner.rows.blocker(&m.key, owner, row_lock_of(m.kind()), place);
@@ -67,7 +67,7 @@ impl Call<'_> {
         &self,
         start_ts: Timestamp,
         range: KeyRange,
-    ) -> Result<Result<(Vec<Bytes>, Bytes), Fault>, RegionError> {
+    ) -> Result<Result<(Vec<Bytes>, Bytes), MvccError>, RegionError> {
         let snapshot = self.snapshot().await?;
         if !snapshot.region.range.covers(&range) {
             return Err(RegionError::key_not_in_region(&range.start, &snapshot.region));

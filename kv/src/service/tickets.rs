@@ -6,7 +6,7 @@ use proto::{
 };
 
 use super::{Call, check_keys, read::reply};
-use crate::{Reply, tickets::Stock};
+use crate::{Reply, tickets::TicketStock};
 
 impl Call<'_> {
     pub(super) async fn tickets(
@@ -23,7 +23,7 @@ impl Call<'_> {
                 if let Some(deposit) = deposit
                     && (Timestamp(deposit.commit_ts), deposit.region_id, deposit.term) == (commit_ts, region_id, term)
                 {
-                    tickets.deposit(&key, Stock { commit_ts, tag, left: deposit.count });
+                    tickets.deposit(&key, TicketStock { commit_ts, tag, left: deposit.count });
                 }
                 (response.left, response.value) = (tickets.take(&key, commit_ts, tag, take), value);
             }

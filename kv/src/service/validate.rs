@@ -11,13 +11,13 @@ use proto::{
 
 use crate::{
     Reply,
-    concurrency::{Concurrency, InFlight},
-    mvcc::Fault,
+    concurrency::{ConcurrencyManager, InFlight},
+    mvcc::MvccError,
     planted::Planted,
     txn::{self, PrewriteMode, Validity},
 };
 
-use super::{Call, locking::place_of, read::reply, write::Stage};
+use super::{Call, locking::place_of, read::reply, write::LatchedSnapshot};
 
 /// Maximum number of spans in one request.
 const MAX_SPANS: usize = 4096;
@@ -33,7 +33,7 @@ impl Call<'_> {
         };
         if !self.inner.plant.has(Planted::ValidateUnannounced) {
             let own = Timestamp(request.start_ts);
-            let in_flight = |c: &Concurrency, at| first_in_flight(c, own, &spans, at);
+            let in_flight = |c: &ConcurrencyManager, at| first_in_flight(c, own, &spans, at);
             if let Err(refused) = self.announce_read(Timestamp(request.at_ts), in_flight).await? {
                 return Ok(refuse(refused));
             }
@@ -66,9 +66,9 @@ impl Call<'_> {
         &self,
         request: PrewriteRequest,
         keys: Vec<Bytes>,
-        stage: Stage,
+        stage: LatchedSnapshot,
     ) -> Result<PrewriteResponse, RegionError> {
-        let refuse = |fault: Fault| Ok(PrewriteResponse { errors: vec![fault.into()], ..Default::default() });
+        let refuse = |fault: MvccError| Ok(PrewriteResponse { errors: vec![fault.into()], ..Default::default() });
         let spans = match spans_of(&request.reads) {
             Ok(spans) => spans,
             Err(fault) => return refuse(fault),
@@ -129,15 +129,20 @@ impl Call<'_> {
 }
 
 /// Converts a request's spans, and checks that they are sorted, disjoint, non-empty and not too many.
-fn spans_of(spans: &[proto::wire::KeyRange]) -> Result<Vec<KeyRange>, Fault> {
+fn spans_of(spans: &[proto::wire::KeyRange]) -> Result<Vec<KeyRange>, MvccError> {
     let spans: Vec<KeyRange> = spans.iter().cloned().map(KeyRange::from).collect();
     let apart = |pair: &[KeyRange]| !pair[0].end.is_empty() && pair[0].end <= pair[1].start;
     if spans.len() > MAX_SPANS || spans.iter().any(KeyRange::is_empty) || !spans.windows(2).all(apart) {
-        return Err(Fault::corrupt(b"", "the spans of a validation are too many, empty, not sorted, or not apart"));
+        return Err(MvccError::corrupt(b"", "the spans of a validation are too many, empty, not sorted, or not apart"));
     }
     Ok(spans)
 }
 
-fn first_in_flight(concurrency: &Concurrency, own: Timestamp, spans: &[KeyRange], at: Timestamp) -> Option<InFlight> {
+fn first_in_flight(
+    concurrency: &ConcurrencyManager,
+    own: Timestamp,
+    spans: &[KeyRange],
+    at: Timestamp,
+) -> Option<InFlight> {
     spans.iter().find_map(|span| concurrency.in_flight_beside(own, span, at))
 }

@@ -15,27 +15,27 @@ use raftstore::{ProposeError, RegionSnapshot, Target};
 use crate::{
     Reply,
     client::cover_up_to,
-    concurrency::{Published, Reign},
-    mvcc::{Fault, Reader},
+    concurrency::{LeadershipPeriod, MemoryLockGuard},
+    mvcc::{MvccError, Reader},
     planted::Planted,
     txn::{self, PrewriteMode},
 };
 
 use super::{
-    Call, callers::Writes, check_keys, locking::place_of, proposal::Proposal, read::reply, rows::Freed,
-    safe_point::Begun, turns::Turn,
+    Call, callers::WriteGuard, check_keys, latch_table::LatchGuard, lock_table::ReleaseOnApply, locking::place_of,
+    proposal::Proposal, read::reply, safe_point::PrewriteGuard,
 };
 
 /// Maximum number of locks resolved together, so that their log entry does not delay later entries for long.
 const MAX_NEIGHBOURS: u32 = 4096;
 
 /// A write's latches, and the snapshot taken under them.
-pub(super) struct Stage {
-    pub(super) turn: Turn,
+pub(super) struct LatchedSnapshot {
+    pub(super) turn: LatchGuard,
     pub(super) snapshot: RegionSnapshot,
     /// A prewrite's registration with the safe point.
-    begun: Option<Begun>,
-    writes: Writes,
+    begun: Option<PrewriteGuard>,
+    writes: WriteGuard,
 }
 
 impl Call<'_> {
@@ -59,11 +59,11 @@ impl Call<'_> {
         let keys: Vec<Bytes> = request.mutations.iter().map(|m| m.key.clone()).collect();
         if !keys.is_sorted_by(|a, b| a < b) {
             let refused =
-                Fault::corrupt(&request.primary, "the keys of a prewrite are not sorted, or not distinct").into();
+                MvccError::corrupt(&request.primary, "the keys of a prewrite are not sorted, or not distinct").into();
             return Ok(answer(txn::prewrite_failed(refused)));
         }
         let begun = self.inner.safe_point.begin_write(Timestamp(request.start_ts));
-        let stage = Stage { begun: Some(begun), ..self.stage(&keys).await? };
+        let stage = LatchedSnapshot { begun: Some(begun), ..self.stage(&keys).await? };
         if let Err(refused) = self.check_age(Timestamp(request.start_ts)).await? {
             let refused = txn::prewrite_too_old(&self.reader(&stage.snapshot), &request, refused);
             let response = refused.unwrap_or_else(|fault| txn::prewrite_failed(fault.into()));
@@ -114,7 +114,7 @@ impl Call<'_> {
         snapshot: &RegionSnapshot,
         keys: Vec<Bytes>,
         request: &PrewriteRequest,
-    ) -> Result<(Option<Timestamp>, Published), RegionError> {
+    ) -> Result<(Option<Timestamp>, MemoryLockGuard), RegionError> {
         self.know_reads(snapshot).await?;
         let floor = Timestamp(request.start_ts.max(request.min_commit_ts));
         let published = self.inner.concurrency.publish(keys, Timestamp(request.start_ts));
@@ -141,7 +141,7 @@ impl Call<'_> {
         &self,
         write: &Mutation,
         owner: Timestamp,
-        place: crate::row_locks::Place,
+        place: crate::row_locks::LockScope,
     ) -> Option<Timestamp> {
         let rows = &self.inner.rows;
         let is_lost =
@@ -149,7 +149,7 @@ impl Call<'_> {
         if is_lost { Some(Timestamp::ZERO) } else { rows.blocker(&write.key, owner, row_lock_of(write.kind()), place) }
     }
 
-    fn was_read_since(&self, published: &Published, known: Option<NewestReads>) -> bool {
+    fn was_read_since(&self, published: &MemoryLockGuard, known: Option<NewestReads>) -> bool {
         !self.inner.plant.has(Planted::ForgetNewestReads) && published.was_read_since(known)
     }
 
@@ -158,7 +158,7 @@ impl Call<'_> {
     /// because the write must follow that read and everything that ended before it.
     pub(super) async fn floor_above_reads(
         &self,
-        published: &Published,
+        published: &MemoryLockGuard,
         floor: Timestamp,
         known: Option<NewestReads>,
     ) -> Result<Timestamp, RegionError> {
@@ -177,9 +177,9 @@ impl Call<'_> {
     pub(super) async fn know_reads(&self, snapshot: &RegionSnapshot) -> Result<(), RegionError> {
         let concurrency = &self.inner.concurrency;
         let (region, version) = (snapshot.region.id, snapshot.region.epoch.version);
-        let reign = Reign { term: snapshot.term, version };
-        if !concurrency.is_synced(region, reign) {
-            concurrency.sync(region, reign, self.fresh_timestamp().await?);
+        let leadership = LeadershipPeriod { term: snapshot.term, version };
+        if !concurrency.is_synced(region, leadership) {
+            concurrency.sync(region, leadership, self.fresh_timestamp().await?);
         }
         Ok(())
     }
@@ -244,7 +244,7 @@ impl Call<'_> {
     }
 
     /// Adds following locks of the same transaction to the request. They are checked again under latches.
-    async fn add_neighbours(&self, request: &mut ResolveRequest) -> Result<Result<(), Fault>, RegionError> {
+    async fn add_neighbours(&self, request: &mut ResolveRequest) -> Result<Result<(), MvccError>, RegionError> {
         let Some(last) = request.keys.last() else { return Ok(Ok(())) };
         let snapshot = self.snapshot().await?;
         let limit = request.neighbours.min(MAX_NEIGHBOURS) as usize;
@@ -289,7 +289,7 @@ impl Call<'_> {
         &self,
         keys: &[Bytes],
         ends: Option<Timestamp>,
-        evaluate: impl FnOnce(&Reader<'_>) -> Result<(Batch, R), Fault>,
+        evaluate: impl FnOnce(&Reader<'_>) -> Result<(Batch, R), MvccError>,
         refuse: impl FnOnce(KeyError) -> R,
     ) -> Result<R, RegionError> {
         if let Err(fault) = check_order(keys) {
@@ -309,12 +309,12 @@ impl Call<'_> {
         }
     }
 
-    async fn stage(&self, keys: &[Bytes]) -> Result<Stage, RegionError> {
+    async fn stage(&self, keys: &[Bytes]) -> Result<LatchedSnapshot, RegionError> {
         let turn = self.within("waiting for latches", self.inner.turns.take(keys)).await?;
         let writes = self.begin_write()?;
         let snapshot = self.snapshot().await?;
         check_keys(&snapshot.region, keys.iter().map(|k| k.as_ref()))?;
-        Ok(Stage { turn, snapshot, begun: None, writes })
+        Ok(LatchedSnapshot { turn, snapshot, begun: None, writes })
     }
 
     pub(super) fn reader<'s>(&self, snapshot: &'s RegionSnapshot) -> Reader<'s> {
@@ -323,14 +323,14 @@ impl Call<'_> {
 
     pub(super) async fn finish(
         &self,
-        stage: Stage,
+        stage: LatchedSnapshot,
         batch: Batch,
-        (published, freed): (Option<Published>, Option<Freed>),
+        (published, freed): (Option<MemoryLockGuard>, Option<ReleaseOnApply>),
     ) -> Result<(), RegionError> {
         if batch.is_empty() {
             return Ok(());
         }
-        let Stage { turn, snapshot, begun, writes } = stage;
+        let LatchedSnapshot { turn, snapshot, begun, writes } = stage;
         let planted = self.inner.plant.has(Planted::FreeUnapplied);
         let then = move |applied| {
             // Release in this order: the next latch holder must not find this write in flight, and the next row lock
@@ -376,9 +376,9 @@ pub(super) fn row_lock_of(kind: MutationKind) -> RowLockMode {
 
 /// Checks that `keys` are sorted and distinct. A duplicate would be evaluated twice against the same snapshot, and
 /// could have its lock moved twice.
-fn check_order(keys: &[Bytes]) -> Result<(), Fault> {
+fn check_order(keys: &[Bytes]) -> Result<(), MvccError> {
     match keys.windows(2).find(|pair| pair[0] >= pair[1]) {
-        Some(pair) => Err(Fault::corrupt(&pair[1], "the keys of a request are not sorted, or not distinct")),
+        Some(pair) => Err(MvccError::corrupt(&pair[1], "the keys of a request are not sorted, or not distinct")),
         None => Ok(()),
     }
 }

@@ -39,14 +39,14 @@ impl Stamp {
 
 /// A write with its stamp.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stamped {
+pub struct StampedWrite {
     /// When and where the write was accepted.
     pub stamp: Stamp,
     /// The new value, or `None` for a deletion.
     pub value: Option<Bytes>,
 }
 
-impl Stamped {
+impl StampedWrite {
     /// Encodes the write for storage.
     pub fn encode(&self) -> Bytes {
         let value = self.value.as_deref().unwrap_or_default();
@@ -60,21 +60,21 @@ impl Stamped {
         out.freeze()
     }
 
-    /// Reads [`Stamped::encode`]'s bytes; `None` when they are not of this version.
-    pub fn decode(mut record: Bytes) -> Option<Stamped> {
+    /// Reads [`StampedWrite::encode`]'s bytes; `None` when they are not of this version.
+    pub fn decode(mut record: Bytes) -> Option<StampedWrite> {
         if record.len() < HEAD || record.get_u8() != VERSION {
             return None;
         }
         let stamp = Stamp { wall_ms: record.get_u64(), count: record.get_u32(), store: StoreId(record.get_u64()) };
         match record.get_u8() {
-            0 if record.is_empty() => Some(Stamped { stamp, value: None }),
-            1 => Some(Stamped { stamp, value: Some(record) }),
+            0 if record.is_empty() => Some(StampedWrite { stamp, value: None }),
+            1 => Some(StampedWrite { stamp, value: Some(record) }),
             _ => None,
         }
     }
 
     /// Returns whether this write replaces the stored one, `there`.
-    pub fn beats(&self, there: Option<&Stamped>) -> bool {
+    pub fn beats(&self, there: Option<&StampedWrite>) -> bool {
         there.is_none_or(|there| self.stamp > there.stamp)
     }
 }
@@ -85,9 +85,9 @@ mod tests {
 
     use super::*;
 
-    fn stamped() -> impl Strategy<Value = Stamped> {
+    fn stamped() -> impl Strategy<Value = StampedWrite> {
         (0..3u64, 0..3u32, 1..4u64, proptest::option::of(any::<Vec<u8>>())).prop_map(
-            |(wall_ms, count, store, value)| Stamped {
+            |(wall_ms, count, store, value)| StampedWrite {
                 stamp: Stamp { wall_ms, count, store: StoreId(store) },
                 value: value.map(Into::into),
             },
@@ -104,7 +104,7 @@ mod tests {
             let rotate = seed as usize % writes.len();
             writes.rotate_left(rotate);
             writes.extend(writes.clone());
-            let mut there: Option<Stamped> = None;
+            let mut there: Option<StampedWrite> = None;
             for write in writes {
                 if write.beats(there.as_ref()) {
                     there = Some(write);
@@ -115,8 +115,8 @@ mod tests {
 
         #[test]
         fn records_survive_and_random_bytes_are_refused_or_read(write in stamped(), junk: Vec<u8>) {
-            prop_assert_eq!(Stamped::decode(write.encode()), Some(write));
-            let _ = Stamped::decode(junk.into());
+            prop_assert_eq!(StampedWrite::decode(write.encode()), Some(write));
+            let _ = StampedWrite::decode(junk.into());
         }
 
         #[test]

@@ -10,8 +10,8 @@
 //! So every operation takes effect at one instant between its call and its response. A write whose outcome cannot be
 //! determined fails with [`Error::CommitUnknown`]. It is not retried, because it might be applied twice.
 //!
-//! For `eventual` namespaces this module has only the access to regions ([`Spaces::merge`], [`Spaces::stored`]).
-//! [`lww`] has their conflict rule, and the queue of accepted writes is in `node`.
+//! For `eventual` namespaces this module has only the access to regions ([`Namespaces::merge`],
+//! [`Namespaces::stored`]). [`lww`] has their conflict rule, and the queue of accepted writes is in `node`.
 //!
 //! [`keys`] describes the record formats. Namespaces are never dropped, and have their own keyspaces, separate from
 //! SQL's.
@@ -25,11 +25,11 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 use proto::{Timestamp, keyspace::NAMESPACES_KEYSPACE};
 
-use crate::{Client, CommitOptions, Error, Floor, ScanOptions, Txn, planted::Planted};
+use crate::{Client, CommitOptions, CommitTsFloor, Error, ScanOptions, Txn, planted::Planted};
 
 pub use keys::{Mode, Namespace};
 use keys::{Token, after};
-use lww::Stamped;
+use lww::StampedWrite;
 
 /// Maximum length of a key, in bytes. Even with every byte escaped, it is well below the limits of locks and region
 /// boundaries.
@@ -98,7 +98,7 @@ pub struct SpacePage {
 
 /// The namespaces of a cluster. Cheap to clone.
 #[derive(Clone)]
-pub struct Spaces {
+pub struct Namespaces {
     client: Client,
     /// A cache of namespaces, which never change once they are created.
     known: Arc<RwLock<BTreeMap<String, Namespace>>>,
@@ -152,10 +152,10 @@ pub fn check_keys(keys: &[Bytes]) -> Result<()> {
     keys.iter().try_for_each(|key| check_key(key))
 }
 
-impl Spaces {
+impl Namespaces {
     /// Creates the namespace API on top of `client`.
-    pub fn new(client: Client) -> Spaces {
-        Spaces { client, known: Arc::default() }
+    pub fn new(client: Client) -> Namespaces {
+        Namespaces { client, known: Arc::default() }
     }
 
     /// Creates a namespace. Also succeeds if it already exists in the same mode.
@@ -370,7 +370,7 @@ impl Spaces {
     }
 
     /// Merges stamped writes into an eventual namespace. A write that is older than the stored one has no effect.
-    pub async fn merge(&self, keyspace: u32, writes: &[(Bytes, Stamped)]) -> Result<()> {
+    pub async fn merge(&self, keyspace: u32, writes: &[(Bytes, StampedWrite)]) -> Result<()> {
         let mut retry = self.client.retry();
         loop {
             match self.merge_once(keyspace, writes).await {
@@ -380,12 +380,13 @@ impl Spaces {
         }
     }
 
-    async fn merge_once(&self, keyspace: u32, writes: &[(Bytes, Stamped)]) -> Result<()> {
+    async fn merge_once(&self, keyspace: u32, writes: &[(Bytes, StampedWrite)]) -> Result<()> {
         let encoded: Vec<_> = writes.iter().map(|(key, _)| keys::encode(keyspace, key)).collect();
         let txn = self.client.begin().await?;
         let there = txn.get_many(&encoded).await?;
         for ((key, there), (_, write)) in encoded.into_iter().zip(there).zip(writes) {
-            let there = there.map(|r| Stamped::decode(r).ok_or_else(|| corrupt("an eventual value"))).transpose()?;
+            let there =
+                there.map(|r| StampedWrite::decode(r).ok_or_else(|| corrupt("an eventual value"))).transpose()?;
             if write.beats(there.as_ref()) {
                 txn.put(key, write.encode())?;
             }
@@ -397,7 +398,7 @@ impl Spaces {
 
 /// The commit options of all operations. Each is one transaction, whose start timestamp already follows everything
 /// acknowledged before it.
-const OWN_START: CommitOptions = CommitOptions { floor: Floor::StartTs, max_commit_ts: None };
+const OWN_START: CommitOptions = CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None };
 
 fn set(txn: &Txn, key: Bytes, value: Option<&[u8]>) -> std::result::Result<(), Error> {
     match value {

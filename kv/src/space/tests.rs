@@ -3,13 +3,13 @@
 use futures::future::join_all;
 
 use super::*;
-use crate::local::Local;
+use crate::local::LocalKv;
 
 /// Starts a kv layer with region boundaries inside the first namespace that will be created.
-fn local() -> (Local, Spaces) {
+fn local() -> (LocalKv, Namespaces) {
     let borders = [b"k2".as_slice(), b"k5"].map(|key| keys::encode(1000, key));
-    let local = Local::start(&borders, None);
-    let spaces = Spaces::new(local.client.clone());
+    let local = LocalKv::start(&borders, None);
+    let spaces = Namespaces::new(local.client.clone());
     (local, spaces)
 }
 
@@ -17,7 +17,7 @@ fn b(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
-async fn strong(spaces: &Spaces) -> Namespace {
+async fn strong(spaces: &Namespaces) -> Namespace {
     let made = spaces.create("things", Mode::Strong).await.unwrap();
     assert_eq!(made.keyspace, 1000, "the borders of the tests' regions are inside");
     made
@@ -31,7 +31,7 @@ async fn names_are_made_once() {
     assert_eq!(spaces.create("things", Mode::Eventual).await, Err(SpaceError::OtherMode("things".into())));
     assert_eq!(spaces.find("nothing").await, Err(SpaceError::NoNamespace("nothing".into())));
     assert!(matches!(spaces.find("No!").await, Err(SpaceError::Bad(_))));
-    let elsewhere = Spaces::new(local.client.clone());
+    let elsewhere = Namespaces::new(local.client.clone());
     assert_eq!(elsewhere.find("things").await, Ok(made.clone()));
     spaces.create("events", Mode::Eventual).await.unwrap();
     let names: Vec<_> = elsewhere.list().await.unwrap().into_iter().map(|n| n.name).collect();
@@ -124,11 +124,11 @@ async fn late_writes_of_an_eventual_namespace_have_no_effect() {
     let (_local, spaces) = local();
     let space = spaces.create("events", Mode::Eventual).await.unwrap();
     let stamp = |wall_ms| lww::Stamp { wall_ms, count: 0, store: proto::StoreId(1) };
-    let write = |wall_ms, value: Option<&str>| Stamped { stamp: stamp(wall_ms), value: value.map(b) };
+    let write = |wall_ms, value: Option<&str>| StampedWrite { stamp: stamp(wall_ms), value: value.map(b) };
     spaces.merge(space.keyspace, &[(b("a"), write(5, Some("new"))), (b("b"), write(5, None))]).await.unwrap();
     spaces.merge(space.keyspace, &[(b("a"), write(4, Some("old"))), (b("b"), write(4, Some("old")))]).await.unwrap();
     let stored = spaces.stored(&space, &[b("a"), b("b")]).await.unwrap();
-    let values: Vec<_> = stored.into_iter().map(|r| Stamped::decode(r.unwrap()).unwrap().value).collect();
+    let values: Vec<_> = stored.into_iter().map(|r| StampedWrite::decode(r.unwrap()).unwrap().value).collect();
     assert_eq!(values, [Some(b("new")), None]);
 }
 

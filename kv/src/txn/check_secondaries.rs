@@ -5,7 +5,7 @@ use proto::{
     wire::{CheckSecondariesRequest, CheckSecondariesResponse, check_secondaries_response::Outcome},
 };
 
-use crate::mvcc::{Fault, Reader};
+use crate::mvcc::{MvccError, Reader};
 
 use super::keep_out;
 
@@ -15,7 +15,7 @@ use super::keep_out;
 pub fn check_secondaries(
     reader: &Reader<'_>,
     request: &CheckSecondariesRequest,
-) -> Result<(Batch, CheckSecondariesResponse), Fault> {
+) -> Result<(Batch, CheckSecondariesResponse), MvccError> {
     let start_ts = Timestamp(request.start_ts);
     let answer = |outcome| CheckSecondariesResponse { outcome: Some(outcome), error: None };
     let mut batch = Batch::default();

@@ -8,13 +8,13 @@ use proto::{
     wire::{AsyncLock, CheckTxnRequest, CheckTxnResponse, TxnNotFound, check_txn_response::Outcome, key_error::Kind},
 };
 
-use crate::mvcc::{Fault, Lock, Reader};
+use crate::mvcc::{Lock, MvccError, Reader};
 
 use super::{keep_out, key_error};
 
 /// Evaluates a check. A transaction whose TTL has expired at `current_ts` is rolled back, unless it is an async commit.
 /// That may already be committed, so the caller has to check its secondaries.
-pub fn check_txn(reader: &Reader<'_>, request: &CheckTxnRequest) -> Result<(Batch, CheckTxnResponse), Fault> {
+pub fn check_txn(reader: &Reader<'_>, request: &CheckTxnRequest) -> Result<(Batch, CheckTxnResponse), MvccError> {
     let (start_ts, now) = (Timestamp(request.start_ts), Timestamp(request.current_ts));
     let primary = &request.primary;
     let (mut batch, mut passed) = (Batch::default(), false);

@@ -5,12 +5,12 @@ use proto::{
     wire::{Aborted, CommitRequest, CommitResponse, CommitTsTooLow, TxnNotFound, key_error::Kind},
 };
 
-use crate::mvcc::{Fault, Reader};
+use crate::mvcc::{MvccError, Reader};
 
 use super::{commit_lock, key_error};
 
 /// Evaluates a commit. Keys that are already committed, by any client, count as a success.
-pub fn commit(reader: &Reader<'_>, request: &CommitRequest) -> Result<(Batch, CommitResponse), Fault> {
+pub fn commit(reader: &Reader<'_>, request: &CommitRequest) -> Result<(Batch, CommitResponse), MvccError> {
     let (start_ts, commit_ts) = (Timestamp(request.start_ts), Timestamp(request.commit_ts));
     let mut batch = Batch::default();
     let mut committed_at = commit_ts;

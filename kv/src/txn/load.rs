@@ -9,14 +9,14 @@ use proto::{
 };
 
 use crate::{
-    Run, codec,
-    mvcc::{Fault, Reader, WriteKind, version},
+    SortedRun, codec,
+    mvcc::{MvccError, Reader, WriteKind, version},
 };
 
 use super::key_error;
 
 /// Checks a load whose keys must be new. Returns an error if a key has a value, or a lock that may become one.
-pub fn check_distinct(reader: &Reader<'_>, run: &Run, ts: Timestamp) -> Result<Option<KeyError>, Fault> {
+pub fn check_distinct(reader: &Reader<'_>, run: &SortedRun, ts: Timestamp) -> Result<Option<KeyError>, MvccError> {
     let (Some(first), Some(last)) = (run.first_key(), run.last_key()) else { return Ok(None) };
     let range = KeyRange::new(first.to_vec(), codec::behind_versions(last));
     if let Some(lock) = reader.blocking_lock(&range, ts, ts)? {
@@ -27,7 +27,7 @@ pub fn check_distinct(reader: &Reader<'_>, run: &Run, ts: Timestamp) -> Result<O
 }
 
 /// Hands the engine's records of a run to `put`, in key order.
-pub fn records<E>(run: &Run, ts: Timestamp, mut put: impl FnMut(&[u8], &[u8]) -> Result<(), E>) -> Result<(), E> {
+pub fn records<E>(run: &SortedRun, ts: Timestamp, mut put: impl FnMut(&[u8], &[u8]) -> Result<(), E>) -> Result<(), E> {
     let (mut versioned, mut record) = (Vec::new(), version::record(WriteKind::Put, ts, &[]).to_vec());
     run.rows().try_for_each(|(key, value)| {
         codec::versioned_into(&mut versioned, key, ts);
@@ -38,7 +38,7 @@ pub fn records<E>(run: &Run, ts: Timestamp, mut put: impl FnMut(&[u8], &[u8]) ->
 }
 
 /// Returns a run's records as a batch of puts, for a run that is too small for a file.
-pub fn puts(run: &Run, ts: Timestamp) -> Batch {
+pub fn puts(run: &SortedRun, ts: Timestamp) -> Batch {
     let mut batch = Batch::default();
     let Ok(()) = records::<std::convert::Infallible>(run, ts, |key, record| {
         batch.put(Cf::Data, Bytes::copy_from_slice(key), Bytes::copy_from_slice(record));

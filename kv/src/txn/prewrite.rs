@@ -13,7 +13,7 @@ use proto::{
 
 use crate::{
     codec,
-    mvcc::{Fault, Lock, Reader, WriteKind, version::record_with_end},
+    mvcc::{Lock, MvccError, Reader, WriteKind, version::record_with_end},
 };
 
 use super::key_error;
@@ -40,7 +40,7 @@ pub(super) struct OwnLock {
 }
 
 /// The reason why a key is not prewritten.
-pub(super) enum Obstacle {
+pub(super) enum PrewriteConflict {
     /// The transaction has already locked the key.
     OwnLock(OwnLock),
     /// The prewrite fails with this error.
@@ -57,14 +57,14 @@ pub fn prewrite(
     request: &PrewriteRequest,
     mode: PrewriteMode,
     row_blocker: RowBlocker<'_>,
-) -> Result<(Batch, PrewriteResponse), Fault> {
+) -> Result<(Batch, PrewriteResponse), MvccError> {
     let start_ts = Timestamp(request.start_ts);
     let mut own_locks = vec![None; request.mutations.len()];
     for (mutation, own_lock) in request.mutations.iter().zip(&mut own_locks) {
         match obstacle(reader, request, mutation, reader.lock(&mutation.key)?, row_blocker)? {
             None => {}
-            Some(Obstacle::OwnLock(lock)) => *own_lock = Some(lock),
-            Some(Obstacle::Error(kind)) => {
+            Some(PrewriteConflict::OwnLock(lock)) => *own_lock = Some(lock),
+            Some(PrewriteConflict::Error(kind)) => {
                 let response = match reader.commit_of(&mutation.key, start_ts)? {
                     Some(commit_ts) => committed(commit_ts),
                     None => refused(kind),
@@ -113,7 +113,7 @@ pub fn prewrite_too_old(
     reader: &Reader<'_>,
     request: &PrewriteRequest,
     refused: KeyError,
-) -> Result<PrewriteResponse, Fault> {
+) -> Result<PrewriteResponse, MvccError> {
     for mutation in &request.mutations {
         if let Some(commit_ts) = reader.commit_of(&mutation.key, Timestamp(request.start_ts))? {
             return Ok(committed(commit_ts));
@@ -134,7 +134,7 @@ pub(super) fn obstacle(
     mutation: &Mutation,
     lock: Option<Lock>,
     row_blocker: RowBlocker<'_>,
-) -> Result<Option<Obstacle>, Fault> {
+) -> Result<Option<PrewriteConflict>, MvccError> {
     let (key, start_ts) = (&mutation.key, Timestamp(request.start_ts));
     if let Some(lock) = lock {
         return Ok(Some(match lock.start_ts == start_ts {
@@ -144,29 +144,29 @@ pub(super) fn obstacle(
                 && !request.try_one_pc
                 && (lock.secondaries.is_some() || (request.validated_ts == 0 && !request.only_above_floor)) =>
             {
-                return Err(Fault::corrupt(key, "one transaction has locks of two kinds"));
+                return Err(MvccError::corrupt(key, "one transaction has locks of two kinds"));
             }
             true => {
                 let (min_commit_ts, decides) = (lock.min_commit_ts, lock.secondaries.is_some());
-                Obstacle::OwnLock(OwnLock { min_commit_ts, decides })
+                PrewriteConflict::OwnLock(OwnLock { min_commit_ts, decides })
             }
-            false => Obstacle::Error(Kind::Locked(lock.to_wire(key))),
+            false => PrewriteConflict::Error(Kind::Locked(lock.to_wire(key))),
         }));
     }
     // Only the primary's rollback record matters: a late lock on another key is resolved through its primary. In an
     // async commit, every key's rollback record matters.
     let decides = *key == request.primary || request.async_commit;
     if decides && reader.is_rolled_back(key, start_ts)? {
-        return Ok(Some(Obstacle::Error(Kind::Aborted(Aborted { start_ts: start_ts.0 }))));
+        return Ok(Some(PrewriteConflict::Error(Kind::Aborted(Aborted { start_ts: start_ts.0 }))));
     }
     if let Some(owner) = row_blocker(mutation) {
-        return Ok(Some(Obstacle::Error(Kind::RowLocked(RowLocked { key: key.clone(), owner: owner.0 }))));
+        return Ok(Some(PrewriteConflict::Error(Kind::RowLocked(RowLocked { key: key.clone(), owner: owner.0 }))));
     }
     let newest = reader.newest(key)?;
     let conflict = |(other_start_ts, commit_ts): (Timestamp, Timestamp)| {
         let (conflict_start_ts, conflict_commit_ts) = (other_start_ts.0, commit_ts.0);
         let conflict = WriteConflict { key: key.clone(), start_ts: start_ts.0, conflict_start_ts, conflict_commit_ts };
-        Ok(Some(Obstacle::Error(Kind::Conflict(conflict))))
+        Ok(Some(PrewriteConflict::Error(Kind::Conflict(conflict))))
     };
     // The follower may have returned a row whose deletion the leader has already garbage-collected.
     if mutation.is_speculative && newest.is_none_or(|newest| newest.commit_ts.0 < mutation.seen_ts) {
@@ -181,7 +181,7 @@ pub(super) fn obstacle(
         };
         // Report a duplicate even if the row appeared after the snapshot: a retry would fail the same way.
         if exists {
-            return Ok(Some(Obstacle::Error(Kind::AlreadyExists(AlreadyExists { key: key.clone() }))));
+            return Ok(Some(PrewriteConflict::Error(Kind::AlreadyExists(AlreadyExists { key: key.clone() }))));
         }
     }
     let seen_ts = if mutation.seen_ts == 0 { start_ts } else { Timestamp(mutation.seen_ts) };

@@ -5,12 +5,12 @@ use proto::{
     wire::{ResolveRequest, ResolveResponse},
 };
 
-use crate::mvcc::{Fault, Reader};
+use crate::mvcc::{MvccError, Reader};
 
 use super::{commit_lock, roll_back_lock};
 
 /// Evaluates a resolve. Keys without a lock of the transaction are skipped: another client has already resolved them.
-pub fn resolve(reader: &Reader<'_>, request: &ResolveRequest) -> Result<(Batch, ResolveResponse), Fault> {
+pub fn resolve(reader: &Reader<'_>, request: &ResolveRequest) -> Result<(Batch, ResolveResponse), MvccError> {
     let (start_ts, commit_ts) = (Timestamp(request.start_ts), Timestamp(request.commit_ts));
     let mut batch = Batch::default();
     for key in &request.keys {

@@ -5,12 +5,12 @@ use proto::{
     wire::{RollbackRequest, RollbackResponse},
 };
 
-use crate::mvcc::{Fault, Reader};
+use crate::mvcc::{MvccError, Reader};
 
 use super::{keep_out, roll_back_lock};
 
 /// Evaluates a rollback. If one of the keys is committed, changes nothing and returns the commit timestamp.
-pub fn rollback(reader: &Reader<'_>, request: &RollbackRequest) -> Result<(Batch, RollbackResponse), Fault> {
+pub fn rollback(reader: &Reader<'_>, request: &RollbackRequest) -> Result<(Batch, RollbackResponse), MvccError> {
     let start_ts = Timestamp(request.start_ts);
     let mut batch = Batch::default();
     for key in &request.keys {

@@ -21,13 +21,13 @@ use proto::{
 };
 
 use crate::mvcc::{
-    Fault, Lock, Reader, WriteKind,
-    spilled::{Earlier, MAX_EARLIER_BYTES, Spilled},
+    Lock, MvccError, Reader, WriteKind,
+    spilled::{MAX_EARLIER_BYTES, SpillHistory, SupersededWrite},
 };
 
 use super::{
     key_error,
-    prewrite::{Obstacle, RowBlocker, obstacle},
+    prewrite::{PrewriteConflict, RowBlocker, obstacle},
     prewrite_failed,
 };
 
@@ -36,7 +36,7 @@ pub fn spill(
     reader: &Reader<'_>,
     request: &PrewriteRequest,
     row_blocker: RowBlocker<'_>,
-) -> Result<(Batch, PrewriteResponse), Fault> {
+) -> Result<(Batch, PrewriteResponse), MvccError> {
     let start_ts = Timestamp(request.start_ts);
     let refuse = |kind| Ok((Batch::default(), prewrite_failed(key_error(kind))));
     let mut batch = Batch::default();
@@ -44,9 +44,9 @@ pub fn spill(
         let key = &mutation.key;
         let mut lock = match reader.lock(key)? {
             Some(own) if own.start_ts == start_ts => match over(reader, own, request, mutation)? {
-                Over::Stands => continue,
-                Over::Replaced(lock) => lock,
-                Over::Refused(kind) => return refuse(kind),
+                OwnLockAction::Stands => continue,
+                OwnLockAction::Replaced(lock) => lock,
+                OwnLockAction::Refused(kind) => return refuse(kind),
             },
             other => match obstacle(reader, request, &oldest(mutation), other, row_blocker)? {
                 None => first(request, mutation),
@@ -54,8 +54,10 @@ pub fn spill(
                 Some(_) if reader.commit_of(key, start_ts)?.is_some() => {
                     return refuse(Kind::Aborted(Aborted { start_ts: start_ts.0 }));
                 }
-                Some(Obstacle::Error(kind)) => return refuse(kind),
-                Some(Obstacle::OwnLock(_)) => return Err(Fault::corrupt(key, "a lock that was not there is there")),
+                Some(PrewriteConflict::Error(kind)) => return refuse(kind),
+                Some(PrewriteConflict::OwnLock(_)) => {
+                    return Err(MvccError::corrupt(key, "a lock that was not there is there"));
+                }
             },
         };
         if lock.spilled.as_mut().map_or(0, |spilled| spilled.prune(&request.marks)) > MAX_EARLIER_BYTES {
@@ -67,7 +69,11 @@ pub fn spill(
 }
 
 /// Evaluates a rollback to a savepoint: undoes the spilled writes of `keys` above the generation `request.keep`.
-pub fn drop_generations(reader: &Reader<'_>, request: &DropGenerationsRequest, keys: &[Bytes]) -> Result<Batch, Fault> {
+pub fn drop_generations(
+    reader: &Reader<'_>,
+    request: &DropGenerationsRequest,
+    keys: &[Bytes],
+) -> Result<Batch, MvccError> {
     let mut batch = Batch::default();
     for key in keys {
         let Some(lock) = reader.lock(key)?.filter(|lock| lock.start_ts.0 == request.start_ts) else { continue };
@@ -79,7 +85,7 @@ pub fn drop_generations(reader: &Reader<'_>, request: &DropGenerationsRequest, k
 }
 
 /// The result of applying a spilled mutation to the transaction's own lock.
-enum Over {
+enum OwnLockAction {
     Stands,
     Replaced(Lock),
     Refused(Kind),
@@ -98,18 +104,23 @@ fn first(request: &PrewriteRequest, mutation: &Mutation) -> Lock {
         value,
         secondaries: None,
         row_end: mutation.row_end.clone(),
-        spilled: Some(Spilled { spill: request.spill, generation: mutation.generation, earlier }),
+        spilled: Some(SpillHistory { spill: request.spill, generation: mutation.generation, earlier }),
     }
 }
 
-fn over(reader: &Reader<'_>, own: Lock, request: &PrewriteRequest, mutation: &Mutation) -> Result<Over, Fault> {
+fn over(
+    reader: &Reader<'_>,
+    own: Lock,
+    request: &PrewriteRequest,
+    mutation: &Mutation,
+) -> Result<OwnLockAction, MvccError> {
     let key = &mutation.key;
     let Some(mut spilled) = own.spilled.clone() else {
-        return Err(Fault::corrupt(key, "one transaction has locks of two kinds"));
+        return Err(MvccError::corrupt(key, "one transaction has locks of two kinds"));
     };
     // Ignore duplicate and late requests, and lock-only mutations, which add nothing to the existing lock.
     if spilled.spill >= request.spill || mutation.kind() == MutationKind::Lock {
-        return Ok(Over::Stands);
+        return Ok(OwnLockAction::Stands);
     }
     if oldest(mutation).kind() == MutationKind::Insert {
         let exists = match own.kind {
@@ -118,18 +129,18 @@ fn over(reader: &Reader<'_>, own: Lock, request: &PrewriteRequest, mutation: &Mu
             WriteKind::Lock => reader.exists(key)?,
         };
         if exists {
-            return Ok(Over::Refused(Kind::AlreadyExists(AlreadyExists { key: key.clone() })));
+            return Ok(OwnLockAction::Refused(Kind::AlreadyExists(AlreadyExists { key: key.clone() })));
         }
     }
     // Retain the first row end: a later one concerns a row that the transaction itself has inserted.
     let deleted = (own.kind == WriteKind::Delete)
         .then(|| Box::new(RowEnd { generation: spilled.generation, ..RowEnd::default() }));
     let row_end = own.row_end.clone().or(deleted).or_else(|| mutation.row_end.clone());
-    spilled.earlier.push(Earlier { generation: spilled.generation, kind: own.kind, value: own.value.clone() });
+    spilled.earlier.push(SupersededWrite { generation: spilled.generation, kind: own.kind, value: own.value.clone() });
     spilled.earlier.extend(mutation.earlier.iter().map(earlier_of));
     let (kind, value) = write_of(mutation);
-    let spilled = Spilled { spill: request.spill, generation: mutation.generation, earlier: spilled.earlier };
-    Ok(Over::Replaced(Lock { kind, value, spilled: Some(spilled), row_end, ..own }))
+    let spilled = SpillHistory { spill: request.spill, generation: mutation.generation, earlier: spilled.earlier };
+    Ok(OwnLockAction::Replaced(Lock { kind, value, spilled: Some(spilled), row_end, ..own }))
 }
 
 /// Returns the mutation's first write to its key, the only one that is checked against the key's previous state.
@@ -151,11 +162,11 @@ fn write_of(mutation: &Mutation) -> (WriteKind, Bytes) {
     }
 }
 
-fn earlier_of(earlier: &proto::wire::EarlierWrite) -> Earlier {
+fn earlier_of(earlier: &proto::wire::EarlierWrite) -> SupersededWrite {
     let kind = match earlier.kind() {
         MutationKind::Put | MutationKind::Insert => WriteKind::Put,
         MutationKind::Delete => WriteKind::Delete,
         MutationKind::Lock => WriteKind::Lock,
     };
-    Earlier { generation: earlier.generation, kind, value: earlier.value.clone() }
+    SupersededWrite { generation: earlier.generation, kind, value: earlier.value.clone() }
 }

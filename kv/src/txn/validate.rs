@@ -15,7 +15,7 @@ use proto::{
     wire::{KeyError, ReadConflict, ValidateRequest, ValidateResponse, key_error::Kind},
 };
 
-use crate::mvcc::{Fault, Reader, changes::Changes, reader::Newest};
+use crate::mvcc::{MvccError, Reader, changes::Changes, reader::NewestWrite};
 
 use super::key_error;
 
@@ -34,7 +34,7 @@ pub enum Validity {
 }
 
 /// Evaluates a validation request.
-pub fn validate(reader: &Reader<'_>, request: &ValidateRequest) -> Result<ValidateResponse, Fault> {
+pub fn validate(reader: &Reader<'_>, request: &ValidateRequest) -> Result<ValidateResponse, MvccError> {
     let spans: Vec<KeyRange> = request.spans.iter().cloned().map(KeyRange::from).collect();
     if request.find_first {
         return first_change(reader, spans, request);
@@ -52,7 +52,7 @@ fn first_change(
     reader: &Reader<'_>,
     spans: Vec<KeyRange>,
     request: &ValidateRequest,
-) -> Result<ValidateResponse, Fault> {
+) -> Result<ValidateResponse, MvccError> {
     let (start_ts, since) = (Timestamp(request.start_ts), Timestamp(request.snapshot_ts.max(request.start_ts)));
     let (mut until, mut left, mut response) = (Timestamp(request.at_ts), MAX_VISITED, ValidateResponse::default());
     for mut span in spans {
@@ -80,7 +80,7 @@ pub fn reads_hold(
     spans: &[KeyRange],
     (start_ts, snapshot_ts): (Timestamp, Timestamp),
     at: Timestamp,
-) -> Result<Validity, Fault> {
+) -> Result<Validity, MvccError> {
     let mut left = MAX_VISITED;
     for span in spans {
         if let Some(lock) = reader.blocking_lock(span, at, start_ts)? {
@@ -97,7 +97,7 @@ pub fn reads_hold(
     Ok(Validity::Holds)
 }
 
-fn conflict(key: Bytes, start_ts: Timestamp, newest: Newest) -> ReadConflict {
+fn conflict(key: Bytes, start_ts: Timestamp, newest: NewestWrite) -> ReadConflict {
     ReadConflict {
         key,
         start_ts: start_ts.0,

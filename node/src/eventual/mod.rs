@@ -4,7 +4,7 @@
 //!   write ──▶ stamp ──▶ queue, synced here ──▶ answer            get ──▶ the later of: queue, this store's replica
 //!                          │ in the background, retried until done                      (no replica here: the leader)
 //!                          ▼
-//!              a transaction that overwrites older values (`kv::space::Spaces::merge`)
+//!              a transaction that overwrites older values (`kv::space::Namespaces::merge`)
 //! ```
 //!
 //! A write needs no quorum, leader or PD, and neither does a read of a key that this store has a replica of. An
@@ -18,9 +18,9 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use kv::{
-    Clock, Error, SpaceError, Spaces,
+    Clock, Error, Namespaces, SpaceError,
     mvcc::Reader,
-    space::{self, Change, Namespace, keys, lww::Stamped},
+    space::{self, Change, Namespace, keys, lww::StampedWrite},
 };
 use parking_lot::Mutex;
 use proto::{Cf, Timestamp};
@@ -30,16 +30,16 @@ use raftstore::{
 };
 use tokio::sync::watch;
 
-use queue::{Full, Queue};
+use queue::{Queue, QueueFull};
 
 /// The pause between attempts to merge writes into unreachable regions.
 const AGAIN_AFTER: Duration = Duration::from_millis(200);
 
 /// This node's durable queue of eventual writes, and the reads and writes that use it.
-pub struct Eventual {
+pub struct EventualWriter {
     engine: Arc<dyn Engine>,
     store: StoreHandle,
-    spaces: Spaces,
+    spaces: Namespaces,
     clock: Arc<dyn Clock>,
     queue: Mutex<Queue>,
     /// Counts accepted writes, to wake the `carry` task.
@@ -50,14 +50,14 @@ fn broken(e: EngineError) -> SpaceError {
     SpaceError::Kv(Error::Corrupt(e.to_string()))
 }
 
-impl Eventual {
+impl EventualWriter {
     /// Opens the queue, with the writes that an earlier process left on disk.
     pub fn open(
         engine: Arc<dyn Engine>,
         store: StoreHandle,
-        spaces: Spaces,
+        spaces: Namespaces,
         clock: Arc<dyn Clock>,
-    ) -> Result<Eventual, EngineError> {
+    ) -> Result<EventualWriter, EngineError> {
         let (mut queue, snapshot) = (Queue::default(), engine.snapshot());
         let (first, end) = queue::record_keys();
         let mut cursor = snapshot.cursor(Cf::Meta, &first, &end);
@@ -71,7 +71,7 @@ impl Eventual {
             queue.found_stamp(stamp).map_err(EngineError::Corrupt)?;
         }
         drop(cursor);
-        Ok(Eventual { engine, store, spaces, clock, queue: Mutex::new(queue), accepted: watch::Sender::new(0) })
+        Ok(EventualWriter { engine, store, spaces, clock, queue: Mutex::new(queue), accepted: watch::Sender::new(0) })
     }
 
     /// Accepts `changes`. They are durable on this node when the call returns.
@@ -81,7 +81,7 @@ impl Eventual {
         let mut queue = self.queue.lock();
         let stamped = queue.stamp(namespace.keyspace, changes, self.clock.wall_ms(), self.store.store());
         let full =
-            |Full| Error::Unavailable("the queue of eventual writes is full: its regions can't be reached".into());
+            |QueueFull| Error::Unavailable("the queue of eventual writes is full: its regions can't be reached".into());
         let stamped = stamped.map_err(full)?;
         let put = |(key, value): (Bytes, Bytes)| WriteOp::Put(Cf::Meta, key, value);
         let replaced = queue.replaced().into_iter().map(|key| WriteOp::Delete(Cf::Meta, key));
@@ -170,7 +170,7 @@ impl Eventual {
         }
     }
 
-    fn forget(&self, carried: queue::Carried) -> Result<(), EngineError> {
+    fn forget(&self, carried: queue::FlushBatch) -> Result<(), EngineError> {
         let (gone, stamp) = self.queue.lock().arrived(carried);
         let mut ops = vec![WriteOp::Put(Cf::Meta, queue::stamp_key(), stamp)];
         ops.extend(gone.into_iter().map(|key| WriteOp::Delete(Cf::Meta, key)));
@@ -184,8 +184,8 @@ impl Eventual {
     }
 }
 
-fn decode(record: Bytes) -> Result<Stamped, SpaceError> {
-    let decoded = Stamped::decode(record);
+fn decode(record: Bytes) -> Result<StampedWrite, SpaceError> {
+    let decoded = StampedWrite::decode(record);
     decoded.ok_or_else(|| SpaceError::Kv(Error::Corrupt("a value of an eventual namespace does not decode".into())))
 }
 

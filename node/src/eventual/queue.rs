@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use kv::space::lww::{Stamp, Stamped};
+use kv::space::lww::{Stamp, StampedWrite};
 use proto::StoreId;
 
 const VERSION: u8 = 1;
@@ -25,7 +25,7 @@ const CARRIED_KEYS: usize = 256;
 const CARRIED_BYTES: usize = 4 << 20;
 
 /// A namespace's keyspace id, and a key in it.
-pub type Place = (u32, Bytes);
+pub type NamespacedKey = (u32, Bytes);
 
 /// Key of a queued write's record.
 pub fn record_key(number: u64) -> Bytes {
@@ -45,7 +45,7 @@ pub fn stamp_key() -> Bytes {
     Bytes::from_static(b"Nt")
 }
 
-fn encode(place: &Place, write: &Stamped) -> Bytes {
+fn encode(place: &NamespacedKey, write: &StampedWrite) -> Bytes {
     let mut out = BytesMut::new();
     out.put_u8(VERSION);
     out.put_u32(place.0);
@@ -56,7 +56,7 @@ fn encode(place: &Place, write: &Stamped) -> Bytes {
     out.freeze()
 }
 
-fn decode(mut record: Bytes) -> Option<(Place, Stamped)> {
+fn decode(mut record: Bytes) -> Option<(NamespacedKey, StampedWrite)> {
     if record.len() < 9 || record.get_u8() != VERSION {
         return None;
     }
@@ -65,20 +65,20 @@ fn decode(mut record: Bytes) -> Option<(Place, Stamped)> {
         return None;
     }
     let key = record.split_to(length);
-    Some(((keyspace, key), Stamped::decode(record)?))
+    Some(((keyspace, key), StampedWrite::decode(record)?))
 }
 
 /// A queued write, with the number of its record.
 #[derive(Clone, Debug)]
-struct Waiting {
+struct QueuedWrite {
     number: u64,
-    write: Stamped,
+    write: StampedWrite,
 }
 
 /// The queued writes by key. Only the last write of each key is retained.
 #[derive(Debug, Default)]
 pub struct Queue {
-    waiting: BTreeMap<Place, Waiting>,
+    waiting: BTreeMap<NamespacedKey, QueuedWrite>,
     /// The record numbers of queued writes that a later write has replaced.
     replaced: Vec<u64>,
     bytes: usize,
@@ -88,19 +88,19 @@ pub struct Queue {
 
 /// A batch of queued writes that is being merged into the regions.
 #[derive(Debug, Default)]
-pub struct Carried {
+pub struct FlushBatch {
     /// The keyspace id of the writes' namespace.
     pub keyspace: u32,
     /// The writes.
-    pub writes: Vec<(Bytes, Stamped)>,
+    pub writes: Vec<(Bytes, StampedWrite)>,
     numbers: Vec<u64>,
 }
 
 /// The error for a full queue.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Full;
+pub struct QueueFull;
 
-fn weight(place: &Place, write: &Stamped) -> usize {
+fn weight(place: &NamespacedKey, write: &StampedWrite) -> usize {
     ENTRY_BYTES + place.1.len() + write.value.as_ref().map_or(0, Bytes::len)
 }
 
@@ -112,18 +112,18 @@ impl Queue {
         let (number, (place, write)) = decoded.ok_or("a queued write of an eventual namespace does not decode")?;
         self.next = self.next.max(number + 1);
         self.last = self.last.max(write.stamp);
-        self.put(place, Waiting { number, write });
+        self.put(place, QueuedWrite { number, write });
         Ok(())
     }
 
     /// Loads the record of the last stamp at startup.
     pub fn found_stamp(&mut self, record: Bytes) -> Result<(), String> {
-        let stamp = Stamped::decode(record).ok_or("the last stamp of eventual writes does not decode")?.stamp;
+        let stamp = StampedWrite::decode(record).ok_or("the last stamp of eventual writes does not decode")?.stamp;
         self.last = self.last.max(stamp);
         Ok(())
     }
 
-    fn put(&mut self, place: Place, waiting: Waiting) {
+    fn put(&mut self, place: NamespacedKey, waiting: QueuedWrite) {
         let there = self.waiting.get(&place);
         if !waiting.write.beats(there.map(|w| &w.write)) {
             self.replaced.push(waiting.number);
@@ -144,16 +144,20 @@ impl Queue {
         changes: &[(Bytes, Option<Bytes>)],
         wall_ms: u64,
         store: StoreId,
-    ) -> Result<Vec<Accepted>, Full> {
+    ) -> Result<Vec<AcceptedWrite>, QueueFull> {
         if self.bytes >= QUEUE_BYTES_MAX {
-            return Err(Full);
+            return Err(QueueFull);
         }
         let stamped = changes.iter().map(|(key, value)| {
             self.last = self.last.next(wall_ms, store);
-            let (number, write) = (self.next, Stamped { stamp: self.last, value: value.clone() });
+            let (number, write) = (self.next, StampedWrite { stamp: self.last, value: value.clone() });
             self.next += 1;
             let place = (keyspace, key.clone());
-            Accepted { record: (record_key(number), encode(&place, &write)), place, waiting: Waiting { number, write } }
+            AcceptedWrite {
+                record: (record_key(number), encode(&place, &write)),
+                place,
+                waiting: QueuedWrite { number, write },
+            }
         });
         Ok(stamped.collect())
     }
@@ -164,12 +168,12 @@ impl Queue {
     }
 
     /// Queues writes whose records are durable, which makes them visible to local reads.
-    pub fn accept(&mut self, accepted: Vec<Accepted>) {
+    pub fn accept(&mut self, accepted: Vec<AcceptedWrite>) {
         accepted.into_iter().for_each(|a| self.put(a.place, a.waiting));
     }
 
     /// Returns the queued write of a key.
-    pub fn get(&self, place: &Place) -> Option<&Stamped> {
+    pub fn get(&self, place: &NamespacedKey) -> Option<&StampedWrite> {
         self.waiting.get(place).map(|w| &w.write)
     }
 
@@ -179,9 +183,9 @@ impl Queue {
     }
 
     /// Returns the next batch of queued writes, all of one namespace.
-    pub fn some(&self) -> Option<Carried> {
+    pub fn some(&self) -> Option<FlushBatch> {
         let keyspace = self.waiting.keys().next()?.0;
-        let mut carried = Carried { keyspace, ..Carried::default() };
+        let mut carried = FlushBatch { keyspace, ..FlushBatch::default() };
         let mut bytes = 0;
         let of_one = self.waiting.iter().take_while(|(place, _)| place.0 == keyspace).take(CARRIED_KEYS);
         for (place, waiting) in of_one {
@@ -197,7 +201,7 @@ impl Queue {
 
     /// Removes a batch that has reached the regions. Returns the keys of the records to delete, and the last stamp's
     /// record, which must be written before they are deleted.
-    pub fn arrived(&mut self, carried: Carried) -> (Vec<Bytes>, Bytes) {
+    pub fn arrived(&mut self, carried: FlushBatch) -> (Vec<Bytes>, Bytes) {
         for (key, write) in carried.writes {
             let place = (carried.keyspace, key);
             // Retain a newer write that has replaced this one meanwhile.
@@ -207,17 +211,17 @@ impl Queue {
             }
         }
         let gone = carried.numbers.into_iter().map(record_key).chain(self.replaced());
-        (gone.collect(), Stamped { stamp: self.last, value: None }.encode())
+        (gone.collect(), StampedWrite { stamp: self.last, value: None }.encode())
     }
 }
 
 /// A stamped write whose record is not durable yet.
 #[derive(Debug)]
-pub struct Accepted {
+pub struct AcceptedWrite {
     /// Key and value of its record.
     pub record: (Bytes, Bytes),
-    place: Place,
-    waiting: Waiting,
+    place: NamespacedKey,
+    waiting: QueuedWrite,
 }
 
 #[cfg(test)]

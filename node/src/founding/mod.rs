@@ -38,7 +38,7 @@ pub type Answers = Vec<(String, Result<ProbeResponse, String>)>;
 pub enum Step {
     /// Probe again after a pause. The text tells the user what is missing.
     Wait(String),
-    /// Sync this record to disk, call [`Founding::synced`], and start the next round at once.
+    /// Sync this record to disk, call [`FoundingState::synced`], and start the next round at once.
     Sync(FoundingRecord),
     /// Send the held record to these addresses, then probe again. The text tells the user what is missing.
     Hand(Vec<String>, String),
@@ -52,7 +52,7 @@ pub enum Step {
 
 /// The founding state machine of one node.
 #[derive(Clone, Debug)]
-pub struct Founding {
+pub struct FoundingState {
     me: Founder,
     /// The addresses of `--join`, sorted and deduplicated. All founders must have the same list.
     founders: Vec<String>,
@@ -65,14 +65,14 @@ pub struct Founding {
     conflict: Option<String>,
 }
 
-impl Founding {
+impl FoundingState {
     /// Creates the state machine from the node's durable state: the record that it holds, and whether its store has
     /// started.
     pub fn new(me: Founder, join: &[String], proposal: Proposal, held: Option<FoundingRecord>, started: bool) -> Self {
         let mut founders = join.to_vec();
         founders.sort();
         founders.dedup();
-        Founding { me, founders, proposal, held, started, conflict: None }
+        FoundingState { me, founders, proposal, held, started, conflict: None }
     }
 
     /// The addresses to ask in a round.
@@ -129,8 +129,8 @@ impl Founding {
         }
     }
 
-    /// Checks a record that another founder has sent. `Ok(true)`: sync it, then call [`Founding::synced`]. `Ok(false)`:
-    /// this node already holds it.
+    /// Checks a record that another founder has sent. `Ok(true)`: sync it, then call [`FoundingState::synced`].
+    /// `Ok(false)`: this node already holds it.
     pub fn accept(&self, record: &FoundingRecord) -> Result<bool, String> {
         let me = &self.me.address;
         if let Some(held) = &self.held {

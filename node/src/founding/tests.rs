@@ -15,7 +15,7 @@ use super::*;
 /// A node of the test world: its founding state, and whether it is reachable.
 #[derive(Clone)]
 struct Host {
-    founding: Founding,
+    founding: FoundingState,
     up: bool,
 }
 
@@ -32,7 +32,7 @@ impl World {
         self.made += 1;
         let me = Founder { address: address.into(), uuid: Bytes::copy_from_slice(&[self.made; 16]) };
         let list: Vec<String> = list.split(',').map(Into::into).collect();
-        let founding = Founding::new(me, &list, Proposal::of(0xC0 + u64::from(self.made), 1), None, false);
+        let founding = FoundingState::new(me, &list, Proposal::of(0xC0 + u64::from(self.made), 1), None, false);
         self.hosts.insert(address.into(), Host { founding, up: true });
     }
 
@@ -46,7 +46,7 @@ impl World {
         targets.into_iter().map(answer).collect()
     }
 
-    fn me(&mut self, of: &str) -> &mut Founding {
+    fn me(&mut self, of: &str) -> &mut FoundingState {
         &mut self.hosts.get_mut(of).expect("a known node").founding
     }
 
@@ -105,7 +105,7 @@ impl Runner for World {
             "relist" => {
                 let list: Vec<String> = args.take_key("join").ok_or("join=")?.split(',').map(Into::into).collect();
                 let old = self.hosts[&at].founding.clone();
-                *self.me(&at) = Founding::new(old.me, &list, Proposal::of(0, 1), old.held, old.started);
+                *self.me(&at) = FoundingState::new(old.me, &list, Proposal::of(0, 1), old.held, old.started);
                 String::new()
             }
             "down" | "up" => {

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   report    the oldest snapshot in use here, and whether there is garbage ──► PD, with the heartbeat
-//!   rounds    on PD's node: choose a safe point ─► all stores enforce it ─► resolve older locks ─► allow collection
+//! coordinator on PD's node: choose a safe point ─► all stores enforce it ─► resolve older locks ─► allow collection
 //!   sweeps    on each leader's store: region by region, a page at a time, through the log
 //! ```
 //!
@@ -12,7 +12,7 @@
 //! garbage. That is safe, because garbage stays garbage whatever is written meanwhile ([`kv::gc`]). The proposal is
 //! refused if this store no longer leads.
 
-pub mod rounds;
+pub mod coordinator;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,8 +26,8 @@ use std::{
 use bytes::Bytes;
 use kv::{
     Clock, Job, JobKind, Service,
-    gc::{Page, PageLimit, Sweep, rollbacks},
-    planted::{Plant, Planted},
+    gc::{GcSweep, Page, PageLimit, rollbacks},
+    planted::{Planted, PlantedSlot},
 };
 use parking_lot::Mutex;
 use proto::{Batch, Cf, LogIndex, PD_REGION, Region, RegionId, Timestamp, wire};
@@ -43,7 +43,7 @@ const PAGE: PageLimit = PageLimit { records: 4_096, goes: 1_024 };
 
 /// The state of a region at its last sweep by this store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Swept {
+struct SweepRecord {
     version: u64,
     /// The applied index. If it has advanced since, there may be new garbage.
     applied: LogIndex,
@@ -52,7 +52,7 @@ struct Swept {
     next_garbage: Option<Timestamp>,
 }
 
-impl Swept {
+impl SweepRecord {
     fn may_hold_garbage(&self, replica: &ReplicaStatus) -> bool {
         self.next_garbage.is_some() || self.applied != replica.applied || self.is_other(replica)
     }
@@ -78,9 +78,9 @@ pub struct OldVersions {
     service: Service,
     client: kv::Client,
     clock: Arc<dyn Clock>,
-    plant: Plant,
+    plant: PlantedSlot,
     garbage: AtomicBool,
-    swept: Mutex<BTreeMap<RegionId, Swept>>,
+    swept: Mutex<BTreeMap<RegionId, SweepRecord>>,
     counts: Arc<GcCounts>,
 }
 
@@ -90,7 +90,7 @@ impl OldVersions {
         (store, engine): (StoreHandle, Arc<dyn Engine>),
         (service, client): (Service, kv::Client),
         clock: Arc<dyn Clock>,
-        plant: Plant,
+        plant: PlantedSlot,
     ) -> Self {
         let (garbage, swept, counts) = (AtomicBool::new(true), Mutex::default(), Arc::default());
         OldVersions { store, engine, service, client, clock, plant, garbage, swept, counts }
@@ -175,7 +175,9 @@ impl OldVersions {
         let now = self.store.status(region.id).map_or(replica.applied, |now| now.applied);
         let own = now.0.checked_sub(replica.applied.0) == Some(proposals);
         let applied = if own { now } else { replica.applied };
-        self.swept.lock().insert(region.id, Swept { version: region.epoch.version, applied, safe_point, next_garbage });
+        self.swept
+            .lock()
+            .insert(region.id, SweepRecord { version: region.epoch.version, applied, safe_point, next_garbage });
         Ok(())
     }
 
@@ -187,7 +189,7 @@ impl OldVersions {
         target: (&Target, &Job),
         safe_point: Timestamp,
     ) -> Result<(Option<Timestamp>, u64), String> {
-        let mut sweep = Sweep::new(safe_point).markers_first(self.plant.has(Planted::GcMarkerFirst));
+        let mut sweep = GcSweep::new(safe_point).markers_first(self.plant.has(Planted::GcMarkerFirst));
         let mut next = None;
         let end = &region.range.end;
         let mut proposals = self

@@ -14,7 +14,7 @@ use std::{
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::{Either, select};
-use kv::{Clock, PdError, Spawn, deadlock::Deadlock, row_locks::Wait};
+use kv::{Clock, PdError, Spawn, deadlock::Deadlock, row_locks::WaitEdge};
 use parking_lot::{Mutex, RwLock};
 use proto::{
     ClusterId, KeyRange, PROTOCOL_VERSION, Region, StoreId, Timestamp,
@@ -57,7 +57,7 @@ const SPARE_LIFETIME: Duration = Duration::from_millis(50);
 
 /// The network, clock and task spawner of a [`PdClient`].
 #[derive(Clone)]
-pub struct Doors {
+pub struct PdClientDrivers {
     /// Calls other nodes.
     pub rpc: Arc<dyn NodeRpc>,
     /// The addresses of the stores.
@@ -76,7 +76,7 @@ pub struct PdClient {
 
 struct Inner {
     cluster: ClusterId,
-    doors: Doors,
+    drivers: PdClientDrivers,
     /// This node's store id and PD role, once it has a store.
     local: RwLock<Option<(StoreId, Arc<PdRole>)>>,
     /// The boot id of this process.
@@ -101,7 +101,7 @@ struct Target {
 }
 
 /// The destination of an attempt.
-enum Door {
+enum PdEndpoint {
     /// This node's own PD role.
     Here(StoreId, Arc<PdRole>),
     /// Another node, with its address.
@@ -120,10 +120,10 @@ struct Queue {
 
 impl PdClient {
     /// Creates a client that first searches for PD among the peers of `pd_region`.
-    pub fn new(cluster: ClusterId, doors: Doors, pd_region: &Region) -> Self {
+    pub fn new(cluster: ClusterId, drivers: PdClientDrivers, pd_region: &Region) -> Self {
         let inner = Inner {
             cluster,
-            doors,
+            drivers,
             local: RwLock::new(None),
             boot_id: AtomicU64::new(0),
             outlived: AtomicBool::new(false),
@@ -144,7 +144,7 @@ impl PdClient {
         // Only this task watches region 1, and it wakes the callers in order. A watch wakes its receivers in an
         // arbitrary order, which would make simulator runs unrepeatable.
         let inner = Arc::downgrade(&self.inner);
-        self.inner.doors.spawn.spawn(Box::pin(async move {
+        self.inner.drivers.spawn.spawn(Box::pin(async move {
             while leadership.changed().await.is_ok() {
                 let Some(inner) = inner.upgrade() else { return };
                 leadership.mark_unchanged();
@@ -190,12 +190,12 @@ impl PdClient {
 
     /// Sends a request once, to the store that seems to be PD.
     async fn attempt(&self, request: PdRequest, limit: Duration) -> Result<PdResponse, String> {
-        let (store, response) = match self.door()? {
-            Door::Here(store, role) => {
+        let (store, response) = match self.endpoint()? {
+            PdEndpoint::Here(store, role) => {
                 (store, self.within(limit, role.call(request)).await.ok_or("no answer of this node as PD")?)
             }
-            Door::There(store, address) => {
-                (store, self.ask(store, limit, self.inner.doors.rpc.pd(&address, request)).await?)
+            PdEndpoint::There(store, address) => {
+                (store, self.ask(store, limit, self.inner.drivers.rpc.pd(&address, request)).await?)
             }
         };
         match &response.error {
@@ -208,19 +208,19 @@ impl PdClient {
         Ok(response)
     }
 
-    fn door(&self) -> Result<Door, String> {
+    fn endpoint(&self) -> Result<PdEndpoint, String> {
         let local = self.inner.local.read().clone();
         if let Some((store, role)) = &local
             && role.is_running()
         {
-            return Ok(Door::Here(*store, role.clone()));
+            return Ok(PdEndpoint::Here(*store, role.clone()));
         }
         let store = self.pick().ok_or("region 1 has no known peers")?;
         match local {
             // This node is not PD, but its replica of region 1 may have a leader hint.
-            Some((own, role)) if own == store => Ok(Door::Here(own, role)),
-            _ => match self.inner.doors.book.address(store) {
-                Some(address) => Ok(Door::There(store, address)),
+            Some((own, role)) if own == store => Ok(PdEndpoint::Here(own, role)),
+            _ => match self.inner.drivers.book.address(store) {
+                Some(address) => Ok(PdEndpoint::There(store, address)),
                 None => {
                     self.learn(store, None);
                     Err(format!("the address of {store} is not known"))
@@ -263,7 +263,7 @@ impl PdClient {
     }
 
     async fn within<T>(&self, limit: Duration, call: impl Future<Output = T>) -> Option<T> {
-        match select(std::pin::pin!(call), self.inner.doors.clock.sleep(limit)).await {
+        match select(std::pin::pin!(call), self.inner.drivers.clock.sleep(limit)).await {
             Either::Left((answer, _)) => Some(answer),
             Either::Right(_) => None,
         }
@@ -271,7 +271,7 @@ impl PdClient {
 
     /// Retries a request until PD answers or the deadline passes. All PD requests are safe to repeat.
     async fn call(&self, body: Body, deadline: Instant) -> Result<Out, PdError> {
-        let clock = &self.inner.doors.clock;
+        let clock = &self.inner.drivers.clock;
         let waits = match &body {
             Body::CatalogLease(r) => Duration::from_millis(r.wait_ms.min(MAX_WAIT_MS)),
             Body::CatalogPublish(r) => Duration::from_millis(r.wait_ms.min(MAX_WAIT_MS)),
@@ -303,19 +303,19 @@ impl PdClient {
     }
 
     fn deadline(&self) -> Instant {
-        self.inner.doors.clock.now() + DEADLINE
+        self.inner.drivers.clock.now() + DEADLINE
     }
 
     /// Sends one heartbeat to the store that seems to be PD. Fails with the reason if that store is not PD or does not
     /// answer.
     pub async fn heartbeat(&self, request: HeartbeatRequest) -> Result<HeartbeatResponse, String> {
         let limit = ATTEMPT + Duration::from_millis(request.listen_ms);
-        let (store, response) = match self.door()? {
-            Door::Here(store, role) => {
+        let (store, response) = match self.endpoint()? {
+            PdEndpoint::Here(store, role) => {
                 (store, self.within(limit, role.heartbeat(request)).await.ok_or("no answer in time")?)
             }
-            Door::There(store, address) => {
-                (store, self.ask(store, limit, self.inner.doors.rpc.heartbeat(&address, request)).await?)
+            PdEndpoint::There(store, address) => {
+                (store, self.ask(store, limit, self.inner.drivers.rpc.heartbeat(&address, request)).await?)
             }
         };
         if response.pd_term == 0 {
@@ -411,7 +411,7 @@ impl PdClient {
                 queue.waiting.drain(..count).collect::<Vec<_>>()
             };
             let (count, spare, asked) =
-                (waiting.len() as u32 + SPARE_TIMESTAMPS, SPARE_TIMESTAMPS, self.inner.doors.clock.now());
+                (waiting.len() as u32 + SPARE_TIMESTAMPS, SPARE_TIMESTAMPS, self.inner.drivers.clock.now());
             let answer = match self.call(Body::Timestamp(TimestampRequest { count, spare }), self.deadline()).await {
                 Ok(Out::Timestamp(t)) if t.count == count && t.last >= u64::from(count) => {
                     // The callers get the newest timestamps, and the oldest become spares.
@@ -452,7 +452,7 @@ impl kv::Pd for PdClient {
             !std::mem::replace(&mut queue.in_flight, true)
         };
         if idle {
-            self.inner.doors.spawn.spawn(Box::pin(self.clone().fetch_timestamps()));
+            self.inner.drivers.spawn.spawn(Box::pin(self.clone().fetch_timestamps()));
         }
         answer.await.unwrap_or_else(|_| Err(PdError::Unavailable("this node is stopping".into())))
     }
@@ -462,7 +462,7 @@ impl kv::Pd for PdClient {
             return Some(own);
         }
         let (spare, asked) = &mut self.inner.timestamps.lock().spare;
-        spare.next().filter(|_| self.inner.doors.clock.now().since(*asked) < SPARE_LIFETIME).map(Timestamp)
+        spare.next().filter(|_| self.inner.drivers.clock.now().since(*asked) < SPARE_LIFETIME).map(Timestamp)
     }
 
     fn is_remote(&self) -> bool {
@@ -476,10 +476,10 @@ impl kv::Pd for PdClient {
         }
     }
 
-    async fn report_waits(&self, waits: Vec<Wait>) -> Result<Vec<Deadlock>, PdError> {
+    async fn report_waits(&self, waits: Vec<WaitEdge>) -> Result<Vec<Deadlock>, PdError> {
         let store_id = self.inner.local.read().as_ref().map_or(0, |(store, _)| store.0);
         let report = ReportWaitsRequest { store_id, waits: waits.into_iter().map(Into::into).collect() };
-        let deadline = self.inner.doors.clock.now() + REPORT_DEADLINE;
+        let deadline = self.inner.drivers.clock.now() + REPORT_DEADLINE;
         match self.call(Body::ReportWaits(report), deadline).await? {
             Out::ReportWaits(found) => Ok(found.deadlocks.into_iter().map(Into::into).collect()),
             _ => Err(odd_answer()),
@@ -578,12 +578,12 @@ impl kv::Pd for PdClient {
     }
 
     async fn publish_catalog(&self, version: u64, entry: Bytes) -> Result<(), PdError> {
-        let deadline = self.inner.doors.clock.now() + PUBLISH_DEADLINE;
+        let deadline = self.inner.drivers.clock.now() + PUBLISH_DEADLINE;
         loop {
             let request = CatalogPublishRequest { version, wait_ms: PUBLISH_WAIT_MS, entry: entry.clone() };
             match self.call(Body::CatalogPublish(request), deadline).await? {
                 Out::CatalogPublish(p) if p.done => return Ok(()),
-                Out::CatalogPublish(p) if self.inner.doors.clock.now() >= deadline => {
+                Out::CatalogPublish(p) if self.inner.drivers.clock.now() >= deadline => {
                     let waiting = p.waiting_for;
                     return Err(PdError::Unavailable(format!(
                         "catalog version {version} waits for gateways {waiting:?}"

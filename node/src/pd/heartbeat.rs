@@ -2,7 +2,7 @@
 //!
 //! A heartbeat every second shows that the store is alive, and lists its regions that have made progress. A change of
 //! its leaderships is reported within 200 ms, or within milliseconds after an operator step. A new PD knows nothing
-//! yet, and at once gets all regions that the store leads. The responses carry steps for [`Steps`], and between
+//! yet, and at once gets all regions that the store leads. The responses carry steps for [`StepRunner`], and between
 //! heartbeats the store long-polls for more.
 
 use std::{
@@ -28,7 +28,8 @@ use tokio::sync::watch;
 
 use super::PdClient;
 use crate::{
-    AddressBook, Drivers, Membership, cpu::CpuMeter, gc::OldVersions, load::LoadMeter, measure::Sizes, steps::Steps,
+    AddressBook, Drivers, Membership, cpu::CpuMeter, gc::OldVersions, load::LoadMeter, operator_steps::StepRunner,
+    region_size::RegionSizes,
 };
 
 /// The interval between checks for changes to report.
@@ -58,7 +59,7 @@ pub struct DiskSpace {
 
 /// The state of a led region as it was reported to PD.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Told {
+struct ReportedRegion {
     epoch: Epoch,
     term: Term,
     applied: LogIndex,
@@ -68,7 +69,7 @@ struct Told {
     is_outdated: bool,
 }
 
-impl Told {
+impl ReportedRegion {
     /// Returns the fields whose change is reported at once.
     fn matters(&self) -> (Epoch, Term, &[PeerId], bool) {
         (self.epoch, self.term, &self.following, self.is_outdated)
@@ -78,18 +79,18 @@ impl Told {
 /// A cached status of all replicas, refreshed only when one has changed. With 10,000 replicas a refresh takes
 /// milliseconds.
 #[derive(Default)]
-struct Look {
+struct ReplicaSummary {
     /// The value of [`StoreHandle::changes`] before the status was read.
     changes: u64,
     /// The replicas, sorted by region. PD's region comes first, and is refreshed every time.
     replicas: Vec<ReplicaStatus>,
 }
 
-impl Look {
-    fn of(store: &StoreHandle, last: Look) -> Look {
+impl ReplicaSummary {
+    fn of(store: &StoreHandle, last: ReplicaSummary) -> ReplicaSummary {
         let changes = store.changes();
         if last.changes != changes {
-            return Look { changes, replicas: store.statuses() };
+            return ReplicaSummary { changes, replicas: store.statuses() };
         }
         let mut look = last;
         let first = look.replicas.first_mut().filter(|r| r.view.region.id == PD_REGION);
@@ -112,14 +113,14 @@ struct Reporter {
     settled: Option<u64>,
     leaders: usize,
     /// The led regions as last reported to the PD of `pd_term`.
-    reported: BTreeMap<RegionId, Told>,
+    reported: BTreeMap<RegionId, ReportedRegion>,
     pd_term: u64,
     last: Option<Instant>,
     last_full: Option<Instant>,
 }
 
 /// A heartbeat that is due.
-struct Due<'a> {
+struct DueReport<'a> {
     full: bool,
     /// Whether this is a periodic heartbeat, which also includes regions whose only change is their applied index.
     beat: bool,
@@ -129,13 +130,13 @@ struct Due<'a> {
     leaders: usize,
 }
 
-fn told(replica: &ReplicaStatus) -> Told {
+fn told(replica: &ReplicaStatus) -> ReportedRegion {
     let close = |p: &&raftstore::PeerProgress| {
         p.active
             && !p.needs_snapshot
             && p.matched.0.saturating_add(pd::cluster::CAUGHT_UP_ENTRIES) >= replica.committed.0
     };
-    Told {
+    ReportedRegion {
         epoch: replica.view.region.epoch,
         term: replica.view.term,
         applied: replica.applied,
@@ -152,7 +153,7 @@ impl Reporter {
         }
     }
 
-    fn due<'a>(&self, now: Instant, look: &'a Look) -> Option<Due<'a>> {
+    fn due<'a>(&self, now: Instant, look: &'a ReplicaSummary) -> Option<DueReport<'a>> {
         let over = |last: Option<Instant>, after| last.is_none_or(|last| now.since(last) >= after);
         let (beat, changes) = (over(self.last, BEAT), look.changes);
         let changed = |r: &ReplicaStatus| {
@@ -167,7 +168,7 @@ impl Reporter {
         {
             let regions: Vec<_> = look.pd_region().into_iter().filter(|r| changed(r)).collect();
             let leaders = self.leaders;
-            return (beat || !regions.is_empty()).then_some(Due { full: false, beat, changes, regions, leaders });
+            return (beat || !regions.is_empty()).then_some(DueReport { full: false, beat, changes, regions, leaders });
         }
         let serving: Vec<_> = look.replicas.iter().filter(|r| r.view.serves).collect();
         let leaders = serving.len();
@@ -175,14 +176,14 @@ impl Reporter {
         let led: BTreeSet<_> = serving.iter().map(|r| r.view.region.id).collect();
         let lost = self.reported.keys().any(|id| !led.contains(id));
         if lost || over(self.last_full, FULL) {
-            return Some(Due { full: true, beat: true, changes, regions: serving, leaders });
+            return Some(DueReport { full: true, beat: true, changes, regions: serving, leaders });
         }
         let regions: Vec<_> = serving.iter().filter(|r| changed(r)).copied().collect();
-        (beat || !regions.is_empty()).then_some(Due { full: false, beat, changes, regions, leaders })
+        (beat || !regions.is_empty()).then_some(DueReport { full: false, beat, changes, regions, leaders })
     }
 
     /// Records that PD has accepted a heartbeat. Returns true if it is a new PD that still needs a full report.
-    fn taken(&mut self, now: Instant, pd_term: u64, due: &Due<'_>) -> bool {
+    fn taken(&mut self, now: Instant, pd_term: u64, due: &DueReport<'_>) -> bool {
         self.last = Some(now);
         if due.beat {
             (self.settled, self.leaders) = (Some(due.changes), due.leaders);
@@ -220,11 +221,11 @@ pub struct Heartbeat {
     /// The load of the regions.
     pub load: Arc<LoadMeter>,
     /// The sizes of the regions.
-    pub sizes: Arc<Sizes>,
+    pub sizes: Arc<RegionSizes>,
     /// The garbage collector, which exchanges the safe point with PD.
     pub old_versions: Arc<OldVersions>,
     /// Runs the operator steps in PD's responses.
-    pub steps: Arc<Steps>,
+    pub steps: Arc<StepRunner>,
     /// Set when the process is about to end.
     pub stopping: Arc<AtomicBool>,
     /// Set to the reason once this node must stop.
@@ -236,10 +237,10 @@ impl Heartbeat {
     pub async fn run(self: Arc<Self>) {
         let (mut region_one, mut ended) = (self.store.watch(PD_REGION), self.steps.ended());
         let (mut reporter, mut trouble, mut cpu) = (Reporter::default(), String::new(), CpuMeter::default());
-        let (mut look, mut fitness, mut measuring, mut soon) = (Look::default(), self.fitness(), true, 0);
+        let (mut look, mut fitness, mut measuring, mut soon) = (ReplicaSummary::default(), self.fitness(), true, 0);
         loop {
             let seen = look.changes;
-            look = Look::of(&self.store, look);
+            look = ReplicaSummary::of(&self.store, look);
             measuring |= look.changes != seen;
             let now = self.clock.now();
             if std::mem::replace(&mut fitness, self.fitness()) != fitness {
@@ -308,7 +309,13 @@ impl Heartbeat {
         (self.stopping.load(Ordering::Relaxed), self.store.disk_room())
     }
 
-    fn request(&self, now: Instant, due: &Due<'_>, replicas: &[ReplicaStatus], cpu_percent: u32) -> HeartbeatRequest {
+    fn request(
+        &self,
+        now: Instant,
+        due: &DueReport<'_>,
+        replicas: &[ReplicaStatus],
+        cpu_percent: u32,
+    ) -> HeartbeatRequest {
         let disk = (self.drivers.disk)();
         let status = StoreStatus {
             store: Some(wire::Store { synced_version: self.drivers.version.current().target, ..self.record.clone() }),
@@ -428,7 +435,7 @@ fn orphan(replica: &ReplicaStatus) -> Option<StaleReplica> {
 }
 
 /// Builds a replica's status for PD and for users.
-pub fn region_status(replica: &ReplicaStatus, sizes: &Sizes, load: &LoadMeter, now: Instant) -> RegionStatus {
+pub fn region_status(replica: &ReplicaStatus, sizes: &RegionSizes, load: &LoadMeter, now: Instant) -> RegionStatus {
     let view = &replica.view;
     let leads = view.role == Role::Leader;
     let size = if leads { sizes.of(view.region.id) } else { Default::default() };
@@ -489,7 +496,7 @@ mod tests {
         let now = Instant(Duration::from_millis(ms));
         // Derive the change counter from the replicas, so that the same input counts as unchanged.
         let changes = replicas.iter().map(|r| r.view.region.id.0 * 1_000 + r.applied.0).sum();
-        let look = Look { changes, replicas: replicas.to_vec() };
+        let look = ReplicaSummary { changes, replicas: replicas.to_vec() };
         let due = r.due(now, &look)?;
         let ids = due.regions.iter().map(|r| r.view.region.id.0).collect();
         let again = r.taken(now, pd_term, &due);

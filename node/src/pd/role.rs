@@ -38,7 +38,7 @@ pub const MAX_WAIT_MS: u64 = 10_000;
 
 /// The initial data of a PD, besides the state in region 1.
 #[derive(Clone, Debug)]
-pub struct Origin {
+pub struct PdBootstrap {
     /// The cluster.
     pub cluster: ClusterId,
     /// The founders, from the founding record.
@@ -56,7 +56,7 @@ pub struct Origin {
 
 /// This node's PD role, which is active while its store leads region 1.
 pub struct PdRole {
-    origin: Origin,
+    origin: PdBootstrap,
     store: StoreHandle,
     clock: Arc<dyn Clock>,
     /// The leadership of region 1. This store need not have a replica of it.
@@ -76,7 +76,7 @@ pub fn now(clock: &dyn Clock) -> ClockReading {
 
 impl PdRole {
     /// Creates the role for this node's store. It is inactive until [`PdRole::run`].
-    pub fn new(origin: Origin, store: StoreHandle, load: Arc<LoadMeter>, clock: Arc<dyn Clock>) -> Self {
+    pub fn new(origin: PdBootstrap, store: StoreHandle, load: Arc<LoadMeter>, clock: Arc<dyn Clock>) -> Self {
         let leadership = store.watch(PD_REGION);
         let (running, deadlocks, other_pd_seen) = Default::default();
         PdRole { origin, store, clock, leadership, running, deadlocks, load, other_pd_seen }

@@ -33,7 +33,7 @@ use raftstore::{
 };
 
 use crate::identity::Identity;
-pub use plan::{FORMAT, Wishes};
+pub use plan::{FORMAT, RecoveryOptions};
 
 /// Why a store could not be surveyed, or a plan not applied.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
@@ -57,7 +57,7 @@ fn refused<T>(why: impl Into<String>) -> Result<T, RecoveryError> {
 }
 
 /// The data directory of a stopped store, opened for a survey or a recovery.
-pub struct Stopped {
+pub struct StoppedStore {
     engine: Arc<dyn Engine>,
     log: Arc<dyn LogEngine>,
     identity: Identity,
@@ -65,12 +65,12 @@ pub struct Stopped {
     cluster: u64,
 }
 
-impl Stopped {
+impl StoppedStore {
     /// Opens the store of a data directory that no process is running on. Changes nothing.
-    pub fn look(engine: Arc<dyn Engine>, log: Arc<dyn LogEngine>) -> Result<Stopped, RecoveryError> {
+    pub fn look(engine: Arc<dyn Engine>, log: Arc<dyn LogEngine>) -> Result<StoppedStore, RecoveryError> {
         let Some(identity) = Identity::look(engine.clone())? else { return refused("the directory is empty") };
         match (identity.store, identity.cluster()) {
-            (Some(store), Some(cluster)) => Ok(Stopped { engine, log, identity, store, cluster: cluster.0 }),
+            (Some(store), Some(cluster)) => Ok(StoppedStore { engine, log, identity, store, cluster: cluster.0 }),
             _ => refused("the directory belongs to no cluster yet"),
         }
     }

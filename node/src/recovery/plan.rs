@@ -21,14 +21,14 @@ const CONF_VERS_SKIPPED: u64 = 100_000;
 const TERMS_SKIPPED: u64 = 100_000;
 
 /// A region's replicas on the surveyed stores.
-struct Known<'a> {
+struct KnownReplicas<'a> {
     /// The region according to the replica with the newest epoch.
     region: Region,
     replicas: Vec<(StoreId, &'a ReplicaRemains, Region)>,
 }
 
 /// The administrator's input to a plan, besides the surveys.
-pub struct Wishes<'a> {
+pub struct RecoveryOptions<'a> {
     /// Stores that never come back.
     pub lost: &'a [StoreId],
     /// The regions to leave unchanged, whatever their state.
@@ -38,7 +38,7 @@ pub struct Wishes<'a> {
 }
 
 /// Makes the plan, or says why there is none.
-pub fn make(surveys: &[RecoverySurvey], wishes: &Wishes<'_>) -> Result<RecoveryPlan, String> {
+pub fn make(surveys: &[RecoverySurvey], wishes: &RecoveryOptions<'_>) -> Result<RecoveryPlan, String> {
     let lost: BTreeSet<StoreId> = wishes.lost.iter().copied().collect();
     check_stores(surveys, &lost)?;
     let regions = by_region(surveys)?;
@@ -121,15 +121,16 @@ fn check_stores(surveys: &[RecoverySurvey], lost: &BTreeSet<StoreId>) -> Result<
     }
 }
 
-fn by_region(surveys: &[RecoverySurvey]) -> Result<BTreeMap<u64, Known<'_>>, String> {
-    let mut regions = BTreeMap::<u64, Known<'_>>::new();
+fn by_region(surveys: &[RecoverySurvey]) -> Result<BTreeMap<u64, KnownReplicas<'_>>, String> {
+    let mut regions = BTreeMap::<u64, KnownReplicas<'_>>::new();
     for survey in surveys {
         let store = StoreId(survey.store_id);
         for remains in &survey.replicas {
             let region = remains.region.clone().ok_or("a survey with a replica of no region")?;
             let region = Region::try_from(region).map_err(|e| format!("survey of store {}: {e}", store.0))?;
-            let known =
-                regions.entry(region.id.0).or_insert_with(|| Known { region: region.clone(), replicas: Vec::new() });
+            let known = regions
+                .entry(region.id.0)
+                .or_insert_with(|| KnownReplicas { region: region.clone(), replicas: Vec::new() });
             if (region.epoch.version, region.epoch.conf_ver) > (known.region.epoch.version, known.region.epoch.conf_ver)
             {
                 known.region = region.clone();
@@ -153,7 +154,7 @@ pub(super) fn has_quorum(region: &Region, lost: &BTreeSet<StoreId>) -> bool {
     enough(&incoming) && (!joint || enough(&outgoing))
 }
 
-fn rescue(known: &Known<'_>, lost: &BTreeSet<StoreId>) -> Result<Rescue, String> {
+fn rescue(known: &KnownReplicas<'_>, lost: &BTreeSet<StoreId>) -> Result<Rescue, String> {
     let id = known.region.id.0;
     let usable = |(store, remains, region): &&(StoreId, &ReplicaRemains, Region)| {
         !remains.taking_snapshot && !lost.contains(store) && region.peer_on(*store).is_some()
@@ -183,7 +184,7 @@ fn rescue(known: &Known<'_>, lost: &BTreeSet<StoreId>) -> Result<Rescue, String>
 
 /// Narrows a recovered region so that it overlaps no other. If its survivor has missed a split or merge, it retains
 /// only the keys that no newer region has.
-fn narrow(regions: &[&Known<'_>], rescue: &mut Rescue) -> Result<(), String> {
+fn narrow(regions: &[&KnownReplicas<'_>], rescue: &mut Rescue) -> Result<(), String> {
     let Some(region) = rescue.region.clone().and_then(|r| Region::try_from(r).ok()) else { return Ok(()) };
     let mut keeps = vec![region.range.clone()];
     for other in regions.iter().map(|k| &k.region).filter(|other| other.id != region.id) {

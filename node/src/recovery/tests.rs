@@ -117,7 +117,7 @@ impl Runner for Surveys {
                 let lost: Vec<_> = ids(args.take_key("lost").unwrap_or(""))?.into_iter().map(StoreId).collect();
                 let leave = ids(args.take_key("leave").unwrap_or(""))?;
                 let surveys: Vec<_> = self.0.values().cloned().collect();
-                let made = plan::make(&surveys, &Wishes { lost: &lost, leave: &leave, plan_id: 1 });
+                let made = plan::make(&surveys, &RecoveryOptions { lost: &lost, leave: &leave, plan_id: 1 });
                 made.map_or_else(|refusal| format!("refused: {refusal}"), |plan| show(&plan))
             }
             other => return Err(format!("unknown command {other}").into()),
@@ -143,14 +143,14 @@ fn founder(store: u64) -> (Arc<dyn Engine>, Arc<dyn LogEngine>) {
 #[test]
 fn a_plan_is_carried_out_once_and_only_where_it_was_made_for() {
     let (engine, log) = founder(1);
-    let stopped = || Stopped::look(engine.clone(), log.clone()).unwrap();
+    let stopped = || StoppedStore::look(engine.clone(), log.clone()).unwrap();
     let survey = stopped().survey().unwrap();
     assert_eq!((survey.known_stores.clone(), survey.replicas.len()), (vec![1, 2, 3], 2));
     let lost = [StoreId(2), StoreId(3)];
-    let plan = plan::make(&[survey], &Wishes { lost: &lost, leave: &[], plan_id: 5 }).unwrap();
+    let plan = plan::make(&[survey], &RecoveryOptions { lost: &lost, leave: &[], plan_id: 5 }).unwrap();
 
     let (other_engine, other_log) = founder(2);
-    let other = Stopped::look(other_engine, other_log).unwrap();
+    let other = StoppedStore::look(other_engine, other_log).unwrap();
     assert!(other.apply(&plan, 0).unwrap_err().to_string().contains("was not surveyed"));
 
     let done = stopped().apply(&plan, 9_000).unwrap();
@@ -164,7 +164,11 @@ fn a_plan_is_carried_out_once_and_only_where_it_was_made_for() {
 
     // A second plan finds nothing to recover, and a plan is refused if the store has run since its survey.
     let again = stopped().survey().unwrap();
-    assert!(plan::make(&[again], &Wishes { lost: &lost, leave: &[], plan_id: 6 }).unwrap_err().contains("nothing to"));
+    assert!(
+        plan::make(&[again], &RecoveryOptions { lost: &lost, leave: &[], plan_id: 6 })
+            .unwrap_err()
+            .contains("nothing to")
+    );
     Identity::open(engine.clone(), [1; 16]).unwrap();
     let late = RecoveryPlan { plan_id: 8, ..plan };
     assert!(stopped().apply(&late, 0).unwrap_err().to_string().contains("was started after"));
@@ -173,7 +177,7 @@ fn a_plan_is_carried_out_once_and_only_where_it_was_made_for() {
 #[test]
 fn an_empty_directory_is_no_store() {
     let engine: Arc<dyn Engine> = Arc::new(MemoryEngine::new());
-    let looked = Stopped::look(engine.clone(), Arc::new(MemoryLog::default()));
+    let looked = StoppedStore::look(engine.clone(), Arc::new(MemoryLog::default()));
     assert!(looked.err().unwrap().to_string().contains("empty"));
     assert!(Identity::look(engine).unwrap().is_none(), "looking leaves no trace");
 }

@@ -14,10 +14,10 @@
 //! verifies again. See `docs/operations.md`.
 //!
 //! - [`answer`]: a store's side of a comparison.
-//! - [`rounds`]: the background pass over all regions.
+//! - [`periodic`]: the background pass over all regions.
 
 pub mod answer;
-pub mod rounds;
+pub mod periodic;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -59,7 +59,7 @@ pub struct Verifier {
 }
 
 /// A store's answer: its hash, `None` if it has none yet, or the reason for a failure.
-type Said = Result<Option<ReplicaHash>, String>;
+type HashReply = Result<Option<ReplicaHash>, String>;
 
 impl Verifier {
     /// Starts to compare the replicas of a region, or continues the comparison that `request.mark` names.
@@ -70,7 +70,7 @@ impl Verifier {
             0 => self.begin(id).await?,
             mark => (mark, region_of(&self.find(id).await?)?),
         };
-        let mut said = BTreeMap::<StoreId, Said>::new();
+        let mut said = BTreeMap::<StoreId, HashReply>::new();
         loop {
             for peer in region.peers.clone() {
                 if !matches!(said.get(&peer.store), Some(Ok(Some(_)))) {
@@ -136,7 +136,7 @@ impl Verifier {
         self.rpc.verify(&address, request).await.map_err(|e| e.to_string())
     }
 
-    async fn ask(&self, store: StoreId, region: RegionId, mark: u64, levels: bool) -> Said {
+    async fn ask(&self, store: StoreId, region: RegionId, mark: u64, levels: bool) -> HashReply {
         let answer = self.call(store, self.request(region, mark, levels)).await?;
         match answer.refusal.is_empty() {
             true => Ok(answer.hash),
@@ -144,7 +144,7 @@ impl Verifier {
         }
     }
 
-    async fn judge(&self, mark: u64, region: &Region, said: BTreeMap<StoreId, Said>) -> VerifyRegionResponse {
+    async fn judge(&self, mark: u64, region: &Region, said: BTreeMap<StoreId, HashReply>) -> VerifyRegionResponse {
         let replicas = said.iter().map(|(store, said)| verdict(*store, said)).collect::<Vec<_>>();
         let ended = !said.values().any(|s| matches!(s, Ok(None)));
         let hashes: BTreeMap<_, _> = said.into_iter().filter_map(|(store, said)| Some((store, said.ok()??))).collect();
@@ -200,7 +200,7 @@ fn region_of(status: &RegionStatus) -> Result<Region, PdError> {
     Region::try_from(region).map_err(|e| PdError::Unavailable(format!("PD's answer: {e}")))
 }
 
-fn verdict(store: StoreId, said: &Said) -> ReplicaVerdict {
+fn verdict(store: StoreId, said: &HashReply) -> ReplicaVerdict {
     let (hash, trouble) = match said {
         Ok(Some(hash)) => (Some(hash), String::new()),
         Ok(None) => (None, "it has not applied the mark, or got past it by a snapshot or a restart".into()),

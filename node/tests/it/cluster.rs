@@ -74,7 +74,7 @@ async fn a_commit_with_a_spare_timestamp_follows_all_that_pd_has_issued() {
             let issued = hosts[pd].node.client().timestamp().await.expect("PD answers");
             assert!(txn.start_ts() != before && txn.start_ts() < issued);
             txn.put(key(100, row), Bytes::from_static(b"one")).expect("it is open");
-            let options = CommitOptions { floor: kv::Floor::StartTs, max_commit_ts: None };
+            let options = CommitOptions { floor: kv::CommitTsFloor::StartTs, max_commit_ts: None };
             assert!(txn.commit(options).await.expect("commits") > issued);
             true
         })

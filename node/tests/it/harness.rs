@@ -79,12 +79,12 @@ struct State {
 pub struct Net(Arc<RwLock<State>>);
 
 /// One node's connection to the network.
-struct Door {
+struct TestRpc {
     net: Net,
     from: String,
 }
 
-impl Door {
+impl TestRpc {
     /// Returns the node at an address, for a call. Never completes if that node hangs.
     async fn call(&self, to: &str) -> Result<Arc<Node>, CallError> {
         if self.net.0.read().hung.contains(to) {
@@ -105,7 +105,7 @@ impl Door {
 }
 
 #[async_trait]
-impl NodeRpc for Door {
+impl NodeRpc for TestRpc {
     async fn probe(&self, address: &str, request: ProbeRequest) -> Result<ProbeResponse, CallError> {
         Ok(self.call(address).await?.probe(&request))
     }
@@ -132,7 +132,7 @@ impl NodeRpc for Door {
     }
 }
 
-impl FrameSender for Door {
+impl FrameSender for TestRpc {
     fn send(&self, address: &str, frame: RaftFrame) {
         if let Ok(node) = self.reach(address) {
             // A refused frame is dropped; the node logs the reason itself.
@@ -178,7 +178,7 @@ impl Host {
         });
         let (engine, log) = (disk.engine.clone(), disk.log.clone());
         let threads = Arc::new(StoreThreads::new(engine, log, clock.clone(), probe.clone(), failed));
-        let door = Arc::new(Door { net: net.clone(), from: address.into() });
+        let door = Arc::new(TestRpc { net: net.clone(), from: address.into() });
         let uuid = *uuid(address, Arc::as_ptr(&disk.engine) as u64);
         let mut store = StoreConfig::new(StoreId(0), u64::from(uuid[1]));
         // Fail over five times faster than in production, to speed up the tests.

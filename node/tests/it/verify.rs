@@ -23,7 +23,7 @@ async fn verify(host: &Host, region_id: u64) -> VerifyRegionResponse {
 }
 
 /// The sum of one of the nodes' counts: PD may be on any of them.
-fn count(hosts: &[Host], of: fn(&node::verify::rounds::VerifyCounts) -> &AtomicU64) -> u64 {
+fn count(hosts: &[Host], of: fn(&node::verify::periodic::VerifyCounts) -> &AtomicU64) -> u64 {
     hosts.iter().map(|h| of(&h.node.verify_counts().expect("runs")).load(Ordering::Relaxed)).sum()
 }
 

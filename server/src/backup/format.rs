@@ -2,13 +2,13 @@
 //!
 //! ```text
 //!   manifests/ID.json     { "sha256": of the compact JSON of "manifest", "manifest": Manifest }     ID has 20 digits
-//!   files/SHA256.zst      one Zstandard frame with one sorted run (kv/src/run.rs), named by its checksum
+//!   files/SHA256.zst      one Zstandard frame with one sorted run (kv/src/sorted_run.rs), named by its checksum
 //! ```
 
 use std::io::Read;
 
 use anyhow::{Context, anyhow, ensure};
-use kv::Run;
+use kv::SortedRun;
 use proto::wire::BackupFile;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -124,7 +124,7 @@ impl FileEntry {
 }
 
 /// Compresses a sorted run into a backup file.
-pub fn pack(run: &Run) -> std::io::Result<BackupFile> {
+pub fn pack(run: &SortedRun) -> std::io::Result<BackupFile> {
     let mut compressor = zstd::bulk::Compressor::new(LEVEL)?;
     // The frame's checksum also protects the transfer between a node and the command.
     compressor.include_checksum(true)?;
@@ -136,11 +136,11 @@ pub fn pack(run: &Run) -> std::io::Result<BackupFile> {
 }
 
 /// Decompresses and parses a backup file.
-pub fn unpack(content: &[u8]) -> anyhow::Result<Run> {
+pub fn unpack(content: &[u8]) -> anyhow::Result<SortedRun> {
     let mut run = Vec::new();
     zstd::Decoder::with_buffer(content)?.take(RUN_BYTES_MAX).read_to_end(&mut run)?;
     ensure!((run.len() as u64) < RUN_BYTES_MAX, "a file of the backup is too large");
-    Run::parse(run.into()).map_err(|reason| anyhow!(reason))
+    SortedRun::parse(run.into()).map_err(|reason| anyhow!(reason))
 }
 
 #[cfg(test)]
@@ -149,7 +149,7 @@ mod tests {
 
     #[test]
     fn damage_and_newer_formats_are_noticed() {
-        let mut rows = kv::Rows::default();
+        let mut rows = kv::SortedRunBuilder::default();
         rows.push(b"key", b"value");
         let run = rows.sort().unwrap();
         let file = pack(&run).unwrap();

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use kv::Run;
+use kv::SortedRun;
 use platform::{clock::on_thread, stubs::backup_server::Backup};
 use proto::{
     Timestamp,
@@ -17,11 +17,11 @@ use tonic::{Request, Response, Status, async_trait};
 use super::services::{Answer, Services, done, sql_status};
 use crate::backup::format;
 
-async fn packed(run: Run) -> Result<Option<BackupFile>, Status> {
+async fn packed(run: SortedRun) -> Result<Option<BackupFile>, Status> {
     on_thread(move || format::pack(&run)).await.map(Some).map_err(|error| Status::internal(error.to_string()))
 }
 
-async fn unpacked(content: Bytes) -> Result<Run, Status> {
+async fn unpacked(content: Bytes) -> Result<SortedRun, Status> {
     on_thread(move || format::unpack(&content)).await.map_err(|error| Status::invalid_argument(error.to_string()))
 }
 

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::{BufMut, BytesMut};
 use columnar::{Engine, Limits, RowScan};
-use kv::local::Local;
+use kv::local::LocalKv;
 use server::pgwire::{DoorConfig, SqlDoor};
 use session::{Gateway, GatewayConfig};
 use tokio::{
@@ -42,7 +42,7 @@ impl Port {
     }
 
     pub async fn open_with(config: DoorConfig) -> Port {
-        let local = Local::start(&[], Some(Arc::new(RowScan::default())));
+        let local = LocalKv::start(&[], Some(Arc::new(RowScan::default())));
         let node = GatewayConfig {
             client: local.client,
             pd: local.pd,

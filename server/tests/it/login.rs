@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use kv::GatewayDoor;
+use kv::GatewayService;
 use proto::wire::{GatewayRequest, ListSessionsRequest, gateway_request::Body};
 
 use crate::{

@@ -19,7 +19,7 @@ use std::{
 use bytes::Bytes;
 use catalog::error::{SqlError, SqlResult, SqlState};
 use futures::{FutureExt, future::select};
-use kv::{CommitOptions, Floor, OnLocked, RowLock, RowLockMode, ScanOptions, Txn};
+use kv::{CommitOptions, CommitTsFloor, OnLocked, RowLock, RowLockMode, ScanOptions, Txn};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
@@ -153,7 +153,7 @@ impl Channels {
             let forgotten = async {
                 let txn = client.begin().await?;
                 (first..=last).try_for_each(|number| txn.delete(sent_key(number)))?;
-                txn.commit(CommitOptions { floor: Floor::StartTs, max_commit_ts: None }).await
+                txn.commit(CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None }).await
             };
             if let Err(error) = forgotten.await {
                 // The records stay behind. Listeners skip them, because they only read newer numbers.

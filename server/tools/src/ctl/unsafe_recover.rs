@@ -12,7 +12,7 @@ use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use clap::Subcommand;
 use kv::Clock;
-use node::recovery::{Stopped, Wishes, plan};
+use node::recovery::{RecoveryOptions, StoppedStore, plan};
 use platform::{clock::SystemClock, data_dir::DataDir};
 use prost::Message;
 use proto::{
@@ -94,7 +94,7 @@ pub(super) fn run(verb: &UnsafeRecoverVerb, output: Output) -> anyhow::Result<St
 
 /// The store of a stopped node, and the lock on its data directory.
 struct Opened {
-    store: Stopped,
+    store: StoppedStore,
     _lock: DataDir,
 }
 
@@ -105,7 +105,7 @@ fn open(path: &Path) -> anyhow::Result<Opened> {
         DataDir::open(path, &proto::wire::Build::current()).context("the node must be stopped, and of this release")?;
     let engine = Arc::new(RocksEngine::open(&lock.state(), RocksOptions::default())?);
     let log = Arc::new(FileLog::open(&lock.log())?);
-    let store = Stopped::look(engine, log).with_context(|| format!("in {}", path.display()))?;
+    let store = StoppedStore::look(engine, log).with_context(|| format!("in {}", path.display()))?;
     Ok(Opened { store, _lock: lock })
 }
 
@@ -127,7 +127,7 @@ fn make_plan(lost: &[u64], leave: &[u64], out: &Path, surveys: &[PathBuf], outpu
     let surveys =
         surveys.iter().map(|path| read::<RecoverySurvey>(path, SURVEY_HEAD)).collect::<Result<Vec<_>, _>>()?;
     let lost: Vec<_> = lost.iter().map(|id| StoreId(*id)).collect();
-    let wishes = Wishes { lost: &lost, leave, plan_id: Uuid::new_v4().as_u64_pair().0 };
+    let wishes = RecoveryOptions { lost: &lost, leave, plan_id: Uuid::new_v4().as_u64_pair().0 };
     let plan = plan::make(&surveys, &wishes).map_err(|refusal| anyhow::anyhow!(refusal))?;
     write(out, PLAN_HEAD, &plan)?;
     warn_of(&plan);

@@ -27,7 +27,7 @@ pub mod garbage;
 pub mod journal;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use kv::{Client, CommitOptions, Floor, OnLocked, RowLock, RowLockMode, Txn};
+use kv::{Client, CommitOptions, CommitTsFloor, OnLocked, RowLock, RowLockMode, Txn};
 use proto::{
     KeyRange, Timestamp,
     keyspace::{FIRST_USER_TABLE, SQL_KEYSPACE, index_prefix},
@@ -127,7 +127,7 @@ pub fn set_counter(txn: &Txn, id: u32, value: u64) -> SqlResult<()> {
 
 /// Commits an internal transaction, which belongs to no session and is not bounded by the catalog lease.
 pub async fn commit(txn: &Txn) -> Result<Timestamp, kv::Error> {
-    txn.commit(CommitOptions { floor: Floor::StartTs, max_commit_ts: None }).await
+    txn.commit(CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None }).await
 }
 
 /// Creates the counters of a new cluster. If several gateways race, one succeeds and the others find them present.

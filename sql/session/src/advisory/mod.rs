@@ -34,7 +34,7 @@ use futures::{
     FutureExt,
     future::{BoxFuture, Shared},
 };
-use kv::{CommitOptions, Floor, OnLocked, RowLock, RowLockMode, Twin, Txn};
+use kv::{CommitOptions, CommitTsFloor, OnLocked, PairedTxnId, RowLock, RowLockMode, Txn};
 use parking_lot::Mutex;
 
 use self::holders::{Held, Holder, MAX_HOLDERS, decode, encode};
@@ -65,8 +65,8 @@ pub struct Advisory {
 /// The start timestamps of the session's owner and of its SQL transaction, paired for deadlock detection.
 #[derive(Default)]
 struct Twins {
-    owner: Twin,
-    transaction: Twin,
+    owner: PairedTxnId,
+    transaction: PairedTxnId,
 }
 
 #[derive(Default)]
@@ -424,7 +424,7 @@ async fn write(txn: Txn, records: &[(Bytes, Vec<Holder>)]) -> SqlResult<bool> {
             false => txn.put(key.clone(), encode(holders))?,
         }
     }
-    match txn.commit(CommitOptions { floor: Floor::StartTs, max_commit_ts: None }).await {
+    match txn.commit(CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None }).await {
         Ok(_) => Ok(true),
         Err(error) if error.is_retryable() || matches!(error, kv::Error::CommitUnknown(_)) => Ok(false),
         Err(error) => Err(error.into()),

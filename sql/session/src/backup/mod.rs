@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use catalog::{CatalogSnapshot, descriptor::TEMPORARY, error::SqlResult, garbage, store};
-use kv::{Rows, Run, ScanOptions, Txn};
+use kv::{ScanOptions, SortedRun, SortedRunBuilder, Txn};
 use proto::{
     KeyRange, Timestamp,
     keyspace::{FIRST_USER_TABLE, NAMESPACES_KEYSPACE, SQL_KEYSPACE, keyspace_range, table_prefix, table_range},
@@ -41,7 +41,7 @@ pub struct Contents {
     /// An id greater than all row ids and namespace ids in the snapshot.
     pub next_id: u64,
     /// The system tables, and the names of the public KV service's namespaces.
-    pub catalog: Run,
+    pub catalog: SortedRun,
     /// The ranges of all other keys to back up, in key order.
     pub ranges: Vec<KeyRange>,
 }
@@ -115,7 +115,7 @@ impl Gateway {
         let (left_out, mut holes) = temporary(&catalog);
         let noted = garbage::notes(&txn).await?.into_iter().map(|note| note.garbage);
         holes.extend(noted.filter(|garbage| !garbage.is_published(&catalog)).map(garbage::Garbage::keys));
-        let mut rows = Rows::default();
+        let mut rows = SortedRunBuilder::default();
         catalog_rows(&txn)
             .await?
             .iter()
@@ -155,10 +155,10 @@ impl Gateway {
 
     /// Returns the first run of `range` at `ts`, and the start key of the next run. The same rows always give the same
     /// runs. Fails with 72000 if the snapshot is too old.
-    pub async fn export(&self, ts: Timestamp, range: KeyRange) -> SqlResult<(Run, Option<Bytes>)> {
+    pub async fn export(&self, ts: Timestamp, range: KeyRange) -> SqlResult<(SortedRun, Option<Bytes>)> {
         let txn = self.client().begin_at(ts);
         let mut scan = txn.scan(ScanOptions { range, page_bytes: PAGE_BYTES, ..Default::default() });
-        let mut rows = Rows::default();
+        let mut rows = SortedRunBuilder::default();
         while let Some(page) = scan.next_page().await? {
             for (key, value) in page.rows {
                 if rows.bytes() >= RUN_BYTES {

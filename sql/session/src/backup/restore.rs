@@ -9,7 +9,7 @@ use catalog::{
     role::LAST_SYSTEM_OID,
     store::{self, CATALOG_VERSION, NEXT_ID, RESTORED, RESTORING, counter, set_counter},
 };
-use kv::{CommitOptions, Floor, Run, Txn};
+use kv::{CommitOptions, CommitTsFloor, SortedRun, Txn};
 use proto::{
     Timestamp,
     keyspace::{FIRST_USER_TABLE, NAMESPACES_KEYSPACE, keyspace_range},
@@ -90,7 +90,7 @@ impl Gateway {
     }
 
     /// Loads one run of rows. 55000 outside of that backup's restore.
-    pub async fn restore_run(&self, backup: Timestamp, run: Run) -> SqlResult<()> {
+    pub async fn restore_run(&self, backup: Timestamp, run: SortedRun) -> SqlResult<()> {
         let (Some(first), Some(last)) = (run.first_key(), run.last_key()) else { return Ok(()) };
         if !data_ranges().iter().any(|range| range.contains(first) && range.contains(last)) {
             return Err(misplaced());
@@ -105,7 +105,7 @@ impl Gateway {
     }
 
     /// Replaces the catalog, roles and login rules included, and publishes it.
-    pub async fn finish_restore(&self, backup: Timestamp, catalog: &Run) -> SqlResult<()> {
+    pub async fn finish_restore(&self, backup: Timestamp, catalog: &SortedRun) -> SqlResult<()> {
         let txn = self.client().begin().await?;
         let mut version = store::version(&txn).await?;
         match stage(&txn, backup).await? {
@@ -126,7 +126,7 @@ impl Gateway {
         version = version.max(store::load(&txn).await?.version) + 1;
         set_counter(&txn, CATALOG_VERSION, version)?;
         set_counter(&txn, RESTORED, backup.0)?;
-        txn.commit(CommitOptions { floor: Floor::Pd, max_commit_ts: None }).await?;
+        txn.commit(CommitOptions { floor: CommitTsFloor::Pd, max_commit_ts: None }).await?;
         self.publish(version.into()).await?;
         self.upgrade_definitions().await
     }

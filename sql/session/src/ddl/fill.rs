@@ -17,7 +17,7 @@ use catalog::{
     garbage::Garbage,
     types::Datum,
 };
-use kv::{CommitOptions, Floor, Rows, Scan, ScanOptions, Txn};
+use kv::{CommitOptions, CommitTsFloor, Scan, ScanOptions, SortedRunBuilder, Txn};
 use proto::{KeyRange, Timestamp};
 use table::{
     codec::{Entry, IndexCodec, TableCodec, row::Stored},
@@ -84,7 +84,7 @@ pub async fn load_at(
 ) -> SqlResult<bool> {
     let mut runs = Vec::new();
     for txn in [reader, older] {
-        let (mut reading, mut entries) = (Reading::new(table, index.clone(), txn), Rows::default());
+        let (mut reading, mut entries) = (Reading::new(table, index.clone(), txn), SortedRunBuilder::default());
         while let Some(more) = reading.next(transaction).await? {
             more.iter().for_each(|entry| entries.push(&entry.key, &entry.value));
             if entries.bytes() >= CHUNK_BYTES {
@@ -208,7 +208,7 @@ async fn fill_batch(
             other => other?,
         }
     }
-    match txn.commit(CommitOptions { floor: Floor::StartTs, max_commit_ts: None }).await {
+    match txn.commit(CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None }).await {
         Ok(_) => Ok(last),
         // The entry was just written or is locked, possibly by the row's own writer. The retry will find out.
         Err(kv::Error::AlreadyExists { .. } | kv::Error::CommitUnknown(_) | kv::Error::RowLocked { .. }) => {

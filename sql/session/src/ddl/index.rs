@@ -28,7 +28,7 @@ use catalog::{
     store,
 };
 use futures::FutureExt;
-use kv::{CommitOptions, Floor};
+use kv::{CommitOptions, CommitTsFloor};
 use pg::ddl::{CreateIndex, IndexKey, KeyClause};
 
 use super::{Pending, constraint::DdlTransaction, fill, foreign_key, special_index, validate};
@@ -425,7 +425,7 @@ pub(super) async fn change(
         let changes = Changes { put: vec![Arc::clone(&new)], expected, ..Default::default() };
         let changed = match gateway.write_catalog(&txn, &changes, None).await {
             Ok(version) => {
-                let options = CommitOptions { floor: Floor::StartTs, max_commit_ts: None };
+                let options = CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None };
                 txn.commit(options).await.map(|_| version).map_err(SqlError::from)
             }
             Err(error) => Err(error),

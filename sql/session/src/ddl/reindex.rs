@@ -15,7 +15,7 @@ use catalog::{
     TableDescriptor,
     error::{SqlError, SqlResult},
 };
-use kv::{CommitOptions, Floor, RowLockMode, Txn};
+use kv::{CommitOptions, CommitTsFloor, RowLockMode, Txn};
 use proto::KeyRange;
 
 use super::index::{change, not_created, set_state};
@@ -175,7 +175,7 @@ impl Rebuild<'_> {
         let values = txn.get_many(keys).await?;
         let batch = Vec::from_iter(keys.iter().zip(values).filter_map(|(key, value)| Some((key.clone(), value?))));
         write(&txn, None, self.differences(&txn, batch).await?.1).await?;
-        match txn.commit(CommitOptions { floor: Floor::StartTs, max_commit_ts: None }).await {
+        match txn.commit(CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None }).await {
             Ok(_) => Ok(()),
             Err(kv::Error::CommitUnknown(_) | kv::Error::RowLocked { .. }) => {
                 Err(SqlError::serialization("An index entry was written at the same time."))

@@ -21,7 +21,7 @@ use catalog::{
     error::{SqlError, SqlResult},
     garbage, store,
 };
-use kv::{CommitOptions, Floor, ScanOptions, Txn};
+use kv::{CommitOptions, CommitTsFloor, ScanOptions, Txn};
 use proto::keyspace::{SQL_KEYSPACE, index_prefix, split_prefix};
 
 use super::Pending;
@@ -103,7 +103,7 @@ async fn copy(gateway: &Gateway, snapshot: &Txn, way: Move) -> SqlResult<()> {
             let key = moved(&key, way).ok_or_else(|| SqlError::internal("a scan gave a key of another table"))?;
             txn.put(key, value)?;
         }
-        txn.commit(CommitOptions { floor: Floor::StartTs, max_commit_ts: None }).await?;
+        txn.commit(CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None }).await?;
     }
     Ok(())
 }

@@ -405,7 +405,7 @@ fn starting_up() -> SqlError {
 }
 
 #[async_trait]
-impl kv::GatewayDoor for Gateway {
+impl kv::GatewayService for Gateway {
     async fn call(&self, request: GatewayRequest) -> GatewayResponse {
         match request.body {
             Some(Body::ListSessions(_)) => {

@@ -6,7 +6,7 @@ use catalog::{
     types::{FormatSettings, values},
 };
 use futures::future::BoxFuture;
-use kv::{CommitOptions, Floor};
+use kv::{CommitOptions, CommitTsFloor};
 
 use crate::gateway::Gateway;
 
@@ -47,7 +47,7 @@ impl Gateway {
             return Ok(());
         }
         let version = self.write_catalog(&txn, &changes.stored(database), None).await?;
-        txn.commit(CommitOptions { floor: Floor::Pd, max_commit_ts: None }).await?;
+        txn.commit(CommitOptions { floor: CommitTsFloor::Pd, max_commit_ts: None }).await?;
         self.publish(version).await
     }
 }

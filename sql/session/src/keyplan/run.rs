@@ -8,7 +8,7 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::{Datum, FormatSettings},
 };
-use kv::{LockedRow, OnLocked, RowFate, RowLockMode, Scan, ScanOptions, Txn};
+use kv::{LockedRow, OnLocked, RowLockMode, RowStatus, Scan, ScanOptions, Txn};
 use table::{
     codec::{KeyForm, TableCodec, row::Stored},
     constraint::RowChange,
@@ -504,13 +504,13 @@ where
     let (mut rows, mut unwanted) = (Vec::<(Bytes, _)>::with_capacity(keys.len()), Vec::new());
     for (asked, mut locked) in lock(keys).await? {
         let mut key = asked.clone();
-        if let Some(locking) = work.locking.as_ref().filter(|_| locked.fate != RowFate::Same) {
+        if let Some(locking) = work.locking.as_ref().filter(|_| locked.fate != RowStatus::Same) {
             // The awaited row has moved or is deleted, so another row may be under its key by now.
             unwanted.extend(locked.value.is_some().then(|| asked.clone()));
             let request = locking.request(mode, on_locked);
             let followed = Box::pin(txn.follow_row(key, locked, &request)).await;
             (key, locked) = followed.map_err(|error| lock_error(&target.table, error))?;
-            if locked.fate == RowFate::Untraceable {
+            if locked.fate == RowStatus::Untraceable {
                 return Err(moved_away());
             }
         }

@@ -17,7 +17,7 @@ use futures::{
     FutureExt,
     future::{BoxFuture, select},
 };
-use kv::{CommitOptions, DetachedRows, Floor, LockRelease, Txn};
+use kv::{CommitOptions, CommitTsFloor, DetachedRows, LockRelease, Txn};
 use parking_lot::Mutex;
 use proto::Timestamp;
 use table::{
@@ -336,7 +336,7 @@ impl Session {
                 Box::pin(gateway.note_garbage(garbage::Garbage::Storage(storage_id))).await?;
             }
         }
-        let options = CommitOptions { floor: Floor::StartTs, max_commit_ts: None };
+        let options = CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None };
         match Box::pin(filling.commit(options)).await {
             Ok(_) => Ok(()),
             Err(error) => Err(self.explain(error)),
@@ -498,7 +498,7 @@ impl Session {
         let is_filled = |id: &u32| self.gateway.garbage().unpublished.contains(&garbage::Garbage::Storage(*id));
         let rests_on_rows =
             pending.is_some_and(|own| !own.changes.expected.is_empty() || own.unpublished.iter().any(is_filled));
-        let floor = if explicit || rests_on_rows { Floor::Pd } else { Floor::StartTs };
+        let floor = if explicit || rests_on_rows { CommitTsFloor::Pd } else { CommitTsFloor::StartTs };
         let max_commit_ts =
             (!self.gateway.plant().has(Planted::CommitPastLease)).then(|| self.catalog.bound(&self.transaction.fence));
         match txn.commit(CommitOptions { floor, max_commit_ts }).await {

@@ -54,7 +54,7 @@ use catalog::{
     table_locks::{self, Mode, Modes, SessionId, record::Holder},
 };
 use futures::future::{BoxFuture, Shared};
-use kv::{CommitOptions, Floor, Instant, OnLocked, RowLock, RowLockMode, Txn};
+use kv::{CommitOptions, CommitTsFloor, Instant, OnLocked, RowLock, RowLockMode, Txn};
 use parking_lot::Mutex;
 
 use crate::config::GatewayConfig;
@@ -189,7 +189,7 @@ pub(crate) fn not_available(table: &str) -> SqlError {
 /// Commits a table's holder record. Returns `false` on a write conflict or an unknown outcome; the caller then retries.
 async fn write(txn: Txn, table: u32, holders: &[Holder]) -> SqlResult<bool> {
     table_locks::put(&txn, table, holders)?;
-    match txn.commit(CommitOptions { floor: Floor::StartTs, max_commit_ts: None }).await {
+    match txn.commit(CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None }).await {
         Ok(_) => Ok(true),
         Err(error) if error.is_retryable() || matches!(error, kv::Error::CommitUnknown(_)) => Ok(false),
         Err(error) => Err(error.into()),

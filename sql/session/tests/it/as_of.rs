@@ -140,7 +140,7 @@ async fn a_transaction_that_is_too_old_is_told_so() {
 }
 
 /// Repeats a query until its only value is `wanted`.
-async fn becomes(local: &kv::local::Local, session: &mut LocalSession, sql: &str, wanted: &str) {
+async fn becomes(local: &kv::local::LocalKv, session: &mut LocalSession, sql: &str, wanted: &str) {
     let deadline = local.clock.now() + Duration::from_secs(30);
     loop {
         let found = rows(session, sql).await.unwrap();

@@ -40,7 +40,7 @@ async fn pairs(txn: &kv::Txn, range: proto::KeyRange) -> BTreeMap<Bytes, Bytes> 
 }
 
 /// Describes the first mismatch between an index and its table, if there is one.
-async fn disagreement(local: &kv::local::Local) -> Option<String> {
+async fn disagreement(local: &kv::local::LocalKv) -> Option<String> {
     let txn = local.client.begin().await.expect("a snapshot");
     let catalog = store::load(&txn).await.expect("the catalog");
     for table in catalog.tables() {
@@ -225,7 +225,7 @@ async fn an_index_is_built_under_writers() {
 const GARBAGE_MAX: Duration = Duration::from_secs(60);
 
 /// Counts the committed entries of all secondary indexes of a table's storage.
-async fn entries(local: &kv::local::Local, storage_id: u32) -> usize {
+async fn entries(local: &kv::local::LocalKv, storage_id: u32) -> usize {
     let range = proto::KeyRange::new(
         proto::keyspace::index_prefix(proto::keyspace::SQL_KEYSPACE, storage_id, 1),
         proto::keyspace::table_range(proto::keyspace::SQL_KEYSPACE, storage_id).end,

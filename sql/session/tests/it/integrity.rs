@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use bytes::Bytes;
-use kv::{Txn, local::Local};
+use kv::{Txn, local::LocalKv};
 use session::{
     LocalSession, SqlState,
     catalog::{TableDescriptor, changes::Changes, store},
@@ -26,7 +26,7 @@ const SCHEMA: &str = "CREATE TABLE parent (id int PRIMARY KEY); INSERT INTO pare
 const INDEXES: [&str; 5] = ["later", "one", "partial", "t_n_idx", "terms"];
 
 struct Database {
-    local: Local,
+    local: LocalKv,
     session: LocalSession,
     other: LocalSession,
 }

@@ -36,7 +36,7 @@ fn spilling_script(path: &std::path::Path) {
     }
 }
 
-fn run(path: &std::path::Path, local: fn() -> kv::local::Local) {
+fn run(path: &std::path::Path, local: fn() -> kv::local::LocalKv) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let mut sessions = Sessions::start(&runtime, local);
     goldenscript::run(&mut sessions, path).expect("the script runs");
@@ -47,7 +47,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 
 struct Sessions<'a> {
     runtime: &'a tokio::runtime::Runtime,
-    local: kv::local::Local,
+    local: kv::local::LocalKv,
     gateway: Arc<Gateway>,
     sessions: BTreeMap<u32, Slot>,
 }
@@ -59,7 +59,7 @@ enum Slot {
 }
 
 impl<'a> Sessions<'a> {
-    fn start(runtime: &'a tokio::runtime::Runtime, local: fn() -> kv::local::Local) -> Self {
+    fn start(runtime: &'a tokio::runtime::Runtime, local: fn() -> kv::local::LocalKv) -> Self {
         let local = runtime.block_on(async { local() });
         let gateway = runtime.block_on(support::gateway(&local));
         Sessions { runtime, local, gateway, sessions: BTreeMap::new() }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use kv::{Pd, local::Local};
+use kv::{Pd, local::LocalKv};
 use session::{
     Gateway, SqlState,
     catalog::{CatalogSnapshot, ObjectDescriptor, TableDescriptor, changes::Changes, store},
@@ -19,12 +19,12 @@ const OBJECTS: [(&str, &str); 4] = [
     ("first", "CREATE FUNCTION first() RETURNS text RETURN (SELECT label(min(n)) FROM t)"),
 ];
 
-async fn load(local: &Local) -> CatalogSnapshot {
+async fn load(local: &LocalKv) -> CatalogSnapshot {
     store::load(&local.client.begin().await.expect("a transaction")).await.expect("the catalog")
 }
 
 /// Creates the schema, and replaces its records by unbound ones. The view `broken` then names a missing table.
-async fn write_old_catalog(local: &Local, gateway: &Arc<Gateway>) {
+async fn write_old_catalog(local: &LocalKv, gateway: &Arc<Gateway>) {
     let mut session = connect(gateway);
     let table = ["CREATE SCHEMA app", "SET search_path = app", "CREATE TABLE t (n int, s text CHECK (true))"];
     for statement in table.into_iter().chain(OBJECTS.map(|(_, text)| text)) {

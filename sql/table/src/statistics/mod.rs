@@ -33,7 +33,7 @@ use catalog::{
     types::{ColumnType, Datum, values},
 };
 use futures::FutureExt;
-use kv::{Client, Clock, Instant, Job, JobKind, Rows, Run, ScanOptions};
+use kv::{Client, Clock, Instant, Job, JobKind, ScanOptions, SortedRun, SortedRunBuilder};
 use lru::LruCache;
 use parking_lot::Mutex;
 use pg::Value;
@@ -83,7 +83,7 @@ pub struct TableStatistics {
     /// The row count, size and column estimates.
     pub summary: Summary,
     /// A uniform random sample of the stored rows.
-    pub sample: Run,
+    pub sample: SortedRun,
     /// The number of rows in the sample.
     pub drawn: usize,
     /// Ascending keys that cut the table into parts with the same number of rows, for parallel scans.
@@ -98,7 +98,7 @@ pub struct TableStatistics {
 pub type SampleColumn = Arc<[Value]>;
 
 impl TableStatistics {
-    fn new(summary: Summary, sample: Run) -> Self {
+    fn new(summary: Summary, sample: SortedRun) -> Self {
         let (parts, drawn) = ((summary.rows / PART_ROWS).clamp(1, PARTS) as usize, sample.rows().count());
         let borders = sample.rows().step_by(drawn.div_ceil(parts).max(1)).skip(1);
         let borders = borders.map(|(key, _)| Bytes::copy_from_slice(key)).collect();
@@ -132,7 +132,7 @@ impl TableStatistics {
         let Some(before) = before else {
             return Some(Self::new(
                 Summary { rows, automatic: true, ..Summary::default() },
-                Rows::default().sort().ok()?,
+                SortedRunBuilder::default().sort().ok()?,
             ));
         };
         let mut summary = Summary { rows, ..before.summary.clone() };
@@ -143,7 +143,7 @@ impl TableStatistics {
         {
             column.distinct *= factor;
         }
-        Some(Self::new(summary, Run::parse(before.sample.bytes().clone()).ok()?))
+        Some(Self::new(summary, SortedRun::parse(before.sample.bytes().clone()).ok()?))
     }
 }
 
@@ -191,7 +191,10 @@ pub async fn read(client: &Client, storage_id: u32) -> SqlResult<Option<TableSta
         .get_many(&[statistics_key(SUMMARIES, storage_id), statistics_key(SAMPLES, storage_id)])
         .await?;
     let [Some(summary), Some(sample)] = &values[..] else { return Ok(None) };
-    Ok(Some(TableStatistics::new(record::record_of(summary)?, Run::parse(sample.clone()).map_err(store::corrupt)?)))
+    Ok(Some(TableStatistics::new(
+        record::record_of(summary)?,
+        SortedRun::parse(sample.clone()).map_err(store::corrupt)?,
+    )))
 }
 
 /// The summaries of all analysed tables, by storage id.

@@ -9,7 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use catalog::{TableDescriptor, error::SqlResult};
-use kv::{Rows, Run};
+use kv::{SortedRun, SortedRunBuilder};
 use prost::Message;
 
 use crate::codec::{TableCodec, table::alone};
@@ -94,7 +94,7 @@ impl Sampler {
         }
     }
 
-    pub(super) fn finish(mut self, table: &TableDescriptor) -> SqlResult<(Summary, Run)> {
+    pub(super) fn finish(mut self, table: &TableDescriptor) -> SqlResult<(Summary, SortedRun)> {
         /// Bytes of an encoded single value that are not payload: the row format's version and the field's tag.
         const FRAME_BYTES: usize = 2;
         let codec = TableCodec::new(table);
@@ -121,7 +121,7 @@ impl Sampler {
             self.summary.columns.insert(column.id, summary);
         }
         self.thin_out(STORED_ROWS, STORED_BYTES);
-        let mut rows = Rows::default();
+        let mut rows = SortedRunBuilder::default();
         self.drawn.iter().for_each(|(_, key, value)| rows.push(key, value));
         Ok((self.summary, rows.sort()?))
     }

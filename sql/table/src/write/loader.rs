@@ -14,7 +14,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use catalog::error::{SqlError, SqlResult};
 use futures::future::BoxFuture;
-use kv::{Client, Rows, Run};
+use kv::{Client, SortedRun, SortedRunBuilder};
 
 use super::Target;
 use crate::spill::{SpillFile, SpillSpace};
@@ -32,7 +32,7 @@ pub struct Loader {
     space: SpillSpace,
     distinct: bool,
     chunk_bytes: usize,
-    chunk: Rows,
+    chunk: SortedRunBuilder,
     /// The last key pushed, or `None` once a key has arrived out of order.
     last_key: Option<Vec<u8>>,
     runs: Option<Runs>,
@@ -52,7 +52,7 @@ impl Loader {
     /// Creates a loader. With `distinct`, a key must also not exist from an earlier load. The loader holds up to four
     /// times `chunk_bytes` in memory.
     pub fn new(client: Client, target: Arc<Target>, space: SpillSpace, distinct: bool, chunk_bytes: usize) -> Self {
-        let (chunk, last_key) = (Rows::default(), Some(Vec::new()));
+        let (chunk, last_key) = (SortedRunBuilder::default(), Some(Vec::new()));
         Loader { client, target, space, distinct, chunk_bytes, chunk, last_key, runs: None, loading: None }
     }
 
@@ -96,7 +96,7 @@ impl Loader {
         }
         let chunk = std::mem::take(&mut self.chunk);
         self.load(chunk).await?;
-        self.load(Rows::default()).await
+        self.load(SortedRunBuilder::default()).await
     }
 
     async fn load_runs(&mut self) -> SqlResult<()> {
@@ -109,7 +109,7 @@ impl Loader {
     }
 
     /// Waits for the load under way, and starts the next one unless `chunk` is empty.
-    async fn load(&mut self, chunk: Rows) -> SqlResult<()> {
+    async fn load(&mut self, chunk: SortedRunBuilder) -> SqlResult<()> {
         if let Some(loading) = self.loading.take() {
             loading.await.map_err(|error| refusal(&self.target, error))?;
         }
@@ -138,7 +138,7 @@ impl Runs {
         Ok(Runs { file: space.file()?, pieces: Vec::new(), merge_bytes: 0 })
     }
 
-    fn add(&mut self, mut run: Run, piece_bytes: usize) -> SqlResult<()> {
+    fn add(&mut self, mut run: SortedRun, piece_bytes: usize) -> SqlResult<()> {
         self.file.append(run.bytes())?;
         let mut largest = 0;
         while let Some(first_key) = run.first_key().map(Bytes::copy_from_slice) {
@@ -153,7 +153,7 @@ impl Runs {
 
     fn merge(mut self) -> Merge {
         self.pieces.sort_unstable_by(|a, b| b.first_key.cmp(&a.first_key));
-        Merge { file: self.file, unread: self.pieces, held: Rows::default() }
+        Merge { file: self.file, unread: self.pieces, held: SortedRunBuilder::default() }
     }
 }
 
@@ -163,12 +163,16 @@ struct Merge {
     /// The unread pieces, sorted by descending first key.
     unread: Vec<Piece>,
     /// Rows that were read but must wait, because an unread piece may have smaller keys.
-    held: Rows,
+    held: SortedRunBuilder,
 }
 
 impl Merge {
     /// The next chunk, which may be empty; `None` at the end.
-    fn next(&mut self, chunk_bytes: usize, refusal: impl Fn(kv::Error) -> SqlError) -> SqlResult<Option<Rows>> {
+    fn next(
+        &mut self,
+        chunk_bytes: usize,
+        refusal: impl Fn(kv::Error) -> SqlError,
+    ) -> SqlResult<Option<SortedRunBuilder>> {
         if self.unread.is_empty() {
             return Ok(None);
         }
@@ -176,7 +180,7 @@ impl Merge {
         while let Some(piece) = self.unread.pop() {
             let mut packed = vec![0; piece.bytes];
             self.file.read_at(piece.offset, &mut packed)?;
-            Run::parse(packed.into())
+            SortedRun::parse(packed.into())
                 .map_err(SqlError::internal)?
                 .rows()
                 .for_each(|(key, value)| rows.push(key, value));
@@ -184,7 +188,7 @@ impl Merge {
                 break;
             }
         }
-        let mut chunk = Rows::default();
+        let mut chunk = SortedRunBuilder::default();
         for (key, value) in rows.sort().map_err(refusal)?.rows() {
             let is_held = self.unread.last().is_some_and(|next| *key >= *next.first_key);
             if is_held { &mut self.held } else { &mut chunk }.push(key, value);
@@ -207,7 +211,7 @@ mod tests {
     fn merged(runs: &[BTreeSet<u16>], piece_bytes: usize, chunk_bytes: usize) -> SqlResult<Vec<u16>> {
         let mut file = Runs::new(&SpillSpace::in_memory(0))?;
         for run in runs {
-            let mut rows = Rows::default();
+            let mut rows = SortedRunBuilder::default();
             run.iter().for_each(|key| rows.push(&key.to_be_bytes(), &key.to_le_bytes()));
             file.add(rows.sort()?, piece_bytes)?;
         }

@@ -16,7 +16,7 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::Datum,
 };
-use kv::{LockedRow, OnLocked, OwnChange, RowFate, RowLock, RowLockMode, Txn};
+use kv::{LockedRow, OnLocked, OwnChange, RowLock, RowLockMode, RowStatus, Txn};
 use proto::Timestamp;
 
 use crate::codec::TableCodec;
@@ -181,7 +181,7 @@ impl RowLocking {
         if let Some(version) = known_version(txn.read_ts().await?, &row) {
             return Ok(version);
         }
-        if lock.mode == RowLockMode::KeyShare && row.fate == RowFate::Same {
+        if lock.mode == RowLockMode::KeyShare && row.fate == RowStatus::Same {
             ignore_non_key_updates(txn, table, std::slice::from_ref(key), std::slice::from_mut(&mut row)).await?;
             if row.commit_ts == Timestamp::ZERO {
                 return Ok(RowVersion::Unchanged);
@@ -204,7 +204,7 @@ impl RowLocking {
         }
         let (key, row) = txn.follow_row(key.clone(), row, lock).await.map_err(|error| lock_error(table, error))?;
         Ok(match row.value {
-            _ if row.fate == RowFate::Untraceable => return Err(moved_away()),
+            _ if row.fate == RowStatus::Untraceable => return Err(moved_away()),
             _ if row.own_change != OwnChange::None => RowVersion::SelfModified(row.own_change),
             Some(value) if !row.skipped => RowVersion::Updated(key, value),
             _ => RowVersion::Absent,
@@ -278,7 +278,7 @@ impl RowLocking {
 pub fn known_version(snapshot: Timestamp, row: &LockedRow) -> Option<RowVersion> {
     match row {
         LockedRow { skipped: true, .. } => Some(RowVersion::Absent),
-        _ if row.fate != RowFate::Same => None,
+        _ if row.fate != RowStatus::Same => None,
         _ if row.own_change != OwnChange::None => Some(RowVersion::SelfModified(row.own_change)),
         _ if row.commit_ts > snapshot => None,
         LockedRow { value: None, .. } => Some(RowVersion::Absent),
@@ -292,7 +292,7 @@ pub fn lock_error(table: &TableDescriptor, error: kv::Error) -> SqlError {
     SqlError::new(SqlState::LOCK_NOT_AVAILABLE, format!("could not obtain lock on row in relation \"{}\"", table.name))
 }
 
-/// Returns error 40001 for a row that is [`RowFate::Untraceable`]: it has moved to another partition.
+/// Returns error 40001 for a row that is [`RowStatus::Untraceable`]: it has moved to another partition.
 pub fn moved_away() -> SqlError {
     let message = "tuple to be locked was already moved to another partition due to concurrent update";
     SqlError::new(SqlState::SERIALIZATION_FAILURE, message)

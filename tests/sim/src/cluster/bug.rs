@@ -27,11 +27,11 @@ impl Bug {
             _ => raftstore::Planted::Nothing,
         }
     }
-    pub(super) fn of_kv(self) -> kv::planted::Plant {
+    pub(super) fn of_kv(self) -> kv::planted::PlantedSlot {
         match self {
             #[cfg(feature = "planted-bugs")]
-            Bug::Kv(bug) => kv::planted::Plant::of(bug),
-            _ => kv::planted::Plant::default(),
+            Bug::Kv(bug) => kv::planted::PlantedSlot::of(bug),
+            _ => kv::planted::PlantedSlot::default(),
         }
     }
     pub(super) fn of_pd(self) -> Option<pd::Planted> {

@@ -18,7 +18,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use history::{FORMAT, Header, History, Level, Operation, Outcome, Promise, Transaction};
-use kv::{Client, CommitOptions, Error, Floor, OnLocked, RowLock, RowLockMode, ScanOptions, Txn};
+use kv::{Client, CommitOptions, CommitTsFloor, Error, OnLocked, RowLock, RowLockMode, ScanOptions, Txn};
 use parking_lot::Mutex;
 use proto::{KeyRange, keyspace};
 use rand::Rng;
@@ -139,7 +139,7 @@ impl Append {
                 seat.world.sleep(seat.owner, thought).await;
             }
         }
-        let result = self.end(&txn, seat, (session, invoked_ns), operations, Floor::Pd).await;
+        let result = self.end(&txn, seat, (session, invoked_ns), operations, CommitTsFloor::Pd).await;
         if read_only && let Err(error) = &result {
             seat.world.fail(format!("a transaction that only reads was refused: {error}"));
         }
@@ -152,7 +152,7 @@ impl Append {
         seat: &Seat,
         (session, invoked_ns): (u64, u64),
         operations: Vec<Operation>,
-        floor: Floor,
+        floor: CommitTsFloor,
     ) -> Result<(), Error> {
         let at = {
             let mut notes = self.notes.lock();
@@ -162,7 +162,7 @@ impl Append {
             notes.transactions.len() - 1
         };
         // A serializable transaction may be reordered to an earlier timestamp, so it is exempt from this check.
-        let follows = floor == Floor::Pd && txn.write_count() > 0 && !txn.is_serializable();
+        let follows = floor == CommitTsFloor::Pd && txn.write_count() > 0 && !txn.is_serializable();
         let acknowledged = self.notes.lock().newest_commit;
         let result = txn.commit(CommitOptions { floor, ..CommitOptions::default() }).await;
         if let Some(commit_ts) = result.as_ref().ok().filter(|commit_ts| follows && **commit_ts < acknowledged) {
@@ -199,7 +199,7 @@ impl Append {
                 true => self.read(&txn, list, false, &mut operations).await?,
             }
             // An autocommit statement knows no timestamp later than its own start.
-            self.end(&txn, seat, begun, operations, Floor::StartTs).await?;
+            self.end(&txn, seat, begun, operations, CommitTsFloor::StartTs).await?;
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use std::{ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use kv::{CommitOptions, Error, Rows, ScanChunk, ScanOptions, ScanSink, StoreScan, Txn};
+use kv::{CommitOptions, Error, ScanChunk, ScanOptions, ScanSink, SortedRunBuilder, StoreScan, Txn};
 use parking_lot::Mutex;
 use prost::Message;
 use proto::{
@@ -233,7 +233,7 @@ impl Blocks {
         };
         // Scan first, to create an empty column block that the load must invalidate.
         scan(&client.begin().await?, &numbers, Some(WHOLE_ROWS)).await?;
-        let mut rows = Rows::default();
+        let mut rows = SortedRunBuilder::default();
         numbers.clone().rev().for_each(|number| rows.push(&key(number), b"loaded"));
         match client.load_in_background(rows, true).await {
             Err(Error::AlreadyExists { .. }) => {

@@ -9,37 +9,37 @@ use columnar::{Engine, Limits, RowScan};
 use session::{Gateway, GatewayConfig, LocalSession, SqlResult, Startup, Step, types::Datum};
 
 /// Starts a local kv layer with region boundaries at the first three user tables.
-pub fn local() -> kv::local::Local {
+pub fn local() -> kv::local::LocalKv {
     local_with(kv::ClientConfig::default())
 }
 
 /// Like `local`, but transactions spill all their writes to the stores.
-pub fn spilling() -> kv::local::Local {
+pub fn spilling() -> kv::local::LocalKv {
     local_with(kv::ClientConfig { spill_bytes: 0, ..kv::ClientConfig::default() })
 }
 
 /// Like `local`, but transactions flush their writes in the background while the next statement runs.
-pub fn flushing() -> kv::local::Local {
+pub fn flushing() -> kv::local::LocalKv {
     local_with(kv::ClientConfig { flush_keys: 1, ..kv::ClientConfig::default() })
 }
 
-fn local_with(config: kv::ClientConfig) -> kv::local::Local {
+fn local_with(config: kv::ClientConfig) -> kv::local::LocalKv {
     let borders: Vec<Bytes> = [100, 101, 102].map(|id| proto::keyspace::table_prefix(1, id)).into();
-    kv::local::Local::start_with(&borders, Some(Arc::new(RowScan::default())), config)
+    kv::local::LocalKv::start_with(&borders, Some(Arc::new(RowScan::default())), config)
 }
 
 /// Creates and starts a gateway.
-pub async fn gateway(local: &kv::local::Local) -> Arc<Gateway> {
+pub async fn gateway(local: &kv::local::LocalKv) -> Arc<Gateway> {
     planted_gateway(local, session::planted::Plant::default()).await
 }
 
 /// Creates and starts a gateway with a planted bug.
-pub async fn planted_gateway(local: &kv::local::Local, plant: session::planted::Plant) -> Arc<Gateway> {
+pub async fn planted_gateway(local: &kv::local::LocalKv, plant: session::planted::Plant) -> Arc<Gateway> {
     start(Gateway::with_plant(config(local), plant)).await
 }
 
 /// Returns the gateway configuration of the tests.
-pub fn config(local: &kv::local::Local) -> GatewayConfig {
+pub fn config(local: &kv::local::LocalKv) -> GatewayConfig {
     GatewayConfig {
         client: local.client.clone(),
         pd: local.pd.clone(),

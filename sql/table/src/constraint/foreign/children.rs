@@ -155,7 +155,7 @@ impl ChildScan<'_> {
                 if let Some(child) = self.child(key, locked.value)? {
                     return Ok(Some(child.row));
                 }
-                if locked.fate == kv::RowFate::Untraceable || locking.isolation == Isolation::Serializable {
+                if locked.fate == kv::RowStatus::Untraceable || locking.isolation == Isolation::Serializable {
                     return Err(changed());
                 }
             }

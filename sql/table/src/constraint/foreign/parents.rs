@@ -9,7 +9,7 @@ use catalog::{
     types::Datum,
 };
 use futures::future::try_join_all;
-use kv::{LockedRow, OnLocked, RowFate, RowLock, RowLockMode, Txn};
+use kv::{LockedRow, OnLocked, RowLock, RowLockMode, RowStatus, Txn};
 
 use super::{at, child_values, name_of, parent_values, types_of};
 use crate::{
@@ -222,7 +222,7 @@ impl Integrity<'_> {
             for (place, row) in
                 there.into_iter().zip(reading.lock_rows(&wanted, &self.key_share(OnLocked::Wait)).await?)
             {
-                if row.fate == RowFate::Untraceable {
+                if row.fate == RowStatus::Untraceable {
                     return Err(moved_away());
                 }
                 rows[place] = row;
@@ -290,7 +290,7 @@ impl Integrity<'_> {
             for ((place, row_key), row) in there.into_iter().zip(&rows).zip(locked) {
                 let values = match &row.value {
                     Some(value) => Some(at(&codec.decode(row_key, value)?, &key.referenced)),
-                    None if row.fate == RowFate::Untraceable => return Err(moved_away()),
+                    None if row.fate == RowStatus::Untraceable => return Err(moved_away()),
                     None => None,
                 };
                 if values.is_none_or(|values| name_of(&values, &types) != name_of(wanted[place], &types)) {

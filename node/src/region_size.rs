@@ -1,5 +1,5 @@
 //! Measures the sizes of the regions that this store leads, a few at a time, so that a store with many regions does not
-//! stall. [`Outliner`] finds the distribution of a region's bytes, for a split by size.
+//! stall. [`SizeHistogramBuilder`] finds the distribution of a region's bytes, for a split by size.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use raftstore::{
     engine::{Engine, EngineError},
 };
 
-use crate::split_keys::{self, Outline};
+use crate::split_keys::{self, SizeHistogram};
 
 /// The number of regions measured in one round, least recently measured first: a few milliseconds of work.
 const AT_A_TIME: usize = 16;
@@ -22,7 +22,7 @@ const READ_BYTES: u64 = 512 << 10;
 
 /// A region's size when it was last measured.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Size {
+pub struct RegionSize {
     /// The approximate bytes on disk.
     pub bytes: u64,
     /// The approximate number of records, extrapolated from the size of the first few.
@@ -37,14 +37,14 @@ pub struct Size {
 #[derive(Default)]
 struct State {
     round: u64,
-    sizes: BTreeMap<RegionId, Size>,
+    sizes: BTreeMap<RegionId, RegionSize>,
 }
 
 /// The sizes of a store's regions.
 #[derive(Default)]
-pub struct Sizes(Mutex<State>);
+pub struct RegionSizes(Mutex<State>);
 
-impl Sizes {
+impl RegionSizes {
     /// Runs one round: measures the least recently measured regions of `led` that have changed since. Returns whether
     /// more are left to measure.
     pub fn round(&self, store: &StoreHandle, engine: &dyn Engine, led: &[&ReplicaStatus]) -> bool {
@@ -69,7 +69,7 @@ impl Sizes {
             match measure(store, engine, &replica.view.region) {
                 Ok((bytes, keys)) => {
                     let (applied, version) = (replica.applied, replica.view.region.epoch.version);
-                    state.sizes.insert(replica.view.region.id, Size { bytes, keys, applied, version, round });
+                    state.sizes.insert(replica.view.region.id, RegionSize { bytes, keys, applied, version, round });
                 }
                 Err(error) => {
                     tracing::warn!(region = replica.view.region.id.0, %error, "a region could not be measured")
@@ -80,7 +80,7 @@ impl Sizes {
     }
 
     /// Returns a region's last measured size, or zero if it was not measured yet.
-    pub fn of(&self, region: RegionId) -> Size {
+    pub fn of(&self, region: RegionId) -> RegionSize {
         self.0.lock().sizes.get(&region).copied().unwrap_or_default()
     }
 }
@@ -131,21 +131,21 @@ const SPANS_OF_A_PART: u64 = 32;
 /// Builds a region's outline, the distribution of its bytes over its keys, in steps of a few milliseconds.
 ///
 /// A large region is halved until the engine estimates each span as small. That takes some hundred seeks, whatever the number of records.
-pub struct Outliner {
+pub struct SizeHistogramBuilder {
     /// The ranges of engine keys that are not in the outline yet, the lowest last.
     rest: Vec<KeyRange>,
     /// Maximum bytes of an estimated span; `None` if the region is read instead of estimated.
     span_bytes: Option<u64>,
-    /// The outline, which is complete once [`Outliner::advance`] has returned `false`.
-    pub outline: Outline,
+    /// The outline, which is complete once [`SizeHistogramBuilder::advance`] has returned `false`.
+    pub outline: SizeHistogram,
 }
 
-impl Outliner {
+impl SizeHistogramBuilder {
     /// Starts the outline for a split of `range` into `parts` parts.
     pub fn new(engine: &dyn Engine, range: &KeyRange, parts: usize) -> Result<Self, EngineError> {
         let bytes = engine.approximate_size(&range.start, &range.end)?;
         let span_bytes = (bytes >= ESTIMATED_FROM_BYTES).then(|| bytes / SPANS_OF_A_PART / parts.max(1) as u64);
-        Ok(Outliner { rest: vec![range.clone()], span_bytes, outline: Outline::default() })
+        Ok(SizeHistogramBuilder { rest: vec![range.clone()], span_bytes, outline: SizeHistogram::default() })
     }
 
     /// Does one step of the work. Returns whether more is left.
@@ -214,7 +214,7 @@ mod tests {
         });
         engine.ingest_file(Cf::Data, file.unwrap()).unwrap();
         let range = keyspace::keyspace_range(keyspace::SQL_KEYSPACE);
-        let (mut outliner, mut pauses) = (Outliner::new(&engine, &range, parts).unwrap(), 0);
+        let (mut outliner, mut pauses) = (SizeHistogramBuilder::new(&engine, &range, parts).unwrap(), 0);
         while outliner.advance(&engine).unwrap() {
             pauses += 1;
         }

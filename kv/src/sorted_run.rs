@@ -14,11 +14,11 @@ const HEADER_LEN: usize = 8;
 
 /// A sorted run. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Run(Bytes);
+pub struct SortedRun(Bytes);
 
-/// Unsorted rows, collected to be sorted into a [`Run`].
+/// Unsorted rows, collected to be sorted into a [`SortedRun`].
 #[derive(Debug, Default)]
-pub struct Rows(Vec<u8>);
+pub struct SortedRunBuilder(Vec<u8>);
 
 /// Takes the first row off `packed`; `None` when no whole row is left.
 fn take_row<'a>(packed: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
@@ -34,9 +34,9 @@ fn rows(mut packed: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     std::iter::from_fn(move || take_row(&mut packed))
 }
 
-impl Run {
+impl SortedRun {
     /// Validates a run from the network or from a file.
-    pub fn parse(packed: Bytes) -> Result<Run, &'static str> {
+    pub fn parse(packed: Bytes) -> Result<SortedRun, &'static str> {
         let (mut rest, mut last) = (&packed[..], &[][..]);
         while !rest.is_empty() {
             let (key, _) = take_row(&mut rest).ok_or("a sorted run ends inside of a row")?;
@@ -45,7 +45,7 @@ impl Run {
             }
             last = key;
         }
-        Ok(Run(packed))
+        Ok(SortedRun(packed))
     }
 
     /// The packed rows.
@@ -70,7 +70,7 @@ impl Run {
 
     /// Splits the run before the first row for which `belongs` is false, given its key and the offset of its end. The
     /// first part has at least one row.
-    pub fn split(&self, belongs: impl Fn(&[u8], usize) -> bool) -> (Run, Run) {
+    pub fn split(&self, belongs: impl Fn(&[u8], usize) -> bool) -> (SortedRun, SortedRun) {
         let mut border = 0;
         for (key, value) in self.rows() {
             let end = border + HEADER_LEN + key.len() + value.len();
@@ -79,11 +79,11 @@ impl Run {
             }
             border = end;
         }
-        (Run(self.0.slice(..border)), Run(self.0.slice(border..)))
+        (SortedRun(self.0.slice(..border)), SortedRun(self.0.slice(border..)))
     }
 }
 
-impl Rows {
+impl SortedRunBuilder {
     /// Adds a row. The key is not empty; key and value have less than 4 GiB each.
     pub fn push(&mut self, key: &[u8], value: &[u8]) {
         for part in [key, value] {
@@ -104,9 +104,9 @@ impl Rows {
     }
 
     /// Sorts by key; [`Error::AlreadyExists`] for a key that comes twice.
-    pub fn sort(self) -> Result<Run, Error> {
+    pub fn sort(self) -> Result<SortedRun, Error> {
         if rows(&self.0).is_sorted_by(|a, b| a.0 < b.0) {
-            return Ok(Run(self.0.into()));
+            return Ok(SortedRun(self.0.into()));
         }
         let row_at = |start: usize| take_row(&mut &self.0[start..]).expect("a row starts here");
         let first = row_at(0).0;
@@ -117,14 +117,14 @@ impl Rows {
             (abbreviated(&key[shared..]), std::mem::replace(&mut start, end))
         }));
         order.sort_unstable_by(|a, b| a.0.cmp(&b.0).then_with(|| row_at(a.1).0.cmp(row_at(b.1).0)));
-        let (mut sorted, mut last) = (Rows(Vec::with_capacity(self.0.len())), None);
+        let (mut sorted, mut last) = (SortedRunBuilder(Vec::with_capacity(self.0.len())), None);
         for (key, value) in order.into_iter().map(|(_, start)| row_at(start)) {
             if last.replace(key) == Some(key) {
                 return Err(Error::AlreadyExists { key: Bytes::copy_from_slice(key) });
             }
             sorted.push(key, value);
         }
-        Ok(Run(sorted.0.into()))
+        Ok(SortedRun(sorted.0.into()))
     }
 }
 
@@ -152,14 +152,14 @@ mod tests {
     proptest! {
         #[test]
         fn sorting_agrees_with_a_map(given in vec((vec(0u8..2, 1..24), vec(any::<u8>(), 0..4)), 0..40)) {
-            let mut rows = Rows::default();
+            let mut rows = SortedRunBuilder::default();
             given.iter().for_each(|(key, value)| rows.push(key, value));
             let map = BTreeMap::from_iter(given.iter().map(|(key, value)| (&key[..], &value[..])));
             match rows.sort() {
                 Ok(run) => {
                     prop_assert_eq!(map.len(), given.len());
                     prop_assert_eq!(Vec::from_iter(run.rows()), Vec::from_iter(map));
-                    prop_assert_eq!(Run::parse(run.bytes().clone()), Ok(run));
+                    prop_assert_eq!(SortedRun::parse(run.bytes().clone()), Ok(run));
                 }
                 Err(_) => prop_assert!(map.len() < given.len()),
             }
@@ -168,10 +168,10 @@ mod tests {
 
     #[test]
     fn torn_and_unsorted_runs_are_refused() {
-        let mut rows = Rows::default();
+        let mut rows = SortedRunBuilder::default();
         rows.push(b"b", b"1");
-        assert!(Run::parse(Bytes::copy_from_slice(&rows.0[..rows.bytes() - 1])).is_err());
+        assert!(SortedRun::parse(Bytes::copy_from_slice(&rows.0[..rows.bytes() - 1])).is_err());
         rows.push(b"a", b"1");
-        assert!(Run::parse(rows.0.into()).is_err());
+        assert!(SortedRun::parse(rows.0.into()).is_err());
     }
 }

@@ -21,33 +21,33 @@ use raftstore::{
 };
 use tokio::sync::watch;
 
-use crate::{load::LoadMeter, measure::Outliner, split_keys, warm_up::WarmUp};
+use crate::{load::LoadMeter, region_size::SizeHistogramBuilder, split_keys, warm_up::WarmUp};
 
 /// Maximum number of failures queued for the next heartbeat. PD learns of dropped ones through its own deadline.
 const FAILURES_MAX: usize = 1_000;
 /// Maximum number of running steps. PD's own limits are far lower.
 const STEPS_MAX: usize = 1_000;
-/// The pause between two steps of an [`Outliner`].
+/// The pause between two steps of an [`SizeHistogramBuilder`].
 const OUTLINE_PAUSE: Duration = Duration::from_millis(1);
 
 /// A step that did not succeed.
-struct Failed {
+struct FailedStep {
     reason: String,
     again: bool,
 }
 
-impl From<AdminError> for Failed {
+impl From<AdminError> for FailedStep {
     fn from(error: AdminError) -> Self {
-        Failed { again: !matches!(error, AdminError::Refused(_)), reason: error.to_string() }
+        FailedStep { again: !matches!(error, AdminError::Refused(_)), reason: error.to_string() }
     }
 }
 
-fn refused(reason: impl Into<String>) -> Failed {
-    Failed { reason: reason.into(), again: false }
+fn refused(reason: impl Into<String>) -> FailedStep {
+    FailedStep { reason: reason.into(), again: false }
 }
 
 /// Runs operator steps on this node's store.
-pub struct Steps {
+pub struct StepRunner {
     store: StoreHandle,
     service: kv::Service,
     warm_up: Arc<WarmUp>,
@@ -62,7 +62,7 @@ pub struct Steps {
     ended: watch::Sender<u64>,
 }
 
-impl Steps {
+impl StepRunner {
     /// Creates the step runner of this node's store.
     pub fn new(
         (store, service, client): (StoreHandle, kv::Service, kv::Client),
@@ -70,11 +70,11 @@ impl Steps {
         load: Arc<LoadMeter>,
         clock: Arc<dyn Clock>,
         spawn: Arc<dyn Spawn>,
-    ) -> Arc<Steps> {
+    ) -> Arc<StepRunner> {
         let (running, failures) = (Mutex::default(), Mutex::default());
         let (warm_up, ended) =
             (WarmUp::new(service.clone(), client, clock.clone(), spawn.clone()), watch::Sender::new(0));
-        Arc::new(Steps { store, service, warm_up, engine, load, clock, spawn, running, failures, ended })
+        Arc::new(StepRunner { store, service, warm_up, engine, load, clock, spawn, running, failures, ended })
     }
 
     /// Fires when a step has ended.
@@ -107,7 +107,7 @@ impl Steps {
         let (operator_id, index) = (step.operator_id, step.index);
         let result = self.carry_out(region, step).await;
         self.running.lock().remove(&region);
-        if let Err(Failed { reason, again }) = result {
+        if let Err(FailedStep { reason, again }) = result {
             tracing::info!(operator = operator_id, step = index, region = region.0, reason, "a step did not succeed");
             let mut failures = self.failures.lock();
             if failures.len() < FAILURES_MAX {
@@ -117,7 +117,7 @@ impl Steps {
         self.ended.send_modify(|n| *n += 1);
     }
 
-    async fn carry_out(&self, region: RegionId, step: RegionStep) -> Result<(), Failed> {
+    async fn carry_out(&self, region: RegionId, step: RegionStep) -> Result<(), FailedStep> {
         let epoch = step.epoch.ok_or_else(|| refused("a step without its region's epoch"))?.into();
         let target = Target { region, epoch, term: None };
         match step.kind {
@@ -136,12 +136,17 @@ impl Steps {
         Ok(())
     }
 
-    fn region(&self, target: &Target) -> Result<Arc<Region>, Failed> {
+    fn region(&self, target: &Target) -> Result<Arc<Region>, FailedStep> {
         let status = self.store.status(target.region);
         status.map(|r| r.view.region.clone()).ok_or_else(|| refused("the region is not here"))
     }
 
-    async fn transfer_leader(&self, operator: u64, target: &Target, step: TransferLeaderStep) -> Result<(), Failed> {
+    async fn transfer_leader(
+        &self,
+        operator: u64,
+        target: &Target,
+        step: TransferLeaderStep,
+    ) -> Result<(), FailedStep> {
         let (region, to) = (self.region(target)?, StoreId(step.to_store));
         if step.can_wait && self.warm_up.holds_back(operator, &region, to) {
             return Ok(());
@@ -156,7 +161,7 @@ impl Steps {
         Ok(())
     }
 
-    async fn split(&self, target: &Target, step: SplitStep) -> Result<(), Failed> {
+    async fn split(&self, target: &Target, step: SplitStep) -> Result<(), FailedStep> {
         let region = self.region(target)?;
         let keys = match SplitBy::try_from(step.by) {
             Ok(SplitBy::Keys) => step.keys,
@@ -175,15 +180,15 @@ impl Steps {
         let parts = self.store.split(target, new.collect()).await?;
         if let Some(term) = term().filter(|after| Some(*after) == before) {
             for child in parts.iter().filter(|part| part.id != region.id) {
-                self.service.region_split(kv::row_locks::Place { region: region.id, term }, child.id);
+                self.service.region_split(kv::row_locks::LockScope { region: region.id, term }, child.id);
             }
         }
         Ok(())
     }
 
-    async fn keys_by_size(&self, region: &Region, cuts: usize) -> Result<Vec<Bytes>, Failed> {
+    async fn keys_by_size(&self, region: &Region, cuts: usize) -> Result<Vec<Bytes>, FailedStep> {
         let failed = |error: EngineError| refused(error.to_string());
-        let mut outliner = Outliner::new(&*self.engine, &region.range, cuts + 1).map_err(failed)?;
+        let mut outliner = SizeHistogramBuilder::new(&*self.engine, &region.range, cuts + 1).map_err(failed)?;
         while outliner.advance(&*self.engine).map_err(failed)? {
             self.clock.sleep(OUTLINE_PAUSE).await;
         }
@@ -195,7 +200,7 @@ fn new_region(start: Bytes, ids: NewRegionIds) -> NewRegion {
     NewRegion { start, id: RegionId(ids.region_id), peers: ids.peer_ids.into_iter().map(PeerId).collect() }
 }
 
-fn peer_change(change: PeerChangeStep) -> Result<PeerChange, Failed> {
+fn peer_change(change: PeerChangeStep) -> Result<PeerChange, FailedStep> {
     use peer_change_step::Kind;
     Ok(match change.kind.ok_or_else(|| refused("a change of a kind that this version does not know"))? {
         Kind::AddLearner(peer) => PeerChange::AddLearner(Peer::try_from(peer).map_err(|e| refused(e.to_string()))?),

@@ -7,7 +7,7 @@ use proto::{
     wire::{RowLockMode, RowLocksAction, RowLocksRequest, kv_request::Body, kv_response},
 };
 
-use super::{Client, Txn, held::Proof, near::Source, read::wrong_answer, route::Deadline};
+use super::{Client, Txn, follower_read::ReadSource, held_locks::LockToVerify, read::wrong_answer, route::Deadline};
 use crate::{Error, Reply};
 
 /// Maximum bytes of the keys of one pack, which are sent in one message.
@@ -57,7 +57,7 @@ impl Client {
     pub(super) async fn check_pack(
         &self,
         start_ts: Timestamp,
-        anchor: &Proof,
+        anchor: &LockToVerify,
         deadline: Deadline,
     ) -> Result<(), Error> {
         let Some(mut rest) = anchor.pack.as_deref().cloned() else { return Ok(()) };
@@ -66,7 +66,7 @@ impl Client {
             Body::RowLocks(RowLocksRequest { start_ts: start_ts.0, action, granted, ..RowLocksRequest::default() })
         };
         loop {
-            let (part, reply) = self.call_clipped(&rest, false, Source::Leader, deadline, request).await?;
+            let (part, reply) = self.call_clipped(&rest, false, ReadSource::Leader, deadline, request).await?;
             match is_held(reply)? {
                 false => return Err(Error::Conflict { key: part.start }),
                 true if part.end == rest.end => return Ok(()),

@@ -18,7 +18,7 @@ use crate::{Error, Reply};
 
 /// The replicas that a transaction reads from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Source {
+pub(crate) enum ReadSource {
     /// Leaders, which can serve any timestamp.
     #[default]
     Leader,
@@ -30,7 +30,7 @@ impl Client {
     /// Begins a read-only transaction at a timestamp that PD has issued earlier. It reads from the nearest replicas
     /// that have caught up to it.
     pub fn begin_near(&self, ts: Timestamp) -> Txn {
-        Txn::reading(self.clone(), ts, Source::Nearest)
+        Txn::reading(self.clone(), ts, ReadSource::Nearest)
     }
 
     /// Returns a timestamp from PD that is at most `age` old by this node's clock. Usually needs no request.
@@ -47,7 +47,7 @@ impl Client {
     pub(super) async fn ask_own(&self, route: &Route, body: Body, deadline: Deadline) -> Option<Reply> {
         let own = self.inner.rpc.local_store().filter(|own| *own != route.store)?;
         route.region.peer_on(own)?;
-        let request = self.request(route, body, self.remaining(deadline), Source::Nearest);
+        let request = self.request(route, body, self.remaining(deadline), ReadSource::Nearest);
         self.trips.iter().for_each(|trips| trips.add(route.region.id));
         let reply = self.inner.rpc.call(own, request).await.ok()?;
         reply.response.region_error.is_none().then_some(reply)

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 /// A set of held marks. Clones share the set.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Marks {
+pub(crate) struct UndoMarks {
     held: Arc<Mutex<BTreeMap<u64, usize>>>,
     /// The generation of the next write, minus one.
     generation: Arc<AtomicU64>,
@@ -20,17 +20,17 @@ pub(crate) struct Marks {
 
 /// A point in a transaction's writes. It is held until the last clone is dropped.
 #[derive(Clone, Debug)]
-pub(crate) struct Mark(Arc<Held>);
+pub(crate) struct UndoMark(Arc<LiveMarks>);
 
 #[derive(Debug)]
-struct Held {
+struct LiveMarks {
     generation: u64,
-    all: [Option<Marks>; 2],
+    all: [Option<UndoMarks>; 2],
     /// For a statement's mark: one bit for each later generation, set if this statement made that generation's writes.
     written: Mutex<Vec<u64>>,
 }
 
-impl Marks {
+impl UndoMarks {
     /// Returns the generation of the next write. The first is 1.
     pub(crate) fn next(&self) -> u64 {
         self.generation.load(Ordering::Relaxed) + 1
@@ -42,20 +42,20 @@ impl Marks {
     }
 
     /// Marks the current point. Later writes get a newer generation.
-    pub(crate) fn hold(&self) -> Mark {
+    pub(crate) fn hold(&self) -> UndoMark {
         self.hold_in(None)
     }
 
     /// Like `hold`, but holds the mark in both this set and `main`, which numbers the generations.
-    pub(crate) fn hold_with(&self, main: &Marks) -> Mark {
+    pub(crate) fn hold_with(&self, main: &UndoMarks) -> UndoMark {
         main.hold_in(Some(self.clone()))
     }
 
-    fn hold_in(&self, other: Option<Marks>) -> Mark {
+    fn hold_in(&self, other: Option<UndoMarks>) -> UndoMark {
         let generation = self.generation.fetch_add(1, Ordering::Relaxed) + 1;
         let all = [Some(self.clone()), other];
         all.iter().flatten().for_each(|marks| *marks.held.lock().entry(generation).or_default() += 1);
-        Mark(Arc::new(Held { generation, all, written: Mutex::default() }))
+        UndoMark(Arc::new(LiveMarks { generation, all, written: Mutex::default() }))
     }
 
     /// Returns the held generations, sorted.
@@ -69,7 +69,7 @@ impl Marks {
     }
 }
 
-impl Mark {
+impl UndoMark {
     /// Returns the generation of the last write before the mark.
     pub(crate) fn generation(&self) -> u64 {
         self.0.generation
@@ -84,14 +84,14 @@ impl Mark {
         written[bit / 64] |= 1 << (bit % 64);
     }
 
-    /// Returns whether [`Mark::note_write`] has recorded `generation`.
+    /// Returns whether [`UndoMark::note_write`] has recorded `generation`.
     pub(crate) fn has_written_in(&self, generation: u64) -> bool {
         let bit = generation.saturating_sub(self.0.generation) as usize;
         self.0.written.lock().get(bit / 64).is_some_and(|word| word >> (bit % 64) & 1 == 1)
     }
 }
 
-impl Drop for Held {
+impl Drop for LiveMarks {
     fn drop(&mut self) {
         for marks in self.all.iter().flatten() {
             let mut held = marks.held.lock();

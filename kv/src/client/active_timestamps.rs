@@ -7,19 +7,19 @@ use proto::Timestamp;
 
 /// The timestamps in use, with a reference count for each.
 #[derive(Default)]
-pub(crate) struct InUse(Mutex<BTreeMap<Timestamp, usize>>);
+pub(crate) struct ActiveTimestamps(Mutex<BTreeMap<Timestamp, usize>>);
 
 /// One use of a timestamp; ends when it is dropped.
-pub(crate) struct Use {
-    all: Arc<InUse>,
+pub(crate) struct TimestampGuard {
+    all: Arc<ActiveTimestamps>,
     ts: Timestamp,
 }
 
-impl InUse {
+impl ActiveTimestamps {
     /// Marks `ts` as in use until the result is dropped.
-    pub(crate) fn begin(self: &Arc<Self>, ts: Timestamp) -> Use {
+    pub(crate) fn begin(self: &Arc<Self>, ts: Timestamp) -> TimestampGuard {
         *self.0.lock().entry(ts).or_default() += 1;
-        Use { all: self.clone(), ts }
+        TimestampGuard { all: self.clone(), ts }
     }
 
     /// Returns the oldest timestamp in use.
@@ -28,7 +28,7 @@ impl InUse {
     }
 }
 
-impl Drop for Use {
+impl Drop for TimestampGuard {
     fn drop(&mut self) {
         let mut all = self.all.0.lock();
         if let Some(count) = all.get_mut(&self.ts) {
@@ -46,7 +46,7 @@ mod tests {
 
     #[test]
     fn the_oldest_holds_until_its_last_use_ends() {
-        let all = Arc::new(InUse::default());
+        let all = Arc::new(ActiveTimestamps::default());
         let (a, b, c) = (all.begin(Timestamp(5)), all.begin(Timestamp(5)), all.begin(Timestamp(7)));
         drop(a);
         assert_eq!(all.oldest(), Some(Timestamp(5)));

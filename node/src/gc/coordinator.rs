@@ -15,7 +15,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 const PATIENCE: Duration = Duration::from_secs(20 * 60);
 
 /// The task that advances the safe point while this node is PD.
-pub struct Rounds {
+pub struct GcCoordinator {
     /// Tells whether this node is PD.
     pub role: Arc<PdRole>,
     /// Finds and resolves old locks.
@@ -24,7 +24,7 @@ pub struct Rounds {
     pub clock: Arc<dyn Clock>,
 }
 
-impl Rounds {
+impl GcCoordinator {
     /// Runs until the node stops.
     pub async fn run(self) {
         loop {

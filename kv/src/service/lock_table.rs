@@ -18,11 +18,11 @@ use raftstore::Instant;
 use crate::{
     Clock, Pd, Spawn,
     deadlock::report_pause,
-    row_locks::{Claim, Claimed, Grant, Place, RowLocks, Wait, Waiter},
+    row_locks::{AcquireOutcome, Grant, LockRequest, LockScope, RowLocks, WaitEdge, Waiter},
 };
 
 /// The row lock table of a store, with its waiting requests.
-pub(super) struct Rows {
+pub(super) struct RowLockTable {
     state: Mutex<State>,
     /// The number of rows in the table. It is usually zero, and then a write need not take the mutex.
     count: AtomicUsize,
@@ -37,20 +37,20 @@ pub(super) struct Rows {
 #[derive(Default)]
 struct State {
     locks: RowLocks,
-    waiting: BTreeMap<(Timestamp, Bytes), Call>,
+    waiting: BTreeMap<(Timestamp, Bytes), WaiterHandle>,
     next: u64,
     /// Regions whose leadership is about to move (`quiesce.rs`), with the youngest transaction that may still claim a row there.
     gates: BTreeMap<RegionId, Timestamp>,
 }
 
 /// The channel that wakes a waiting request.
-struct Call {
+struct WaiterHandle {
     id: u64,
-    sender: oneshot::Sender<Woken>,
+    sender: oneshot::Sender<WakeReason>,
 }
 
 /// Why a wait ended.
-pub(super) enum Woken {
+pub(super) enum WakeReason {
     /// The waiter now holds the row.
     Granted,
     /// The waiter was chosen to resolve a deadlock.
@@ -58,9 +58,9 @@ pub(super) enum Woken {
 }
 
 /// The result of a claim.
-pub(super) enum Taken {
+pub(super) enum LockAttempt {
     Held,
-    Waits(Waiting),
+    Waits(LockWaiter),
     Full,
     /// The region's leadership is about to move.
     Gated,
@@ -70,24 +70,24 @@ pub(super) enum Taken {
 
 /// A request that waits in a row's queue. Dropping it leaves the claim queued, so a repeated request keeps its position
 /// until the claim expires.
-pub(super) struct Waiting {
-    rows: Arc<Rows>,
+pub(super) struct LockWaiter {
+    rows: Arc<RowLockTable>,
     name: (Timestamp, Bytes),
     id: u64,
-    woken: oneshot::Receiver<Woken>,
+    woken: oneshot::Receiver<WakeReason>,
 }
 
 /// Row locks to release once their transaction's proposal is applied.
-pub(super) struct Freed {
-    rows: Arc<Rows>,
+pub(super) struct ReleaseOnApply {
+    rows: Arc<RowLockTable>,
     owner: Timestamp,
     keys: Vec<Bytes>,
 }
 
-impl Rows {
+impl RowLockTable {
     pub(super) fn new(pd: Arc<dyn Pd>, clock: Arc<dyn Clock>, spawn: Arc<dyn Spawn>) -> Arc<Self> {
         let (state, count, reporting) = (Mutex::default(), AtomicUsize::new(0), AtomicBool::new(false));
-        Arc::new(Rows { state, count, reporting, wait_counts: Default::default(), pd, clock, spawn })
+        Arc::new(RowLockTable { state, count, reporting, wait_counts: Default::default(), pd, clock, spawn })
     }
 
     /// Changes the lock table, and wakes the requests that are granted as a result.
@@ -98,7 +98,7 @@ impl Rows {
         for Grant { owner, key } in grants {
             if let Some(call) = state.waiting.remove(&(owner, key)) {
                 // A request that has stopped waiting finds its lock when it is repeated.
-                let _ = call.sender.send(Woken::Granted);
+                let _ = call.sender.send(WakeReason::Granted);
             }
         }
         self.count.store(state.locks.len(), Ordering::SeqCst);
@@ -106,30 +106,30 @@ impl Rows {
     }
 
     /// Claims a row.
-    pub(super) fn claim(self: &Arc<Self>, key: &Bytes, place: Place, claim: Claim) -> Taken {
+    pub(super) fn claim(self: &Arc<Self>, key: &Bytes, place: LockScope, claim: LockRequest) -> LockAttempt {
         let now = self.clock.now();
         let name = (claim.owner, key.clone());
         let taken = self.change(|state, grants| {
             if state.gates.get(&place.region).is_some_and(|youngest| claim.owner > *youngest) {
-                return Taken::Gated;
+                return LockAttempt::Gated;
             }
             if let Some((_, anchor)) = state.locks.blocking_pack(key, claim.owner, claim.mode, place, now) {
-                return Taken::Packed(anchor.clone());
+                return LockAttempt::Packed(anchor.clone());
             }
             match state.locks.claim(key, place, claim, now, grants) {
-                Claimed::Held => Taken::Held,
-                Claimed::Full => Taken::Full,
-                Claimed::Waits => {
+                AcquireOutcome::Held => LockAttempt::Held,
+                AcquireOutcome::Full => LockAttempt::Full,
+                AcquireOutcome::Waits => {
                     let (sender, woken) = oneshot::channel();
                     state.next += 1;
                     let id = state.next;
                     // This replaces any earlier request for the same claim, whose caller is told to retry.
-                    state.waiting.insert(name.clone(), Call { id, sender });
-                    Taken::Waits(Waiting { rows: self.clone(), name, id, woken })
+                    state.waiting.insert(name.clone(), WaiterHandle { id, sender });
+                    LockAttempt::Waits(LockWaiter { rows: self.clone(), name, id, woken })
                 }
             }
         });
-        if let Taken::Waits(_) = taken {
+        if let LockAttempt::Waits(_) = taken {
             self.report_waits();
         }
         taken
@@ -171,7 +171,7 @@ impl Rows {
         owner: Timestamp,
         key: &Bytes,
         (others, who): (Vec<Timestamp>, Waiter),
-    ) -> Option<Behind> {
+    ) -> Option<WaitEdgeGuard> {
         let (sender, woken) = oneshot::channel();
         let name = (owner, key.clone());
         let id = self.change(|state, _| {
@@ -180,11 +180,11 @@ impl Rows {
             }
             state.next += 1;
             let id = state.next;
-            state.waiting.insert(name.clone(), Call { id, sender });
+            state.waiting.insert(name.clone(), WaiterHandle { id, sender });
             Some(id)
         })?;
         self.report_waits();
-        Some(Behind(Waiting { rows: self.clone(), name, id, woken }))
+        Some(WaitEdgeGuard(LockWaiter { rows: self.clone(), name, id, woken }))
     }
 
     /// Releases the owner's locks and waits on `keys`.
@@ -206,7 +206,7 @@ impl Rows {
     }
 
     /// See [`RowLocks::pack`]. The first key is the anchor.
-    pub(super) fn pack(&self, owner: Timestamp, keys: &[Bytes], mode: RowLockMode, granted: Place) -> bool {
+    pub(super) fn pack(&self, owner: Timestamp, keys: &[Bytes], mode: RowLockMode, granted: LockScope) -> bool {
         let now = self.clock.now();
         keys.split_first().is_some_and(|keys| self.change(|state, _| state.locks.pack(owner, keys, mode, granted, now)))
     }
@@ -216,9 +216,9 @@ impl Rows {
     }
 
     /// Returns a handle that releases the owner's locks on `keys` later, or `None` if the table is empty.
-    pub(super) fn freed(self: &Arc<Self>, owner: Timestamp, keys: &[Bytes]) -> Option<Freed> {
+    pub(super) fn freed(self: &Arc<Self>, owner: Timestamp, keys: &[Bytes]) -> Option<ReleaseOnApply> {
         let any = self.count.load(Ordering::SeqCst) > 0;
-        any.then(|| Freed { rows: self.clone(), owner, keys: keys.to_vec() })
+        any.then(|| ReleaseOnApply { rows: self.clone(), owner, keys: keys.to_vec() })
     }
 
     pub(super) fn keep(&self, owners: &[u64], until: Instant) {
@@ -229,7 +229,13 @@ impl Rows {
     }
 
     /// Returns another transaction whose lock on `key` conflicts with `mode`.
-    pub(super) fn blocker(&self, key: &[u8], owner: Timestamp, mode: RowLockMode, place: Place) -> Option<Timestamp> {
+    pub(super) fn blocker(
+        &self,
+        key: &[u8],
+        owner: Timestamp,
+        mode: RowLockMode,
+        place: LockScope,
+    ) -> Option<Timestamp> {
         if self.count.load(Ordering::SeqCst) == 0 {
             return None;
         }
@@ -237,19 +243,19 @@ impl Rows {
     }
 
     /// Returns whether the owner's locks on `keys` are in effect now, regardless of where they were granted.
-    pub(super) fn exclude(&self, keys: &[Bytes], owner: Timestamp, place: Place) -> bool {
+    pub(super) fn exclude(&self, keys: &[Bytes], owner: Timestamp, place: LockScope) -> bool {
         let (state, now) = (self.state.lock(), self.clock.now());
         keys.iter().all(|key| state.locks.excludes(key, owner, place, now))
     }
 
     /// Returns whether the owner has held `keys` continuously from `granted` until `present`.
-    pub(super) fn holds(&self, keys: &[Bytes], owner: Timestamp, granted: Place, present: Place) -> bool {
+    pub(super) fn holds(&self, keys: &[Bytes], owner: Timestamp, granted: LockScope, present: LockScope) -> bool {
         let (state, now) = (self.state.lock(), self.clock.now());
         state.locks.continues(granted, present) && keys.iter().all(|key| state.locks.holds(key, owner, granted, now))
     }
 
     /// See [`RowLocks::split`].
-    pub(super) fn split(&self, parent: Place, child: Place) {
+    pub(super) fn split(&self, parent: LockScope, child: LockScope) {
         self.state.lock().locks.split(parent, child);
     }
 
@@ -261,7 +267,7 @@ impl Rows {
         })
     }
 
-    pub(super) fn waits(&self) -> Vec<Wait> {
+    pub(super) fn waits(&self) -> Vec<WaitEdge> {
         let now = self.clock.now();
         self.change(|state, _| {
             state.locks.sweep(now);
@@ -269,7 +275,7 @@ impl Rows {
         })
     }
 
-    fn reported(&self) -> Vec<Wait> {
+    fn reported(&self) -> Vec<WaitEdge> {
         let now = self.clock.now();
         self.change(|state, _| {
             state.locks.sweep(now);
@@ -320,16 +326,16 @@ impl Rows {
                 return;
             }
             let Some(call) = state.waiting.remove(&name) else { return };
-            let _ = call.sender.send(Woken::Deadlock(deadlock.into()));
+            let _ = call.sender.send(WakeReason::Deadlock(deadlock.into()));
             *grants = state.locks.give_up(name.0, &name.1);
         });
     }
 }
 
-impl Waiting {
+impl LockWaiter {
     /// Completes when the wait is over. Returns `None` if a later request has replaced this one, or the claim was
     /// released.
-    pub(super) async fn woken(&mut self) -> Option<Woken> {
+    pub(super) async fn woken(&mut self) -> Option<WakeReason> {
         (&mut self.woken).await.ok()
     }
 
@@ -347,19 +353,19 @@ impl Waiting {
 }
 
 /// A holder's wait for other transactions to end. Dropping this unregisters the wait.
-pub(super) struct Behind(Waiting);
+pub(super) struct WaitEdgeGuard(LockWaiter);
 
-impl Behind {
+impl WaitEdgeGuard {
     /// Completes when the wait is over, with the deadlock if one has ended it.
     pub(super) async fn deadlock(&mut self) -> Option<wire::Deadlock> {
         match self.0.woken().await {
-            Some(Woken::Deadlock(deadlock)) => Some(deadlock),
-            Some(Woken::Granted) | None => None,
+            Some(WakeReason::Deadlock(deadlock)) => Some(deadlock),
+            Some(WakeReason::Granted) | None => None,
         }
     }
 }
 
-impl Drop for Behind {
+impl Drop for WaitEdgeGuard {
     fn drop(&mut self) {
         let mut state = self.0.rows.state.lock();
         // Leave the wait registered if a later request has replaced this one.
@@ -369,7 +375,7 @@ impl Drop for Behind {
     }
 }
 
-impl Drop for Waiting {
+impl Drop for LockWaiter {
     fn drop(&mut self) {
         let mut state = self.rows.state.lock();
         if state.waiting.get(&self.name).is_some_and(|call| call.id == self.id) {
@@ -378,7 +384,7 @@ impl Drop for Waiting {
     }
 }
 
-impl Freed {
+impl ReleaseOnApply {
     /// Releases the locks. Call it once the proposal is applied.
     pub(super) fn release(self) {
         self.rows.release(self.owner, &self.keys);

@@ -14,11 +14,11 @@ use tracing::Instrument;
 
 use crate::{
     AddressBook, CallError, NodeRpc,
-    load::{Counted, LoadMeter},
+    load::{LoadMeter, RequestSample},
 };
 
 /// Implements `kv::Rpc` over `NodeRpc`. This node's own store is called without serialising.
-pub struct KvDoor {
+pub struct KvRpc {
     /// The cluster, for the header.
     pub cluster: ClusterId,
     /// This node's store.
@@ -39,7 +39,7 @@ pub struct KvDoor {
     pub clock: Arc<dyn Clock>,
 }
 
-impl KvDoor {
+impl KvRpc {
     /// Answers another node's request.
     pub async fn answer(&self, request: KvRequest) -> KvResponse {
         let header = request.header.clone().unwrap_or_default();
@@ -51,7 +51,7 @@ impl KvDoor {
             let message = format!("protocol version {spoken} is not spoken here, {PROTOCOL_VERSION} is");
             return refused(RegionError { kind: None, message });
         }
-        let counted = Counted::of(&request);
+        let counted = RequestSample::of(&request);
         let fragment = match &request.body {
             Some(Asked::Scan(scan)) => scan.fragment.clone(),
             _ => Bytes::new(),
@@ -74,7 +74,7 @@ impl KvDoor {
         response
     }
 
-    fn count(&self, counted: Option<Counted>, response: &KvResponse) {
+    fn count(&self, counted: Option<RequestSample>, response: &KvResponse) {
         let chunk = match &response.body {
             Some(Body::Scan(page)) => page.chunk.len(),
             _ => 0,
@@ -126,7 +126,7 @@ fn refused(error: RegionError) -> KvResponse {
 }
 
 #[async_trait]
-impl Rpc for KvDoor {
+impl Rpc for KvRpc {
     async fn call(&self, store: StoreId, mut request: KvRequest) -> Result<Reply, RpcError> {
         let header = request.header.get_or_insert_default();
         header.cluster_id = self.cluster.0;
@@ -135,7 +135,7 @@ impl Rpc for KvDoor {
         let region = header.region_id;
         let span = raftstore::child_span!("kv.call", otel.name = span_name(&request), store = store.0, region);
         if store == self.store {
-            let counted = Counted::of(&request);
+            let counted = RequestSample::of(&request);
             let reply = self.service.call(request).instrument(span).await;
             self.count(counted, &reply.response);
             return Ok(reply);

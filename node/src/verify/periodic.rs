@@ -36,7 +36,7 @@ pub struct VerifyCounts {
 }
 
 /// One node's task for the background replica check.
-pub struct Rounds {
+pub struct PeriodicVerifier {
     /// Runs the comparisons.
     pub verifier: Arc<Verifier>,
     /// The check runs only while this role is active.
@@ -49,7 +49,7 @@ pub struct Rounds {
     pub counts: Arc<VerifyCounts>,
 }
 
-impl Rounds {
+impl PeriodicVerifier {
     /// Runs until the node stops.
     pub async fn run(self) {
         // The start key of the next region.

@@ -22,7 +22,7 @@ const MAX_OWNERS: usize = 10_000;
 
 /// The transactions that have row locks.
 #[derive(Default)]
-pub(crate) struct Keeper {
+pub(crate) struct LockHeartbeat {
     owners: Mutex<BTreeMap<Timestamp, Weak<txn::Inner>>>,
     running: AtomicBool,
 }
@@ -30,9 +30,9 @@ pub(crate) struct Keeper {
 impl Client {
     /// Starts to send keep-alives for a transaction's row locks.
     pub(crate) fn keep_rows(&self, start_ts: Timestamp, txn: Weak<txn::Inner>) {
-        let keeper = &self.inner.keeper;
-        keeper.owners.lock().insert(start_ts, txn);
-        if keeper.running.swap(true, Ordering::SeqCst) {
+        let lock_heartbeat = &self.inner.lock_heartbeat;
+        lock_heartbeat.owners.lock().insert(start_ts, txn);
+        if lock_heartbeat.running.swap(true, Ordering::SeqCst) {
             return;
         }
         let inner = std::sync::Arc::downgrade(&self.inner);
@@ -52,14 +52,14 @@ impl Client {
 
     /// Stops the keep-alives for a transaction that no longer has row locks.
     pub(crate) fn stop_keeping(&self, start_ts: Timestamp) {
-        self.inner.keeper.owners.lock().remove(&start_ts);
+        self.inner.lock_heartbeat.owners.lock().remove(&start_ts);
     }
 
     /// Sends keep-alives to all stores that hold row locks of this client. Returns `false` if no transaction is left.
     fn keep_all(&self) -> bool {
         let mut stores: BTreeMap<(StoreId, u64), Vec<u64>> = BTreeMap::new();
         {
-            let mut owners = self.inner.keeper.owners.lock();
+            let mut owners = self.inner.lock_heartbeat.owners.lock();
             owners.retain(|start_ts, txn| {
                 let Some(txn) = txn.upgrade() else { return false };
                 let ttl_ms = txn.lock_ttl().as_millis() as u64;
@@ -69,7 +69,7 @@ impl Client {
                 true
             });
             if owners.is_empty() {
-                self.inner.keeper.running.store(false, Ordering::SeqCst);
+                self.inner.lock_heartbeat.running.store(false, Ordering::SeqCst);
                 return false;
             }
         }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use hashbrown::HashMap;
 use proto::{KeyRange, StoreId, Timestamp, wire::RowLockMode};
 
-use crate::row_locks::Place;
+use crate::row_locks::LockScope;
 
 /// The rows that a transaction has locked or requested to lock.
 #[derive(Debug, Default)]
@@ -36,9 +36,9 @@ pub(crate) struct Downgrade {
 /// A row whose lock must have been held continuously, with the region and term that granted it (`None` if it was never
 /// granted).
 #[derive(Clone, Debug)]
-pub(crate) struct Proof {
+pub(crate) struct LockToVerify {
     pub(crate) key: Bytes,
-    pub(crate) place: Option<Place>,
+    pub(crate) place: Option<LockScope>,
     /// The key range of the pack, if the row is a pack's anchor.
     pub(crate) pack: Option<Box<KeyRange>>,
 }
@@ -50,7 +50,7 @@ struct HeldRow {
     seen: Option<Timestamp>,
     /// The region and term of the first grant. A later grant elsewhere does not prove that the lock was held in
     /// between.
-    place: Option<Place>,
+    place: Option<LockScope>,
     /// The store that the last request was sent to.
     store: StoreId,
     /// The sequence number of the first request.
@@ -81,7 +81,7 @@ impl HeldRows {
 
     /// Records a granted lock; `seen` is the row's newest version. Returns `false` if the row was locked before and has
     /// changed since. A change under KEY SHARE is allowed, because the new request has read the changed row.
-    pub(crate) fn granted(&mut self, key: &Bytes, mode: RowLockMode, seen: Timestamp, place: Place) -> bool {
+    pub(crate) fn granted(&mut self, key: &Bytes, mode: RowLockMode, seen: Timestamp, place: LockScope) -> bool {
         let Some(row) = self.rows.get_mut(key) else { return true };
         row.place.get_or_insert(place);
         if row.mode == RowLockMode::KeyShare {
@@ -205,7 +205,7 @@ impl HeldRows {
     }
 
     /// Returns the shared locks on existing rows outside of packs, grouped by mode, region and term. The keys ascend.
-    pub(crate) fn shared(&self) -> Vec<(RowLockMode, Place, Vec<Bytes>)> {
+    pub(crate) fn shared(&self) -> Vec<(RowLockMode, LockScope, Vec<Bytes>)> {
         let mut groups = BTreeMap::new();
         for (key, row) in self.granted_rows().filter(|(key, _)| !self.is_anchor(key)) {
             if let Some(place) =
@@ -234,7 +234,7 @@ impl HeldRows {
 
     /// Replaces the locks of `keys` by `anchor`. The anchor takes the position of the oldest of them, so that a
     /// rollback to a savepoint releases none too early.
-    pub(crate) fn packed(&mut self, anchor: Bytes, keys: &[Bytes], place: Place) {
+    pub(crate) fn packed(&mut self, anchor: Bytes, keys: &[Bytes], place: LockScope) {
         let rows = || keys.iter().filter_map(|key| self.rows.get(key));
         let (oldest, seen) = (rows().map(|row| row.at).min(), rows().filter_map(|row| row.seen).max());
         let (Some(at), [first, .., last], Some(row)) = (oldest, keys, self.rows.get_mut(&anchor)) else { return };
@@ -246,8 +246,8 @@ impl HeldRows {
     }
 
     /// Returns the data needed to check at commit that a row's lock was held continuously.
-    pub(crate) fn proof(&self, key: &Bytes) -> Proof {
-        Proof {
+    pub(crate) fn proof(&self, key: &Bytes) -> LockToVerify {
+        LockToVerify {
             key: key.clone(),
             place: self.rows.get(key).and_then(|row| row.place),
             pack: self.packs.get(key).cloned().map(Box::new),
@@ -255,7 +255,7 @@ impl HeldRows {
     }
 
     /// Forgets all rows except those of `proofs` (sorted), without releasing their locks.
-    pub(crate) fn retain(&mut self, proofs: &[Proof]) {
+    pub(crate) fn retain(&mut self, proofs: &[LockToVerify]) {
         let stays = |key: &Bytes| proofs.binary_search_by(|proof| proof.key.cmp(key)).is_ok();
         self.rows.retain(|key, _| stays(key));
         self.order.retain(|_, key| stays(key));
@@ -290,7 +290,7 @@ mod tests {
     use super::*;
 
     const STORE: StoreId = StoreId(7);
-    const PLACE: Place = Place { region: RegionId(2), term: Term(5) };
+    const PLACE: LockScope = LockScope { region: RegionId(2), term: Term(5) };
 
     fn key(k: &'static str) -> Bytes {
         Bytes::from_static(k.as_bytes())
@@ -344,7 +344,7 @@ mod tests {
         held.ask(&[key("a")], RowLockMode::KeyShare, STORE);
         assert_eq!(held.proof(&key("a")).place, None);
         assert!(held.granted(&key("a"), RowLockMode::KeyShare, Timestamp(5), PLACE));
-        let later = Place { term: Term(6), ..PLACE };
+        let later = LockScope { term: Term(6), ..PLACE };
         assert!(held.granted(&key("a"), RowLockMode::Update, Timestamp(5), later));
         assert_eq!(held.proof(&key("a")).place, Some(PLACE));
     }

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use crate::latch::{CommandId, Latches};
 
 /// The latches of a store, with the commands that wait for them.
-pub(super) struct Turns {
+pub(super) struct LatchTable {
     state: Mutex<State>,
 }
 
@@ -20,33 +20,33 @@ struct State {
 }
 
 /// A command's latches, held or queued for. Dropping it releases them.
-pub(super) struct Turn {
-    turns: Arc<Turns>,
+pub(super) struct LatchGuard {
+    turns: Arc<LatchTable>,
     id: CommandId,
 }
 
-impl Turns {
+impl LatchTable {
     pub(super) fn new() -> Arc<Self> {
         let state = State { latches: Latches::default(), waiting: BTreeMap::new(), next: 1 };
-        Arc::new(Turns { state: Mutex::new(state) })
+        Arc::new(LatchTable { state: Mutex::new(state) })
     }
 
     /// Takes the latches of `keys`, after all commands that requested one of them earlier.
-    pub(super) async fn take(self: &Arc<Self>, keys: &[Bytes]) -> Turn {
+    pub(super) async fn take(self: &Arc<Self>, keys: &[Bytes]) -> LatchGuard {
         self.queue(|latches, id| latches.acquire(id, keys.iter().map(|key| key.as_ref()))).await
     }
 
     /// Takes the latches of all keys.
-    pub(super) async fn take_all(self: &Arc<Self>) -> Turn {
+    pub(super) async fn take_all(self: &Arc<Self>) -> LatchGuard {
         self.queue(Latches::acquire_all).await
     }
 
-    async fn queue(self: &Arc<Self>, acquire: impl FnOnce(&mut Latches, CommandId) -> bool) -> Turn {
+    async fn queue(self: &Arc<Self>, acquire: impl FnOnce(&mut Latches, CommandId) -> bool) -> LatchGuard {
         let (turn, come) = {
             let mut state = self.state.lock();
             let id = state.next;
             state.next += 1;
-            let turn = Turn { turns: self.clone(), id };
+            let turn = LatchGuard { turns: self.clone(), id };
             if acquire(&mut state.latches, id) {
                 return turn;
             }
@@ -60,13 +60,13 @@ impl Turns {
     }
 }
 
-impl Drop for Turn {
+impl Drop for LatchGuard {
     fn drop(&mut self) {
         let mut state = self.turns.state.lock();
         state.waiting.remove(&self.id);
         for ready in state.latches.release(self.id) {
             if let Some(call) = state.waiting.remove(&ready) {
-                // A command that has stopped waiting releases its latches when its own `Turn` is dropped.
+                // A command that has stopped waiting releases its latches when its own `LatchGuard` is dropped.
                 let _ = call.send(());
             }
         }

@@ -44,7 +44,7 @@ const EVERY: Duration = Duration::from_millis(500);
 
 /// Counts the outcomes of follower reads since the store started.
 #[derive(Debug, Default)]
-pub struct PastReads {
+pub struct FollowerReads {
     /// Reads served without the leader.
     pub served: AtomicU64,
     /// Reads not served because this replica was not known to have caught up.
@@ -86,7 +86,7 @@ impl Service {
     }
 
     /// Returns the counters of follower reads.
-    pub fn past_reads(&self) -> &PastReads {
+    pub fn past_reads(&self) -> &FollowerReads {
         &self.inner.past
     }
 }

@@ -17,7 +17,7 @@ const SEEKS_FOR_A_TRIAL: usize = 16;
 type Record<'a> = (&'a [u8], &'a [u8]);
 
 /// A cursor over the versions of the keys of one range, which remembers where it is.
-pub(super) struct Along<'a> {
+pub(super) struct VersionCursor<'a> {
     cursor: Box<dyn Cursor + 'a>,
     range: KeyRange,
     stands: bool,
@@ -27,11 +27,11 @@ pub(super) struct Along<'a> {
     seeks: usize,
 }
 
-impl<'a> Along<'a> {
+impl<'a> VersionCursor<'a> {
     /// Opens a cursor for the user keys from `first` to `last`.
     pub(super) fn new(snapshot: &'a dyn Snapshot, first: &[u8], last: &[u8]) -> Self {
         let range = KeyRange::new(first.to_vec(), codec::behind_versions(last));
-        Along {
+        VersionCursor {
             cursor: snapshot.cursor(Cf::Data, &range.start, &range.end),
             range,
             stands: false,
