@@ -15,7 +15,7 @@ use pgwire::api::auth::sasl::scram::gen_salted_password;
 use platform::clock::{SystemClock, on_thread};
 use serde::Deserialize;
 use serde_json::json;
-use session::{Applicant, Gateway, Proof, SqlError, SqlState, Verifier};
+use session::{Gateway, LoginRequest, RequiredCredential, SqlError, SqlState, Verifier};
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
 use web_console::{logins::Secrets, security::RequestHead};
@@ -38,7 +38,7 @@ pub(super) struct Login {
     role_oid: u32,
     database: String,
     /// What the login rules demanded. The login ends when they demand something else, as after a change of the password.
-    proof: Proof,
+    proof: RequiredCredential,
 }
 
 /// The logged-in role of a request. As an extractor it refuses the request unless the login is still valid.
@@ -58,9 +58,9 @@ fn gateway(server: &Server) -> Result<&Arc<Gateway>, ApiError> {
     server.door.gateway.get().ok_or_else(|| ApiError::unavailable("this node has not found its cluster yet"))
 }
 
-fn applicant<'a>(user: &'a str, database: &'a str, peer: &'a Peer) -> Applicant<'a> {
+fn applicant<'a>(user: &'a str, database: &'a str, peer: &'a Peer) -> LoginRequest<'a> {
     let certificate = peer.subject.as_ref().map(|subject| subject.name.as_str());
-    Applicant { user, database, address: peer.address.ip(), tls: peer.tls, certificate }
+    LoginRequest { user, database, address: peer.address.ip(), tls: peer.tls, certificate }
 }
 
 fn secrets<'a>(head: &RequestHead<'a>) -> Option<Secrets<'a>> {
@@ -146,7 +146,7 @@ async fn authenticate(server: &Server, peer: &Peer, credentials: Credentials) ->
     }
     let gateway = gateway(server)?;
     let proof = gateway.proof(&applicant(&user, &database, peer)).await?;
-    if let Proof::Password(verifier) = &proof {
+    if let RequiredCredential::Password(verifier) = &proof {
         check_password(server, peer, &user, (password, verifier.clone())).await?;
     }
     // Opening a session checks LOGIN, CONNECT and the connection limits.

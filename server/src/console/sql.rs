@@ -4,7 +4,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::{Buf, BytesMut};
 use futures::FutureExt;
-use session::{Gateway, Session, SqlError, SqlResult, Startup, Step, catalog::learned, thread::SessionThread};
+use session::{Gateway, Session, SqlError, SqlResult, Startup, Step, catalog::user_types, thread::SessionThread};
 use tokio::{sync::oneshot, time::timeout};
 
 use super::reply::ApiError;
@@ -85,7 +85,7 @@ async fn in_session(gateway: Arc<Gateway>, startup: Startup, work: Work) -> SqlR
         session.close().await;
         result
     };
-    learned::in_session(database, work.boxed()).await
+    user_types::in_session(database, work.boxed()).await
 }
 
 async fn fetch(session: &mut Session, query: &str) -> SqlResult<Vec<String>> {

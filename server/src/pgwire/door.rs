@@ -331,7 +331,7 @@ impl SqlDoor {
         caller.guest.leave();
         let database = session.backend().database.id;
         let serving = Connection::new(wire, session, self.phase.subscribe(), &self.counters).run();
-        session::catalog::learned::in_session(database, serving).await;
+        session::catalog::user_types::in_session(database, serving).await;
         Ok(())
     }
 }

@@ -24,7 +24,7 @@ use pgwire::{
     },
 };
 use platform::clock::SystemClock;
-use session::{Applicant, Gateway, Proof, SqlError, SqlState, Verifier, login::throttle::Throttle};
+use session::{Gateway, LoginRequest, RequiredCredential, SqlError, SqlState, Verifier, login::throttle::Throttle};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     time::Instant,
@@ -66,8 +66,8 @@ pub async fn identify<S: AsyncRead + AsyncWrite + Unpin>(
 ) -> Result<(), NoSession> {
     let (user, database, address) = (greeting::user(hello)?, greeting::database(hello)?, caller.guest.address.ip());
     let applicant =
-        Applicant { user, database, address, tls: caller.tls.is_some(), certificate: caller.certificate.as_deref() };
-    let Proof::Password(verifier) = gateway.proof(&applicant).await? else { return Ok(()) };
+        LoginRequest { user, database, address, tls: caller.tls.is_some(), certificate: caller.certificate.as_deref() };
+    let RequiredCredential::Password(verifier) = gateway.proof(&applicant).await? else { return Ok(()) };
     let scram = caller.tls.clone().unwrap_or_default();
     let plus = scram.supports_channel_binding().then_some(SCRAM_SHA_256_PLUS_METHOD);
     let methods: Vec<String> = plus.into_iter().chain([SCRAM_SHA_256_METHOD]).map(str::to_owned).collect();

@@ -107,7 +107,7 @@ impl AclItem {
 
 /// The combined privileges and grant options of a set of roles.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Held {
+pub struct HeldPrivileges {
     /// The privileges.
     pub privileges: Privileges,
     /// The grant options.
@@ -139,10 +139,10 @@ impl Acl {
     }
 
     /// Returns the privileges that `roles` and PUBLIC have on an object owned by `owner`.
-    pub fn held(&self, roles: &[u32], owner: u32) -> Held {
+    pub fn held(&self, roles: &[u32], owner: u32) -> HeldPrivileges {
         let items = self.items.iter().filter(|item| item.grantee == PUBLIC || roles.contains(&item.grantee));
-        let first = Held { privileges: 0, options: if roles.contains(&owner) { Privileges::MAX } else { 0 } };
-        items.fold(first, |held, item| Held {
+        let first = HeldPrivileges { privileges: 0, options: if roles.contains(&owner) { Privileges::MAX } else { 0 } };
+        items.fold(first, |held, item| HeldPrivileges {
             privileges: held.privileges | item.privileges,
             options: held.options | item.options,
         })

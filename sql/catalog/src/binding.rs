@@ -4,16 +4,15 @@
 use std::sync::Arc;
 
 use pg::{
-    Facts, Names, ObjectKind,
+    AnalyzerCatalog, ObjectKind, SessionSnapshot,
     binding::{BoundObject, RenameMode, TextKind},
 };
 
 use crate::{
-    CatalogSnapshot, ColumnDescriptor, ObjectDescriptor, TableDescriptor,
-    changes::Changes,
+    CatalogSnapshot, ColumnDescriptor, ObjectDescriptor, TableDescriptor, analyzer_catalog,
+    changes::CatalogChanges,
     error::{SqlError, SqlResult},
     name::{PUBLIC_SCHEMA, quoted},
-    names,
 };
 
 impl ColumnDescriptor {
@@ -69,7 +68,11 @@ impl ObjectDescriptor {
 
     /// Binds the object's statements, plus `further`. `names[0]` resolves the names, and `names[1]` supplies the new
     /// ones.
-    pub fn bind(&self, further: Option<(&str, &Facts)>, names: [&Names; 2]) -> SqlResult<BoundObject> {
+    pub fn bind(
+        &self,
+        further: Option<(&str, &SessionSnapshot)>,
+        names: [&AnalyzerCatalog; 2],
+    ) -> SqlResult<BoundObject> {
         self.bind_with(RenameMode::References, further, names)
     }
 
@@ -77,10 +80,10 @@ impl ObjectDescriptor {
     pub fn bind_with(
         &self,
         mode: RenameMode,
-        further: Option<(&str, &Facts)>,
-        [old, new]: [&Names; 2],
+        further: Option<(&str, &SessionSnapshot)>,
+        [old, new]: [&AnalyzerCatalog; 2],
     ) -> SqlResult<BoundObject> {
-        let facts = Facts { schemas: self.statement_path().to_vec(), ..Facts::default() };
+        let facts = SessionSnapshot { schemas: self.statement_path().to_vec(), ..SessionSnapshot::default() };
         let statements = self.statements.iter().map(|text| (text.as_str(), &facts)).chain(further);
         Ok(old.bind_object(self.id, &Vec::from_iter(statements), new, mode)?)
     }
@@ -94,18 +97,18 @@ impl ObjectDescriptor {
 
 impl CatalogSnapshot {
     /// Binds a new SQL text of a table, which need not be in the catalog yet. Returns any analysis error.
-    pub fn bind(&self, table: &TableDescriptor, text: (TextKind, &str), facts: &Facts) -> SqlResult<String> {
+    pub fn bind(&self, table: &TableDescriptor, text: (TextKind, &str), facts: &SessionSnapshot) -> SqlResult<String> {
         let (mut catalog, mut bare) = (self.clone(), table.without_expressions());
         bare.family = self.by_id(table.id).map(|known| known.family.clone()).unwrap_or_default();
         catalog.put(Arc::new(bare));
-        let names = names::for_expression(text.1, table.id, &catalog)?;
+        let names = analyzer_catalog::for_expression(text.1, table.id, &catalog)?;
         Ok(names.bind_text(Some(table.id), text, facts, &names)?)
     }
 
     /// Binds the object's stored statements again, and fails with 0A000 if their meaning differs from that of `bound`.
     pub fn check_bound(&self, id: u32, bound: &BoundObject) -> SqlResult<()> {
         let Some(object) = self.object(id) else { return Ok(()) };
-        let again = names::about(id, self).and_then(|names| object.bind(None, [&names, &names]));
+        let again = analyzer_catalog::about(id, self).and_then(|names| object.bind(None, [&names, &names]));
         let refusal = || SqlError::unsupported(format!("this use of a name in the definition of {}", object.name));
         match again {
             Ok(again) if again.fingerprint == bound.fingerprint => Ok(()),
@@ -133,17 +136,18 @@ impl CatalogSnapshot {
     /// that stored them would.
     ///
     /// `now` supplies the time for `'now'`. A definition that cannot be analysed is logged and left unchanged.
-    pub fn upgrade(&self, now: &Facts) -> Changes {
-        let (mut changes, mut catalog) = (Changes::default(), self.clone());
+    pub fn upgrade(&self, now: &SessionSnapshot) -> CatalogChanges {
+        let (mut changes, mut catalog) = (CatalogChanges::default(), self.clone());
         let tables = Vec::from_iter(self.tables().filter(|table| table.family.is_unbound));
         let objects = Vec::from_iter(self.objects().filter(|object| !object.is_bound && object.is_bindable()));
         if tables.is_empty() && objects.is_empty() {
             return changes;
         }
-        crate::learned::learn(self);
+        crate::user_types::learn(self);
         tables.iter().for_each(|table| catalog.put(Arc::new(table.without_expressions())));
         for old in tables {
-            let own = Changes { put: vec![Arc::new(catalog.upgraded_table(old, now))], ..Changes::default() };
+            let own =
+                CatalogChanges { put: vec![Arc::new(catalog.upgraded_table(old, now))], ..CatalogChanges::default() };
             match own.check(self) {
                 Ok(()) => {
                     changes.expected.insert(old.id, old.version);
@@ -169,14 +173,15 @@ impl CatalogSnapshot {
 
     /// Binds a table's expressions with the search order of older versions: `public` and the table's schema, then one
     /// more schema at a time.
-    fn upgraded_table(&self, old: &TableDescriptor, now: &Facts) -> TableDescriptor {
+    fn upgraded_table(&self, old: &TableDescriptor, now: &SessionSnapshot) -> TableDescriptor {
         let others = self.of_kind(ObjectKind::Schema).map(|schema| schema.name.clone());
         let schemas = Vec::from_iter([PUBLIC_SCHEMA.to_owned(), old.schema.clone()].into_iter().chain(others));
         let mut table = TableDescriptor { version: old.version + 1, ..old.clone() };
         table.family.is_unbound = false;
         for (kind, text) in table.texts_mut() {
-            let bind =
-                |length| self.bind(old, (kind, text), &Facts { schemas: schemas[..length].to_vec(), ..now.clone() });
+            let bind = |length| {
+                self.bind(old, (kind, text), &SessionSnapshot { schemas: schemas[..length].to_vec(), ..now.clone() })
+            };
             match (2..=schemas.len()).map(bind).find_map(Result::ok) {
                 Some(bound) => *text = bound,
                 None => tracing::error!(table = old.name, expression = %text, "a stored expression cannot be bound"),
@@ -186,13 +191,14 @@ impl CatalogSnapshot {
     }
 
     /// Returns the change that binds one object. It is checked separately, so that it cannot fail the whole commit.
-    fn upgraded_object(&self, old: &ObjectDescriptor, now: &Facts) -> SqlResult<Changes> {
-        let (names, facts) = (names::about(old.id, self)?, Facts { schemas: old.path.clone(), ..now.clone() });
+    fn upgraded_object(&self, old: &ObjectDescriptor, now: &SessionSnapshot) -> SqlResult<CatalogChanges> {
+        let (names, facts) =
+            (analyzer_catalog::about(old.id, self)?, SessionSnapshot { schemas: old.path.clone(), ..now.clone() });
         let statements = Vec::from_iter(old.statements.iter().map(|text| (text.as_str(), &facts)));
         let bound = names.bind_object(old.id, &statements, &names, RenameMode::References)?;
         let new = Arc::new(ObjectDescriptor { version: old.version + 1, ..old.with_bound(&bound) });
         let namesakes = self.namesakes(&new).chain([old.id]).collect();
-        let changes = Changes { put_objects: vec![new], namesakes, ..Changes::default() };
+        let changes = CatalogChanges { put_objects: vec![new], namesakes, ..CatalogChanges::default() };
         changes.check(self)?;
         changes.applied_to(self).check_bound(old.id, &bound)?;
         Ok(changes)

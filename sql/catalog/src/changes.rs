@@ -21,7 +21,7 @@ pub fn duplicate_relation(name: &str) -> SqlError {
 
 /// The changes that a DDL transaction makes to the catalog. Table rows are not included.
 #[derive(Clone, Debug, Default)]
-pub struct Changes {
+pub struct CatalogChanges {
     /// New tables, and tables with a new descriptor.
     pub put: Vec<Table>,
     /// Dropped tables.
@@ -56,7 +56,7 @@ fn conflict(what: &str) -> SqlError {
     SqlError::serialization(format!("Another session changed {what} at the same time."))
 }
 
-impl Changes {
+impl CatalogChanges {
     /// The formats in these changes that not every cluster version has.
     pub fn gated_features(&self) -> Vec<proto::version::Feature> {
         use proto::version::Feature;

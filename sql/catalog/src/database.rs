@@ -13,9 +13,9 @@ use pg::ObjectKind;
 pub use crate::snapshot::FIRST;
 use crate::{
     CatalogSnapshot, Object, ObjectDescriptor, Sequence, SequenceDescriptor, Table, TableDescriptor,
-    changes::Changes,
+    changes::CatalogChanges,
     error::{SqlError, SqlResult, SqlState},
-    snapshot::{Record, Searched},
+    snapshot::{Record, SearchPathAndRole},
 };
 
 /// Separates the database id from the schema name in a stored schema name.
@@ -108,7 +108,7 @@ impl CatalogSnapshot {
             .chain(self.tables().cloned().map(Record::Table))
             .chain(self.sequences().cloned().map(Record::Sequence));
         let mut empty = CatalogSnapshot::default();
-        empty.search(Searched { database, ..Searched::default() });
+        empty.search(SearchPathAndRole { database, ..SearchPathAndRole::default() });
         self.update_of_database(empty, &Vec::from_iter(records))
     }
 
@@ -130,7 +130,7 @@ impl CatalogSnapshot {
     }
 }
 
-impl Changes {
+impl CatalogChanges {
     /// Converts the changes of one database to their stored form, with the database id in the schema names.
     pub fn stored(&self, database: u32) -> Cow<'_, Self> {
         if database == FIRST {
@@ -157,9 +157,9 @@ mod tests {
     fn a_database_sees_its_own_schemas() {
         assert_eq!((stored(FIRST, "public"), stored(7, "public")), ("public".into(), "7\0public".into()));
         assert_eq!((own(7, "7\0s"), own(7, "s"), own(FIRST, "7\0s")), (Some("s"), None, None));
-        let changes = |id| Changes {
+        let changes = |id| CatalogChanges {
             put: vec![Arc::new(TableDescriptor::new(id, "t", Vec::new(), Vec::new()))],
-            ..Changes::default()
+            ..CatalogChanges::default()
         };
         let all = CatalogSnapshot::new(1, [changes(100).put, changes(101).stored(7).put.clone()].concat());
 

@@ -12,7 +12,7 @@ use crate::{ObjectDescriptor, TableDescriptor, shared_map::SharedMap};
 
 /// A lookup key of the directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Heading {
+pub(super) enum DirectoryKey {
     Word(u64),
     Kind(u8),
     /// Finds the descriptors that depend on the table, sequence or object with this id.
@@ -21,37 +21,40 @@ pub(super) enum Heading {
     Member(u32),
 }
 
-impl Heading {
+impl DirectoryKey {
     /// Returns the key for a name: the hash of its first word, which is empty for an operator.
     pub(super) fn name(name: &str) -> Self {
         let mut hasher = DefaultHasher::new();
         hasher.write(name.split(|letter| !is_word_letter(letter)).next().unwrap_or_default().as_bytes());
-        Heading::Word(hasher.finish())
+        DirectoryKey::Word(hasher.finish())
     }
 
     pub(super) fn kind(kind: ObjectKind) -> Self {
-        Heading::Kind(kind as u8)
+        DirectoryKey::Kind(kind as u8)
     }
 
     /// Returns the keys of a table, which include the names of its indexes and foreign keys.
     pub(super) fn of_table(table: &TableDescriptor) -> impl Iterator<Item = Self> {
         let names = table.relation_names().chain(table.foreign_keys.iter().map(|key| &key.name));
-        let named = table.family.callable.named().iter().map(|id| Heading::MadeOf(*id));
-        names.map(|name| Self::name(name)).chain(table.member_ids().map(Heading::Member)).chain(named)
+        let named = table.family.callable.named().iter().map(|id| DirectoryKey::MadeOf(*id));
+        names.map(|name| Self::name(name)).chain(table.member_ids().map(DirectoryKey::Member)).chain(named)
     }
 
     pub(super) fn of_object(object: &ObjectDescriptor) -> impl Iterator<Item = Self> {
         let names = object.others.iter().filter(|_| object.kind != ObjectKind::Note).chain([&object.name]);
         let parts = object.tables.iter().chain(&object.objects).chain(&object.rule_of);
-        names.map(|name| Self::name(name)).chain(parts.map(|id| Heading::MadeOf(*id))).chain([Self::kind(object.kind)])
+        names
+            .map(|name| Self::name(name))
+            .chain(parts.map(|id| DirectoryKey::MadeOf(*id)))
+            .chain([Self::kind(object.kind)])
     }
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Directory(SharedMap<Heading, SharedMap<u32, ()>>);
+pub(super) struct Directory(SharedMap<DirectoryKey, SharedMap<u32, ()>>);
 
 impl Directory {
-    pub(super) fn add(&mut self, id: u32, headings: impl IntoIterator<Item = Heading>) {
+    pub(super) fn add(&mut self, id: u32, headings: impl IntoIterator<Item = DirectoryKey>) {
         for heading in headings {
             let mut ids = self.0.get(&heading).cloned().unwrap_or_default();
             ids.insert(id, ());
@@ -59,7 +62,7 @@ impl Directory {
         }
     }
 
-    pub(super) fn remove(&mut self, id: u32, headings: impl IntoIterator<Item = Heading>) {
+    pub(super) fn remove(&mut self, id: u32, headings: impl IntoIterator<Item = DirectoryKey>) {
         for heading in headings {
             let mut ids = self.0.get(&heading).cloned().unwrap_or_default();
             ids.remove(&id);
@@ -69,7 +72,7 @@ impl Directory {
     }
 
     /// Returns the ids stored under a key, in ascending order.
-    pub(super) fn under(&self, heading: Heading) -> impl Iterator<Item = u32> {
+    pub(super) fn under(&self, heading: DirectoryKey) -> impl Iterator<Item = u32> {
         self.0.get(&heading).into_iter().flat_map(SharedMap::keys).copied()
     }
 }

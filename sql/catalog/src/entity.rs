@@ -11,9 +11,10 @@ use pg::{
 use crate::{
     Address, CatalogSnapshot, Object, Sequence, Table, TableDescriptor,
     access::{Class, Securable},
+    analyzer_catalog,
     error::SqlResult,
     name::{PUBLIC_SCHEMA, quoted},
-    names, oids,
+    oids,
     protection::Policy,
 };
 
@@ -128,7 +129,7 @@ impl CatalogSnapshot {
             Some(ObjectKind::View) => vec![Address::relation(oids::view(id))],
             Some(ObjectKind::Schema) => vec![Address::new(PG_NAMESPACE, oids::view(id))],
             Some(ObjectKind::Extension) => vec![Address::new(PG_EXTENSION, oids::view(id))],
-            Some(_) => names::about(id, self)?.addresses(id),
+            Some(_) => analyzer_catalog::about(id, self)?.addresses(id),
         })
     }
 
@@ -152,7 +153,7 @@ impl CatalogSnapshot {
             Entity::Index(table, name) => Some(Securable::index(table, name)),
             Entity::Sequence(sequence) => Some(Securable::sequence(sequence)),
             Entity::Object(object) if matches!(object.kind, ObjectKind::Trigger | ObjectKind::Rule) => {
-                names::about(object.id, self)?.relation_of(object.id).and_then(|oid| self.securable(oid))
+                analyzer_catalog::about(object.id, self)?.relation_of(object.id).and_then(|oid| self.securable(oid))
             }
             Entity::Object(object) => Securable::object(object),
             part => part.table().map(|table| Securable::table(table)),
@@ -205,7 +206,8 @@ impl CatalogSnapshot {
             }
             _ => {
                 let schemas = Vec::from_iter(self.searched().schemas().map(str::to_owned));
-                let shown = names::about(object.id, self).ok().and_then(|names| names.described(address, &schemas));
+                let shown =
+                    analyzer_catalog::about(object.id, self).ok().and_then(|names| names.described(address, &schemas));
                 shown.unwrap_or_else(|| format!("object {}", object.name))
             }
         }

@@ -1,4 +1,4 @@
-//! A `Fence` tracks the tables that a session's transaction uses, to isolate it from concurrent schema changes.
+//! A `SchemaFence` tracks the tables that a session's transaction uses, to isolate it from concurrent schema changes.
 //!
 //! ```text
 //!   session     enter(tables, modes) ─ reads, writes ─ begin_commit ─ end
@@ -32,7 +32,7 @@ use crate::{
 
 /// The tables that one session's current transaction uses, with their lock modes.
 #[derive(Debug)]
-pub struct Fence {
+pub struct SchemaFence {
     session: SessionId,
     barriers: Arc<Barriers>,
     state: Mutex<State>,
@@ -54,9 +54,9 @@ struct State {
     bound: Option<Timestamp>,
 }
 
-/// The result of `Fence::enter`.
+/// The result of `SchemaFence::enter`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Entered {
+pub enum FenceOutcome {
     /// The transaction may use the tables.
     Yes,
     /// The catalog has changed, so the statement must be replanned.
@@ -71,16 +71,22 @@ impl State {
     }
 }
 
-impl Fence {
+impl SchemaFence {
     /// Creates the fence of a new session. `barriers` is shared by all sessions of the gateway.
     pub fn new(session: SessionId, barriers: Arc<Barriers>) -> Self {
         let (state, doomed, transaction) = (Mutex::default(), AtomicBool::default(), AtomicU64::default());
-        Fence { session, barriers, state, doomed, transaction, ended: Notify::new() }
+        SchemaFence { session, barriers, state, doomed, transaction, ended: Notify::new() }
     }
     /// Registers that the transaction uses `tables`, as planned against catalog version `planned`. `current` returns
     /// the current version, and is called under the fence's mutex. `past` marks a historical read, which ignores table
     /// locks.
-    pub fn enter(&self, tables: &[(u32, Mode)], past: bool, planned: u64, current: impl FnOnce() -> u64) -> Entered {
+    pub fn enter(
+        &self,
+        tables: &[(u32, Mode)],
+        past: bool,
+        planned: u64,
+        current: impl FnOnce() -> u64,
+    ) -> FenceOutcome {
         let mut state = self.state.lock();
         let before = state.uses.len();
         for (table, mode) in tables {
@@ -95,11 +101,11 @@ impl Fence {
             if let Some((table, mode)) = stopped {
                 // Wake any locker that started waiting for these uses in the meantime.
                 self.barriers.use_less();
-                return Entered::Blocked(*table, *mode);
+                return FenceOutcome::Blocked(*table, *mode);
             }
             state.uses.extend(new);
         }
-        if current() == planned { Entered::Yes } else { Entered::Stale }
+        if current() == planned { FenceOutcome::Yes } else { FenceOutcome::Stale }
     }
     /// Records that the transaction was granted a strong table lock.
     pub fn hold(&self, table: u32, mode: Mode) {
@@ -117,7 +123,7 @@ impl Fence {
     pub fn begins(&self, transaction: u64) {
         self.transaction.store(transaction, Ordering::Relaxed);
     }
-    /// Returns a savepoint marker for [`Fence::end_since`].
+    /// Returns a savepoint marker for [`SchemaFence::end_since`].
     pub fn place(&self) -> usize {
         self.state.lock().uses.len()
     }
@@ -135,7 +141,8 @@ impl Fence {
         }
         Ok(())
     }
-    /// Marks the start of the commit, unless the transaction is doomed. Schema changes then wait for [`Fence::end`].
+    /// Marks the start of the commit, unless the transaction is doomed. Schema changes then wait for
+    /// [`SchemaFence::end`].
     pub fn begin_commit(&self) -> SqlResult<()> {
         let mut state = self.state.lock();
         self.check()?;
@@ -232,21 +239,21 @@ mod tests {
     const ME: SessionId = SessionId { gateway: 1, pid: 1 };
     const OTHER: SessionId = SessionId { gateway: 2, pid: 1 };
 
-    fn fence() -> Fence {
-        Fence::new(ME, Arc::default())
+    fn fence() -> SchemaFence {
+        SchemaFence::new(ME, Arc::default())
     }
 
     #[test]
     fn only_users_whom_the_change_concerns_are_doomed() {
         let fence = fence();
-        assert_eq!(fence.enter(&[(100, Mode::AccessShare)], false, 5, || 5), Entered::Yes);
+        assert_eq!(fence.enter(&[(100, Mode::AccessShare)], false, 5, || 5), FenceOutcome::Yes);
         assert!(!fence.doom(&[(101, Change::Rows)]) && fence.check().is_ok());
         assert!(!fence.doom(&[(100, Change::Writes)]) && fence.check().is_ok());
         assert!(!fence.doom(&[(100, Change::Rows)]));
         assert!(fence.check().is_err() && fence.begin_commit().is_err());
         fence.end();
         assert!(fence.check().is_ok());
-        assert_eq!(fence.enter(&[(100, Mode::RowExclusive)], false, 5, || 6), Entered::Stale);
+        assert_eq!(fence.enter(&[(100, Mode::RowExclusive)], false, 5, || 6), FenceOutcome::Stale);
         assert!(!fence.doom(&[(100, Change::Writes)]) && fence.check().is_err());
     }
 
@@ -294,9 +301,9 @@ mod tests {
         let strong = Modes::of([Mode::AccessExclusive]);
         fence.barriers.set(100, Holder { session: OTHER, turn: 1, modes: strong });
         let both = [(101, Mode::AccessShare), (100, Mode::AccessShare)];
-        assert_eq!(fence.enter(&both, false, 5, || 5), Entered::Blocked(100, Mode::AccessShare));
+        assert_eq!(fence.enter(&both, false, 5, || 5), FenceOutcome::Blocked(100, Mode::AccessShare));
         assert_eq!(fence.place(), 1);
-        assert_eq!(fence.enter(&both, true, 5, || 5), Entered::Yes);
+        assert_eq!(fence.enter(&both, true, 5, || 5), FenceOutcome::Yes);
         assert_eq!(fence.against(100, strong, OTHER).map(|used| used.pid), Some(1));
         assert!(
             fence.against(100, strong, ME).is_none() && fence.against(100, Modes::of([Mode::Share]), OTHER).is_none()

@@ -16,16 +16,16 @@ const MAX_AHEAD: u32 = 256;
 
 /// The ids that a gateway has reserved.
 #[derive(Default)]
-pub struct Ids(Mutex<Reserve>);
+pub struct IdAllocator(Mutex<ReservedIds>);
 
 #[derive(Default)]
-struct Reserve {
+struct ReservedIds {
     left: Range<u32>,
     /// Ids that were used since another gateway last took some.
     used: u32,
 }
 
-impl Ids {
+impl IdAllocator {
     /// Allocates `count` consecutive, cluster-wide unique ids above `highest`, and returns the first.
     pub async fn take(&self, client: &Client, count: u32, highest: u32) -> SqlResult<u32> {
         loop {
@@ -33,7 +33,7 @@ impl Ids {
                 let mut reserve = self.0.lock();
                 let first = reserve.left.start;
                 if first > highest && reserve.left.len() >= count as usize {
-                    *reserve = Reserve { left: first + count..reserve.left.end, used: reserve.used + count };
+                    *reserve = ReservedIds { left: first + count..reserve.left.end, used: reserve.used + count };
                     return Ok(first);
                 }
                 count + (reserve.used / AHEAD_DIVISOR).min(MAX_AHEAD)
@@ -41,7 +41,7 @@ impl Ids {
             let first = store::allocate_ids(client, wanted).await?;
             let mut reserve = self.0.lock();
             if reserve.left.end != first || reserve.left.start <= highest {
-                *reserve = Reserve { left: first + count..first + wanted, used: 0 };
+                *reserve = ReservedIds { left: first + count..first + wanted, used: 0 };
                 return Ok(first);
             }
             reserve.left.end += wanted;

@@ -7,11 +7,11 @@ use pg::{
     oids::{id_of, object_of},
 };
 
-use crate::{CatalogSnapshot, snapshot::Searched};
+use crate::{CatalogSnapshot, snapshot::SearchPathAndRole};
 
-impl Searched {
+impl SearchPathAndRole {
     /// Returns true if both search the same schemas in the same order. The users may differ.
-    pub fn has_same_path(&self, other: &Searched) -> bool {
+    pub fn has_same_path(&self, other: &SearchPathAndRole) -> bool {
         (&self.path, &self.temporary, self.temporary_at, self.builtins_at)
             == (&other.path, &other.temporary, other.temporary_at, other.builtins_at)
     }

@@ -25,12 +25,12 @@ use tokio::sync::watch;
 use crate::{
     CatalogSnapshot,
     error::{SqlError, SqlResult},
-    fence::Fence,
-    learned,
-    planted::{Plant, Planted},
+    fence::SchemaFence,
+    planted::{Planted, PlantedSlot},
     store::journal::Update,
     table_locks,
     table_locks::{Barriers, SessionId, record::Holder},
+    user_types,
 };
 
 /// How long PD may hold a renewal request while it waits for a new catalog version. Well below the lease duration.
@@ -53,7 +53,7 @@ struct Lease {
 
 /// A record of the leases that expired before they were renewed.
 #[derive(Default)]
-struct Lapsed {
+struct ExpiredLeases {
     count: u64,
     /// The end timestamp of the last expired lease.
     end: Timestamp,
@@ -85,7 +85,7 @@ impl Catalogs {
                 Some(known) => all.update_of_database(CatalogSnapshot::clone(known), &update.records),
                 None => all.of_database(database),
             };
-            learned::learn_committed(&own);
+            user_types::learn_committed(&own);
             (database, Arc::new(own))
         };
         Catalogs { apart: all.databases().map(|database| own(database.id)).collect(), all: Arc::new(all) }
@@ -100,11 +100,11 @@ pub struct LeasedCatalog {
     gateway: u64,
     current: ArcSwap<Catalogs>,
     lease: ArcSwap<Lease>,
-    fences: Mutex<Vec<std::sync::Weak<Fence>>>,
+    fences: Mutex<Vec<std::sync::Weak<SchemaFence>>>,
     barriers: Arc<Barriers>,
     version: watch::Sender<u64>,
-    lapsed: Mutex<Lapsed>,
-    plant: Plant,
+    lapsed: Mutex<ExpiredLeases>,
+    plant: PlantedSlot,
 }
 
 impl LeasedCatalog {
@@ -114,7 +114,7 @@ impl LeasedCatalog {
         pd: Arc<dyn Pd>,
         clock: Arc<dyn Clock>,
         gateway: u64,
-        plant: Plant,
+        plant: PlantedSlot,
     ) -> SqlResult<Self> {
         let catalog = LeasedCatalog {
             lease: ArcSwap::from_pointee(Lease { end: Timestamp::ZERO, local_end: clock.now(), renewed: clock.now() }),
@@ -154,7 +154,7 @@ impl LeasedCatalog {
     }
     /// Returns the upper bound for the commit timestamp of the fence's transaction. A renewal raises it, unless the
     /// lease expired first.
-    pub fn bound(self: &Arc<Self>, fence: &Arc<Fence>) -> CommitBound {
+    pub fn bound(self: &Arc<Self>, fence: &Arc<SchemaFence>) -> CommitBound {
         let (catalog, fence) = (Arc::clone(self), Arc::clone(fence));
         // Read the lease before the fence: a lease that follows an expiry is stored only after the fence was notified.
         CommitBound::new(move || {
@@ -163,9 +163,9 @@ impl LeasedCatalog {
         })
     }
     /// Creates and registers the fence of a new session.
-    pub fn fence(&self, pid: u32) -> Arc<Fence> {
+    pub fn fence(&self, pid: u32) -> Arc<SchemaFence> {
         let session = SessionId { gateway: self.gateway, pid };
-        let fence = Arc::new(Fence::new(session, Arc::clone(&self.barriers)));
+        let fence = Arc::new(SchemaFence::new(session, Arc::clone(&self.barriers)));
         let mut fences = self.fences.lock();
         fences.retain(|fence| fence.strong_count() > 0);
         fences.push(Arc::downgrade(&fence));
@@ -196,7 +196,7 @@ impl LeasedCatalog {
         futures::future::select(std::pin::pin!(unused), self.clock.sleep(wait)).await;
         against()
     }
-    fn all_fences(&self) -> Vec<Arc<Fence>> {
+    fn all_fences(&self) -> Vec<Arc<SchemaFence>> {
         self.fences.lock().iter().filter_map(std::sync::Weak::upgrade).collect()
     }
     /// Loads the current table locks, then the catalog. In this order, because a schema change releases its locks on
@@ -237,7 +237,7 @@ impl LeasedCatalog {
     fn note_lapse(&self, lease: Lease) {
         let mut lapsed = self.lapsed.lock();
         if lapsed.end != lease.end {
-            *lapsed = Lapsed { count: lapsed.count + 1, end: lease.end };
+            *lapsed = ExpiredLeases { count: lapsed.count + 1, end: lease.end };
             if lease.end != Timestamp::ZERO {
                 tracing::warn!(gateway = self.gateway, "the catalog lease ran out: open transactions are ended");
             }

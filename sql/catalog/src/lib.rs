@@ -18,7 +18,7 @@
 //! | [`dependency`] | dependencies between objects, for `pg_depend` and DROP |
 //! | [`access`] | owners and privileges |
 //! | [`placement`] | the placement of tables' replicas and leaders |
-//! | [`names`] | builds the analyser's catalog (`pg::Names`) for a statement |
+//! | [`analyzer_catalog`] | builds the analyser's catalog (`pg::AnalyzerCatalog`) for a statement |
 //! | [`system`] | `pg_catalog` as rows of a snapshot |
 //! | [`types`], [`error`] | the values that columns hold, and errors with their SQLSTATE |
 //!
@@ -26,6 +26,8 @@
 
 pub mod access;
 pub mod acl;
+pub mod analyzer_cache;
+pub mod analyzer_catalog;
 mod binding;
 pub mod changes;
 pub mod cluster;
@@ -40,12 +42,9 @@ pub mod expression;
 pub mod fence;
 pub mod ids;
 mod invalidation;
-pub mod kept_names;
-pub mod learned;
 pub mod lease;
 pub mod links;
 pub mod name;
-pub mod names;
 pub mod object;
 pub mod oids;
 pub mod placement;
@@ -63,14 +62,15 @@ mod table_history;
 pub mod table_locks;
 pub mod types;
 mod usage;
+pub mod user_types;
 
 pub use database::Database;
 pub use descriptor::{
-    ColumnDescriptor, Identity, Table, TableDescriptor, callable::Callable, foreign_key::ForeignKeyDescriptor,
+    ColumnDescriptor, Identity, Table, TableDescriptor, callable::ReferencedRoutines, foreign_key::ForeignKeyDescriptor,
 };
-pub use descriptor::{annotation, callable, family, foreign_key};
+pub use descriptor::{annotation, callable, foreign_key, relationships};
 pub use entity::Entity;
-pub use fence::{Entered, Fence};
+pub use fence::{FenceOutcome, SchemaFence};
 pub use lease::LeasedCatalog;
 pub use object::{Object, ObjectDescriptor};
 pub use pg::Address;

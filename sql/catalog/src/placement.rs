@@ -15,11 +15,12 @@ use proto::{
 
 use crate::{
     CatalogSnapshot, TableDescriptor,
-    annotation::Topic,
+    annotation::AnnotationKind,
     error::{SqlError, SqlResult, SqlState},
 };
 
-/// The names of the parameters. A name's position is the `part` of the table's [`Topic::Placement`] annotation.
+/// The names of the parameters. A name's position is the `part` of the table's [`AnnotationKind::Placement`]
+/// annotation.
 pub const PARAMETERS: [&str; 3] = ["replicas", "constraints", "leader_preference"];
 /// The number of replicas per region if no policy sets one.
 pub const DEFAULT_REPLICAS: u32 = 3;
@@ -54,7 +55,7 @@ pub fn canonical(name: &str, value: &str) -> SqlResult<String> {
 impl TableDescriptor {
     /// The placement parameters that the table itself sets, with their values.
     pub fn placement_parameters(&self) -> impl Iterator<Item = (&'static str, &str)> {
-        (0..).zip(PARAMETERS).filter_map(|(part, name)| Some((name, self.annotation(Topic::Placement, part)?)))
+        (0..).zip(PARAMETERS).filter_map(|(part, name)| Some((name, self.annotation(AnnotationKind::Placement, part)?)))
     }
 
     /// Whether the table itself sets a placement parameter.
@@ -65,7 +66,7 @@ impl TableDescriptor {
     /// Sets or resets a placement parameter. Returns `false` if `name` is not one. 22023 for an invalid value.
     pub fn set_placement(&mut self, name: &str, value: Option<&str>) -> SqlResult<bool> {
         let Some((part, _)) = (0..).zip(PARAMETERS).find(|(_, known)| *known == name) else { return Ok(false) };
-        self.annotate(Topic::Placement, part, value.map(|value| canonical(name, value)).transpose()?);
+        self.annotate(AnnotationKind::Placement, part, value.map(|value| canonical(name, value)).transpose()?);
         Ok(true)
     }
 }

@@ -45,16 +45,16 @@ pub enum Planted {
 
 /// The deliberate bug that is enabled in a gateway, if any.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Plant {
+pub struct PlantedSlot {
     #[cfg(feature = "planted-bugs")]
     bug: Option<Planted>,
 }
 
-impl Plant {
+impl PlantedSlot {
     /// Enables `bug`.
     #[cfg(feature = "planted-bugs")]
     pub fn of(bug: Planted) -> Self {
-        Plant { bug: Some(bug) }
+        PlantedSlot { bug: Some(bug) }
     }
 
     /// Returns true if `bug` is enabled.

@@ -10,10 +10,10 @@ use prost::Message;
 pub use crate::envelope::{record_of, versioned};
 use crate::{
     descriptor::{
-        CheckDescriptor, ColumnDescriptor, Entries, Identity, IndexColumn, IndexDescriptor, KeyOrder, SpecialIndex,
-        SpecialKey, Table, TableDescriptor,
-        family::{Family, FamilyRecord},
+        CheckDescriptor, ColumnDescriptor, Identity, IndexColumn, IndexDescriptor, IndexEntryKind, KeyOrder,
+        SpecialIndex, SpecialKey, Table, TableDescriptor,
         foreign_key::{Deferral, ForeignKeyRecord},
+        relationships::{RelationshipsRecord, TableRelationships},
     },
     envelope::corrupt,
     error::{SqlError, SqlResult},
@@ -117,12 +117,12 @@ struct TableRecord {
     #[prost(message, repeated, tag = "15")]
     special_indexes: Vec<SpecialRecord>,
     #[prost(message, optional, tag = "17")]
-    family: Option<FamilyRecord>,
+    family: Option<RelationshipsRecord>,
     #[prost(uint32, tag = "18")]
     hash_shards: u32,
 }
 
-/// The fields that older FlareDB versions stored outside the [`FamilyRecord`].
+/// The fields that older FlareDB versions stored outside the [`RelationshipsRecord`].
 #[derive(Clone, PartialEq, Message)]
 struct OlderRecord {
     #[prost(uint32, repeated, tag = "14")]
@@ -147,7 +147,7 @@ struct SpecialRecord {
     predicate: Option<String>,
     #[prost(string, tag = "7")]
     definition: String,
-    #[prost(enumeration = "Entries", tag = "8")]
+    #[prost(enumeration = "IndexEntryKind", tag = "8")]
     entries: i32,
     #[prost(bool, tag = "9")]
     building: bool,
@@ -224,7 +224,7 @@ impl TryFrom<SpecialRecord> for SpecialIndex {
         };
         let keys = keys.into_iter().map(key).collect::<SqlResult<_>>()?;
         // Older records lack the `entries` field, but a unique index always has entries.
-        let entries = if unique { Ok(Entries::Values) } else { Entries::try_from(entries) };
+        let entries = if unique { Ok(IndexEntryKind::Values) } else { IndexEntryKind::try_from(entries) };
         let entries = entries.map_err(|_| corrupt(format!("index {name} has entries of no known kind")))?;
         Ok(SpecialIndex {
             id,
@@ -452,7 +452,7 @@ pub fn decode_sequence(bytes: &[u8]) -> SqlResult<Sequence> {
 /// Decodes a table descriptor written by [`encode`]. XX001 for corrupt bytes or another format version.
 pub fn decode(bytes: &[u8]) -> SqlResult<Table> {
     let record: TableRecord = record_of(bytes)?;
-    let mut family = Family::from(record.family.unwrap_or_default());
+    let mut family = TableRelationships::from(record.family.unwrap_or_default());
     let older = record_of::<OlderRecord>(bytes)?;
     family.row_security |= older.row_security;
     if family.referrers.is_empty() {
@@ -524,8 +524,8 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Table> {
 mod tests {
     use super::*;
     use crate::descriptor::{
-        family::Partition,
         foreign_key::{Action, ForeignKeyDescriptor},
+        relationships::Partition,
     };
     use crate::envelope::VERSION;
 
@@ -542,7 +542,7 @@ mod tests {
             }],
             predicate: Some("k > 0".into()),
             definition: "CREATE UNIQUE INDEX …".into(),
-            entries: Entries::Values,
+            entries: IndexEntryKind::Values,
             public: false,
             only_pruned: true,
         }
@@ -606,7 +606,7 @@ mod tests {
                 deferral: Deferral::Deferred,
                 validated: false,
             }],
-            family: Family {
+            family: TableRelationships {
                 row_security: true,
                 referrers: vec![100, 107],
                 parents: vec![90],
@@ -615,7 +615,7 @@ mod tests {
                 partitioned_by: Some("LIST (k)".into()),
                 partition: Some(Partition { bound: "DEFAULT".into(), constraint: "true".into() }),
                 materialized: Some(false),
-                ..Family::default()
+                ..TableRelationships::default()
             },
             special_indexes: vec![special_index()],
         };

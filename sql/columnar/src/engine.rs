@@ -28,7 +28,7 @@ use crate::{
     failure::from_datafusion,
     memory_pool::SharedPool,
     optimizer::{self, OptimizedPlan},
-    run::Run,
+    run::PlanRun,
     state,
 };
 
@@ -136,7 +136,7 @@ impl BlockPlan {
         let physical = logical.physical().await.map_err(from_datafusion)?;
         let background = self.engine.background.as_ref().filter(|_| input.yields && logical.scans_much());
         let threads = background.unwrap_or(&self.engine.foreground).clone();
-        Ok(Box::new(Run::new(logical, physical, column_types, self.engine.task(&input)?, threads, &input.space)))
+        Ok(Box::new(PlanRun::new(logical, physical, column_types, self.engine.task(&input)?, threads, &input.space)))
     }
 }
 

@@ -20,7 +20,7 @@ use datafusion::{
 };
 
 use table::{
-    codec::row::Stored,
+    codec::row::StoredValue,
     read::rows::{RowShape, schema_of},
     statistics::TableStatistics,
 };
@@ -91,7 +91,7 @@ fn sample(table: &TableDescriptor, statistics: &TableStatistics, positions: &[us
             return Some(Arc::clone(known));
         }
         let mut builder = Arc::new(RowShape::new(table, vec![*at])).builder();
-        statistics.sample.rows().try_for_each(|(key, value)| builder.push(key, Stored::Lent(value))).ok()?;
+        statistics.sample.rows().try_for_each(|(key, value)| builder.push(key, StoredValue::Lent(value))).ok()?;
         let values = Arc::clone(builder.finish().ok()?.column(0));
         statistics.decoded.lock().insert(key, Arc::clone(&values));
         Some(values)

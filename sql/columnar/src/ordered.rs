@@ -22,24 +22,24 @@ use datafusion::{
 
 /// A logical node that passes on the rows of a sorted input and requires their order.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Ordered {
+pub struct OrderedSubquery {
     input: LogicalPlan,
 }
 
-impl Ordered {
+impl OrderedSubquery {
     /// Wraps a sorted plan so that the outer query sees its order.
     pub fn plan(input: LogicalPlan) -> LogicalPlan {
-        LogicalPlan::Extension(Extension { node: Arc::new(Ordered { input }) })
+        LogicalPlan::Extension(Extension { node: Arc::new(OrderedSubquery { input }) })
     }
 }
 
-impl PartialOrd for Ordered {
+impl PartialOrd for OrderedSubquery {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         self.input.partial_cmp(&other.input)
     }
 }
 
-impl UserDefinedLogicalNodeCore for Ordered {
+impl UserDefinedLogicalNodeCore for OrderedSubquery {
     fn name(&self) -> &str {
         "Ordered"
     }
@@ -62,14 +62,15 @@ impl UserDefinedLogicalNodeCore for Ordered {
         write!(f, "Ordered")
     }
     fn with_exprs_and_inputs(&self, _exprs: Vec<Expr>, mut inputs: Vec<LogicalPlan>) -> Result<Self> {
-        Ok(Ordered { input: inputs.swap_remove(0) })
+        Ok(OrderedSubquery { input: inputs.swap_remove(0) })
     }
     fn necessary_children_exprs(&self, output: &[usize]) -> Option<Vec<Vec<usize>>> {
         Some(vec![output.to_vec()])
     }
 }
 
-/// Plans [`Ordered`] as an ordering requirement, so that the physical optimizer keeps the sort. No operator remains.
+/// Plans [`OrderedSubquery`] as an ordering requirement, so that the physical optimizer keeps the sort. No operator
+/// remains.
 pub struct OrderedPlanner;
 
 #[async_trait]
@@ -83,7 +84,7 @@ impl ExtensionPlanner for OrderedPlanner {
         _session: &dyn Session,
         _context: &PhysicalPlanningContext,
     ) -> Result<Option<Arc<dyn ExecutionPlan>>> {
-        let (true, [input]) = (node.as_any().is::<Ordered>(), physical_inputs) else { return Ok(None) };
+        let (true, [input]) = (node.as_any().is::<OrderedSubquery>(), physical_inputs) else { return Ok(None) };
         let order = input.output_ordering().cloned().map(Into::into);
         let asking = OutputRequirementExec::new(Arc::clone(input), order, Distribution::SinglePartition, None);
         Ok(Some(Arc::new(asking)))

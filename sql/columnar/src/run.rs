@@ -32,7 +32,7 @@ use crate::{
 const MAX_SPOOL_BYTES: u64 = 1 << 30;
 
 /// A physical plan with all that it needs to run once.
-pub struct Run {
+pub struct PlanRun {
     logical: Arc<OptimizedPlan>,
     physical: Arc<dyn ExecutionPlan>,
     column_types: Vec<ColumnType>,
@@ -44,7 +44,7 @@ pub struct Run {
     stream: Option<SendableRecordBatchStream>,
 }
 
-impl Run {
+impl PlanRun {
     /// Creates a run. Its operators will execute on `threads`, one batch ahead of the reader.
     pub fn new(
         logical: Arc<OptimizedPlan>,
@@ -55,7 +55,7 @@ impl Run {
         space: &SpillSpace,
     ) -> Self {
         let (task, spool) = (Arc::new(task), Spool::new(space));
-        Run { logical, physical, column_types, task, threads, has_started: false, spool, stream: None }
+        PlanRun { logical, physical, column_types, task, threads, has_started: false, spool, stream: None }
     }
 
     fn spawn(&self) -> SendableRecordBatchStream {
@@ -86,7 +86,7 @@ impl Run {
     }
 }
 
-impl ColumnarRun for Run {
+impl ColumnarRun for PlanRun {
     fn column_types(&self) -> &[ColumnType] {
         &self.column_types
     }

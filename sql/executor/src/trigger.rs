@@ -36,7 +36,7 @@ pub struct TriggerQueue {
     slots: Vec<Slot>,
     /// Positions in `slots`, by the trigger's id, relation, operation and round.
     slot_numbers: BTreeMap<(u32, u32, i16, Option<usize>), u32>,
-    rounds: Vec<Round>,
+    rounds: Vec<StatementTriggerScope>,
     /// The indexes in `rounds` of the rounds that still accept rows, by relation and operation.
     open_rounds: BTreeMap<(u32, i16), usize>,
 }
@@ -50,7 +50,7 @@ struct Slot {
 }
 
 /// A group of writes with one relation and operation, for which the statement triggers fire once.
-struct Round {
+struct StatementTriggerScope {
     /// OLD TABLE and NEW TABLE, each present only if some trigger references it.
     tables: [Option<Arc<TransitionTable>>; 2],
 }
@@ -69,7 +69,7 @@ impl TriggerQueue {
             let tables = triggers
                 .transition_tables
                 .map(|is_wanted| is_wanted.then(|| Arc::new(Mutex::new(RowStore::new(spill)))));
-            self.rounds.push(Round { tables });
+            self.rounds.push(StatementTriggerScope { tables });
         }
         is_first
     }

@@ -55,19 +55,19 @@ pub use analyze::{
     binding, dependencies,
     dependencies::{Address, Dependency, DependencyKind},
     fold, objects,
-    objects::{Defined, Object, ObjectKind},
+    objects::{DefinitionOutcome, Object, ObjectKind},
     qualifiers, securables, system_rows,
 };
 pub use catalog::{
-    aliases, authority, datetime,
+    aliases, analyzer_catalog,
+    analyzer_catalog::{AnalyzerCatalog, NewColumn, UniqueKey},
+    authority, datetime,
     datetime::Zone,
-    facts,
-    facts::{Facts, User},
-    languages, names,
-    names::{Names, NewColumn, Unique},
-    relations, types,
+    languages, relations, session_snapshot,
+    session_snapshot::{SessionSnapshot, User},
+    types,
 };
-pub use compat::fifteen;
+pub use compat::pg15;
 pub use ddl::{
     access, comment, databases,
     databases::DatabaseStatement,
@@ -76,7 +76,7 @@ pub use ddl::{
 };
 pub use deparse::{
     definitions,
-    definitions::{Altered, Shown, ShownExpression, ShownIndex},
+    definitions::{AlteredNames, DefinitionFunction, ShownExpression, ShownIndex},
     domains, plan_text,
 };
 pub use functions::{
@@ -84,20 +84,20 @@ pub use functions::{
     call_scope::CallScope,
     check_table, host,
     host::{Host, NoHost},
-    interrupt, operators, own, partition_tree,
+    interrupt, operators, overrides, partition_tree,
 };
 pub use parse::{
     copy,
     copy::Copy,
     cursor,
-    cursor::{Declare, Fetch, Motion},
+    cursor::{CursorMotion, DeclareCursor, Fetch},
     inner,
     inner::{Explain, Inner, Prepare},
     lexemes, maintenance, parsed,
-    parsed::{Kind, Parsed, TableName, WriteKind, column_name, first_parameter, parse, quoted},
+    parsed::{Kind, ParsedStatement, TableName, WriteKind, column_name, first_parameter, parse, quoted},
     settings,
 };
-pub use partition::{families, partition_bounds, router::PartitionRouter};
+pub use partition::{hierarchy, partition_bounds, router::PartitionRouter};
 pub use query::{
     statement,
     statement::{Column, RowCheck, Rows, Statement},
@@ -111,7 +111,7 @@ pub use routine::{
 pub use runtime::Runtime;
 pub use rupg_common::{Error, Level, Object as ErrorObject, Result, SqlState};
 pub use rupg_types::{Array, ArrayDim, DateFormat, DateOrder, DateStyle, IntervalStyle, Numeric, Value, oid};
-pub use tree::{Strength, is_volatile};
+pub use tree::{LockStrength, is_volatile};
 pub use values::{
     builtin::{Builtin, CastContext},
     embedded_oids, io, keys, spatial_terms, terms,
@@ -122,8 +122,8 @@ const _: () = {
     const fn shared<T: Send + Sync>() {}
     shared::<Value>();
     shared::<Statement>();
-    shared::<Parsed>();
-    shared::<Names>();
-    shared::<Facts>();
+    shared::<ParsedStatement>();
+    shared::<AnalyzerCatalog>();
+    shared::<SessionSnapshot>();
     shared::<Error>();
 };

@@ -1,4 +1,5 @@
-//! The context in which expressions and rupg run: [`Facts`], [`Names`] and a [`Host`], on the statement's thread.
+//! The context in which expressions and rupg run: [`SessionSnapshot`], [`AnalyzerCatalog`] and a [`Host`], on the
+//! statement's thread.
 
 use std::{
     any::Any,
@@ -13,13 +14,13 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_types::{ByteaOutput, DateFormat, IntervalStyle, TimeZone, Value};
 
 use crate::{
-    Facts, Host, Names, NoHost,
-    catalog::{authority::Authority, facts::VERSION, thread_types, thread_types::Retention, types},
-    compat::{fifteen, lsn_output},
+    AnalyzerCatalog, Host, NoHost, SessionSnapshot,
+    catalog::{authority::Authority, session_snapshot::VERSION, thread_types, thread_types::RetainTypesGuard, types},
+    compat::{lsn_output, pg15},
     functions::{
         call_scope::{CallScope, TransitionRows},
-        own,
-        own::Around,
+        overrides,
+        overrides::CallEnvironment,
     },
     oids::PG_CATALOG,
     parse::{parsed::not_yet, settings, settings::Assignment},
@@ -29,8 +30,8 @@ use crate::{
 const SEARCH_PATH: &str = "search_path";
 /// Settings that a function's SET clause may not change.
 const FIXED_SETTINGS: [&str; 2] = ["role", "session_authorization"];
-/// The settings held in [`Facts`], spelled as in `pg_proc.proconfig`. A function's SET clause can change them only if
-/// there is a session.
+/// The settings held in [`SessionSnapshot`], spelled as in `pg_proc.proconfig`. A function's SET clause can change them
+/// only if there is a session.
 const VALUE_SETTINGS: [&str; 6] =
     ["TimeZone", "DateStyle", "IntervalStyle", "extra_float_digits", "bytea_output", "default_text_search_config"];
 /// The schemas that every database has.
@@ -39,8 +40,8 @@ const FIXED_SCHEMAS: [(&str, u32); 3] = [("pg_catalog", PG_CATALOG), ("pg_toast"
 /// The context for evaluating the expressions of a statement or a function body. Creating one does not allocate.
 pub struct Runtime<'a> {
     /// The session's settings when the statement began.
-    pub facts: &'a Facts,
-    names: Known<'a>,
+    pub facts: &'a SessionSnapshot,
+    names: NameSource<'a>,
     host: &'a dyn Host,
     zone: OnceCell<Rc<dyn TimeZone>>,
     /// The executor of user-defined functions. `None` during analysis, where none may run.
@@ -54,7 +55,7 @@ pub struct Runtime<'a> {
     scope: Option<&'a CallScope>,
     /// Analysis has read a literal whose value may depend on the clock, the time zone or `DateStyle`.
     pub(crate) has_read_time: Cell<bool>,
-    _retention: Option<Retention>,
+    _retention: Option<RetainTypesGuard>,
 }
 
 /// Runs user-defined functions.
@@ -100,32 +101,32 @@ fn may_contain_time(oid: u32) -> bool {
 }
 
 /// The catalog that a runtime resolves names in.
-enum Known<'a> {
+enum NameSource<'a> {
     /// Only user-defined types, for handling values outside a statement.
-    Types(Option<Arc<Names>>),
-    Lent(&'a Names),
+    Types(Option<Arc<AnalyzerCatalog>>),
+    Lent(&'a AnalyzerCatalog),
     /// A shared catalog, for running statements.
-    Shared(Arc<Names>),
+    Shared(Arc<AnalyzerCatalog>),
 }
 
 impl<'a> Runtime<'a> {
     /// Creates a runtime for handling values of one type.
-    pub(crate) fn about(facts: &'a Facts, oid: u32) -> Self {
+    pub(crate) fn about(facts: &'a SessionSnapshot, oid: u32) -> Self {
         types::use_learned_for(oid);
-        Runtime::for_user(facts, Known::Types(types::names_of(oid)))
+        Runtime::for_user(facts, NameSource::Types(types::names_of(oid)))
     }
 
     /// Creates a runtime for built-in functions over built-in types.
-    pub(crate) fn without_names(facts: &'a Facts) -> Self {
-        Runtime::for_user(facts, Known::Types(None))
+    pub(crate) fn without_names(facts: &'a SessionSnapshot) -> Self {
+        Runtime::for_user(facts, NameSource::Types(None))
     }
 
-    fn for_user(facts: &'a Facts, names: Known<'a>) -> Self {
+    fn for_user(facts: &'a SessionSnapshot, names: NameSource<'a>) -> Self {
         facts.user.authority.iter().for_each(|authority| authority.role_names().install());
         Runtime::bare(facts, names)
     }
 
-    fn bare(facts: &'a Facts, names: Known<'a>) -> Self {
+    fn bare(facts: &'a SessionSnapshot, names: NameSource<'a>) -> Self {
         Runtime {
             facts,
             names,
@@ -141,26 +142,26 @@ impl<'a> Runtime<'a> {
     }
 
     /// Creates a runtime for analysis.
-    pub(crate) fn naming(facts: &'a Facts, names: &'a Names) -> Self {
+    pub(crate) fn naming(facts: &'a SessionSnapshot, names: &'a AnalyzerCatalog) -> Self {
         types::use_names(names);
-        own::register();
-        Runtime::for_user(facts, Known::Lent(names))
+        overrides::register();
+        Runtime::for_user(facts, NameSource::Lent(names))
     }
 
     /// Creates a runtime for formatting values between the rows of a running statement.
-    pub(crate) fn for_output(facts: &'a Facts, names: &'a Names) -> Self {
+    pub(crate) fn for_output(facts: &'a SessionSnapshot, names: &'a AnalyzerCatalog) -> Self {
         thread_types::include(names.types());
-        Runtime::for_user(facts, Known::Lent(names))
+        Runtime::for_user(facts, NameSource::Lent(names))
     }
 
     /// Creates a runtime for execution.
-    pub(crate) fn running(facts: &'a Facts, names: &Arc<Names>, host: &'a dyn Host) -> Self {
+    pub(crate) fn running(facts: &'a SessionSnapshot, names: &Arc<AnalyzerCatalog>, host: &'a dyn Host) -> Self {
         thread_types::include(names.types());
-        own::register();
+        overrides::register();
         Runtime {
             host,
-            _retention: Some(Retention::new()),
-            ..Runtime::for_user(facts, Known::Shared(Arc::clone(names)))
+            _retention: Some(RetainTypesGuard::new()),
+            ..Runtime::for_user(facts, NameSource::Shared(Arc::clone(names)))
         }
     }
 
@@ -170,7 +171,7 @@ impl<'a> Runtime<'a> {
     }
 
     /// Creates a runtime for the body of a function that an expression of this runtime calls.
-    pub(crate) fn for_body(&self, names: &Arc<Names>, scope: &'a CallScope, routines: Rc<dyn Any>) -> Self {
+    pub(crate) fn for_body(&self, names: &Arc<AnalyzerCatalog>, scope: &'a CallScope, routines: Rc<dyn Any>) -> Self {
         thread_types::include(names.types());
         Runtime {
             host: self.host,
@@ -178,8 +179,8 @@ impl<'a> Runtime<'a> {
             routines: routines.into(),
             paths: self.paths.clone(),
             scope: Some(scope),
-            _retention: Some(Retention::new()),
-            ..Runtime::bare(self.facts, Known::Shared(Arc::clone(names)))
+            _retention: Some(RetainTypesGuard::new()),
+            ..Runtime::bare(self.facts, NameSource::Shared(Arc::clone(names)))
         }
     }
 
@@ -187,25 +188,25 @@ impl<'a> Runtime<'a> {
     /// are still registered.
     #[inline]
     pub fn activate(&self) {
-        if let Known::Shared(names) = &self.names {
+        if let NameSource::Shared(names) = &self.names {
             thread_types::include(names.types());
         }
     }
 
     /// The catalog of the statement. `None` for values of built-in types outside of a statement.
-    pub fn names(&self) -> Option<&Names> {
+    pub fn names(&self) -> Option<&AnalyzerCatalog> {
         match &self.names {
-            Known::Types(names) => names.as_deref(),
-            Known::Lent(names) => Some(names),
-            Known::Shared(names) => Some(names),
+            NameSource::Types(names) => names.as_deref(),
+            NameSource::Lent(names) => Some(names),
+            NameSource::Shared(names) => Some(names),
         }
     }
 
     /// Returns the shared catalog. 0A000 if this runtime cannot run statements.
-    pub(crate) fn shared_names(&self) -> Result<&Arc<Names>> {
+    pub(crate) fn shared_names(&self) -> Result<&Arc<AnalyzerCatalog>> {
         match &self.names {
             // The check of a domain may call functions that read no table.
-            Known::Shared(names) | Known::Types(Some(names)) => Ok(names),
+            NameSource::Shared(names) | NameSource::Types(Some(names)) => Ok(names),
             _ => Err(no_functions()),
         }
     }
@@ -237,7 +238,7 @@ impl<'a> Runtime<'a> {
     }
 
     /// Returns [`Runtime::facts`], updated with the session's current settings for formatting and parsing values.
-    pub(crate) fn current_facts(&self) -> Facts {
+    pub(crate) fn current_facts(&self) -> SessionSnapshot {
         let mut facts = self.facts.clone();
         if let Some(now) = self.host.value_settings() {
             (facts.zone, facts.date_format, facts.interval_style) = (now.zone, now.date_format, now.interval_style);
@@ -362,10 +363,10 @@ impl rupg_func::Session for Runtime<'_> {
         self.host.notice(warning);
     }
     fn call_function(&self, function: u32, types: &[u32], gives: u32, arguments: &[Value]) -> Result<Vec<Value>> {
-        if own::is_own(function) {
+        if overrides::is_own(function) {
             let call = rupg_func::Call { session: self, args: types, ret: gives, variadic: false, want: None };
-            let around = Around { env: self, names: self.names(), host: self.host };
-            return thread_types::restoring(|| own::call(&call, function, arguments, &around));
+            let around = CallEnvironment { env: self, names: self.names(), host: self.host };
+            return thread_types::restoring(|| overrides::call(&call, function, arguments, &around));
         }
         self.functions.ok_or_else(no_functions)?.values(self, function, (types, gives), arguments)
     }
@@ -375,9 +376,9 @@ impl rupg_analyze::Env for Runtime<'_> {
     fn search_path(&self) -> Vec<u32> {
         let schemas = rupg_func::Session::schemas(self);
         let mut path = Vec::from_iter(schemas.iter().filter_map(|name| self.namespace_of(name)));
-        if let Known::Shared(_) = self.names {
+        if let NameSource::Shared(_) = self.names {
             let builtins = path.iter().position(|schema| *schema == PG_CATALOG).map_or(0..0, |at| at..at + 1);
-            path.splice(builtins, [own::NAMESPACE, PG_CATALOG]);
+            path.splice(builtins, [overrides::NAMESPACE, PG_CATALOG]);
         }
         path
     }
@@ -389,12 +390,12 @@ impl rupg_analyze::Env for Runtime<'_> {
     }
     fn input(&self, oid: u32, text: &str, type_mod: i32) -> Result<Value> {
         self.has_read_time.set(self.has_read_time.get() || may_contain_time(oid));
-        let value = crate::extensions::base_type::forms::input(oid, &fifteen::input_text(oid, text)?, type_mod, self)?;
+        let value = crate::extensions::base_type::forms::input(oid, &pg15::input_text(oid, text)?, type_mod, self)?;
         // Skip these checks for stored definitions, which are analysed without a user: they must stay readable after a
         // domain gains a constraint.
         if self.facts.user.authority.is_some() {
             crate::compat::nested_domains::check_literal(oid, &value, self)?;
-            crate::parse::later_syntax::check_path(&value)?;
+            crate::parse::newer_syntax::check_path(&value)?;
         }
         Ok(value)
     }
@@ -411,7 +412,7 @@ impl rupg_analyze::Env for Runtime<'_> {
     /// Reports syntax and type errors in a function's body. Unknown names are tolerated, because they may exist when
     /// the function runs.
     fn check_function(&self, function: &rupg_catalog::Function) -> Result<()> {
-        let quoted = crate::parse::later_keywords::quotes(&function.src).apply(&function.src);
+        let quoted = crate::parse::newer_keywords::quotes(&function.src).apply(&function.src);
         let quoted = quoted.map(|src| rupg_catalog::Function { src, ..function.clone() });
         let function = quoted.as_ref().unwrap_or(function);
         let error = self.facts.check_bodies.then(|| rupg_plpgsql::validate(self, function).err()).flatten();

@@ -14,7 +14,8 @@ pub use rupg_analyze::{
 };
 
 use crate::{
-    compat::wait_policy, extensions, functions::own, oids::object_of, parse::walk::visit, query::statement::Statement,
+    compat::wait_policy, extensions, functions::overrides, oids::object_of, parse::walk::visit,
+    query::statement::Statement,
 };
 pub use crate::{compat::wait_policy::WaitPolicy, parse::walk::clauses as write_clauses};
 
@@ -52,13 +53,13 @@ pub struct Function {
 
 /// Returns the properties of the function with this oid, as it appears in an analysed tree.
 pub fn function(oid: u32) -> Option<Function> {
-    let row = builtin::proc_by_oid(own::original(oid)).or_else(|| builtin::proc_by_oid(oid))?;
+    let row = builtin::proc_by_oid(overrides::original(oid)).or_else(|| builtin::proc_by_oid(oid))?;
     let volatility = match row.volatile {
         b'i' => Volatility::Immutable,
         b's' => Volatility::Stable,
         _ => Volatility::Volatile,
     };
-    let asks = own::asks(oid) || (object_of(oid).is_some() && !extensions::is_native(oid));
+    let asks = overrides::asks(oid) || (object_of(oid).is_some() && !extensions::is_native(oid));
     Some(Function {
         body: row.src,
         name: row.name,
@@ -168,7 +169,7 @@ pub fn depends_on_order(query: &Query) -> bool {
 
 /// The strength of a locking clause, weakest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Strength {
+pub enum LockStrength {
     /// FOR KEY SHARE.
     KeyShare,
     /// FOR SHARE.
@@ -180,17 +181,17 @@ pub enum Strength {
 }
 
 /// Converts the parser's lock strength, ignoring the wait policy encoded in it.
-pub(crate) fn strength(said: LockClauseStrength) -> Strength {
+pub(crate) fn strength(said: LockClauseStrength) -> LockStrength {
     match wait_policy::split(said).0 {
-        LockClauseStrength::LCS_FORKEYSHARE => Strength::KeyShare,
-        LockClauseStrength::LCS_FORSHARE => Strength::Share,
-        LockClauseStrength::LCS_FORNOKEYUPDATE => Strength::NoKeyUpdate,
-        _ => Strength::Update,
+        LockClauseStrength::LCS_FORKEYSHARE => LockStrength::KeyShare,
+        LockClauseStrength::LCS_FORSHARE => LockStrength::Share,
+        LockClauseStrength::LCS_FORNOKEYUPDATE => LockStrength::NoKeyUpdate,
+        _ => LockStrength::Update,
     }
 }
 
 /// Returns the query's row marks: the position of each locked relation, with its lock strength and wait policy.
-pub fn marks(query: &Query) -> impl Iterator<Item = (usize, Strength, WaitPolicy)> {
+pub fn marks(query: &Query) -> impl Iterator<Item = (usize, LockStrength, WaitPolicy)> {
     query.row_marks.iter().map(|mark| (mark.relation, strength(mark.strength), wait_policy::split(mark.strength).1))
 }
 
@@ -293,21 +294,21 @@ pub(crate) fn with_query(name: &str, query: Query, write: Option<usize>) -> Cte 
 /// A marker relation with one row and one column, which is false. A table with row security is joined to a gate, with
 /// its policies as the join condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Gate;
+pub struct SecurityGate;
 
-impl Gate {
+impl SecurityGate {
     /// The gate's relation name. It contains a NUL, so no statement can refer to it.
     const NAME: &str = "\0policies";
 
     /// If a FROM item is a gate, returns it with its position in `relations`.
-    pub fn of(item: &FromItem, relations: &[Relation]) -> Option<(usize, Gate)> {
+    pub fn of(item: &FromItem, relations: &[Relation]) -> Option<(usize, SecurityGate)> {
         let FromItem::Relation(at) = item else { return None };
-        (relations[*at].name == Gate::NAME).then_some((*at, Gate))
+        (relations[*at].name == SecurityGate::NAME).then_some((*at, SecurityGate))
     }
 
     pub(crate) fn relation() -> Relation {
         let column = Column { name: String::new(), ty: oid::BOOL, typmod: -1, not_null: false };
         let values = Some(vec![vec![Expr::new(ExprKind::Const(Value::Bool(false)), column.ty)]]);
-        Relation { name: Gate::NAME.to_owned(), values, ..given(vec![column]) }
+        Relation { name: SecurityGate::NAME.to_owned(), values, ..given(vec![column]) }
     }
 }

@@ -12,7 +12,7 @@ use table::statistics::TableStatistics;
 use crate::{
     access::AccessCatalog,
     cost::Estimator,
-    logical::{Derived, DerivedPath, SubLink},
+    logical::{DerivedPath, DerivedTable, SubLink},
     plan::{ColumnId, ColumnarEngine, ColumnarMode, CtePlan, PlanColumn},
 };
 
@@ -50,7 +50,7 @@ pub(crate) struct PlannerState<'a> {
     /// The subqueries of expressions, by [`crate::plan::SubplanId`].
     pub sublinks: Vec<SubLink>,
     /// The FROM items that are not tables, indexed by the id of [`crate::join::DerivedSource::Subquery`].
-    pub derived: Vec<Rc<Derived>>,
+    pub derived: Vec<Rc<DerivedTable>>,
     /// The plans that were made of `derived` so far. Without them, nested subqueries would be planned exponentially often.
     pub derived_paths: Vec<DerivedPath>,
     pub ctes: Vec<CtePlan>,
@@ -119,7 +119,7 @@ impl AccessCatalog for PlannerState<'_> {
         self.request.has_dead_rows
     }
 
-    fn names(&self) -> &pg::Names {
+    fn names(&self) -> &pg::AnalyzerCatalog {
         self.request.statement.names()
     }
 

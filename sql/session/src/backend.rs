@@ -33,10 +33,10 @@ use table::write::Isolation;
 use tokio::sync::Notify;
 
 use crate::{
-    advisory::Advisory,
+    advisory::SessionAdvisoryLocks,
     cancel::CancelToken,
     config::Startup,
-    notification::{Notification, Pending},
+    notification::{Notification, PendingNotifications},
     sequence::Sequences,
 };
 
@@ -72,7 +72,7 @@ pub struct Backend {
     /// The source of the session's sequence values.
     pub(crate) sequences: Arc<Sequences>,
     /// The session's advisory locks.
-    pub(crate) advisory: Arc<Advisory>,
+    pub(crate) advisory: Arc<SessionAdvisoryLocks>,
     /// Cancels the session's statement or terminates the session.
     pub(crate) cancel: CancelToken,
     client_address: String,
@@ -80,7 +80,7 @@ pub struct Backend {
     /// The ignored settings about which the client has had a notice.
     pub(crate) noted_settings: Mutex<BTreeSet<String>>,
     /// The LISTEN and NOTIFY actions of the open transaction, which take effect at commit.
-    pub(crate) pending: Mutex<Pending>,
+    pub(crate) pending: Mutex<PendingNotifications>,
     /// The notifications, and the signal that there are some.
     inbox: (Mutex<Inbox>, Notify),
     secret: OnceLock<Bytes>,
@@ -105,14 +105,14 @@ struct Activity {
     query_started_us: u64,
     state_changed_us: u64,
     application_name: String,
-    transaction: Option<Open>,
+    transaction: Option<TransactionActivity>,
     progress: Option<Progress>,
     /// A lock wait of the statement is logged when it lasts this long.
     log_lock_waits_after: Option<Duration>,
 }
 
 #[derive(Debug)]
-struct Open {
+struct TransactionActivity {
     started_us: u64,
     start_ts: Timestamp,
     isolation: Isolation,
@@ -131,7 +131,7 @@ impl Backends {
         (startup, role, database): (&Startup, u32, Database),
         sequences: Arc<Sequences>,
         now_us: u64,
-        advisory: impl FnOnce(u32) -> Arc<Advisory>,
+        advisory: impl FnOnce(u32) -> Arc<SessionAdvisoryLocks>,
     ) -> Arc<Backend> {
         let mut all = self.all.lock();
         let pid = loop {
@@ -219,7 +219,7 @@ impl Backends {
 
 impl Backend {
     /// Returns the session's advisory locks.
-    pub fn advisory(&self) -> &Arc<Advisory> {
+    pub fn advisory(&self) -> &Arc<SessionAdvisoryLocks> {
         &self.advisory
     }
 
@@ -328,7 +328,7 @@ impl Backend {
     /// Records the start of a transaction.
     pub(crate) fn begins(&self, start_ts: Timestamp, (isolation, read_only): (Isolation, bool), started_us: u64) {
         self.activity.lock().transaction =
-            Some(Open { started_us, start_ts, isolation, read_only, blockers: Vec::new(), xid: 0 });
+            Some(TransactionActivity { started_us, start_ts, isolation, read_only, blockers: Vec::new(), xid: 0 });
     }
 
     /// Marks the open transaction as read-only.

@@ -27,14 +27,14 @@ pub struct CancelToken(Arc<Shared>);
 
 /// Interrupts a statement on a cancel request, at `statement_timeout`, or at the memory limit.
 #[derive(Clone)]
-pub(crate) struct Guard {
+pub(crate) struct StatementGuard {
     pub(crate) cancel: CancelToken,
     pub(crate) clock: Arc<dyn Clock>,
     /// The time at which `statement_timeout` expires; `None` if there is no timeout.
     pub(crate) deadline: Option<Instant>,
 }
 
-impl Guard {
+impl StatementGuard {
     /// Runs `work` to completion, or drops it and fails with 57014, 57P01 or 53200. A large statement may first wait
     /// for memory.
     pub(crate) fn run<T, F>(&self, work: F) -> impl Future<Output = SqlResult<T>> + use<T, F>
@@ -48,7 +48,7 @@ impl Guard {
     where
         F: Future<Output = SqlResult<T>>,
     {
-        let Guard { cancel, clock, deadline } = self.clone();
+        let StatementGuard { cancel, clock, deadline } = self.clone();
         async move {
             let timeout = async {
                 match deadline {
@@ -79,7 +79,7 @@ impl Guard {
         }
     }
 
-    /// Blocks the session's thread until a future has ended, or fails as [`Guard::run`] does.
+    /// Blocks the session's thread until a future has ended, or fails as [`StatementGuard::run`] does.
     pub(crate) fn block_on<T>(&self, work: impl Future<Output = T>) -> SqlResult<T> {
         let mut work = pin!(work);
         // Most reads of a local leader are ready at once, and need no timer.
@@ -93,8 +93,8 @@ impl Guard {
         }))?
     }
 
-    /// Checks for interrupts like [`Guard::run`], for code on the session's thread that is about to allocate `more`
-    /// bytes. Under contention it blocks until admission control grants CPU time or memory.
+    /// Checks for interrupts like [`StatementGuard::run`], for code on the session's thread that is about to allocate
+    /// `more` bytes. Under contention it blocks until admission control grants CPU time or memory.
     pub(crate) fn check(&self, more: usize) -> SqlResult<()> {
         self.cancel.check()?;
         if thread::is_abandoned() {
@@ -120,7 +120,7 @@ impl Guard {
 
     /// Completes when the statement is allowed to keep growing, starting with `more` bytes.
     fn await_memory(&self, more: usize) -> MemoryWait {
-        let Guard { cancel, clock, .. } = self.clone();
+        let StatementGuard { cancel, clock, .. } = self.clone();
         Box::pin(async move {
             let _wait = cancel.report_wait(AdmissionWait::Memory);
             while !cancel.memory().request(more, clock.now().0)? {

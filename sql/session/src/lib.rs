@@ -23,6 +23,7 @@ mod cluster;
 mod config;
 pub mod copy;
 pub mod ddl;
+pub mod execution_state;
 mod field;
 pub mod gateway;
 pub mod integrity;
@@ -39,7 +40,6 @@ mod statement_statistics;
 mod system_rows;
 pub mod table_locks;
 pub mod thread;
-pub mod work;
 
 pub use cancel::CancelToken;
 pub use catalog::{
@@ -51,7 +51,7 @@ pub use cluster::lock_waits::LockWaitLog;
 pub use config::{GatewayConfig, Startup};
 pub use field::Field;
 pub use gateway::Gateway;
-pub use login::{Applicant, Proof, Verifier};
+pub use login::{LoginRequest, RequiredCredential, Verifier};
 pub use session::{
     CopyFormat, LocalSession, RowBatch, RowShape, Session, StatementDescription, Step, TransactionStatus,
 };

@@ -101,7 +101,7 @@ pub enum Change {
 
 /// The uncommitted NOTIFY, LISTEN and UNLISTEN actions of a transaction.
 #[derive(Debug, Default)]
-pub struct Pending {
+pub struct PendingNotifications {
     notifications: Vec<(String, String)>,
     known: BTreeSet<(String, String)>,
     changes: Vec<Change>,
@@ -109,9 +109,9 @@ pub struct Pending {
 
 /// A position in the pending actions, for ROLLBACK TO.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place(usize, usize);
+pub struct NotificationSavepoint(usize, usize);
 
-impl Pending {
+impl PendingNotifications {
     /// Queues a NOTIFY, unless an identical one is pending. Fails with 22023 for a bad channel or payload length, and
     /// 53400 if too many are pending.
     pub fn notify(&mut self, channel: &str, payload: &str) -> SqlResult<()> {
@@ -144,12 +144,12 @@ impl Pending {
     }
 
     /// Returns the current position, for a savepoint.
-    pub fn place(&self) -> Place {
-        Place(self.notifications.len(), self.changes.len())
+    pub fn place(&self) -> NotificationSavepoint {
+        NotificationSavepoint(self.notifications.len(), self.changes.len())
     }
 
     /// Discards the actions queued after `place`.
-    pub fn roll_back_to(&mut self, place: Place) {
+    pub fn roll_back_to(&mut self, place: NotificationSavepoint) {
         for said in self.notifications.split_off(place.0.min(self.notifications.len())) {
             self.known.remove(&said);
         }
@@ -158,7 +158,7 @@ impl Pending {
 
     /// Takes all pending notifications and channel changes, at the end of the transaction.
     pub fn take(&mut self) -> (Vec<(String, String)>, Vec<Change>) {
-        let Pending { notifications, changes, .. } = std::mem::take(self);
+        let PendingNotifications { notifications, changes, .. } = std::mem::take(self);
         (notifications, changes)
     }
 }
@@ -180,7 +180,7 @@ mod tests {
 
     #[test]
     fn the_same_is_sent_once_and_a_savepoint_takes_back() {
-        let mut pending = Pending::default();
+        let mut pending = PendingNotifications::default();
         pending.notify("a", "").unwrap();
         let place = pending.place();
         pending.notify("a", "").unwrap();

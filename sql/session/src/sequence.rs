@@ -28,7 +28,7 @@ use std::{
 
 use bytes::Bytes;
 use catalog::{
-    Entered, Fence,
+    FenceOutcome, SchemaFence,
     descriptor::TEMPORARY,
     error::{SqlError, SqlResult, SqlState},
     sequence::Sequence,
@@ -38,7 +38,7 @@ use catalog::{
 use lru::LruCache;
 use parking_lot::Mutex;
 
-use crate::table_locks::{Ask, TableLocks, Wanted};
+use crate::table_locks::{TableLockRequest, TableLocks, WeakLockRequest};
 
 /// Maximum number of sequences with a pool on one node. Evicting the least recently used pool loses its values.
 const MAX_POOLS: NonZeroUsize = NonZeroUsize::new(10_000).expect("not zero");
@@ -83,9 +83,9 @@ struct Pool {
 }
 
 /// Subtracts a request from the pool's `waiting` count when the request completes or is cancelled.
-struct Waiting<'a>(&'a Pool, u64);
+struct DemandGuard<'a>(&'a Pool, u64);
 
-impl Drop for Waiting<'_> {
+impl Drop for DemandGuard<'_> {
     fn drop(&mut self) {
         self.0.waiting.fetch_sub(self.1, Ordering::Relaxed);
     }
@@ -122,7 +122,7 @@ impl Pools {
         let pool = self.pool(sequence);
         let mut values = Vec::with_capacity(count);
         pool.waiting.fetch_add(count as u64, Ordering::Relaxed);
-        let _waiting = Waiting(&pool, count as u64);
+        let _waiting = DemandGuard(&pool, count as u64);
         while !pool.take(&mut values, count) {
             let mut rate = pool.reserving.lock().await;
             if pool.take(&mut values, count) {
@@ -150,7 +150,7 @@ impl Pools {
 /// A session's sequence state.
 pub struct Sequences {
     pools: Arc<Pools>,
-    seen: Mutex<Seen>,
+    seen: Mutex<SessionValues>,
     /// The running statement belongs to a read-only transaction.
     read_only: AtomicBool,
     lock_owner: Mutex<Option<LockOwner>>,
@@ -161,12 +161,12 @@ pub struct Sequences {
 #[derive(Clone)]
 pub(crate) struct LockOwner {
     pub txn: kv::Txn,
-    pub fence: Arc<Fence>,
+    pub fence: Arc<SchemaFence>,
     pub tables: Arc<TableLocks>,
 }
 
 #[derive(Default)]
-struct Seen {
+struct SessionValues {
     /// The `currval` of each sequence, by its id.
     values: HashMap<u32, i64>,
     last: Option<i64>,
@@ -174,7 +174,7 @@ struct Seen {
     ahead: BTreeMap<u32, (Sequence, VecDeque<i64>)>,
 }
 
-impl Seen {
+impl SessionValues {
     fn ahead_of(&mut self, sequence: &Sequence) -> Option<&mut VecDeque<i64>> {
         let (known, values) = self.ahead.get_mut(&sequence.id)?;
         ((known.value_id, &known.options) == (sequence.value_id, &sequence.options)).then_some(values)
@@ -215,7 +215,7 @@ impl Sequences {
             let LockOwner { txn, fence, tables } = {
                 let owner = self.lock_owner.lock();
                 let Some(owner) = owner.as_ref() else { return Ok(Arc::clone(sequence)) };
-                if owner.fence.enter(&[(sequence.id, mode)], false, 0, || 0) == Entered::Yes {
+                if owner.fence.enter(&[(sequence.id, mode)], false, 0, || 0) == FenceOutcome::Yes {
                     return match owner.tables.catalog().sequence(sequence.id) {
                         Some(newest) if newest.version > sequence.version => Ok(Arc::clone(newest)),
                         None if sequence.published => Err(SqlError::undefined_table(&sequence.name)),
@@ -225,8 +225,9 @@ impl Sequences {
                 owner.clone()
             };
             let timeout = *self.lock_timeout.lock();
-            let ask = Ask { wait: true, timeout, label: Bytes::from(format!("sequence {}", sequence.name)) };
-            let wanted = Wanted { table: sequence.id, mode, held: fence.held(sequence.id) };
+            let ask =
+                TableLockRequest { wait: true, timeout, label: Bytes::from(format!("sequence {}", sequence.name)) };
+            let wanted = WeakLockRequest { table: sequence.id, mode, held: fence.held(sequence.id) };
             fence.wants(Some((sequence.id, mode)));
             let waited = Box::pin(tables.wait(&txn, wanted, &ask)).await;
             fence.wants(None);
@@ -337,7 +338,7 @@ impl Sequences {
 
     /// Clears the session's sequence state, for DISCARD SEQUENCES.
     pub fn forget(&self) {
-        *self.seen.lock() = Seen::default();
+        *self.seen.lock() = SessionValues::default();
     }
 }
 

@@ -11,15 +11,15 @@ use std::{
 };
 
 use catalog::{
-    Callable, CatalogSnapshot, ColumnDescriptor, TableDescriptor,
+    CatalogSnapshot, ColumnDescriptor, ReferencedRoutines, TableDescriptor,
+    analyzer_catalog::{self, new_column},
     descriptor::CheckDescriptor,
     error::{SqlError, SqlResult, SqlState},
     name::quoted,
-    names::{self, new_column},
     types::{ColumnType, Datum, FormatSettings, PgType, values},
 };
 use pg::{
-    Facts, Host, Names, NoHost, Runtime, Statement, Value,
+    AnalyzerCatalog, Host, NoHost, Runtime, SessionSnapshot, Statement, Value,
     eval::{self, ColumnId, RowEnvironment, Scalar},
     oid,
     tree::{self, Expr, ExprKind, Volatility},
@@ -36,7 +36,7 @@ const TABLE_OID: i16 = -6;
 
 /// The format settings to use outside a session.
 pub static DEFAULT_SETTINGS: LazyLock<FormatSettings> = LazyLock::new(FormatSettings::default);
-static DEFAULT_FACTS: LazyLock<Facts> = LazyLock::new(Facts::default);
+static DEFAULT_FACTS: LazyLock<SessionSnapshot> = LazyLock::new(SessionSnapshot::default);
 
 /// Computes the expressions whose values may depend on a session.
 pub trait Evaluator {
@@ -74,7 +74,7 @@ impl<E: Evaluator + ?Sized> Evaluator for &E {
 /// An analysed expression over one row of a table, or over none.
 pub struct Expression {
     scalar: Scalar,
-    names: Arc<Names>,
+    names: Arc<AnalyzerCatalog>,
     /// The columns that the expression reads, by ascending position.
     reads: Vec<(usize, ColumnType)>,
     gives: ColumnType,
@@ -93,10 +93,10 @@ impl fmt::Debug for Expression {
 }
 
 /// Analyses a statement that wraps a stored expression, whose names are already bound.
-fn analysed(sql: &str, mut names: Names) -> SqlResult<Statement> {
+fn analysed(sql: &str, mut names: AnalyzerCatalog) -> SqlResult<Statement> {
     let parsed = pg::parse(sql)?.pop().ok_or_else(|| SqlError::syntax("syntax error at end of input"))?;
     names.add_aliases(sql)?;
-    Ok(Statement::new(&parsed, Arc::new(names), &[], false, &pg::Facts::without_path().with_markers(sql))?)
+    Ok(Statement::new(&parsed, Arc::new(names), &[], false, &pg::SessionSnapshot::without_path().with_markers(sql))?)
 }
 
 fn select(text: &str, table: &TableDescriptor) -> String {
@@ -114,7 +114,7 @@ impl Expression {
     /// for an assignment to it.
     fn new(
         query: String,
-        callable: &Callable,
+        callable: &ReferencedRoutines,
         table: Option<&TableDescriptor>,
         column: Option<&ColumnDescriptor>,
     ) -> SqlResult<Self> {
@@ -122,7 +122,7 @@ impl Expression {
         if let Some(table) = table {
             let columns = Vec::from_iter(table.visible().map(|(_, column)| new_column(column)));
             names.add_table(table.id, (&table.schema, &table.name), &columns, &[])?;
-            names::add_collations(&mut names, table);
+            analyzer_catalog::add_collations(&mut names, table);
         }
         if let Some(column) = column {
             names.add_table(ASSIGNED_ID, ("public", ASSIGNED), &[new_column(column)], &[])?;
@@ -166,7 +166,7 @@ impl Expression {
     }
 
     /// Compiles a column's DEFAULT, including the assignment cast to the column's type.
-    pub fn default(text: &str, column: &ColumnDescriptor, callable: &Callable) -> SqlResult<Self> {
+    pub fn default(text: &str, column: &ColumnDescriptor, callable: &ReferencedRoutines) -> SqlResult<Self> {
         Self::new(format!("VALUES ({text})"), callable, None, Some(column)).map_err(|error| match error.sqlstate {
             SqlState::DATATYPE_MISMATCH => {
                 let message = error.message.replacen(" but expression is of", " but default expression is of", 1);
@@ -196,7 +196,7 @@ impl Expression {
     /// The expression may call user-defined functions.
     pub fn described(text: &str, table: &TableDescriptor, catalog: &CatalogSnapshot) -> SqlResult<(ColumnType, bool)> {
         let sql = select(text, table);
-        let statement = analysed(&sql, Arc::unwrap_or_clone(names::of(&sql, catalog)?))?;
+        let statement = analysed(&sql, Arc::unwrap_or_clone(analyzer_catalog::of(&sql, catalog)?))?;
         Ok((result_type(&statement)?, statement.is_mutable()))
     }
 
@@ -214,12 +214,13 @@ impl Expression {
     /// Returns the expression simplified by a function of [`pg::fold`]. If folding fails, returns it unchanged, so that
     /// the error is raised at evaluation.
     pub(crate) fn folded(&self, fold: impl Fn(Expr, Option<&[Value]>, &Runtime<'_>) -> pg::Result<Expr>) -> Expr {
-        let (expr, facts) = (self.scalar.expr(), Facts { schemas: self.body_path.clone(), ..Facts::default() });
+        let (expr, facts) =
+            (self.scalar.expr(), SessionSnapshot { schemas: self.body_path.clone(), ..SessionSnapshot::default() });
         fold(expr.clone(), None, &Runtime::new(&facts, &self.names, &NoHost)).unwrap_or_else(|_| expr.clone())
     }
 
     /// Returns the types, functions and relations that the expression refers to.
-    pub fn names(&self) -> &Arc<Names> {
+    pub fn names(&self) -> &Arc<AnalyzerCatalog> {
         &self.names
     }
 
@@ -265,7 +266,7 @@ impl Expression {
         values::datum(value, self.gives)
     }
 
-    fn compute(&self, registers: &[Value], facts: &Facts, host: &dyn Host) -> SqlResult<Value> {
+    fn compute(&self, registers: &[Value], facts: &SessionSnapshot, host: &dyn Host) -> SqlResult<Value> {
         let runtime = Runtime::new(facts, &self.names, host);
         Ok(self.scalar.eval(&mut RowEnvironment::new(registers, &[], &runtime))?)
     }

@@ -23,7 +23,7 @@ use std::{
 use bytes::Bytes;
 use catalog::{
     TableDescriptor,
-    annotation::Topic,
+    annotation::AnnotationKind,
     error::{SqlError, SqlResult},
     garbage, store,
     types::Datum,
@@ -145,7 +145,9 @@ impl Side<'_> {
 fn with_columns_of(old: &TableDescriptor, table: &TableDescriptor) -> SqlResult<TableDescriptor> {
     let mut stored = old.clone();
     for (_, column) in table.visible() {
-        if old.annotation(Topic::Conversion, column.id) != table.annotation(Topic::Conversion, column.id) {
+        if old.annotation(AnnotationKind::Conversion, column.id)
+            != table.annotation(AnnotationKind::Conversion, column.id)
+        {
             return Err(unreadable());
         }
         let Some(at) = old.columns.iter().position(|known| known.id == column.id) else {

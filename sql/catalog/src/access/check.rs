@@ -3,7 +3,7 @@
 use super::{Class, Securable, all_privileges, default_acl};
 use crate::{
     CatalogSnapshot, SequenceDescriptor, TableDescriptor, acl,
-    acl::{Held, PUBLIC, Privileges},
+    acl::{HeldPrivileges, PUBLIC, Privileges},
     descriptor::TEMPORARY,
     error::{SqlError, SqlResult, SqlState},
     oids,
@@ -76,14 +76,14 @@ impl CatalogSnapshot {
     }
 
     /// Returns the privileges and grant options that a role, or PUBLIC, has on a whole object.
-    pub fn held(&self, role: u32, object: &Securable) -> Held {
+    pub fn held(&self, role: u32, object: &Securable) -> HeldPrivileges {
         let all = all_privileges(object.class);
         if self.roles().is_superuser(role) {
-            return Held { privileges: all, options: all };
+            return HeldPrivileges { privileges: all, options: all };
         }
         if object.class == Class::Schema && object.name.starts_with(TEMPORARY) {
             let is_own = *object.name == *self.searched().temporary;
-            return Held { privileges: if is_own { all } else { 0 }, options: 0 };
+            return HeldPrivileges { privileges: if is_own { all } else { 0 }, options: 0 };
         }
         let (roles, protection) = (self.roles_of(role, true), self.protection(object));
         let mut held = match &protection.acl {
@@ -96,15 +96,15 @@ impl CatalogSnapshot {
                 held.privileges |= if object.class == Class::Schema { acl::USAGE } else { privileges };
             }
         }
-        Held { privileges: held.privileges & all, options: held.options & all }
+        HeldPrivileges { privileges: held.privileges & all, options: held.options & all }
     }
 
     /// Returns a role's privileges on the column with this `attnum`, from the column's ACL and the relation's ACL.
-    pub fn held_on_column(&self, role: u32, relation: &Securable, column: u32) -> Held {
+    pub fn held_on_column(&self, role: u32, relation: &Securable, column: u32) -> HeldPrivileges {
         let (whole, protection) = (self.held(role, relation), self.protection(relation));
         let own = protection.columns.get(&column).map(|acl| acl.held(&self.roles_of(role, true), protection.owner));
         let own = own.unwrap_or_default();
-        Held { privileges: whole.privileges | own.privileges, options: whole.options | own.options }
+        HeldPrivileges { privileges: whole.privileges | own.privileges, options: whole.options | own.options }
     }
 
     /// Fails with 42501 unless the current user has at least one of the privileges in `any`.

@@ -6,11 +6,11 @@ use crate::{
     CatalogSnapshot, Roles,
     acl::PUBLIC,
     error::{SqlError, SqlResult, SqlState},
-    snapshot::Actor,
+    snapshot::SessionRoles,
 };
 
 /// Resolves a role name to its oid; `actor` supplies CURRENT_USER and SESSION_USER. 42704 for an unknown role.
-pub fn oid_of(roles: &Roles, actor: Actor, name: &RoleName) -> SqlResult<u32> {
+pub fn oid_of(roles: &Roles, actor: SessionRoles, name: &RoleName) -> SqlResult<u32> {
     match name {
         RoleName::Named(name) => roles.named(name).map(|role| role.oid).ok_or_else(|| missing(name)),
         RoleName::Current => Ok(actor.user),

@@ -11,10 +11,11 @@ use super::Class;
 use crate::{
     CatalogSnapshot, Database, ObjectDescriptor, SequenceDescriptor, TableDescriptor, acl,
     acl::{Acl, PUBLIC, Privileges},
+    analyzer_catalog,
     descriptor::TEMPORARY,
     error::{SqlError, SqlResult, SqlState},
     name::PG_CATALOG,
-    names, oids,
+    oids,
     protection::{Protection, ProtectionKey, SHARED},
     role::{DATABASE_OWNER, POSTGRES_OID},
 };
@@ -258,7 +259,7 @@ impl CatalogSnapshot {
             return table.visible().map(|(_, column)| (column.id, column.name.clone())).collect();
         }
         if let Some(id) = object_of(relation.oid) {
-            return names::about(id, self).iter().flat_map(|names| names.column_names(id)).collect();
+            return analyzer_catalog::about(id, self).iter().flat_map(|names| names.column_names(id)).collect();
         }
         let names: Vec<String> = match pg::relations::all().iter().find(|known| known.oid == relation.oid) {
             Some(system) => system.columns.iter().map(|(name, _)| (*name).to_owned()).collect(),

@@ -18,7 +18,7 @@ const MAX_LISTED: usize = 100;
 
 /// How the search reached an entity, combined over all paths.
 #[derive(Clone, Copy, Default)]
-struct Reached {
+struct DependencyFlags {
     /// The entity is named in the DROP or is dropped even without CASCADE, so messages do not list it.
     is_silent: bool,
     /// The entity was reached through a partition dependency: from its partition, or from the parent's index,
@@ -27,21 +27,25 @@ struct Reached {
 }
 
 /// The entities named in a DROP, and everything that depends on them.
-pub struct Closure<'a> {
+pub struct DropClosure<'a> {
     graph: Graph<'a>,
     named: Vec<Address>,
-    reached: BTreeMap<Address, Reached>,
+    reached: BTreeMap<Address, DependencyFlags>,
     /// The entities in drop order (dependents first), each with the entity through which it was reached.
     order: Vec<(Address, Option<Address>)>,
 }
 
-impl<'a> Closure<'a> {
+impl<'a> DropClosure<'a> {
     /// Computes the closure of `named`. 2BP01 if a named entity is part of another one, such as a constraint's index.
     pub fn of(catalog: &'a CatalogSnapshot, named: &[Address]) -> SqlResult<Self> {
-        let mut closure =
-            Closure { graph: Graph::new(catalog), named: named.to_vec(), reached: BTreeMap::new(), order: Vec::new() };
+        let mut closure = DropClosure {
+            graph: Graph::new(catalog),
+            named: named.to_vec(),
+            reached: BTreeMap::new(),
+            order: Vec::new(),
+        };
         for address in named {
-            closure.visit(*address, Reached { is_silent: true, with_partition: false }, None)?;
+            closure.visit(*address, DependencyFlags { is_silent: true, with_partition: false }, None)?;
         }
         for (address, _) in closure.order.clone() {
             let above =
@@ -68,7 +72,7 @@ impl<'a> Closure<'a> {
         self.order.iter().map(|(address, _)| *address)
     }
 
-    fn visit(&mut self, address: Address, how: Reached, cause: Option<Address>) -> SqlResult<()> {
+    fn visit(&mut self, address: Address, how: DependencyFlags, cause: Option<Address>) -> SqlResult<()> {
         if let Some(known) = self.reached.get_mut(&address) {
             known.is_silent |= how.is_silent;
             known.with_partition |= how.with_partition;
@@ -80,7 +84,7 @@ impl<'a> Closure<'a> {
         let owners = self.graph.dependencies(address).into_iter().filter(|row| is_owner(row.kind));
         match Vec::from_iter(owners).into_iter().map(|row| row.referenced).find(|owner| !self.has(*owner)) {
             Some(owner) if cause.is_some() => {
-                self.visit(owner, Reached::default(), cause)?;
+                self.visit(owner, DependencyFlags::default(), cause)?;
                 return self.visit(address, how, cause);
             }
             Some(owner) if self.named.iter().any(|named| named.covers(owner)) => return Ok(()),
@@ -95,7 +99,7 @@ impl<'a> Closure<'a> {
             let with_partition = matches!(row.kind, DependencyKind::PartitionPri | DependencyKind::PartitionSec);
             self.visit(
                 row.dependent,
-                Reached { is_silent: row.kind != DependencyKind::Normal, with_partition },
+                DependencyFlags { is_silent: row.kind != DependencyKind::Normal, with_partition },
                 Some(address),
             )?;
         }

@@ -13,7 +13,7 @@ mod of_table;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use closure::Closure;
+pub use closure::DropClosure;
 pub use of_table::{PartitionMember, partition_members};
 use pg::{
     Dependency, DependencyKind,

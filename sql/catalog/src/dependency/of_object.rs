@@ -2,15 +2,15 @@
 //! builds an object from its stored statements. PURE.
 
 use pg::{
-    Dependency,
+    AnalyzerCatalog, Dependency,
     DependencyKind::{Extension, Internal, Normal},
-    Names, ObjectKind,
+    ObjectKind,
     dependencies::{PG_CLASS, PG_EXTENSION, PG_NAMESPACE, PG_POLICY, PG_PROC, PG_REWRITE},
     oids::{id_of, object_of, table_of},
 };
 
 use super::{Rows, is_droppable, schema_address};
-use crate::{Address, CatalogSnapshot, Object, names, oids};
+use crate::{Address, CatalogSnapshot, Object, analyzer_catalog, oids};
 
 pub(super) fn add<'a>(rows: &mut Rows, catalog: &CatalogSnapshot, objects: impl Iterator<Item = &'a Object>) {
     let mut made = Vec::new();
@@ -27,12 +27,12 @@ pub(super) fn add<'a>(rows: &mut Rows, catalog: &CatalogSnapshot, objects: impl 
             _ => made.push(object),
         }
     }
-    match names::groups(made.iter().map(|object| object.id), catalog) {
+    match analyzer_catalog::groups(made.iter().map(|object| object.id), catalog) {
         Ok(groups) => {
             let members = groups.iter().flat_map(|group| group.ids.iter().map(|id| (*id, &group.kept.names)));
             members.zip(made).for_each(|((_, names), object)| add_made(rows, catalog, object, names));
         }
-        Err(_) => made.into_iter().for_each(|object| match names::about(object.id, catalog) {
+        Err(_) => made.into_iter().for_each(|object| match analyzer_catalog::about(object.id, catalog) {
             Ok(names) => add_made(rows, catalog, object, &names),
             Err(_) => add_broken(rows, catalog, object),
         }),
@@ -47,7 +47,7 @@ fn add_broken(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object) {
 
 /// Returns the dependencies that rupg records for an object, plus those that it misses: written tables and columns,
 /// operators and row types.
-fn recorded_and_named(object: &Object, names: &Names) -> Vec<Dependency> {
+fn recorded_and_named(object: &Object, names: &AnalyzerCatalog) -> Vec<Dependency> {
     let mut rows = names.dependencies(object.id);
     let is_recorded =
         |id: &u32| rows.iter().any(|row| object_of(row.referenced.oid).or(table_of(row.referenced.oid)) == Some(*id));
@@ -70,7 +70,7 @@ fn recorded_and_named(object: &Object, names: &Names) -> Vec<Dependency> {
     rows
 }
 
-fn add_made(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object, names: &Names) {
+fn add_made(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object, names: &AnalyzerCatalog) {
     let rule = Address::new(PG_REWRITE, oids::rule(object.id));
     for Dependency { dependent, referenced, kind } in recorded_and_named(object, names) {
         let (is_query, is_inner) = (dependent.class == PG_REWRITE, object_of(referenced.oid) == Some(object.id));
@@ -99,7 +99,7 @@ fn add_made(rows: &mut Rows, catalog: &CatalogSnapshot, object: &Object, names: 
 }
 
 /// Translates an address reported by the crate `pg` into catalog addresses.
-fn meant(catalog: &CatalogSnapshot, user: &Object, names: &Names, referenced: Address) -> Vec<Address> {
+fn meant(catalog: &CatalogSnapshot, user: &Object, names: &AnalyzerCatalog, referenced: Address) -> Vec<Address> {
     let table = id_of(referenced.oid).and_then(|id| catalog.by_id(id)).filter(|_| referenced.class == PG_CLASS);
     let column =
         table.and_then(|table| Some((table, table.visible().nth((referenced.column as usize).checked_sub(1)?)?.0)));

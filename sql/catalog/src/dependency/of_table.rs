@@ -10,11 +10,12 @@ use pg::{
 
 use super::{Rows, is_droppable, schema_address};
 use crate::{
-    Address, CatalogSnapshot, Table, TableDescriptor, descriptor::SpecialIndex, directory::words, names, oids,
+    Address, CatalogSnapshot, Table, TableDescriptor, analyzer_catalog, descriptor::SpecialIndex, directory::words,
+    oids,
 };
 
 pub(super) fn add(rows: &mut Rows, catalog: &CatalogSnapshot, table: &Table) {
-    let mut adding = Adding { rows, catalog, table };
+    let mut adding = DependencyCollector { rows, catalog, table };
     adding.table();
     table.visible().for_each(|(at, _)| adding.column(at));
     adding.indexes();
@@ -26,7 +27,7 @@ pub(super) fn add(rows: &mut Rows, catalog: &CatalogSnapshot, table: &Table) {
     }
 }
 
-struct Adding<'a> {
+struct DependencyCollector<'a> {
     rows: &'a mut Rows,
     catalog: &'a CatalogSnapshot,
     table: &'a Table,
@@ -36,7 +37,7 @@ fn columns(table: &TableDescriptor, positions: impl IntoIterator<Item = usize>) 
     positions.into_iter().map(|at| table.column_address(at)).collect()
 }
 
-impl Adding<'_> {
+impl DependencyCollector<'_> {
     fn table(&mut self) {
         let (table, own) = (self.table, self.table.address());
         self.rows.add(own, Normal, [schema_address(self.catalog, &table.schema)]);
@@ -133,7 +134,8 @@ impl Adding<'_> {
         if pg::aliases::ids(text).is_empty() && !catalog.candidates_in(&words(text)).into_iter().any(is_type) {
             return;
         }
-        match names::of_table(table, catalog).and_then(|names| Ok(names.references(table.id, (kind, text))?)) {
+        match analyzer_catalog::of_table(table, catalog).and_then(|names| Ok(names.references(table.id, (kind, text))?))
+        {
             Ok(named) => self.rows.add(part, Normal, named.into_iter().filter(|named| is_droppable(catalog, *named))),
             Err(error) => tracing::error!(table = table.name, %error, "the dependencies of an expression are unknown"),
         }

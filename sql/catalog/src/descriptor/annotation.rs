@@ -7,7 +7,7 @@ use crate::TableDescriptor;
 
 /// The kind of an annotation. The discriminants are part of the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Topic {
+pub enum AnnotationKind {
     /// The storage parameters of the table or an index, as comma-separated `name=value` pairs.
     Parameters = 0,
     /// The operator class of each key of an index, comma-separated. An empty item means the default class.
@@ -43,36 +43,36 @@ pub const WHOLE: u32 = 0;
 /// A table's annotations, by topic and part.
 pub type Annotations = BTreeMap<u64, String>;
 
-fn key(topic: Topic, part: u32) -> u64 {
+fn key(topic: AnnotationKind, part: u32) -> u64 {
     (topic as u64) << 32 | u64::from(part)
 }
 
 impl TableDescriptor {
     /// The text of an annotation.
-    pub fn annotation(&self, topic: Topic, part: u32) -> Option<&str> {
+    pub fn annotation(&self, topic: AnnotationKind, part: u32) -> Option<&str> {
         self.family.annotations.get(&key(topic, part)).map(String::as_str)
     }
 
     /// The items of an annotation that is a list.
-    pub fn annotations(&self, topic: Topic, part: u32) -> impl Iterator<Item = &str> {
+    pub fn annotations(&self, topic: AnnotationKind, part: u32) -> impl Iterator<Item = &str> {
         self.annotation(topic, part).into_iter().flat_map(|list| list.split(','))
     }
 
     /// Returns the storage id from before the latest run of table rewrites that keep the rows visible to older
     /// snapshots. Two versions of a table have the same origin if only such rewrites lie between them.
     pub fn origin(&self) -> u32 {
-        self.annotation(Topic::Origin, WHOLE).and_then(|id| id.parse().ok()).unwrap_or(self.storage_id)
+        self.annotation(AnnotationKind::Origin, WHOLE).and_then(|id| id.parse().ok()).unwrap_or(self.storage_id)
     }
 
     /// Gives the table a new storage id and resets its origin: older snapshots do not find their rows in the new
     /// storage.
     pub fn reset_storage(&mut self, storage_id: u32) {
         self.storage_id = storage_id;
-        self.annotate(Topic::Origin, WHOLE, None);
+        self.annotate(AnnotationKind::Origin, WHOLE, None);
     }
 
     /// Sets or removes an annotation.
-    pub fn annotate(&mut self, topic: Topic, part: u32, text: Option<String>) {
+    pub fn annotate(&mut self, topic: AnnotationKind, part: u32, text: Option<String>) {
         match text {
             Some(text) => self.family.annotations.insert(key(topic, part), text),
             None => self.family.annotations.remove(&key(topic, part)),

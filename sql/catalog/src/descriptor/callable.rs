@@ -5,13 +5,13 @@
 
 use std::collections::BTreeSet;
 
-use pg::{Names, aliases};
+use pg::{AnalyzerCatalog, aliases};
 
 use crate::{Sequence, error::SqlResult, name::PUBLIC_SCHEMA, object::Object};
 
 /// The functions, operators and relations that a set of bound expressions references.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Callable {
+pub struct ReferencedRoutines {
     pub(crate) database: u32,
     /// The object ids that the expressions reference through alias schemas (see `pg::aliases`).
     pub(crate) named: BTreeSet<u32>,
@@ -24,7 +24,7 @@ pub struct Callable {
     pub(crate) has_session_expression: bool,
 }
 
-impl Callable {
+impl ReferencedRoutines {
     /// The ids of the functions, operators and relations that the expressions reference directly.
     pub fn named(&self) -> &BTreeSet<u32> {
         &self.named
@@ -66,8 +66,8 @@ impl Callable {
     }
 
     /// Builds an analyser catalog with the database's types and these functions and operators.
-    pub fn names(&self) -> SqlResult<Names> {
-        let mut names = Names::with_types(self.database);
+    pub fn names(&self) -> SqlResult<AnalyzerCatalog> {
+        let mut names = AnalyzerCatalog::with_types(self.database);
         for object in &self.objects {
             // The function may already be present, because a domain constraint calls it too.
             if names.object(object.id).is_some() {
@@ -89,7 +89,7 @@ impl Callable {
     }
 
     /// Adds the relations that `names` lacks.
-    pub fn add_relations(&self, names: &mut Names) -> SqlResult<()> {
+    pub fn add_relations(&self, names: &mut AnalyzerCatalog) -> SqlResult<()> {
         self.sequences.iter().try_for_each(|own| names.add_sequence(own.id, &own.schema, &own.name))?;
         Ok(self.relations.iter().try_for_each(|(oid, schema, name)| names.add_name(*oid, schema, name))?)
     }

@@ -2,8 +2,8 @@
 
 pub mod annotation;
 pub mod callable;
-pub mod family;
 pub mod foreign_key;
+pub mod relationships;
 
 use std::sync::Arc;
 
@@ -13,8 +13,8 @@ use proto::KeyRange;
 pub use crate::name::PUBLIC_SCHEMA;
 use crate::{
     descriptor::{
-        family::Family,
         foreign_key::{Deferral, ForeignKeyDescriptor},
+        relationships::TableRelationships,
     },
     error::{SqlError, SqlResult, SqlState},
     name::quoted,
@@ -125,7 +125,7 @@ pub struct TableDescriptor {
     /// The FOREIGN KEY constraints of this table, in creation order.
     pub foreign_keys: Vec<ForeignKeyDescriptor>,
     /// The table's relationships: referencing tables, partitioning and inheritance.
-    pub family: Family,
+    pub family: TableRelationships,
 }
 
 /// A CHECK constraint.
@@ -213,7 +213,7 @@ impl IndexDescriptor {
 
 /// The kind of entries that a special index stores. The discriminants are part of the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
-pub enum Entries {
+pub enum IndexEntryKind {
     /// No entries: the index exists only in the catalog.
     None = 0,
     /// One entry for each row, with the values of the keys.
@@ -242,7 +242,7 @@ pub struct SpecialIndex {
     /// The CREATE INDEX statement, as `pg_get_indexdef` shows it.
     pub definition: String,
     /// The kind of entries that the index stores.
-    pub entries: Entries,
+    pub entries: IndexEntryKind,
     /// The index is fully built; see [`IndexDescriptor::public`].
     pub public: bool,
     /// The index is in the delete-only state; see [`IndexDescriptor::only_pruned`].
@@ -338,7 +338,7 @@ impl TableDescriptor {
             special_indexes: Vec::new(),
             checks: Vec::new(),
             foreign_keys: Vec::new(),
-            family: Family::default(),
+            family: TableRelationships::default(),
         }
     }
     /// Returns the SQL text of all expressions in the table's columns, constraints, indexes and partitioning.
@@ -467,7 +467,7 @@ impl TableDescriptor {
     }
     /// Returns the id and the `public` flag of each plain or special index that stores entries.
     pub fn stored_indexes(&self) -> impl Iterator<Item = (u32, bool)> {
-        let special = self.special_indexes.iter().filter(|index| index.entries != Entries::None);
+        let special = self.special_indexes.iter().filter(|index| index.entries != IndexEntryKind::None);
         self.indexes.iter().map(|index| (index.id, index.public)).chain(special.map(|index| (index.id, index.public)))
     }
     /// Returns true if the table has a public index that is missing or not public in `other`.

@@ -4,9 +4,9 @@ use std::{collections::BTreeSet, iter};
 
 use pg::{ObjectKind, aliases, oids};
 
-use crate::{Callable, CatalogSnapshot, Sequence, TableDescriptor, directory::words, object::Object};
+use crate::{CatalogSnapshot, ReferencedRoutines, Sequence, TableDescriptor, directory::words, object::Object};
 
-impl Callable {
+impl ReferencedRoutines {
     /// Collects the functions, operators and relations that bound SQL texts reference.
     pub fn of<'a>(texts: impl Iterator<Item = &'a str>, catalog: &CatalogSnapshot) -> Self {
         let named = BTreeSet::from_iter(texts.flat_map(aliases::ids));
@@ -14,7 +14,7 @@ impl Callable {
             Some(view) => Some((oids::oid_of_relation(*id), view.schema.clone(), view.name.clone())),
             None => catalog.by_id(*id).map(|table| (oids::oid_of(*id), table.schema.clone(), table.name.clone())),
         };
-        Callable {
+        ReferencedRoutines {
             database: catalog.searched().database,
             objects: with_callees(named.iter().filter_map(|id| catalog.object(*id)), catalog),
             sequences: named.iter().filter_map(|id| catalog.sequence(*id)).cloned().collect(),
@@ -26,7 +26,7 @@ impl Callable {
 
     /// Collects the functions, operators and relations that a table's expressions reference.
     pub fn of_table(table: &TableDescriptor, catalog: &CatalogSnapshot) -> Self {
-        let mut callable = Callable::of(table.expressions(), catalog);
+        let mut callable = ReferencedRoutines::of(table.expressions(), catalog);
         let is_serial = |text: &str| {
             table.columns.iter().any(|column| column.sequence.is_some() && column.default.as_deref() == Some(text))
         };
@@ -59,7 +59,7 @@ impl Callable {
 
 /// Returns the functions and operators among `objects`, plus those that their bodies may call, in dependency order.
 pub(crate) fn with_callees<'a>(objects: impl Iterator<Item = &'a Object>, catalog: &CatalogSnapshot) -> Vec<Object> {
-    let mut found = Finding { catalog, seen: Vec::new(), ordered: Vec::new() };
+    let mut found = CalleeCollector { catalog, seen: Vec::new(), ordered: Vec::new() };
     objects.filter(|object| is_called(object)).for_each(|object| found.object(object));
     // A string body is parsed only when it runs, so its callees may come after it in the order.
     let mut next = 0;
@@ -70,13 +70,13 @@ pub(crate) fn with_callees<'a>(objects: impl Iterator<Item = &'a Object>, catalo
     found.ordered
 }
 
-struct Finding<'a> {
+struct CalleeCollector<'a> {
     catalog: &'a CatalogSnapshot,
     seen: Vec<u32>,
     ordered: Vec<Object>,
 }
 
-impl Finding<'_> {
+impl CalleeCollector<'_> {
     fn text(&mut self, text: &str) {
         let (catalog, words) = (self.catalog, words(text));
         let candidates = catalog.candidates_in(&words).into_iter().filter_map(|id| catalog.object(id));
@@ -137,8 +137,9 @@ mod tests {
         for object in [function(1, "f", "select g()"), function(2, "g", "select f()"), function(3, "fg", "")] {
             catalog.put_object(object);
         }
-        let called =
-            |text: &str| Callable::of(iter::once(text), &catalog).objects.iter().map(|one| one.id).collect::<Vec<_>>();
+        let called = |text: &str| {
+            ReferencedRoutines::of(iter::once(text), &catalog).objects.iter().map(|one| one.id).collect::<Vec<_>>()
+        };
         assert_eq!(called("a > pg_object_1.f(b)"), [1, 2]);
         assert_eq!(called("pg_object_3.fg(1)"), [3]);
         assert!(called("f(g, 'x')").is_empty());

@@ -10,10 +10,10 @@ use proto::Timestamp;
 use crate::{
     descriptor::{
         Table, TableDescriptor,
-        callable::Callable,
+        callable::ReferencedRoutines,
         foreign_key::{Action, ForeignKeyDescriptor},
     },
-    directory::{Directory, Heading},
+    directory::{Directory, DirectoryKey},
     error::{SqlError, SqlResult, SqlState},
     name::{PUBLIC_SCHEMA, RelationName},
     object::Object,
@@ -57,7 +57,7 @@ impl CatalogSnapshot {
 
 /// The roles that a session acts as.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Actor {
+pub struct SessionRoles {
     /// The oid of `current_user`, whose privileges are checked.
     pub user: u32,
     /// The oid of `session_user`.
@@ -68,15 +68,15 @@ pub struct Actor {
     pub replica: bool,
 }
 
-impl Default for Actor {
+impl Default for SessionRoles {
     fn default() -> Self {
-        Actor { user: POSTGRES_OID, session_user: POSTGRES_OID, row_security: true, replica: false }
+        SessionRoles { user: POSTGRES_OID, session_user: POSTGRES_OID, row_security: true, replica: false }
     }
 }
 
 /// A session's context for name resolution: its database, search path and user.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Searched {
+pub struct SearchPathAndRole {
     /// The id of the database.
     pub database: u32,
     /// The schemas of the search path, in order.
@@ -90,27 +90,27 @@ pub struct Searched {
     /// The path names `pg_catalog` first, which makes it the current schema.
     pub begins_with_builtins: bool,
     /// The user.
-    pub actor: Actor,
+    pub actor: SessionRoles,
     /// The ids of the partitions whose pending detach is newer than the transaction's snapshot.
     pub snapshot_partitions: Vec<u32>,
 }
 
-impl Default for Searched {
+impl Default for SearchPathAndRole {
     fn default() -> Self {
-        Searched {
+        SearchPathAndRole {
             database: FIRST,
             path: Arc::new([PUBLIC_SCHEMA.to_owned()]),
             temporary: "".into(),
             temporary_at: 0,
             builtins_at: 0,
             begins_with_builtins: false,
-            actor: Actor::default(),
+            actor: SessionRoles::default(),
             snapshot_partitions: Vec::new(),
         }
     }
 }
 
-impl Searched {
+impl SearchPathAndRole {
     /// Resolves the alias `pg_temp` to the session's temporary schema. Returns any other name unchanged.
     pub fn meant<'a>(&'a self, schema: &'a str) -> &'a str {
         if schema == "pg_temp" { &self.temporary } else { schema }
@@ -149,7 +149,7 @@ pub struct CatalogSnapshot {
     role_names: RoleNames,
     protections: Arc<Protections>,
     /// The session's database, search path and user.
-    searched: Searched,
+    searched: SearchPathAndRole,
     /// The timestamp from which this gateway has observed every catalog change.
     known_from: Timestamp,
     /// For each table that was created or had a partition attached or detached: when this gateway learned of it.
@@ -186,7 +186,7 @@ impl CatalogSnapshot {
     /// Returns the ids of all tables, sequences and objects that may have this name. The name of an index or a foreign
     /// key yields its table.
     pub fn candidates(&self, name: &str) -> impl Iterator<Item = u32> + use<'_> {
-        self.directory.under(Heading::name(name))
+        self.directory.under(DirectoryKey::name(name))
     }
 
     /// Like `candidates`, for all names that may occur in a text with these [words](super::directory::words).
@@ -196,12 +196,12 @@ impl CatalogSnapshot {
 
     /// The objects of one kind, by id.
     pub fn of_kind(&self, kind: ObjectKind) -> impl Iterator<Item = &Object> {
-        self.directory.under(Heading::kind(kind)).filter_map(|id| self.object(id))
+        self.directory.under(DirectoryKey::kind(kind)).filter_map(|id| self.object(id))
     }
 
     /// Returns the objects that depend on, or are part of, the table, sequence or object `id`, ordered by id.
     pub fn users_of(&self, id: u32) -> impl Iterator<Item = &Object> {
-        self.directory.under(Heading::MadeOf(id)).filter_map(|id| self.object(id))
+        self.directory.under(DirectoryKey::MadeOf(id)).filter_map(|id| self.object(id))
     }
 
     /// The ids of the objects with an object's kind, schema and name: the object itself, and its overloads.
@@ -213,7 +213,7 @@ impl CatalogSnapshot {
         self.candidates(&object.name).filter(move |id| self.object(*id).is_some_and(is_same))
     }
 
-    fn file(&mut self, id: u32, headings: impl IntoIterator<Item = Heading>) {
+    fn file(&mut self, id: u32, headings: impl IntoIterator<Item = DirectoryKey>) {
         self.highest_id = self.highest_id.max(id);
         self.directory.add(id, headings);
     }
@@ -228,15 +228,15 @@ impl CatalogSnapshot {
         self.tables.get(&(schema.to_owned(), name.to_owned()))
     }
     /// Returns the context in which unqualified names are resolved.
-    pub fn searched(&self) -> &Searched {
+    pub fn searched(&self) -> &SearchPathAndRole {
         &self.searched
     }
     /// The same catalog as another session sees it.
-    pub fn seen_from(&self, searched: Searched) -> Self {
+    pub fn seen_from(&self, searched: SearchPathAndRole) -> Self {
         CatalogSnapshot { searched, ..self.clone() }
     }
     /// Sets the context in which unqualified names are resolved.
-    pub fn search(&mut self, searched: Searched) {
+    pub fn search(&mut self, searched: SearchPathAndRole) {
         self.searched = searched;
     }
     /// The schema for a new relation. 3F000 for one that does not exist, 42501 for a system schema.
@@ -287,7 +287,7 @@ impl CatalogSnapshot {
     /// The table that an oid belongs to: as the table's own oid, or as that of an index or a constraint.
     pub fn table_with(&self, oid: u32) -> Option<&Table> {
         let id = pg::oids::table_of(oid)?;
-        self.by_id(id).or_else(|| self.by_id(self.directory.under(Heading::Member(id)).next()?))
+        self.by_id(id).or_else(|| self.by_id(self.directory.under(DirectoryKey::Member(id)).next()?))
     }
 
     /// All tables, by schema and name.
@@ -297,19 +297,19 @@ impl CatalogSnapshot {
     /// Adds or replaces a table.
     pub fn put(&mut self, mut table: Table) {
         self.remove(table.id);
-        let callable = Callable::of_table(&table, self);
+        let callable = ReferencedRoutines::of_table(&table, self);
         if callable != table.family.callable {
             Arc::make_mut(&mut table).family.callable = callable;
         }
         self.by_id.insert(table.id, Arc::clone(&table));
-        self.file(table.id, Heading::of_table(&table));
+        self.file(table.id, DirectoryKey::of_table(&table));
         self.tables.insert(Arc::new((table.schema.clone(), table.name.clone())), Arc::clone(&table));
         self.refresh_tables_naming(table.id);
     }
     /// Recomputes `callable` for the tables whose expressions reference the descriptor `id`.
     fn refresh_tables_naming(&mut self, id: u32) {
-        let naming = self.directory.under(Heading::MadeOf(id)).filter_map(|id| self.by_id(id));
-        let stale = naming.filter(|table| table.family.callable != Callable::of_table(table, self));
+        let naming = self.directory.under(DirectoryKey::MadeOf(id)).filter_map(|id| self.by_id(id));
+        let stale = naming.filter(|table| table.family.callable != ReferencedRoutines::of_table(table, self));
         Vec::from_iter(stale.cloned()).into_iter().for_each(|table| self.put(table));
     }
     /// Returns all roles.
@@ -383,13 +383,13 @@ impl CatalogSnapshot {
     /// Adds or replaces a sequence.
     pub fn put_sequence(&mut self, sequence: Sequence) {
         self.remove_sequence(sequence.id);
-        self.file(sequence.id, [Heading::name(&sequence.name)]);
+        self.file(sequence.id, [DirectoryKey::name(&sequence.name)]);
         self.sequences.insert(sequence.id, Arc::clone(&sequence));
         self.refresh_tables_naming(sequence.id);
     }
     /// Removes a sequence.
     pub fn remove_sequence(&mut self, id: u32) -> Option<Sequence> {
-        self.sequences.remove(&id).inspect(|old| self.directory.remove(id, [Heading::name(&old.name)]))
+        self.sequences.remove(&id).inspect(|old| self.directory.remove(id, [DirectoryKey::name(&old.name)]))
     }
     /// An object by its id.
     pub fn object(&self, id: u32) -> Option<&Object> {
@@ -402,22 +402,22 @@ impl CatalogSnapshot {
     /// Adds or replaces an object.
     pub fn put_object(&mut self, object: Object) {
         if let Some(old) = self.objects.insert(object.id, Arc::clone(&object)) {
-            self.directory.remove(old.id, Heading::of_object(&old));
+            self.directory.remove(old.id, DirectoryKey::of_object(&old));
         }
-        self.file(object.id, Heading::of_object(&object));
+        self.file(object.id, DirectoryKey::of_object(&object));
         self.call_anew(&object);
     }
 
     /// Removes an object.
     pub fn remove_object(&mut self, id: u32) -> Option<Object> {
         let object = self.objects.remove(&id)?;
-        self.directory.remove(id, Heading::of_object(&object));
+        self.directory.remove(id, DirectoryKey::of_object(&object));
         self.call_anew(&object);
         Some(object)
     }
     /// Returns the user-defined functions and operators that `expressions` may call.
-    pub fn callable<'a>(&self, expressions: impl Iterator<Item = &'a str>) -> Callable {
-        Callable::of(expressions, self)
+    pub fn callable<'a>(&self, expressions: impl Iterator<Item = &'a str>) -> ReferencedRoutines {
+        ReferencedRoutines::of(expressions, self)
     }
     /// Returns a copy of `table` whose `callable` also covers `expression`.
     pub fn saying(&self, table: &TableDescriptor, expression: &str) -> TableDescriptor {
@@ -497,7 +497,7 @@ impl CatalogSnapshot {
     }
     /// Returns true if the type with this oid is a domain or contains one.
     pub fn has_domain(&self, oid: u32) -> bool {
-        self.parts_of_type(oid).into_iter().any(super::learned::is_domain)
+        self.parts_of_type(oid).into_iter().any(super::user_types::is_domain)
     }
     /// Returns true if only the general executor can write the table's rows, because the table has triggers, generated
     /// columns, domains, or expressions that need a session.
@@ -571,7 +571,7 @@ impl CatalogSnapshot {
     /// Removes a table.
     pub fn remove(&mut self, id: u32) -> Option<Table> {
         let table = self.by_id.remove(&id)?;
-        self.directory.remove(id, Heading::of_table(&table));
+        self.directory.remove(id, DirectoryKey::of_table(&table));
         // Another table may have taken the name in the same transaction.
         if self.table(&table.schema, &table.name).is_some_and(|named| named.id == id) {
             self.tables.remove(&Arc::new((table.schema.clone(), table.name.clone())));

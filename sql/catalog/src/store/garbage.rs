@@ -16,7 +16,7 @@ use proto::{
 
 use crate::{
     CatalogSnapshot,
-    changes::Changes,
+    changes::CatalogChanges,
     error::SqlResult,
     store::{DROPPED_INDEXES, GARBAGE, commit, corrupt, id_key, load, number},
 };
@@ -71,7 +71,7 @@ pub fn sentinel_key(storage_id: u32) -> Bytes {
 
 /// A stored garbage note.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Note {
+pub struct GarbageRecord {
     /// The data to delete.
     pub garbage: Garbage,
     /// The id of the gateway that wrote the note.
@@ -82,19 +82,19 @@ fn put_note(txn: &Txn, owner: u64, garbage: Garbage) -> SqlResult<()> {
     Ok(txn.put(garbage.note(), owner.to_be_bytes().to_vec())?)
 }
 
-fn left_by(changes: &Changes) -> impl Iterator<Item = Garbage> {
+fn left_by(changes: &CatalogChanges) -> impl Iterator<Item = Garbage> {
     let storage = changes.garbage.iter().map(|storage_id| Garbage::Storage(*storage_id));
     storage.chain(changes.dropped_indexes.iter().map(|(storage_id, index)| Garbage::Index(*storage_id, *index)))
 }
 
 /// Returns the keys that [`put`] writes. The caller must lock them first, because [`note`] or [`forget`] may have
 /// written them since its snapshot.
-pub fn note_keys(changes: &Changes) -> impl Iterator<Item = Bytes> {
+pub fn note_keys(changes: &CatalogChanges) -> impl Iterator<Item = Bytes> {
     left_by(changes).map(Garbage::note)
 }
 
 /// Writes the notes for the data that `changes` drops, in `txn`.
-pub fn put(txn: &Txn, owner: u64, changes: &Changes) -> SqlResult<()> {
+pub fn put(txn: &Txn, owner: u64, changes: &CatalogChanges) -> SqlResult<()> {
     left_by(changes).try_for_each(|garbage| put_note(txn, owner, garbage))
 }
 
@@ -116,7 +116,7 @@ pub async fn forget(client: &Client, published: &[Garbage]) -> SqlResult<()> {
 }
 
 /// All notes that `txn` sees.
-pub async fn notes(txn: &Txn) -> SqlResult<Vec<Note>> {
+pub async fn notes(txn: &Txn) -> SqlResult<Vec<GarbageRecord>> {
     let mut found = Vec::new();
     for table in [GARBAGE, DROPPED_INDEXES] {
         let mut scan = txn.scan(ScanOptions { range: index_range(SQL_KEYSPACE, table, 0), ..Default::default() });
@@ -129,7 +129,7 @@ pub async fn notes(txn: &Txn) -> SqlResult<Vec<Note>> {
     Ok(found)
 }
 
-fn decode(table: u32, ids: &[u8], value: &[u8]) -> SqlResult<Note> {
+fn decode(table: u32, ids: &[u8], value: &[u8]) -> SqlResult<GarbageRecord> {
     const WHAT: &str = "a garbage record";
     let id = |bytes: &[u8]| Ok::<_, crate::error::SqlError>(u32::from_be_bytes(number(bytes, WHAT)?));
     let garbage = match (table, ids.split_at_checked(4)) {
@@ -137,7 +137,7 @@ fn decode(table: u32, ids: &[u8], value: &[u8]) -> SqlResult<Note> {
         (DROPPED_INDEXES, Some((storage_id, index))) => Garbage::Index(id(storage_id)?, id(index)?),
         _ => return Err(corrupt(WHAT)),
     };
-    Ok(Note { garbage, owner: u64::from_be_bytes(number(value, WHAT)?) })
+    Ok(GarbageRecord { garbage, owner: u64::from_be_bytes(number(value, WHAT)?) })
 }
 
 /// Deletes data that no gateway uses any more, and its notes. Retries until it succeeds.

@@ -29,7 +29,7 @@ const MAX_ENTRY_BYTES: usize = 256 << 10;
 
 /// The key of a record, and its new bytes. `None`: the record is deleted.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Written {
+pub(crate) struct RecordWrite {
     #[prost(bytes = "bytes", tag = "1")]
     pub key: Bytes,
     #[prost(bytes = "bytes", optional, tag = "2")]
@@ -41,10 +41,10 @@ struct Entry {
     #[prost(uint64, tag = "1")]
     version: u64,
     #[prost(message, repeated, tag = "2")]
-    written: Vec<Written>,
+    written: Vec<RecordWrite>,
 }
 
-impl Written {
+impl RecordWrite {
     fn decode(&self) -> SqlResult<Record> {
         const WHAT: &str = "the key of a record";
         let (_, table, _, id) = split_prefix(&self.key).ok_or_else(|| corrupt(WHAT))?;
@@ -85,8 +85,8 @@ impl From<u64> for Version {
 }
 
 /// Writes the records of a version, and its entry.
-pub(crate) fn write(txn: &Txn, version: u64, written: Vec<Written>) -> SqlResult<Version> {
-    for Written { key, value } in written.iter().cloned() {
+pub(crate) fn write(txn: &Txn, version: u64, written: Vec<RecordWrite>) -> SqlResult<Version> {
+    for RecordWrite { key, value } in written.iter().cloned() {
         match value {
             Some(value) => txn.put(key, value)?,
             None => txn.delete(key)?,
@@ -128,14 +128,14 @@ impl Update {
                 _ => return Self::whole(txn, version).await,
             }
         }
-        let records = written.iter().map(Written::decode).collect::<SqlResult<_>>()?;
+        let records = written.iter().map(RecordWrite::decode).collect::<SqlResult<_>>()?;
         Ok(Update { version: version.max(known), records, is_whole: false })
     }
 
     /// Decodes a journal entry into the update from the previous version to the entry's version.
     pub(crate) fn of_entry(entry: &[u8]) -> SqlResult<Self> {
         let entry = record::record_of::<Entry>(entry)?;
-        let records = entry.written.iter().map(Written::decode).collect::<SqlResult<_>>()?;
+        let records = entry.written.iter().map(RecordWrite::decode).collect::<SqlResult<_>>()?;
         Ok(Update { version: entry.version, records, is_whole: false })
     }
 
@@ -146,7 +146,7 @@ impl Update {
             let mut scan = txn.scan(ScanOptions { range: index_range(SQL_KEYSPACE, table, 0), ..Default::default() });
             while let Some(page) = scan.next_page().await? {
                 for (key, value) in page.rows {
-                    records.push(Written { key, value: Some(value) }.decode()?);
+                    records.push(RecordWrite { key, value: Some(value) }.decode()?);
                 }
             }
         }

@@ -36,11 +36,11 @@ use proto::{
 pub use crate::changes::duplicate_relation;
 use crate::{
     CatalogSnapshot, Sequence,
-    changes::Changes,
+    changes::CatalogChanges,
     error::{SqlError, SqlResult, SqlState},
     object, record, role,
     sequence::{Block, Value},
-    store::journal::{Update, Version, Written},
+    store::journal::{RecordWrite, Update, Version},
     table_locks::{
         self, SessionId,
         record::{Holder, holders_key},
@@ -239,7 +239,7 @@ pub async fn write(
     (client, txn): (&Client, &Txn),
     owner: u64,
     known: &CatalogSnapshot,
-    changes: &Changes,
+    changes: &CatalogChanges,
     locks: Option<(SessionId, Vec<u32>)>,
 ) -> SqlResult<Version> {
     let (mut changes, (session, tables)) = (changes.clone(), locks.unwrap_or_default());
@@ -275,9 +275,9 @@ pub async fn write(
 }
 
 /// The rows of the system tables that `changes` write.
-fn written(changes: &Changes) -> Vec<Written> {
-    let row = |table, id, value| Written { key: id_key(table, id), value };
-    let protections = changes.protections.iter().map(|(key, change)| Written {
+fn written(changes: &CatalogChanges) -> Vec<RecordWrite> {
+    let row = |table, id, value| RecordWrite { key: id_key(table, id), value };
+    let protections = changes.protections.iter().map(|(key, change)| RecordWrite {
         key: protection_key(*key),
         value: change.after.as_deref().map(record::versioned),
     });

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use pg::{ObjectKind, Value};
 
 use super::{functions::expression_of, table::SystemTable};
-use crate::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, names, names::Group};
+use crate::{CatalogSnapshot, analyzer_catalog, analyzer_catalog::Group, error::SqlResult, name::PG_CATALOG};
 
 /// The tables whose rows come from `pg`: PostgreSQL's built-in rows, plus rows for user-defined objects.
 const KNOWN: [&str; 17] = [
@@ -90,7 +90,7 @@ fn all_rows(snapshot: &CatalogSnapshot, table: &SystemTable, name: &str) -> SqlR
         if matches!(name, "pg_am" | "pg_language" | "pg_conversion") { &[][..] } else { &ROUTINES_AND_TYPES },
     );
     for kind in kinds {
-        groups.extend(names::groups(snapshot.of_kind(*kind).map(|object| object.id), snapshot)?);
+        groups.extend(analyzer_catalog::groups(snapshot.of_kind(*kind).map(|object| object.id), snapshot)?);
     }
     let mut rows = own_rows(table, name)?;
     rows.extend(rows_of(&groups, table, name)?);
@@ -99,7 +99,7 @@ fn all_rows(snapshot: &CatalogSnapshot, table: &SystemTable, name: &str) -> SqlR
 
 /// Returns the rows for PostgreSQL's built-in objects in a system table.
 pub fn own_rows(table: &SystemTable, name: &str) -> SqlResult<pg::Rows> {
-    read(&Arc::new(pg::Names::new()), table, name, false)
+    read(&Arc::new(pg::AnalyzerCatalog::new()), table, name, false)
 }
 
 /// Returns a system table's rows for the members of `groups`, sorted by the oid in the first column.
@@ -115,7 +115,7 @@ pub fn rows_of(groups: &[Group], table: &SystemTable, name: &str) -> SqlResult<p
 }
 
 /// Returns a system table's rows from the crate `pg`: for user-defined objects if `of_users`, else for built-in ones.
-fn read(names: &Arc<pg::Names>, table: &SystemTable, name: &str, of_users: bool) -> SqlResult<pg::Rows> {
+fn read(names: &Arc<pg::AnalyzerCatalog>, table: &SystemTable, name: &str, of_users: bool) -> SqlResult<pg::Rows> {
     let mut rows = pg::system_rows::of(names, name, table.columns(), of_users)?.unwrap_or_default();
     // Replace expression trees with values that FlareDB's `pg_get_expr` can show.
     if let ("pg_type", Some(stored), Some(shown)) = (name, table.place("typdefaultbin"), table.place("typdefault")) {

@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use pg::{Address, ObjectKind, Shown, Value};
+use pg::{Address, DefinitionFunction, ObjectKind, Value};
 
-use super::{indexes, inquiry, made, made::Description, pg_type};
+use super::{indexes, pg_type, privilege_inquiry, user_objects, user_objects::Description};
 use crate::{
-    CatalogSnapshot, Object, Sequence, TableDescriptor,
+    CatalogSnapshot, Object, Sequence, TableDescriptor, analyzer_catalog,
     dependency::partition_members,
-    descriptor::{IndexColumn, IndexDescriptor, annotation::Topic},
+    descriptor::{IndexColumn, IndexDescriptor, annotation::AnnotationKind},
     error::{SqlError, SqlResult, SqlState},
     name::{PG_CATALOG, quoted},
-    names, oids,
+    oids,
     sequence::Owner,
     types::{Datum, NO_TYPE_MOD, PgType, values},
 };
@@ -40,12 +40,12 @@ const ALL_CHANGES: i32 = 1 << 2 | 1 << 3 | 1 << 4;
 
 /// The snapshot that a statement was planned against.
 #[derive(Clone, Debug)]
-pub struct Names(Arc<CatalogSnapshot>);
+pub struct FunctionCatalog(Arc<CatalogSnapshot>);
 
 /// The implementation of a function. It is called only with non-NULL arguments.
-type Body = fn(&Names, &[Datum]) -> SqlResult<Datum>;
+type Body = fn(&FunctionCatalog, &[Datum]) -> SqlResult<Datum>;
 
-/// The functions by name. The privilege functions are in [`inquiry`].
+/// The functions by name. The privilege functions are in [`privilege_inquiry`].
 const FUNCTIONS: &[(&str, Body)] = &[
     (pg::partition_tree::PARENT, |names, a| {
         let Some((table, oid)) = names.tree_member(&a[0]) else { return Ok(Datum::Null) };
@@ -83,7 +83,7 @@ const FUNCTIONS: &[(&str, Body)] = &[
     }),
     ("pg_encoding_to_char", |_, a| Ok(Datum::text(if a[0].as_i64() == Some(UTF8_ENCODING) { "UTF8" } else { "" }))),
     ("pg_function_is_visible", |names, a| Ok(Datum::Bool(names.finds_object(&a[0])))),
-    ("pg_get_constraintdef", Names::constraint),
+    ("pg_get_constraintdef", FunctionCatalog::constraint),
     ("pg_get_expr", |names, a| match text(&a[0]).strip_prefix(EXPRESSION_OF).and_then(|oid| oid.parse().ok()) {
         Some(oid) => names.stored_expression(oid, is_true(a.get(2))),
         None => Ok(Datum::text(names.shown_expression(text(&a[0]), a.get(2)))),
@@ -93,14 +93,15 @@ const FUNCTIONS: &[(&str, Body)] = &[
         let object = number(&a[0]).and_then(pg::oids::object_of).and_then(|id| names.0.object(id));
         let (Some(object), Some(number)) = (object, a[1].as_i64()) else { return Ok(Datum::Null) };
         let oid = oids::view(object.id);
-        let default = names::about(object.id, &names.0)?.default_of_argument(oid, number as i32, &schemas)?;
+        let default =
+            analyzer_catalog::about(object.id, &names.0)?.default_of_argument(oid, number as i32, &schemas)?;
         Ok(default.map_or(Datum::Null, Datum::text))
     }),
-    ("pg_get_function_arguments", |names, a| shown(&names.0, Shown::Arguments, a)),
-    ("pg_get_function_identity_arguments", |names, a| shown(&names.0, Shown::IdentityArguments, a)),
-    ("pg_get_function_result", |names, a| shown(&names.0, Shown::Result, a)),
-    ("pg_get_function_sqlbody", |names, a| shown(&names.0, Shown::SqlBody, a)),
-    ("pg_get_functiondef", |names, a| shown(&names.0, Shown::Function, a)),
+    ("pg_get_function_arguments", |names, a| shown(&names.0, DefinitionFunction::Arguments, a)),
+    ("pg_get_function_identity_arguments", |names, a| shown(&names.0, DefinitionFunction::IdentityArguments, a)),
+    ("pg_get_function_result", |names, a| shown(&names.0, DefinitionFunction::Result, a)),
+    ("pg_get_function_sqlbody", |names, a| shown(&names.0, DefinitionFunction::SqlBody, a)),
+    ("pg_get_functiondef", |names, a| shown(&names.0, DefinitionFunction::Function, a)),
     ("pg_get_indexdef", |names, a| Ok(names.index_definition(&a[0], a.get(1), is_true(a.get(2))))),
     ("pg_get_partition_constraintdef", |names, a| {
         let partition = names.table_of(&a[0]).and_then(|table| table.family.partition.as_ref());
@@ -110,9 +111,9 @@ const FUNCTIONS: &[(&str, Body)] = &[
         let key = names.table_of(&a[0]).and_then(|table| table.family.partitioned_by.as_ref());
         Ok(key.map_or(Datum::Null, |key| Datum::text(names.0.without_aliases(key))))
     }),
-    ("pg_get_ruledef", Names::rule),
+    ("pg_get_ruledef", FunctionCatalog::rule),
     ("pg_get_serial_sequence", |names, a| names.serial_sequence(&a[0], &a[1])),
-    ("pg_get_triggerdef", |names, a| shown(&names.0, Shown::Trigger, a)),
+    ("pg_get_triggerdef", |names, a| shown(&names.0, DefinitionFunction::Trigger, a)),
     ("pg_get_userbyid", |names, a| {
         let oid = number(&a[0]).unwrap_or(0);
         Ok(Datum::text(
@@ -122,9 +123,9 @@ const FUNCTIONS: &[(&str, Body)] = &[
     ("pg_get_viewdef", |names, a| match &a[0] {
         Datum::Text(name) => {
             let view = Datum::Oid(oids::relation(&names.0, name.as_str())?);
-            shown(&names.0, Shown::View, &[&[view], &a[1..]].concat())
+            shown(&names.0, DefinitionFunction::View, &[&[view], &a[1..]].concat())
         }
-        _ => shown(&names.0, Shown::View, a),
+        _ => shown(&names.0, DefinitionFunction::View, a),
     }),
     ("pg_is_in_recovery", |_, _| Ok(Datum::Bool(false))),
     ("pg_is_other_temp_schema", |names, a| {
@@ -156,13 +157,13 @@ const FUNCTIONS: &[(&str, Body)] = &[
 
 /// Calls the catalog function `name`. Returns `None` if there is no such function.
 pub fn call(name: &str, snapshot: &Arc<CatalogSnapshot>, arguments: &[Datum]) -> Option<SqlResult<Datum>> {
-    let names = Names(Arc::clone(snapshot));
+    let names = FunctionCatalog(Arc::clone(snapshot));
     if name == "format_type" {
         return Some(Ok(names.type_name(&arguments[0], &arguments[1])));
     }
     let is = |known: &str| known.strip_suffix('*').map_or(known == name, |begin| name.starts_with(begin));
     let Some((_, body)) = FUNCTIONS.iter().find(|(known, _)| is(known)) else {
-        return inquiry::call(name, snapshot, arguments);
+        return privilege_inquiry::call(name, snapshot, arguments);
     };
     Some(if arguments.iter().any(Datum::is_null) { Ok(Datum::Null) } else { body(&names, arguments) })
 }
@@ -197,7 +198,7 @@ fn number(datum: &Datum) -> Option<u32> {
 }
 
 /// Deparses a view, function or trigger. `arguments` holds its oid or name, and optionally the `pretty` flag.
-pub fn shown(snapshot: &CatalogSnapshot, what: Shown, arguments: &[Datum]) -> SqlResult<Datum> {
+pub fn shown(snapshot: &CatalogSnapshot, what: DefinitionFunction, arguments: &[Datum]) -> SqlResult<Datum> {
     let function = |name: &str| {
         let parts = oids::split_name(name);
         let mut functions = snapshot.of_kind(ObjectKind::Function);
@@ -209,16 +210,19 @@ pub fn shown(snapshot: &CatalogSnapshot, what: Shown, arguments: &[Datum]) -> Sq
         [] => None,
     };
     let Some(oid) = oid else { return Ok(Datum::Null) };
-    if what == Shown::View
+    if what == DefinitionFunction::View
         && let Some(query) = pg::oids::id_of(oid).and_then(|id| snapshot.query_of(id))
     {
         return shown(snapshot, what, &[&[Datum::Oid(oids::view(query.id))], &arguments[1..]].concat());
     }
     let object = pg::oids::object_of(oid).and_then(|id| snapshot.object(id));
-    if what == Shown::View && object.is_none() {
-        return Ok(pg::Names::query_of_system_view(oid)?.map_or(Datum::Null, Datum::text));
+    if what == DefinitionFunction::View && object.is_none() {
+        return Ok(pg::AnalyzerCatalog::query_of_system_view(oid)?.map_or(Datum::Null, Datum::text));
     }
-    let names = object.map_or_else(|| Ok(Arc::new(pg::Names::new())), |object| names::about(object.id, snapshot))?;
+    let names = object.map_or_else(
+        || Ok(Arc::new(pg::AnalyzerCatalog::new())),
+        |object| analyzer_catalog::about(object.id, snapshot),
+    )?;
     let schemas: Vec<String> = snapshot.searched().schemas().map(ToOwned::to_owned).collect();
     let pretty = matches!(arguments.get(1), Some(Datum::Bool(true)));
     match (names.shown(what, oid, (&schemas, pretty)).map_err(SqlError::from), object) {
@@ -231,12 +235,14 @@ pub fn shown(snapshot: &CatalogSnapshot, what: Shown, arguments: &[Datum]) -> Sq
 
 /// Returns the stored text of a definition that cannot be deparsed: a function body with DML, or a rule that would lose
 /// a clause.
-fn stored_text(what: Shown, object: &Object) -> Option<String> {
+fn stored_text(what: DefinitionFunction, object: &Object) -> Option<String> {
     let mut statements = object.statements.iter().filter(|text| !pg::definitions::is_comment(text));
     match what {
-        Shown::Rule => Some(Vec::from_iter(statements.map(|text| format!("{text};"))).join("\n")),
-        Shown::SqlBody => pg::binding::standard_body(statements.next()?).map(str::to_owned),
-        Shown::Function => statements.next().filter(|text| pg::binding::standard_body(text).is_some()).cloned(),
+        DefinitionFunction::Rule => Some(Vec::from_iter(statements.map(|text| format!("{text};"))).join("\n")),
+        DefinitionFunction::SqlBody => pg::binding::standard_body(statements.next()?).map(str::to_owned),
+        DefinitionFunction::Function => {
+            statements.next().filter(|text| pg::binding::standard_body(text).is_some()).cloned()
+        }
         _ => None,
     }
 }
@@ -246,7 +252,7 @@ fn id_of(datum: &Datum) -> Option<u32> {
     number(datum).and_then(pg::oids::id_of)
 }
 
-impl Names {
+impl FunctionCatalog {
     /// The comment on an object, or on its column of that number.
     fn comment(&self, oid: &Datum, column: i64, catalog: Option<&Datum>) -> SqlResult<Datum> {
         let class = match catalog {
@@ -263,13 +269,13 @@ impl Names {
                 && i64::from(said.column) == column
                 && class.is_none_or(|class| class == said.class)
         };
-        let said = made::descriptions(&self.0, object)?.into_iter().find(is_it).map(|said| said.text);
-        let said = said.or_else(|| made::builtin_description(object?, class, column));
+        let said = user_objects::descriptions(&self.0, object)?.into_iter().find(is_it).map(|said| said.text);
+        let said = said.or_else(|| user_objects::builtin_description(object?, class, column));
         Ok(said.map_or(Datum::Null, Datum::text))
     }
     /// Wraps a catalog snapshot.
     pub fn of(snapshot: &Arc<CatalogSnapshot>) -> Self {
-        Names(Arc::clone(snapshot))
+        FunctionCatalog(Arc::clone(snapshot))
     }
 
     /// The schema of the session's temporary relations; empty while it has none.
@@ -388,10 +394,10 @@ impl Names {
     }
 
     /// Returns an analyser catalog that contains the object with this oid.
-    fn about(&self, oid: u32) -> SqlResult<Arc<pg::Names>> {
+    fn about(&self, oid: u32) -> SqlResult<Arc<pg::AnalyzerCatalog>> {
         match pg::oids::object_of(oid).and_then(|id| self.0.object(id)) {
-            Some(object) => names::about(object.id, &self.0),
-            None => Ok(Arc::new(pg::Names::new())),
+            Some(object) => analyzer_catalog::about(object.id, &self.0),
+            None => Ok(Arc::new(pg::AnalyzerCatalog::new())),
         }
     }
 
@@ -421,7 +427,7 @@ impl Names {
     /// `pg_get_constraintdef`, of a domain's constraint or of a table's.
     fn constraint(&self, arguments: &[Datum]) -> SqlResult<Datum> {
         match number(&arguments[0]).and_then(pg::oids::object_of) {
-            Some(_) => shown(&self.0, Shown::Constraint, arguments),
+            Some(_) => shown(&self.0, DefinitionFunction::Constraint, arguments),
             None => Ok(self.constraint_definition(&arguments[0], arguments.get(1))),
         }
     }
@@ -430,13 +436,14 @@ impl Names {
     fn rule(&self, arguments: &[Datum]) -> SqlResult<Datum> {
         let object = number(&arguments[0]).and_then(pg::oids::table_of).and_then(|id| self.0.object(id));
         let Some(view) = object.filter(|object| matches!(object.kind, ObjectKind::View | ObjectKind::Query)) else {
-            return shown(&self.0, Shown::Rule, arguments);
+            return shown(&self.0, DefinitionFunction::Rule, arguments);
         };
         let table = view.rule_of.and_then(|id| self.0.by_id(id));
         let (schema, name) = table.map_or((&view.schema, &view.name), |table| (&table.schema, &table.name));
         let is_short = is_true(arguments.get(1)) && self.finds(schema);
         let schema = if is_short { String::new() } else { format!("{}.", quoted(schema)) };
-        let query = shown(&self.0, Shown::View, &[&[Datum::Oid(oids::view(view.id))], &arguments[1..]].concat())?;
+        let query =
+            shown(&self.0, DefinitionFunction::View, &[&[Datum::Oid(oids::view(view.id))], &arguments[1..]].concat())?;
         Ok(Datum::text(format!(
             "CREATE RULE \"_RETURN\" AS\n    ON SELECT TO {schema}{} DO INSTEAD {}",
             quoted(name),
@@ -470,7 +477,7 @@ impl Names {
             .and_then(|table| Some((table, table.checks.iter().find(|check| Some(check.id) == id_of(datum))?)));
         if let Some((table, check)) = check {
             let schemas = self.schemas();
-            let names = names::of_table(table, &self.0);
+            let names = analyzer_catalog::of_table(table, &self.0);
             let shown = names.and_then(|names| Ok(names.shown_check(table.id, &check.expr, &schemas)?));
             let shown = match shown {
                 Ok(shown) if is_true(pretty) => shown.pretty,
@@ -572,7 +579,8 @@ pub fn index_parameters(table: &TableDescriptor, oid: u32) -> Vec<String> {
     let index = table.indexes.iter().find(|index| oids::of(index.id) == oid);
     let of_key = if oid == oids::primary_index(table) { table.hash_shards } else { 0 };
     let shards = Some(index.map_or(of_key, |index| index.hash_shards)).filter(|count| *count > 0);
-    let hints = index.into_iter().flat_map(|index| table.annotations(Topic::Parameters, index.id)).map(str::to_owned);
+    let hints =
+        index.into_iter().flat_map(|index| table.annotations(AnnotationKind::Parameters, index.id)).map(str::to_owned);
     hints.chain(shards.map(|count| format!("{}={count}", crate::descriptor::HASH_SHARDS))).collect()
 }
 
@@ -594,7 +602,7 @@ pub fn order_words(descending: bool, nulls_first: bool) -> &'static str {
 
 /// The CREATE INDEX that makes an index.
 pub fn index_definition(table: &TableDescriptor, index: &IndexDescriptor) -> String {
-    let mut classes = table.annotations(Topic::OperatorClasses, index.id);
+    let mut classes = table.annotations(AnnotationKind::OperatorClasses, index.id);
     let column = |column: &IndexColumn| {
         let name = format!("{} {}", quoted(&table.columns[column.at].name), classes.next().unwrap_or_default());
         format!("{}{}", name.trim_end(), order_words(column.descending, column.nulls_first))

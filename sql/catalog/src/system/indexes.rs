@@ -3,11 +3,11 @@
 use pg::{ObjectKind, ShownExpression, ShownIndex};
 
 use crate::{
-    CatalogSnapshot, TableDescriptor,
-    descriptor::{IndexDescriptor, SpecialIndex, SpecialKey, annotation::Topic},
+    CatalogSnapshot, TableDescriptor, analyzer_catalog,
+    descriptor::{IndexDescriptor, SpecialIndex, SpecialKey, annotation::AnnotationKind},
     expression::KeyClauses,
     name::{RelationName, quoted},
-    names, oids,
+    oids,
     types::ColumnType,
 };
 
@@ -60,7 +60,7 @@ fn column(table: &TableDescriptor, at: usize, key: Option<KeyClauses>) -> Column
 }
 
 fn plain<'a>(table: &TableDescriptor, index: &'a IndexDescriptor) -> Index<'a> {
-    let mut classes = table.annotations(Topic::OperatorClasses, index.id);
+    let mut classes = table.annotations(AnnotationKind::OperatorClasses, index.id);
     let keys = index.columns.iter().map(|key| {
         let class = classes.next().filter(|name| !name.is_empty());
         let class = class.map(|name| RelationName { schema: None, name: name.to_owned() });
@@ -107,7 +107,7 @@ fn special<'a>(table: &TableDescriptor, index: &'a SpecialIndex) -> Index<'a> {
 /// Deparses a special index (expression, partial or non-btree) as PostgreSQL shows it.
 pub fn shown(snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &SpecialIndex) -> ShownIndex {
     let schemas = Vec::from_iter(snapshot.searched().schemas().map(ToOwned::to_owned));
-    let (definition, names) = (index.statement(table), names::of_table(table, snapshot).ok());
+    let (definition, names) = (index.statement(table), analyzer_catalog::of_table(table, snapshot).ok());
     // The crate `pg` deparses only btree and hash indexes. For other methods, deparse the expressions one by one below.
     if let Some(shown) = names.as_ref().and_then(|names| names.shown_index(&index.name, &definition, &schemas).ok()) {
         return shown;

@@ -8,11 +8,9 @@
 //! To add a table, write a file with a function `rows` and list it in `TABLES`.
 
 pub mod builtin;
+mod cache;
 pub mod functions;
 mod indexes;
-pub mod inquiry;
-mod kept;
-pub mod made;
 pub mod opclasses;
 mod pg_attrdef;
 mod pg_attribute;
@@ -41,8 +39,10 @@ mod pg_shdescription;
 mod pg_tablespace;
 mod pg_trigger;
 mod pg_type;
+pub mod privilege_inquiry;
 pub mod privileges;
 pub mod table;
+pub mod user_objects;
 
 use std::sync::Arc;
 
@@ -89,7 +89,7 @@ const TABLES: &[(&str, Rows)] = &[
 
 /// Returns a system table whose rows derive from the snapshot alone, or `None` for any other table.
 pub fn table(snapshot: &Arc<CatalogSnapshot>, schema: &str, name: &str) -> SqlResult<Option<Arc<SystemTable>>> {
-    kept::table(snapshot, name, || {
+    cache::table(snapshot, name, || {
         let mut table = match TABLES.iter().find(|(known, _)| *known == name) {
             _ if schema != PG_CATALOG => None,
             Some((_, rows)) => Some(rows(snapshot)?),

@@ -7,7 +7,7 @@ use pg::{Value, dependencies::PG_OPCLASS};
 use super::{builtin, indexes::Index, table::SystemTable};
 use crate::{CatalogSnapshot, expression::KeyClauses, name::PG_CATALOG, oids, types::PgType};
 
-struct Builtin {
+struct BuiltinOpclass {
     oid: u32,
     method: u32,
     name: String,
@@ -15,13 +15,13 @@ struct Builtin {
     default_of: Option<u32>,
 }
 
-static BUILTIN: LazyLock<Vec<Builtin>> = LazyLock::new(|| {
+static BUILTIN: LazyLock<Vec<BuiltinOpclass>> = LazyLock::new(|| {
     let table = SystemTable::of(PG_CATALOG, "pg_opclass");
     let of = |row: &[Value], column: &str| table.place(column).map_or(Value::Null, |at| row[at].clone());
     let class = |row: &Vec<Value>| {
         let Value::Text(name) = of(row, "opcname") else { return None };
         let default_of = of(row, "opcintype").as_oid().filter(|_| of(row, "opcdefault") == Value::Bool(true));
-        Some(Builtin { oid: of(row, "oid").as_oid()?, method: of(row, "opcmethod").as_oid()?, name, default_of })
+        Some(BuiltinOpclass { oid: of(row, "oid").as_oid()?, method: of(row, "opcmethod").as_oid()?, name, default_of })
     };
     builtin::own_rows(&table, "pg_opclass").unwrap_or_default().iter().filter_map(class).collect()
 });

@@ -2,14 +2,14 @@
 
 use super::{
     functions::FORMS,
-    made,
     table::{SystemTable, int2, oid, text},
+    user_objects,
 };
 use crate::{
-    CatalogSnapshot, ColumnDescriptor, TableDescriptor,
+    CatalogSnapshot, ColumnDescriptor, TableDescriptor, analyzer_catalog,
     error::SqlResult,
     name::{PG_CATALOG, quoted},
-    names, oids,
+    oids,
 };
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
@@ -45,7 +45,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             ]);
         }
     }
-    for view in made::views(snapshot)? {
+    for view in user_objects::views(snapshot)? {
         for (number, shown) in view.defaults {
             rows.push(&[
                 ("oid", oid(oids::default_of_view(view.object.id, number))),
@@ -68,8 +68,8 @@ fn is_shown_so(said: &str) -> bool {
 
 fn shown_defaults(snapshot: &CatalogSnapshot, table: &TableDescriptor) -> Vec<(i16, pg::ShownExpression)> {
     let schemas: Vec<String> = snapshot.searched().schemas().map(ToOwned::to_owned).collect();
-    let shown =
-        names::of_table(table, snapshot).and_then(|names| Ok(names.shown_defaults(oids::of(table.id), &schemas)?));
+    let shown = analyzer_catalog::of_table(table, snapshot)
+        .and_then(|names| Ok(names.shown_defaults(oids::of(table.id), &schemas)?));
     shown.unwrap_or_else(|error| {
         tracing::error!(table = table.name, %error, "the defaults could not be shown as PostgreSQL does");
         Vec::new()

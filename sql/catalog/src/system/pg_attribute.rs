@@ -5,12 +5,13 @@ use std::sync::LazyLock;
 use pg::Value;
 
 use super::{
-    indexes, made,
+    indexes,
     table::{SystemTable, int2, int4, oid, text, truth},
+    user_objects,
 };
 use crate::{
-    CatalogSnapshot, ColumnDescriptor, Identity, TableDescriptor, descriptor::annotation::Topic, error::SqlResult,
-    name::PG_CATALOG, oids, types::PgType,
+    CatalogSnapshot, ColumnDescriptor, Identity, TableDescriptor, descriptor::annotation::AnnotationKind,
+    error::SqlResult, name::PG_CATALOG, oids, types::PgType,
 };
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
@@ -34,14 +35,14 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             }
         }
     }
-    for view in made::views(snapshot)? {
+    for view in user_objects::views(snapshot)? {
         let relation = oids::view(view.object.id);
         for column in &view.columns {
             push_attribute(&mut rows, relation, column.id, column);
             rows.amend(&[("atthasdef", truth(view.defaults.iter().any(|(number, _)| *number == column.id as i16)))]);
         }
     }
-    rows.extend(made::of_types(snapshot, &rows, "pg_attribute")?);
+    rows.extend(user_objects::of_types(snapshot, &rows, "pg_attribute")?);
     rows.extend(SYSTEM.clone());
     Ok(rows)
 }
@@ -49,11 +50,13 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
 fn push_column(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescriptor, column: &ColumnDescriptor) {
     push_attribute(rows, oids::of(table.id), column.id, column);
     let parents = snapshot.parents_with_column(table, &column.name);
-    let is_local = parents == 0 || table.annotation(Topic::LocalColumn, column.id).is_some();
+    let is_local = parents == 0 || table.annotation(AnnotationKind::LocalColumn, column.id).is_some();
     rows.amend(&[("attinhcount", int4(parents as i32)), ("attislocal", truth(is_local))]);
-    for (topic, name) in
-        [(Topic::Statistics, "attstattarget"), (Topic::Storage, "attstorage"), (Topic::Collation, "attcollation")]
-    {
+    for (topic, name) in [
+        (AnnotationKind::Statistics, "attstattarget"),
+        (AnnotationKind::Storage, "attstorage"),
+        (AnnotationKind::Collation, "attcollation"),
+    ] {
         table.annotation(topic, column.id).into_iter().for_each(|said| rows.amend(&[(name, text(said))]));
     }
 }

@@ -5,16 +5,17 @@ use std::sync::LazyLock;
 use pg::Value;
 
 use super::{
-    indexes, made, pg_type,
+    indexes, pg_type,
     table::{SystemTable, int2, int4, oid, text, truth},
+    user_objects,
 };
 use crate::{
     CatalogSnapshot, TableDescriptor,
     dependency::partition_members,
     descriptor::{
         TEMPORARY,
-        annotation::{Topic, WHOLE},
-        family::Family,
+        annotation::{AnnotationKind, WHOLE},
+        relationships::TableRelationships,
     },
     error::SqlResult,
     name::PG_CATALOG,
@@ -34,7 +35,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
         let relation = Relation { oid, name, namespace, kind: "S", columns: 3, ..Relation::default() };
         push_relation(&mut rows, &Relation { persistence, ..relation });
     }
-    for made::View { object: view, columns, options, .. } in made::views(snapshot)? {
+    for user_objects::View { object: view, columns, options, .. } in user_objects::views(snapshot)? {
         let namespace = oids::schema_of(snapshot, &view.schema);
         let (oid, name, columns) = (oids::view(view.id), &view.name, columns.len());
         let persistence = persistence(&view.schema, None);
@@ -51,14 +52,14 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             },
         );
     }
-    rows.extend(made::of_types(snapshot, &rows, "pg_class")?);
+    rows.extend(user_objects::of_types(snapshot, &rows, "pg_class")?);
     rows.extend(SYSTEM.clone());
     Ok(rows)
 }
 
 /// Returns `relpersistence` for a relation in `schema` that is, or belongs to, `table`. `None` means permanent.
 fn persistence(schema: &str, table: Option<&TableDescriptor>) -> Option<&'static str> {
-    let is_unlogged = table.is_some_and(|table| table.annotation(Topic::Unlogged, WHOLE).is_some());
+    let is_unlogged = table.is_some_and(|table| table.annotation(AnnotationKind::Unlogged, WHOLE).is_some());
     schema.starts_with(TEMPORARY).then_some("t").or(is_unlogged.then_some("u"))
 }
 
@@ -82,7 +83,7 @@ struct Relation<'a> {
     /// `relpersistence`; `None` for a permanent relation.
     persistence: Option<&'static str>,
     /// The table's partitioning and inheritance relationships.
-    family: Option<&'a Family>,
+    family: Option<&'a TableRelationships>,
     /// `reloptions`, each as `name=value`, with commas between.
     options: Option<&'a str>,
 }
@@ -165,7 +166,8 @@ fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
         false => format!("{name}={value}"),
     });
     let options =
-        Vec::from_iter(table.annotations(Topic::Parameters, WHOLE).map(str::to_owned).chain(placement)).join(",");
+        Vec::from_iter(table.annotations(AnnotationKind::Parameters, WHOLE).map(str::to_owned).chain(placement))
+            .join(",");
     push_relation(
         rows,
         &Relation {
@@ -189,8 +191,9 @@ fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
             options: Some(&*options).filter(|all| !all.is_empty()),
         },
     );
-    let identity =
-        table.annotation(Topic::ReplicaIdentity, WHOLE).map_or("d", |said| if said.len() == 1 { said } else { "i" });
+    let identity = table
+        .annotation(AnnotationKind::ReplicaIdentity, WHOLE)
+        .map_or("d", |said| if said.len() == 1 { said } else { "i" });
     rows.amend(&[
         ("relreplident", text(identity)),
         ("relfilenode", oid(if partitioned { 0 } else { oids::of(table.storage_id) })),

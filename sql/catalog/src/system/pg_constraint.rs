@@ -2,13 +2,13 @@
 
 use super::{
     functions::expression_of,
-    made,
     table::{SystemTable, int4, oid, text, truth},
+    user_objects,
 };
 use crate::{
     CatalogSnapshot, ForeignKeyDescriptor, TableDescriptor,
     dependency::partition_members,
-    descriptor::{annotation::Topic, foreign_key::Deferral},
+    descriptor::{annotation::AnnotationKind, foreign_key::Deferral},
     error::SqlResult,
     name::PG_CATALOG,
     oids,
@@ -23,7 +23,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
         let parents =
             check.map_or(usize::from(above.is_some()), |check| snapshot.parents_with_check(table, &check.name));
         let is_local =
-            parents == 0 || check.is_some_and(|check| table.annotation(Topic::LocalCheck, check.id).is_some());
+            parents == 0 || check.is_some_and(|check| table.annotation(AnnotationKind::LocalCheck, check.id).is_some());
         rows.push(&[
             ("oid", oid(id)),
             ("conname", text(name)),
@@ -68,7 +68,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             push_foreign_key(&mut rows, snapshot, table, key);
         }
     }
-    rows.extend(made::of_types(snapshot, &rows, "pg_constraint")?);
+    rows.extend(user_objects::of_types(snapshot, &rows, "pg_constraint")?);
     Ok(rows)
 }
 

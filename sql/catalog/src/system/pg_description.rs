@@ -1,14 +1,14 @@
 //! `pg_description`: comments.
 
 use super::{
-    made,
     table::{SystemTable, int4, oid, text},
+    user_objects,
 };
 use crate::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG};
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_description");
-    for said in made::descriptions(snapshot, None)? {
+    for said in user_objects::descriptions(snapshot, None)? {
         rows.push(&[
             ("objoid", oid(said.subject.oid)),
             ("classoid", oid(said.subject.class)),
@@ -16,6 +16,6 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             ("description", text(said.text)),
         ]);
     }
-    rows.extend(made::BUILTIN_DESCRIPTIONS.clone());
+    rows.extend(user_objects::BUILTIN_DESCRIPTIONS.clone());
     Ok(rows)
 }

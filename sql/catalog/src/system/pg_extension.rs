@@ -1,15 +1,15 @@
 //! `pg_extension`: the installed extensions, and PL/pgSQL.
 
 use super::{
-    made,
     table::{SystemTable, oid, text, truth},
+    user_objects,
 };
 use crate::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, oids};
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_extension");
     rows.push(&[
-        ("oid", oid(made::PLPGSQL_EXTENSION)),
+        ("oid", oid(user_objects::PLPGSQL_EXTENSION)),
         ("extname", text("plpgsql")),
         ("extowner", oid(oids::OWNER)),
         ("extnamespace", oid(oids::PG_CATALOG_NAMESPACE)),

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     CatalogSnapshot, TableDescriptor,
-    descriptor::annotation::{Topic, WHOLE},
+    descriptor::annotation::{AnnotationKind, WHOLE},
     error::SqlResult,
     name::PG_CATALOG,
     oids,
@@ -48,12 +48,12 @@ fn push(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescrip
         ("indisprimary", truth(index.primary)),
         ("indisexclusion", truth(false)),
         ("indimmediate", truth(index.immediate)),
-        ("indisclustered", is_chosen(Topic::Cluster)),
+        ("indisclustered", is_chosen(AnnotationKind::Cluster)),
         ("indisvalid", truth(index.valid)),
         ("indcheckxmin", truth(false)),
         ("indisready", truth(true)),
         ("indislive", truth(true)),
-        ("indisreplident", is_chosen(Topic::ReplicaIdentity)),
+        ("indisreplident", is_chosen(AnnotationKind::ReplicaIdentity)),
         ("indkey", vector(index.columns.iter().map(|column| column.number))),
         ("indcollation", vector(keys().map(|(pg_type, _)| oids::collation_of(pg_type)))),
         ("indclass", vector(keys().map(|(pg_type, key)| opclasses::of_key(snapshot, index, pg_type, key)))),

@@ -1,12 +1,14 @@
 //! `pg_partitioned_table`: partition keys.
 
 use super::table::{SystemTable, int2, oid, text};
-use crate::{CatalogSnapshot, ColumnDescriptor, error::SqlResult, name::PG_CATALOG, names, oids, types::Datum};
+use crate::{
+    CatalogSnapshot, ColumnDescriptor, analyzer_catalog, error::SqlResult, name::PG_CATALOG, oids, types::Datum,
+};
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_partitioned_table");
     for table in snapshot.tables().filter(|table| table.family.partitioned_by.is_some()) {
-        let Some(key) = names::tree(snapshot, table.id, None)?.partition_key(table.id) else { continue };
+        let Some(key) = analyzer_catalog::tree(snapshot, table.id, None)?.partition_key(table.id) else { continue };
         let is_default = |child: &&u32| {
             let partition = snapshot.by_id(**child).and_then(|child| child.family.partition.as_ref());
             partition.is_some_and(|partition| partition.bound == "DEFAULT")

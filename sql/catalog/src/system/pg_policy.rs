@@ -1,13 +1,13 @@
 //! `pg_policy`: row security policies.
 
 use super::table::{SystemTable, oid, text, truth};
-use crate::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, names, oids, types::Datum};
+use crate::{CatalogSnapshot, analyzer_catalog, error::SqlResult, name::PG_CATALOG, oids, types::Datum};
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_policy");
     let schemas: Vec<String> = snapshot.searched().schemas().map(str::to_owned).collect();
     let condition = |id: Option<u32>| match id {
-        Some(id) => SqlResult::Ok(text(names::about(id, snapshot)?.shown_condition(id, &schemas)?)),
+        Some(id) => SqlResult::Ok(text(analyzer_catalog::about(id, snapshot)?.shown_condition(id, &schemas)?)),
         None => Ok(Datum::Null),
     };
     for (table, policy) in snapshot.policies() {

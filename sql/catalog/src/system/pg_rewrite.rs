@@ -3,8 +3,8 @@
 use pg::ObjectKind;
 
 use super::{
-    made,
     table::{SystemTable, oid, text, truth},
+    user_objects,
 };
 use crate::{CatalogSnapshot, Object, error::SqlResult, name::PG_CATALOG, oids};
 
@@ -22,7 +22,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             ("ev_qual", text("<>")),
         ]);
     }
-    for rule in made::rules(snapshot)? {
+    for rule in user_objects::rules(snapshot)? {
         rows.push(&[
             ("oid", oid(rule.oid)),
             ("rulename", text(&rule.name)),

@@ -3,11 +3,11 @@
 use pg::{ObjectKind, Value};
 
 use super::{builtin, table::SystemTable};
-use crate::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, names};
+use crate::{CatalogSnapshot, analyzer_catalog, error::SqlResult, name::PG_CATALOG};
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_trigger");
-    let groups = names::groups(snapshot.of_kind(ObjectKind::Trigger).map(|trigger| trigger.id), snapshot)?;
+    let groups = analyzer_catalog::groups(snapshot.of_kind(ObjectKind::Trigger).map(|trigger| trigger.id), snapshot)?;
     rows.extend(builtin::rows_of(&groups, &rows, "pg_trigger")?);
     let (Some(relation), Some(columns)) = (rows.place("tgrelid"), rows.place("tgattr")) else { return Ok(rows) };
     // The crate `pg` numbers only the visible columns. Convert to `attnum`, which has gaps for dropped columns.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use pg::{ObjectKind, Value, relations::SystemRelation};
 
 use super::{builtin, table::SystemTable};
-use crate::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, names, oids};
+use crate::{CatalogSnapshot, analyzer_catalog, error::SqlResult, name::PG_CATALOG, oids};
 
 /// A system relation without a row type in the crate `pg` gets this number plus its own oid as its row type's oid.
 const FIRST_ROW_TYPE: u32 = 900_000;
@@ -25,9 +25,9 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_type");
     rows.extend(own_rows(&rows)?);
     let tables = BTreeSet::from_iter(snapshot.tables().map(|table| table.id));
-    let mut groups = names::groups(tables.into_iter(), snapshot)?;
+    let mut groups = analyzer_catalog::groups(tables.into_iter(), snapshot)?;
     for kind in [ObjectKind::Type, ObjectKind::View] {
-        groups.extend(names::groups(snapshot.of_kind(kind).map(|object| object.id), snapshot)?);
+        groups.extend(analyzer_catalog::groups(snapshot.of_kind(kind).map(|object| object.id), snapshot)?);
     }
     rows.extend(builtin::rows_of(&groups, &rows, "pg_type")?);
     Ok(rows)

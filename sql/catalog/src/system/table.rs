@@ -143,7 +143,7 @@ fn value(datum: &Datum, oid: u32) -> SqlResult<Value> {
         datum => {
             let (from, mut shown): (ColumnType, String) = (datum.pg_type().plain(), String::new());
             texts::format(datum, from, &FormatSettings::default(), &mut shown);
-            Ok(pg::io::input(oid, -1, &shown, &pg::Facts::default())?)
+            Ok(pg::io::input(oid, -1, &shown, &pg::SessionSnapshot::default())?)
         }
     }
 }

@@ -28,7 +28,7 @@ pub fn receive(bytes: &Bytes, column_type: ColumnType) -> SqlResult<Datum> {
             Ok(value) => Datum::Numeric(value),
             // The value is infinite or has more digits than `Decimal` holds.
             Err(error) if error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED => {
-                match opaque::receive(bytes, column_type, &pg::Facts::default())? {
+                match opaque::receive(bytes, column_type, &pg::SessionSnapshot::default())? {
                     Datum::Other(fitted) if !column_type.is_opaque() => Datum::Numeric(receive_numeric(&fitted)?),
                     wide => return Ok(wide),
                 }
@@ -45,7 +45,7 @@ pub fn receive(bytes: &Bytes, column_type: ColumnType) -> SqlResult<Datum> {
         PgType::Uuid => Datum::Uuid(fixed(bytes)?),
         PgType::Oid | PgType::Regclass | PgType::Regtype => Datum::Oid(u32::from_be_bytes(fixed(bytes)?)),
         PgType::Void => Datum::Null,
-        other if !other.is_known() => return opaque::receive(bytes, column_type, &pg::Facts::default()),
+        other if !other.is_known() => return opaque::receive(bytes, column_type, &pg::SessionSnapshot::default()),
         text => text::parse_plain(&text::checked_text(bytes)?, text, &FormatSettings::default())?,
     };
     column_type.fit(datum)

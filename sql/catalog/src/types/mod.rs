@@ -510,7 +510,7 @@ pub struct FormatSettings {
     /// `extra_float_digits`, from -15 to 3. Above 0, floats are shown as the shortest text that round-trips.
     pub extra_float_digits: i32,
     /// For `clock_timestamp()` and `statement_timestamp()`; `None` outside of a session.
-    pub clock: Option<Arc<dyn pg::facts::SessionClock>>,
+    pub clock: Option<Arc<dyn pg::session_snapshot::SessionClock>>,
     /// `bytea_output = escape` instead of hex.
     pub bytea_escape: bool,
     /// `DateStyle`.

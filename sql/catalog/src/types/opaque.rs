@@ -12,9 +12,9 @@ use super::{ColumnType, Datum, FormatSettings, PgType, Text, values};
 use crate::error::{SqlError, SqlResult};
 
 /// Converts a session's format settings to the `Facts` that the crate `pg` needs.
-pub fn facts(settings: &FormatSettings) -> pg::Facts {
+pub fn facts(settings: &FormatSettings) -> pg::SessionSnapshot {
     let now = values::to_epoch(settings.now_us);
-    let mut facts = pg::Facts {
+    let mut facts = pg::SessionSnapshot {
         zone: settings.time_zone.clone(),
         date_format: settings.date_format,
         interval_style: settings.interval_style,
@@ -25,7 +25,7 @@ pub fn facts(settings: &FormatSettings) -> pg::Facts {
         user: settings.user.clone(),
         transaction_start: now,
         clock: settings.clock.clone(),
-        ..pg::Facts::default()
+        ..pg::SessionSnapshot::default()
     };
     if let Some(schemas) = &settings.search_path {
         (facts.schemas, facts.user.has_search_path) = (schemas.to_vec(), true);
@@ -57,7 +57,7 @@ pub fn parse(text: &Text, column_type: ColumnType, settings: &FormatSettings) ->
 }
 
 /// Validates a value in binary format, and returns it as an opaque datum.
-pub fn receive(bytes: &Bytes, column_type: ColumnType, facts: &pg::Facts) -> SqlResult<Datum> {
+pub fn receive(bytes: &Bytes, column_type: ColumnType, facts: &pg::SessionSnapshot) -> SqlResult<Datum> {
     let ColumnType { pg_type, type_mod } = column_type;
     let value = pg::io::receive(pg_type.oid(), type_mod, bytes, facts)?;
     pg::io::check_domain(pg_type.oid(), &value, facts)?;

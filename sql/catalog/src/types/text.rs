@@ -220,7 +220,7 @@ mod tests {
                 (shown, sent.to_vec(), values::value(&datum, column_type).map(|value| format!("{value:?}")).ok())
             });
             let theirs = opaque::input(&text.into(), column_type, &settings).map(|value| {
-                let shown = pg::io::output(oid, &value, &pg::Facts::default()).unwrap().unwrap();
+                let shown = pg::io::output(oid, &value, &pg::SessionSnapshot::default()).unwrap().unwrap();
                 (shown, pg::io::send(oid, &value).unwrap(), Some(format!("{value:?}")))
             });
             prop_assert_eq!(ours.map_err(|error| error.sqlstate), theirs.map_err(|error| error.sqlstate));

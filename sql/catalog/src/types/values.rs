@@ -57,7 +57,7 @@ pub fn value(datum: &Datum, column_type: ColumnType) -> SqlResult<Value> {
 
 /// Decodes a binary-format value that FlareDB itself has encoded.
 pub fn opaque_value(bytes: &[u8], pg_type: PgType) -> SqlResult<Value> {
-    thread_local!(static FACTS: pg::Facts = pg::Facts::default());
+    thread_local!(static FACTS: pg::SessionSnapshot = pg::SessionSnapshot::default());
     match stored_text(bytes, pg_type) {
         Some(text) => Ok(Value::Text(text.to_owned())),
         None => Ok(FACTS.with(|facts| pg::io::receive(pg_type.oid(), -1, bytes, facts))?),
@@ -130,13 +130,13 @@ fn numeric(value: &Numeric) -> SqlResult<Datum> {
 }
 
 /// Returns the `Facts` for executing a statement whose transaction started at `now_us`.
-pub fn facts(settings: &FormatSettings, now_us: i64) -> pg::Facts {
+pub fn facts(settings: &FormatSettings, now_us: i64) -> pg::SessionSnapshot {
     let now = to_epoch(now_us);
-    pg::Facts { transaction_start: now, ..opaque::facts(settings) }
+    pg::SessionSnapshot { transaction_start: now, ..opaque::facts(settings) }
 }
 
 /// Returns the settings for parsing literals in a session with these `facts`.
-pub fn input_settings(facts: &pg::Facts) -> FormatSettings {
+pub fn input_settings(facts: &pg::SessionSnapshot) -> FormatSettings {
     FormatSettings {
         time_zone: facts.zone.clone(),
         date_format: facts.date_format,

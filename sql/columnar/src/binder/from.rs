@@ -11,7 +11,7 @@ use datafusion::{
 };
 use pg::{
     Value,
-    tree::{self, Expr, ExprKind, FromFunction, FromItem, Gate, JoinKind, Query, Relation},
+    tree::{self, Expr, ExprKind, FromFunction, FromItem, JoinKind, Query, Relation, SecurityGate},
 };
 use planner::plan::ColumnarTable;
 use table::read::arrow_values::column_of;
@@ -51,7 +51,7 @@ impl Binder<'_> {
             FromItem::Join(join) => join,
         };
         let left = self.item(query, &join.left)?;
-        if let (Some(_), Some(policies)) = (Gate::of(&join.right, &query.relations), &join.on) {
+        if let (Some(_), Some(policies)) = (SecurityGate::of(&join.right, &query.relations), &join.on) {
             return barrier(left.filter(self.condition(policies)?).map_err(from_datafusion)?);
         }
         let right = self.item(query, &join.right)?.build().map_err(from_datafusion)?;

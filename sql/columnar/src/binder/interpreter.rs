@@ -8,7 +8,7 @@ use catalog::{
     types::{ColumnType, PgType},
 };
 use pg::{
-    Facts, Names, Runtime, Value,
+    AnalyzerCatalog, Runtime, SessionSnapshot, Value,
     eval::{self, ColumnId, RowEnvironment, Scalar},
     tree::{self, Expr, ExprKind, Volatility},
 };
@@ -38,8 +38,8 @@ pub(super) struct Interpreter {
     /// The expression's debug text, which serves as its identity: different expressions have different texts.
     pub text: String,
     memo: Option<MemoKey>,
-    names: Arc<Names>,
-    facts: Arc<Facts>,
+    names: Arc<AnalyzerCatalog>,
+    facts: Arc<SessionSnapshot>,
 }
 
 impl Interpreter {

@@ -36,14 +36,14 @@ use datafusion::{
     logical_expr::{Expr as Df, LogicalPlan, LogicalPlanBuilder, SortExpr},
 };
 use pg::{
-    Facts, Value,
+    SessionSnapshot, Value,
     tree::{Expr, ExprKind, Query, SortGroup},
 };
 use planner::plan::ColumnarBlock;
 
 use self::encoding::ArrowEncoding;
 pub use self::function::may_fail;
-use crate::{failure::from_datafusion, ordered::Ordered};
+use crate::{failure::from_datafusion, ordered::OrderedSubquery};
 
 /// The result of [`bind`].
 pub struct BoundBlock {
@@ -56,7 +56,7 @@ pub struct BoundBlock {
 }
 
 /// Binds a block with its arguments as constants. A missing argument is NULL.
-pub fn bind(block: &ColumnarBlock, arguments: &[Value], facts: &Arc<Facts>) -> SqlResult<BoundBlock> {
+pub fn bind(block: &ColumnarBlock, arguments: &[Value], facts: &Arc<SessionSnapshot>) -> SqlResult<BoundBlock> {
     let mut query = block.query.clone();
     query.each_expr_mut(0, &mut |expr, _| {
         expr.each_mut(0, &mut |expr, _| {
@@ -82,7 +82,7 @@ fn refused(what: impl std::fmt::Display) -> SqlError {
 /// Binds one block.
 struct Binder<'a> {
     block: &'a ColumnarBlock,
-    facts: &'a Arc<Facts>,
+    facts: &'a Arc<SessionSnapshot>,
     /// The enclosing queries of the expression being bound, innermost last.
     levels: Vec<Level>,
     /// How often each base name was used. Column names must be unique in a plan, or DataFusion would confuse them.
@@ -242,7 +242,7 @@ impl Binder<'_> {
         let plan = plan.sort(keys.collect::<SqlResult<Vec<_>>>()?).map_err(from_datafusion)?;
         // Preserve the order of a subquery in FROM for the outer query, as PostgreSQL does.
         match count(query.limit.as_ref())?.is_none() && self.level().in_from {
-            true => Ok(Ordered::plan(plan.build().map_err(from_datafusion)?).into()),
+            true => Ok(OrderedSubquery::plan(plan.build().map_err(from_datafusion)?).into()),
             false => Ok(plan),
         }
     }

@@ -17,11 +17,11 @@ use crate::{
 const KINDS: [&str; 4] = ["Scan", "Filter", "Join", "Aggregate"];
 
 /// The ids of the tables below a node, ascending.
-type Below = Vec<u32>;
+type TableIds = Vec<u32>;
 
 /// The row estimates of one plan, by node kind and tables. `None` where several nodes share that key and disagree.
 #[derive(Clone, Debug, Default)]
-pub struct Estimates(HashMap<(&'static str, Below), Option<f64>>);
+pub struct Estimates(HashMap<(&'static str, TableIds), Option<f64>>);
 
 impl Estimates {
     /// Collects the estimates of an optimised logical plan.
@@ -31,7 +31,7 @@ impl Estimates {
         estimates
     }
 
-    fn add(&mut self, plan: &LogicalPlan) -> Below {
+    fn add(&mut self, plan: &LogicalPlan) -> TableIds {
         let mut below = Vec::from_iter(plan.inputs().into_iter().flat_map(|input| self.add(input)));
         below.sort_unstable();
         let kind = match plan {
@@ -51,7 +51,7 @@ impl Estimates {
         below
     }
 
-    fn put(&mut self, kind: &'static str, below: &Below, estimate: Option<Estimate>) {
+    fn put(&mut self, kind: &'static str, below: &TableIds, estimate: Option<Estimate>) {
         let rows = estimate.map(|estimate| estimate.rows).filter(|_| !below.is_empty());
         self.0
             .entry((kind, below.clone()))
@@ -77,7 +77,7 @@ impl Estimates {
     }
 }
 
-fn tables_below(node: &Arc<dyn ExecutionPlan>) -> Below {
+fn tables_below(node: &Arc<dyn ExecutionPlan>) -> TableIds {
     let own = node.downcast_ref::<RegionScan>().map(|scan| scan.table().id);
     let mut all = Vec::from_iter(node.children().into_iter().flat_map(tables_below).chain(own));
     all.sort_unstable();

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! [`analyse`] works on logical expressions when a statement is planned; the values are expressions without columns
-//! that are computed when the plan runs ([`Compiled::spans`]). The conditions are checked again on the rows, so
+//! that are computed when the plan runs ([`CompiledBounds::spans`]). The conditions are checked again on the rows, so
 //! what is not understood here costs time, never a wrong result.
 
 use std::{collections::BTreeSet, fmt, sync::Arc};
@@ -34,7 +34,7 @@ use proto::KeyRange;
 
 use table::{
     codec::KeyForm,
-    read::bounds::{Fitted, Spans, prefix_end, range},
+    read::bounds::{FittedValue, Spans, prefix_end, range},
 };
 
 use crate::failure::{external, from_datafusion};
@@ -190,13 +190,13 @@ fn is_constant(expr: &Expr) -> bool {
 
 /// Primary key bounds whose values are compiled expressions.
 #[derive(Clone, Debug)]
-pub struct Compiled {
+pub struct CompiledBounds {
     bounds: KeyBounds<Arc<dyn PhysicalExpr>>,
     form: Arc<KeyForm>,
     points: bool,
 }
 
-impl Compiled {
+impl CompiledBounds {
     /// Returns whether no condition bounds the key.
     pub fn is_all(&self) -> bool {
         let bounds = self.bounds();
@@ -207,7 +207,7 @@ impl Compiled {
     pub fn new(filters: &[Expr], table: &TableDescriptor, state: &dyn Session) -> Result<Self> {
         let (form, schema) = (Arc::new(KeyForm::primary(table)), DFSchema::empty());
         let bounds = analyse(filters, table, &form).map(|value| state.create_physical_expr(value.clone(), &schema))?;
-        Ok(Compiled { points: bounds.fixed.len() == form.columns().len(), bounds, form })
+        Ok(CompiledBounds { points: bounds.fixed.len() == form.columns().len(), bounds, form })
     }
 
     /// Returns whether every key column is fixed, so that the scan consists of point lookups.
@@ -230,7 +230,7 @@ impl Compiled {
         for (values, (_, column)) in self.bounds.fixed.iter().zip(self.form.columns()) {
             let mut next = Vec::with_capacity(prefixes.len() * values.len());
             for value in values {
-                let Fitted::Value(datum) = fit(evaluate(value)?, column.pg_type)? else { continue };
+                let FittedValue::Value(datum) = fit(evaluate(value)?, column.pg_type)? else { continue };
                 for prefix in &prefixes {
                     next.push(prefix.iter().cloned().chain([datum.clone()]).collect());
                 }
@@ -248,7 +248,7 @@ impl Compiled {
             let whole = |key: Bytes| KeyRange::new(key.clone(), prefix_end(&key));
             return Ok(Spans::Ranges(keys.into_iter().map(whole).collect()));
         };
-        let side = |bound: &Option<Bound<Arc<dyn PhysicalExpr>>>| -> SqlResult<Option<(Fitted, bool)>> {
+        let side = |bound: &Option<Bound<Arc<dyn PhysicalExpr>>>| -> SqlResult<Option<(FittedValue, bool)>> {
             let Some(bound) = bound else { return Ok(None) };
             Ok(Some((fit(evaluate(&bound.value)?, column.pg_type)?, bound.inclusive)))
         };
@@ -262,7 +262,7 @@ impl Compiled {
 }
 
 /// Formats the bounds of a scan for EXPLAIN: ` key: a = $1, b > 5`.
-pub fn fmt_bounds(table: &TableDescriptor, compiled: &Compiled, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+pub fn fmt_bounds(table: &TableDescriptor, compiled: &CompiledBounds, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     let bounds = compiled.bounds();
     let name = |at: usize| table.columns[compiled.form.position(at)].name.as_str();
     let mut parts = Vec::new();
@@ -303,9 +303,9 @@ pub(super) fn one_value(expr: &Arc<dyn PhysicalExpr>) -> SqlResult<ArrayRef> {
 }
 
 /// Converts `datum` to the type of a key column. Only integers may have a different type, and may be out of range.
-fn fit(datum: Datum, pg_type: PgType) -> SqlResult<Fitted> {
+fn fit(datum: Datum, pg_type: PgType) -> SqlResult<FittedValue> {
     if datum.is_null() {
-        return Ok(Fitted::Nothing);
+        return Ok(FittedValue::Nothing);
     }
     let limits = match pg_type {
         PgType::Int2 => (i64::from(i16::MIN), i64::from(i16::MAX)),
@@ -313,19 +313,19 @@ fn fit(datum: Datum, pg_type: PgType) -> SqlResult<Fitted> {
         _ => (i64::MIN, i64::MAX),
     };
     Ok(match (pg_type, datum.as_i64()) {
-        (PgType::Int2 | PgType::Int4 | PgType::Int8, Some(value)) if value > limits.1 => Fitted::Above,
-        (PgType::Int2 | PgType::Int4 | PgType::Int8, Some(value)) if value < limits.0 => Fitted::Below,
-        (PgType::Int2, Some(value)) => Fitted::Value(Datum::Int2(value as i16)),
-        (PgType::Int4, Some(value)) => Fitted::Value(Datum::Int4(value as i32)),
-        (PgType::Int8, Some(value)) => Fitted::Value(Datum::Int8(value)),
+        (PgType::Int2 | PgType::Int4 | PgType::Int8, Some(value)) if value > limits.1 => FittedValue::Above,
+        (PgType::Int2 | PgType::Int4 | PgType::Int8, Some(value)) if value < limits.0 => FittedValue::Below,
+        (PgType::Int2, Some(value)) => FittedValue::Value(Datum::Int2(value as i16)),
+        (PgType::Int4, Some(value)) => FittedValue::Value(Datum::Int4(value as i32)),
+        (PgType::Int8, Some(value)) => FittedValue::Value(Datum::Int8(value)),
         (PgType::Bpchar, _) => match datum {
-            Datum::Text(text) => Fitted::Value(Datum::text(text.as_str().trim_end_matches(' '))),
+            Datum::Text(text) => FittedValue::Value(Datum::text(text.as_str().trim_end_matches(' '))),
             other => return Err(mismatch(&other, pg_type)),
         },
         (pg_type, _) if datum.pg_type() == pg_type || (pg_type.is_text() && matches!(datum, Datum::Text(_))) => {
-            Fitted::Value(datum)
+            FittedValue::Value(datum)
         }
-        (pg_type, _) if pg_type.is_oid() && matches!(datum, Datum::Oid(_)) => Fitted::Value(datum),
+        (pg_type, _) if pg_type.is_oid() && matches!(datum, Datum::Oid(_)) => FittedValue::Value(datum),
         _ => return Err(mismatch(&datum, pg_type)),
     })
 }
@@ -345,8 +345,8 @@ mod tests {
 
     #[test]
     fn integers_beyond_the_columns_type_bound_nothing_or_everything() {
-        assert_eq!(fit(Datum::Int8(1 << 40), PgType::Int4).unwrap(), Fitted::Above);
-        assert_eq!(fit(Datum::Int8(-(1 << 40)), PgType::Int4).unwrap(), Fitted::Below);
-        assert_eq!(fit(Datum::Null, PgType::Int4).unwrap(), Fitted::Nothing);
+        assert_eq!(fit(Datum::Int8(1 << 40), PgType::Int4).unwrap(), FittedValue::Above);
+        assert_eq!(fit(Datum::Int8(-(1 << 40)), PgType::Int4).unwrap(), FittedValue::Below);
+        assert_eq!(fit(Datum::Null, PgType::Int4).unwrap(), FittedValue::Nothing);
     }
 }

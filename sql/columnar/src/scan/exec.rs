@@ -27,7 +27,7 @@ use proto::KeyRange;
 use tokio::sync::OnceCell;
 
 use table::{
-    codec::row::Stored,
+    codec::row::StoredValue,
     counters::Counter,
     read::{bounds::Spans, rows::RowShape, scan_spec::ScanSpec},
     reader::Reader,
@@ -36,7 +36,7 @@ use table::{
 
 use super::{
     RegionTable,
-    bounds::{Compiled, fmt_bounds},
+    bounds::{CompiledBounds, fmt_bounds},
     fragment::{self, Fragment, aggregated},
     intervals::Conditions,
 };
@@ -58,12 +58,13 @@ pub struct Hints {
     pub statistics: Option<Arc<TableStatistics>>,
 }
 
-/// Scans some columns of the rows within [`Compiled`] bounds. Each partition reads a contiguous share of the keys.
+/// Scans some columns of the rows within [`CompiledBounds`] bounds. Each partition reads a contiguous share of the
+/// keys.
 #[derive(Clone)]
 pub struct RegionScan {
     table: Table,
     columns: Vec<usize>,
-    bounds: Compiled,
+    bounds: CompiledBounds,
     hints: Hints,
     limit: Option<usize>,
     spec: Bytes,
@@ -81,7 +82,7 @@ impl RegionScan {
     pub fn new(
         source: &RegionTable,
         columns: Vec<usize>,
-        bounds: Compiled,
+        bounds: CompiledBounds,
         hints: Hints,
         limit: Option<usize>,
     ) -> Self {
@@ -110,7 +111,7 @@ impl RegionScan {
         &self.table
     }
     /// The bounds on the primary key.
-    pub fn bounds(&self) -> &Compiled {
+    pub fn bounds(&self) -> &CompiledBounds {
         &self.bounds
     }
     /// The counters of the scan's requests to stores.
@@ -230,7 +231,7 @@ impl ExecutionPlan for RegionScan {
         let metric = || MetricBuilder::new(&self.metrics);
         let (rows, bytes) = (metric().output_rows(partition), metric().output_bytes(partition));
         let txn = reader.txn(self.table.storage_id).counting(&self.trips);
-        let share = Share { scan: self.clone(), partition, txn };
+        let share = ScanPartition { scan: self.clone(), partition, txn };
         let batches = stream::once(share.batches()).try_flatten().map_ok(move |(batch, read)| {
             rows.add(read);
             bytes.add(batch.get_array_memory_size());
@@ -245,26 +246,26 @@ impl ExecutionPlan for RegionScan {
 }
 
 /// A batch, and the rows that were read for it. A store that runs a fragment reads more rows than it sends.
-type Read = (RecordBatch, usize);
+type ScannedBatch = (RecordBatch, usize);
 
-fn whole(batch: RecordBatch) -> Read {
+fn whole(batch: RecordBatch) -> ScannedBatch {
     let rows = batch.num_rows();
     (batch, rows)
 }
 
 /// What one partition of a scan reads.
-struct Share {
+struct ScanPartition {
     scan: RegionScan,
     partition: usize,
     txn: kv::Txn,
 }
 
-impl Share {
+impl ScanPartition {
     fn partitions(&self) -> usize {
         self.scan.properties.partitioning.partition_count()
     }
 
-    async fn batches(self) -> Result<stream::BoxStream<'static, Result<Read>>> {
+    async fn batches(self) -> Result<stream::BoxStream<'static, Result<ScannedBatch>>> {
         let spans = self.spans().await?;
         Ok(match spans.as_ref() {
             Spans::Points(keys) => self.points(keys.clone()).map_ok(whole).boxed(),
@@ -306,7 +307,7 @@ impl Share {
                 let mut builder = shape.builder();
                 for (key, value) in keys.iter().zip(values) {
                     if let Some(value) = value {
-                        builder.push(key, Stored::Shared(&value)).map_err(external)?;
+                        builder.push(key, StoredValue::Shared(&value)).map_err(external)?;
                     }
                 }
                 builder.finish().map_err(external)
@@ -314,13 +315,13 @@ impl Share {
         })
     }
 
-    fn ranges(self, ranges: Vec<KeyRange>) -> impl Stream<Item = Result<Read>> + Send {
+    fn ranges(self, ranges: Vec<KeyRange>) -> impl Stream<Item = Result<ScannedBatch>> + Send {
         let share = Arc::new(self);
         stream::iter(ranges).flat_map(move |range| Arc::clone(&share).range(range))
     }
 
     /// Scans one range, page by page. `kv` prefetches one page while the current one is processed.
-    fn range(self: Arc<Self>, range: KeyRange) -> impl Stream<Item = Result<Read>> + Send {
+    fn range(self: Arc<Self>, range: KeyRange) -> impl Stream<Item = Result<ScannedBatch>> + Send {
         let txn = &self.txn;
         let plain = txn.has_writes_in(&range);
         let scan = txn.scan(ScanOptions {
@@ -358,7 +359,7 @@ fn batch_of(page: kv::Page, shape: &Arc<RowShape>) -> Result<RecordBatch, SqlErr
     }
     let mut builder = shape.builder();
     for (key, value) in &page.rows {
-        builder.push(key, Stored::Shared(value))?;
+        builder.push(key, StoredValue::Shared(value))?;
     }
     builder.finish()
 }

@@ -117,7 +117,7 @@ impl TableProvider for RegionTable {
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let columns = projection.map_or_else(|| (0..self.table.columns.len()).collect(), <[usize]>::to_vec);
-        let bounds = bounds::Compiled::new(filters, &self.named, state)?;
+        let bounds = bounds::CompiledBounds::new(filters, &self.named, state)?;
         let hints = exec::Hints {
             conditions: intervals::Conditions::new(filters, &self.named, state)?,
             statistics: self.statistics.clone(),

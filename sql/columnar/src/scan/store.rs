@@ -25,7 +25,7 @@ use prost::Message;
 use proto::wire::Interval;
 
 use table::{
-    codec::row::Stored,
+    codec::row::StoredValue,
     read::{
         rows::{RowBuilder, RowShape},
         scan_spec::ScanSpec,
@@ -37,11 +37,11 @@ use super::{fragment::Fragment, intervals};
 /// The number of decoded scan specs that a store caches: one per table and column set in concurrent use.
 const CACHED_SPECS: NonZeroUsize = NonZeroUsize::new(256).expect("not zero");
 
-type Decoded = (Arc<ScanSpec>, Arc<RowShape>);
+type DecodedSpec = (Arc<ScanSpec>, Arc<RowShape>);
 
 /// Decodes rows of tables into Arrow batches.
 pub struct RowScan {
-    shapes: Mutex<LruCache<Bytes, Decoded>>,
+    shapes: Mutex<LruCache<Bytes, DecodedSpec>>,
     fragments: Mutex<LruCache<Bytes, Arc<Fragment>>>,
 }
 
@@ -52,7 +52,7 @@ impl Default for RowScan {
 }
 
 impl RowScan {
-    fn decoded(&self, spec: &Bytes) -> Result<Decoded, String> {
+    fn decoded(&self, spec: &Bytes) -> Result<DecodedSpec, String> {
         if let Some(known) = self.shapes.lock().get(spec) {
             return Ok(known.clone());
         }
@@ -160,7 +160,7 @@ struct Sink {
 
 impl ScanSink for Sink {
     fn push(&mut self, key: &[u8], value: &[u8]) -> Result<(), String> {
-        self.builder.push(key, Stored::Lent(value)).map_err(|error| error.to_string())
+        self.builder.push(key, StoredValue::Lent(value)).map_err(|error| error.to_string())
     }
     fn finish(self: Box<Self>) -> Result<ScanChunk, String> {
         Ok(Arc::new(self.builder.finish().map_err(|error| error.to_string())?))

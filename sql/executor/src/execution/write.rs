@@ -8,9 +8,9 @@ use catalog::{
     table_locks::Mode,
 };
 use table::{
-    constraint::{ConstraintState, Integrity, Step},
+    constraint::{ConstraintEnforcer, ConstraintState, Step},
     reader::Reader,
-    write::{Certainty, PendingKeys, Target},
+    write::{ConflictCheck, PendingKeys, Target},
 };
 
 use super::Execution;
@@ -93,12 +93,12 @@ impl WriteSession {
     async fn verify(&self, mut pending: KeysByTable, at_commit: bool) -> SqlResult<()> {
         let WriteSession { reader, constraints } = self;
         for (storage_id, (target, keys)) in &mut pending {
-            let certainty = match reader.is_unpublished(*storage_id) {
-                true => Certainty::Read,
-                false if at_commit => Certainty::AtCommit,
-                false => Certainty::Locked(&constraints.locking),
+            let conflict_check = match reader.is_unpublished(*storage_id) {
+                true => ConflictCheck::Read,
+                false if at_commit => ConflictCheck::AtCommit,
+                false => ConflictCheck::Locked(&constraints.locking),
             };
-            keys.verify(target, reader.txn(*storage_id), certainty).await?;
+            keys.verify(target, reader.txn(*storage_id), conflict_check).await?;
         }
         for storage_id in pending.keys() {
             reader.txn(*storage_id).make_room().await.map_err(|error| spill_error(constraints, error))?;
@@ -106,8 +106,8 @@ impl WriteSession {
         Ok(())
     }
 
-    pub fn integrity(&self) -> Integrity<'_> {
-        Integrity { reader: &self.reader, state: &self.constraints }
+    pub fn integrity(&self) -> ConstraintEnforcer<'_> {
+        ConstraintEnforcer { reader: &self.reader, state: &self.constraints }
     }
 }
 

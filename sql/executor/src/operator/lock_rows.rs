@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use catalog::error::{SqlError, SqlResult};
 use kv::{LockedRow, OnLocked, RowLock, RowLockMode};
-use pg::tree::{Strength, WaitPolicy};
+use pg::tree::{LockStrength, WaitPolicy};
 use planner::plan::{LockRows, LockedTable};
 use table::{
     dead_rows::is_dead,
@@ -169,10 +169,10 @@ async fn lock_row(
 
 fn mode(table: &LockedTable) -> RowLockMode {
     match table.strength {
-        Strength::KeyShare => RowLockMode::KeyShare,
-        Strength::Share => RowLockMode::Share,
-        Strength::NoKeyUpdate => RowLockMode::NoKeyUpdate,
-        Strength::Update => RowLockMode::Update,
+        LockStrength::KeyShare => RowLockMode::KeyShare,
+        LockStrength::Share => RowLockMode::Share,
+        LockStrength::NoKeyUpdate => RowLockMode::NoKeyUpdate,
+        LockStrength::Update => RowLockMode::Update,
     }
 }
 

@@ -9,15 +9,15 @@ use rupg_sql::nodes::{ColumnRef, Node, ResTarget, RowExpr, SelectStmt};
 use rupg_types::{Value, oid};
 
 use crate::{
-    Facts, Names,
+    AnalyzerCatalog, SessionSnapshot,
     analyze::{binding::BoundRules, compat::column_privileges, privileges, privileges::Authorship, row_security},
-    compat::{column_definitions, fifteen, function_alias, group_keys, row_domains, wait_policy},
+    compat::{column_definitions, function_alias, group_keys, pg15, row_domains, wait_policy},
     extensions::base_type,
-    functions::{c_collation, own},
+    functions::{c_collation, overrides},
     oids::VIEWS,
     parse::{
-        json_subscripts, lists,
-        parsed::{Parsed, not_yet},
+        in_lists, json_subscripts,
+        parsed::{ParsedStatement, not_yet},
         walk::{each_node, each_query, try_visit_mut, visit},
     },
     query::{statement::Statement, system},
@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// Returns the parse tree and the analyser catalog, both adapted for the system tables that the statement reads.
-fn said(parsed: &Parsed, names: Arc<Names>) -> Result<(Cow<'_, Node>, Arc<Names>)> {
+fn said(parsed: &ParsedStatement, names: Arc<AnalyzerCatalog>) -> Result<(Cow<'_, Node>, Arc<AnalyzerCatalog>)> {
     if !parsed.text().to_ascii_lowercase().contains("pg_") {
         return Ok((Cow::Borrowed(&parsed.node), names));
     }
@@ -36,7 +36,7 @@ fn said(parsed: &Parsed, names: Arc<Names>) -> Result<(Cow<'_, Node>, Arc<Names>
 }
 
 /// Returns true if `names` has a rule on INSERT, UPDATE or DELETE.
-fn has_rules(names: &Names) -> bool {
+fn has_rules(names: &AnalyzerCatalog) -> bool {
     names.catalog().rules().any(|rule| rule.event != VIEWS)
 }
 
@@ -47,13 +47,13 @@ fn check_rules(node: &mut Node, runtime: &Runtime<'_>) -> Result<()> {
         return Err(not_yet("such a change where tables have rules"));
     }
     let mut inner = Vec::new();
-    lists::children(node, &mut inner);
+    in_lists::children(node, &mut inner);
     inner.into_iter().try_for_each(|inner| check_rules(inner, runtime))
 }
 
 /// Fails with 0A000 for ON CONFLICT through a view whose table has an UPDATE rule. rupg's rewriter checks only the
 /// named relation.
-fn check_view_upsert(query: &Query, names: &Names) -> Result<()> {
+fn check_view_upsert(query: &Query, names: &AnalyzerCatalog) -> Result<()> {
     /// The `pg_rewrite.ev_type` of an UPDATE rule.
     const ON_UPDATE: u8 = b'2';
     let has_rule = |table: u32| names.catalog().rules().any(|rule| rule.relation == table && rule.event == ON_UPDATE);
@@ -118,8 +118,8 @@ fn drop_void_arguments(statement: &mut Node, declared: &[u32]) {
 /// The error that PostgreSQL 15 reports first, in a statement whose analysis has failed with `error`.
 fn first_error(statement: &Node, error: Error, analyse: impl Fn(&Node) -> Result<Query>) -> Error {
     let fails = |node: &Node| analyse(node).err();
-    let error = lists::error_of_item(statement, &error, fails).map_or(error, fifteen::worded);
-    let error = fifteen::later_cast_before(statement, fails).unwrap_or(error);
+    let error = in_lists::error_of_item(statement, &error, fails).map_or(error, pg15::worded);
+    let error = pg15::later_cast_before(statement, fails).unwrap_or(error);
     let is_before = |nested: &Error| error.position().is_some_and(|place| nested.position() < Some(place));
     let mut nested =
         calls_over_subqueries(statement).into_iter().filter_map(|call| nested_aggregate(&analyse(&call).ok()?));
@@ -159,12 +159,18 @@ fn calls_over_subqueries(statement: &Node) -> Vec<Node> {
 
 /// The result of rule rewriting: the statements (each flagged if it sets the command tag), the parameter types, and the
 /// error to raise if the statement is used in COPY.
-type Ruled = (Vec<(Statement, bool)>, Vec<u32>, Option<Error>);
+type RewrittenStatement = (Vec<(Statement, bool)>, Vec<u32>, Option<Error>);
 
 impl Statement {
     /// Analyses a statement. `declared` holds the parameter types given by the client, with 0 for "infer". With
     /// `extended` (the extended protocol), the statement may use undeclared parameters.
-    pub fn new(parsed: &Parsed, names: Arc<Names>, declared: &[u32], extended: bool, facts: &Facts) -> Result<Self> {
+    pub fn new(
+        parsed: &ParsedStatement,
+        names: Arc<AnalyzerCatalog>,
+        declared: &[u32],
+        extended: bool,
+        facts: &SessionSnapshot,
+    ) -> Result<Self> {
         if let Some((corrected, edits)) = parsed.corrected(declared, || Runtime::naming(facts, &names))? {
             return Self::new(&corrected, names, declared, extended, facts).map_err(|error| edits.locate(error));
         }
@@ -210,12 +216,12 @@ impl Statement {
     /// Applies rewrite rules to a write (manual, 41.4). Returns the statements to run in order, each flagged if it sets
     /// the command tag. Returns `None` if no rule applies.
     pub fn by_rules(
-        parsed: &Parsed,
-        names: Arc<Names>,
+        parsed: &ParsedStatement,
+        names: Arc<AnalyzerCatalog>,
         declared: &[u32],
         extended: bool,
-        facts: &Facts,
-    ) -> Result<Option<Ruled>> {
+        facts: &SessionSnapshot,
+    ) -> Result<Option<RewrittenStatement>> {
         if !has_rules(&names) {
             return Ok(None);
         }
@@ -224,11 +230,11 @@ impl Statement {
         }
         let (node, names) = said(parsed, names)?;
         let rules = BoundRules::new(parsed.source().0, &names, facts)?;
-        let products = rules.rewrite(&node).map_err(fifteen::worded)?;
+        let products = rules.rewrite(&node).map_err(pg15::worded)?;
         let parameters = Params { types: declared.to_vec(), variable: extended };
         let statement = |product: &rupg_analyze::Product| {
             let query = rules.analyse(|runtime| rupg_analyze::analyze_product(product, runtime, &parameters));
-            let mut query = query.map_err(fifteen::worded)?;
+            let mut query = query.map_err(pg15::worded)?;
             let authorship = rules.assign_privileges(&node, product, &mut query)?;
             crate::compat::rule_rows::compute_where_read(&mut query);
             let analysed = Self::analysed(parsed, &names, facts, declared, &authorship, |_| {
@@ -251,24 +257,24 @@ impl Statement {
     }
 
     fn analysed(
-        parsed: &Parsed,
-        names: &Arc<Names>,
-        facts: &Facts,
+        parsed: &ParsedStatement,
+        names: &Arc<AnalyzerCatalog>,
+        facts: &SessionSnapshot,
         declared: &[u32],
         authorship: &Authorship,
         analyse: impl FnOnce(&Runtime<'_>) -> Result<Query>,
     ) -> Result<Self> {
         let runtime = Runtime::naming(facts, names);
-        let query = analyse(&runtime).map_err(fifteen::worded)?;
+        let query = analyse(&runtime).map_err(pg15::worded)?;
         // rupg's system views may call functions newer than PostgreSQL 15, so reject only those in the user's text.
         let is_said = |oid: u32| {
             let name = builtin::proc_by_oid(oid).map_or("", |row| row.name);
             !name.starts_with("pg_") || parsed.text().to_ascii_lowercase().contains(name)
         };
-        if let Some(function) = query.funcs.iter().find(|oid| fifteen::later_function(**oid) && is_said(**oid)) {
-            return Err(fifteen::undefined(*function));
+        if let Some(function) = query.funcs.iter().find(|oid| pg15::later_function(**oid) && is_said(**oid)) {
+            return Err(pg15::undefined(*function));
         }
-        if let Some(error) = fifteen::later_cast(&query).or_else(|| typed_too_late(&query)) {
+        if let Some(error) = pg15::later_cast(&query).or_else(|| typed_too_late(&query)) {
             return Err(error);
         }
         Self::settled_on(query, names, &runtime, Some(declared), authorship)
@@ -278,7 +284,7 @@ impl Statement {
     /// functions. 0A000 for unsupported features.
     pub(crate) fn settled_on(
         mut query: Query,
-        names: &Arc<Names>,
+        names: &Arc<AnalyzerCatalog>,
         runtime: &Runtime<'_>,
         declared: Option<&[u32]>,
         authorship: &Authorship,
@@ -304,9 +310,9 @@ impl Statement {
             query
                 .relations
                 .iter_mut()
-                .try_for_each(|relation| column_definitions::attach(relation, own::takes_column_list))
+                .try_for_each(|relation| column_definitions::attach(relation, overrides::takes_column_list))
         })?;
-        each_query(&mut query, &mut own::put_in);
+        each_query(&mut query, &mut overrides::put_in);
         c_collation::put_in(&mut query, names);
         let names = system::put_in(&mut query, names)?;
         system::settle_table_oids(&mut query);
@@ -360,7 +366,7 @@ fn typed_too_late(query: &Query) -> Option<Error> {
 }
 
 /// Makes casts to an array of a domain check each element. rupg's analyser only relabels such an array.
-fn check_elements(query: &mut Query, names: &Names) {
+fn check_elements(query: &mut Query, names: &AnalyzerCatalog) {
     let domain_of = |array: u32| {
         let element = names.catalog().type_by_oid(names.catalog().type_by_oid(array)?.element)?;
         element.domain.as_ref().map(|domain| (element.oid, (domain.base, domain.typmod)))

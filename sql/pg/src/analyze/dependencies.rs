@@ -10,7 +10,7 @@ use rupg_sql::nodes::{DropBehavior, Node, ObjectType};
 use rupg_types::{Value, oid};
 
 use crate::{
-    Facts, Names, Parsed, TableName,
+    AnalyzerCatalog, ParsedStatement, SessionSnapshot, TableName,
     ddl::access::Class,
     oids,
     oids::{PUBLIC, VIEWS, object_of},
@@ -75,9 +75,9 @@ pub struct Dependency {
 
 /// A DROP statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Dropping {
-    /// The kind and the names of the dropped objects, if they are relations. [`Names::dropped_by`] resolves other
-    /// objects.
+pub struct DropStatement {
+    /// The kind and the names of the dropped objects, if they are relations. [`AnalyzerCatalog::dropped_by`] resolves
+    /// other objects.
     pub relations: Option<(Class, Vec<TableName>)>,
     /// IF EXISTS.
     pub if_exists: bool,
@@ -85,15 +85,15 @@ pub struct Dropping {
     pub cascade: bool,
 }
 
-impl Parsed {
+impl ParsedStatement {
     /// Returns the details of a DROP statement, or `None` for any other statement.
-    pub fn dropping(&self) -> Option<Dropping> {
+    pub fn dropping(&self) -> Option<DropStatement> {
         let Node::DropStmt(drop) = &self.node else { return None };
         let classes = [Class::Table, Class::View, Class::MaterializedView, Class::Index, Class::Sequence];
         let class = classes.into_iter().find(|class| class.object_type() == drop.removeType);
         let name =
             |name: &Node| if let Node::List(parts) = name { Some(crate::parse::parsed::name_of(parts)) } else { None };
-        Some(Dropping {
+        Some(DropStatement {
             relations: class.map(|class| (class, drop.objects.iter().flatten().filter_map(name).collect())),
             if_exists: drop.missing_ok,
             cascade: drop.behavior == DropBehavior::DROP_CASCADE,
@@ -122,7 +122,7 @@ fn addresses(catalog: &Catalog, is_wanted: impl Fn(u32) -> bool) -> Vec<Address>
     own.map(|(class, oid)| Address::new(class, oid)).filter(|address| !is_part(address)).collect()
 }
 
-impl Names {
+impl AnalyzerCatalog {
     /// Returns the addresses of the object with this id. An operator class includes its family, and an operator may
     /// include its commutator.
     pub fn addresses(&self, id: u32) -> Vec<Address> {
@@ -151,7 +151,7 @@ impl Names {
     ///
     /// rupg exports no such lookup. So each name is dropped from a copy of the catalog, and of the objects that
     /// disappear, the one with the most dependents is the named one.
-    pub fn dropped_by(&self, parsed: &Parsed, facts: &Facts) -> Result<(Vec<Address>, Vec<Error>)> {
+    pub fn dropped_by(&self, parsed: &ParsedStatement, facts: &SessionSnapshot) -> Result<(Vec<Address>, Vec<Error>)> {
         let Node::DropStmt(drop) = &parsed.node else { return Err(Error::internal("no DROP")) };
         let (before, mut named, mut notices) = (addresses(self.catalog(), |_| true), Vec::new(), Vec::new());
         for name in &drop.objects {
@@ -176,7 +176,7 @@ impl Names {
 
     /// Returns a copy of this catalog without `part`: an operator, a composite type's attribute or a domain's
     /// constraint.
-    pub fn without(&self, part: Address) -> Result<Names> {
+    pub fn without(&self, part: Address) -> Result<AnalyzerCatalog> {
         let (mut names, mut catalog) = (self.clone(), Catalog::clone(self.catalog()));
         let gone =
             catalog.deletions(&[part.inside()]).map_err(|_| Error::internal("a part cannot be dropped alone"))?;
@@ -194,7 +194,7 @@ impl Names {
             (PG_OPERATOR, oid::REGOPERATOR),
         ];
         let (_, alias) = aliases.into_iter().find(|(class, _)| *class == address.class)?;
-        let facts = Facts { schemas: schemas.to_vec(), ..Facts::default() };
+        let facts = SessionSnapshot { schemas: schemas.to_vec(), ..SessionSnapshot::default() };
         self.output(alias, &Value::Oid(address.oid), &facts).ok()?
     }
 

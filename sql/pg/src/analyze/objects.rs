@@ -21,13 +21,13 @@ use rupg_sql::{
 use rupg_types::oid;
 
 use crate::{
-    Facts, Names,
-    compat::{fifteen, source},
+    AnalyzerCatalog, SessionSnapshot,
+    compat::{pg15, source},
     extensions,
     functions::c_collation,
     oids,
     oids::{MAX_OBJECTS, OWNER, VIEWS, object_of, table_of},
-    parse::parsed::{Parsed, parse, quoted},
+    parse::parsed::{ParsedStatement, parse, quoted},
     runtime::Runtime,
 };
 
@@ -83,7 +83,7 @@ pub struct Object {
 
 /// The effects of a DDL statement on the objects.
 #[derive(Debug, Default)]
-pub struct Defined {
+pub struct DefinitionOutcome {
     /// Notices and warnings.
     pub notices: Vec<Error>,
     /// The object that the statement created, under the id passed to `define`.
@@ -322,7 +322,7 @@ pub fn temporary_relation(text: &str, schema: &str) -> Result<Option<String>> {
 /// Rewrites an unqualified CREATE VIEW to create the view in the temporary `schema`. Returns the new text and
 /// PostgreSQL's notice, or `None` for any other statement.
 pub fn view_of_temporary(text: &str, schema: &str) -> Result<Option<(String, String)>> {
-    let Some(Parsed { node: Node::ViewStmt(create), .. }) = parse(text)?.pop() else { return Ok(None) };
+    let Some(ParsedStatement { node: Node::ViewStmt(create), .. }) = parse(text)?.pop() else { return Ok(None) };
     let Some(view) = create.view.as_ref().filter(|view| view.schemaname.is_none()) else { return Ok(None) };
     let at = usize::try_from(view.location).unwrap_or(0);
     let (Some(before), Some(rest)) = (text.get(..at), text.get(at..)) else { return Ok(None) };
@@ -330,7 +330,7 @@ pub fn view_of_temporary(text: &str, schema: &str) -> Result<Option<(String, Str
     Ok(Some((format!("{before}{}.{rest}", quoted(schema)), notice)))
 }
 
-impl Names {
+impl AnalyzerCatalog {
     /// Adds an object by replaying its [bound](crate::analyze::binding) statements. Only extension scripts need a
     /// `path`.
     pub fn add_object(&mut self, id: u32, statements: &[String], path: &[String]) -> Result<()> {
@@ -349,7 +349,7 @@ impl Names {
         Ok(())
     }
 
-    /// Like [`Names::add_object`], but hides all views and functions whose ids are not in `parts`.
+    /// Like [`AnalyzerCatalog::add_object`], but hides all views and functions whose ids are not in `parts`.
     ///
     /// The analyser re-registers all visible types and functions after each change, so without hiding, n objects take
     /// n³ steps.
@@ -380,8 +380,13 @@ impl Names {
         })
     }
 
-    fn add_parsed(&mut self, id: u32, statements: impl IntoIterator<Item = Parsed>, path: &[String]) -> Result<()> {
-        let facts = Facts { schemas: path.to_vec(), ..Facts::default() };
+    fn add_parsed(
+        &mut self,
+        id: u32,
+        statements: impl IntoIterator<Item = ParsedStatement>,
+        path: &[String],
+    ) -> Result<()> {
+        let facts = SessionSnapshot { schemas: path.to_vec(), ..SessionSnapshot::default() };
         let others = self.catalog().next_oid();
         self.catalog_mut().set_next_oid(oids::of_object(id).start);
         for parsed in statements {
@@ -422,14 +427,14 @@ impl Names {
     /// Adds a domain without its DEFAULT, which may reference a sequence that this catalog lacks.
     pub fn add_bare_domain(&mut self, id: u32, statements: &[String], path: &[String]) -> Result<()> {
         let mut parsed = parse(&statements.join("\n;"))?;
-        if let Some(Parsed { node: Node::CreateDomainStmt(create), .. }) = parsed.first_mut() {
+        if let Some(ParsedStatement { node: Node::CreateDomainStmt(create), .. }) = parsed.first_mut() {
             create.constraints.retain(|clause| !matches!(clause, Some(Node::Constraint(clause)) if clause.contype == ConstrType::CONSTR_DEFAULT));
         }
         self.add_parsed(id, parsed, path)
     }
 
     /// Runs a statement that creates, alters or drops objects. A created object gets `id`. Errors match PostgreSQL's.
-    pub fn define(&mut self, parsed: &Parsed, id: u32, facts: &Facts) -> Result<Defined> {
+    pub fn define(&mut self, parsed: &ParsedStatement, id: u32, facts: &SessionSnapshot) -> Result<DefinitionOutcome> {
         if id >= MAX_OBJECTS {
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "there are no oids left for another object"));
         }
@@ -438,7 +443,7 @@ impl Names {
         let notices = self.run(parsed, facts)?;
         check_results(self.catalog(), id)?;
         let after = entries(self.catalog());
-        let mut defined = Defined { notices, made: seen(self.catalog(), id), ..Defined::default() };
+        let mut defined = DefinitionOutcome { notices, made: seen(self.catalog(), id), ..DefinitionOutcome::default() };
         for (of, rows) in &before {
             match (*of, after.get(of)) {
                 ((false, object), None) => defined.dropped.push(object),
@@ -459,7 +464,7 @@ impl Names {
 
     /// Returns the error that PostgreSQL would raise for a CREATE TABLE, with a byte position. Does not modify this
     /// catalog.
-    pub fn mistake_in_table(&self, text: &str, facts: &Facts) -> Option<Error> {
+    pub fn mistake_in_table(&self, text: &str, facts: &SessionSnapshot) -> Option<Error> {
         let mut parsed = parse(text).ok()?.pop()?;
         let Node::CreateStmt(create) = &mut parsed.node else { return None };
         // The analyser catalog does not support temporary tables.
@@ -470,7 +475,7 @@ impl Names {
     }
 
     /// Adds a function with the code of a DO statement, and returns the statement that calls it.
-    pub fn add_code(&mut self, parsed: &Parsed) -> Result<String> {
+    pub fn add_code(&mut self, parsed: &ParsedStatement) -> Result<String> {
         const NAME: &str = "inline_code_block";
         let Node::DoStmt(code) = &parsed.node else { return Err(Error::internal("no DO")) };
         let code = rupg_plpgsql::do_code(code)?;
@@ -487,7 +492,7 @@ impl Names {
     }
 
     /// Applies one DDL statement to this catalog, and returns its notices.
-    pub(crate) fn run(&mut self, parsed: &Parsed, facts: &Facts) -> Result<Vec<Error>> {
+    pub(crate) fn run(&mut self, parsed: &ParsedStatement, facts: &SessionSnapshot) -> Result<Vec<Error>> {
         if let Some((corrected, edits)) = parsed.corrected(&[], || Runtime::naming(facts, self))? {
             return self.run(&corrected, facts).map_err(|error| edits.locate(error));
         }
@@ -514,13 +519,13 @@ impl Names {
         if let (Node::CreateFunctionStmt(create), Err(_), true) = (&parsed.node, &defined.result, facts.check_bodies) {
             return self.run_then_check(parsed, create, facts);
         }
-        defined.result.map_err(fifteen::worded).map_err(c_collation::locate)?;
+        defined.result.map_err(pg15::worded).map_err(c_collation::locate)?;
         detached.map_or(Ok(()), |detached| detached.attach(&mut changed))?;
         linked.map_or(Ok(()), |linked| linked.mend(&mut changed))?;
         extensions::base_type::catalog::check(&parsed.node, &changed)?;
         changed.commit_enums();
         self.set_catalog(changed);
-        let made: &Names = self;
+        let made: &AnalyzerCatalog = self;
         if let Some((oid, view)) = crate::compat::view_columns::corrected(&parsed.node, || Runtime::naming(facts, made))
         {
             self.catalog_mut().set_view_text(oid, view.text, view.path)?;
@@ -536,9 +541,14 @@ impl Names {
     }
 
     /// Creates a function without checking its body, and then checks the body in a catalog that contains the function.
-    fn run_then_check(&mut self, parsed: &Parsed, create: &CreateFunctionStmt, facts: &Facts) -> Result<Vec<Error>> {
+    fn run_then_check(
+        &mut self,
+        parsed: &ParsedStatement,
+        create: &CreateFunctionStmt,
+        facts: &SessionSnapshot,
+    ) -> Result<Vec<Error>> {
         let mut made = self.clone();
-        let notices = made.run(parsed, &Facts { check_bodies: false, ..facts.clone() })?;
+        let notices = made.run(parsed, &SessionSnapshot { check_bodies: false, ..facts.clone() })?;
         let runtime = Runtime::naming(facts, &made);
         let mut again = CreateFunctionStmt { replace: true, ..create.clone() };
         let is_made = |function: &&Function| function.body.as_ref().is_some_and(|body| body.text == parsed.text());
@@ -557,7 +567,7 @@ impl Names {
         // CONFLICT arbiter may be created later.
         let waits_for_call =
             |error: &Error| is_sorted_cast(error) || error.message().ends_with("ON CONFLICT specification");
-        result.err().filter(|error| !waits_for_call(error)).map_or(Ok(()), |error| Err(fifteen::worded(error)))?;
+        result.err().filter(|error| !waits_for_call(error)).map_or(Ok(()), |error| Err(pg15::worded(error)))?;
         drop(runtime);
         *self = made;
         Ok(notices)
@@ -568,14 +578,14 @@ impl Names {
 mod tests {
     use super::*;
 
-    fn define(names: &mut Names, id: u32, text: &str) -> Defined {
-        let facts = Facts { schemas: vec!["public".into()], ..Facts::default() };
+    fn define(names: &mut AnalyzerCatalog, id: u32, text: &str) -> DefinitionOutcome {
+        let facts = SessionSnapshot { schemas: vec!["public".into()], ..SessionSnapshot::default() };
         names.define(&parse(text).unwrap()[0], id, &facts).unwrap()
     }
 
     #[test]
     fn a_range_goes_by_its_own_name_and_is_made_of_its_subtype() {
-        let mut names = Names::new();
+        let mut names = AnalyzerCatalog::new();
         define(&mut names, 1, "CREATE TYPE pair AS (a int, b int)");
         let range = define(&mut names, 2, "CREATE TYPE pairs AS RANGE (subtype = pair)").made.unwrap();
         assert_eq!((range.kind, range.name.as_str(), range.objects), (ObjectKind::Type, "pairs", vec![1]));

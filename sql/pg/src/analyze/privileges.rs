@@ -1,7 +1,7 @@
 //! The privileges that an analysed statement needs (manual, 5.7).
 //!
-//! In [`Names`] each view is its own owner. So the analyser's `check_as` is the oid of the view that a relation is read
-//! through.
+//! In [`AnalyzerCatalog`] each view is its own owner. So the analyser's `check_as` is the oid of the view that a
+//! relation is read through.
 
 use std::ops::Range;
 
@@ -9,9 +9,9 @@ use rupg_analyze::{Env, Expr, ExprKind, FuncForm, PermInfo, Query};
 use rupg_common::Result;
 
 use crate::{
-    Names,
+    AnalyzerCatalog,
     catalog::authority::{Authority, RelationUse},
-    functions::{c_collation, own},
+    functions::{c_collation, overrides},
     oids::{OWNER, is_system},
     parse::walk::clauses,
     query::system,
@@ -50,7 +50,7 @@ pub(crate) fn through(perm: &PermInfo) -> Option<u32> {
 }
 
 /// Checks the privileges for the relations and functions that a statement uses.
-pub(crate) fn check(query: &Query, names: &Names, authority: &dyn Authority) -> Result<()> {
+pub(crate) fn check(query: &Query, names: &AnalyzerCatalog, authority: &dyn Authority) -> Result<()> {
     // System views belong to the bootstrap superuser.
     for perm in query.perms.iter().filter(|perm| perm.required != 0 && perm.check_as != OWNER) {
         authority.check_relation(&RelationUse {
@@ -63,7 +63,7 @@ pub(crate) fn check(query: &Query, names: &Names, authority: &dyn Authority) -> 
             updated: &perm.updated,
         })?;
     }
-    query.funcs.iter().try_for_each(|function| authority.check_execute(own::original(*function)))
+    query.funcs.iter().try_for_each(|function| authority.check_execute(overrides::original(*function)))
 }
 
 /// Checks USAGE on the schemas of the relations and functions that the statement's own text names.
@@ -104,7 +104,9 @@ fn check_calls(query: &Query, end: usize, of_views: &[&Expr], authority: &dyn Au
         if let (Some(function), Some(_)) =
             (called, expr.location.filter(|at| (1..end).contains(&(at & !c_collation::MARKS))))
         {
-            authority.check_schema_of(own::original(function)).map_err(|error| error.with_position(expr.location))?;
+            authority
+                .check_schema_of(overrides::original(function))
+                .map_err(|error| error.with_position(expr.location))?;
         }
         next.extend(expr.children());
     }

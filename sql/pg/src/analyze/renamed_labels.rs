@@ -5,7 +5,7 @@ use rupg_common::Result;
 use rupg_sql::token;
 
 use crate::{
-    Facts, Names, Statement,
+    AnalyzerCatalog, SessionSnapshot, Statement,
     oids::object_of,
     parse::{
         tokens::{Edits, Tokens},
@@ -16,7 +16,12 @@ use crate::{
 impl Statement {
     /// Returns `text`, the source of the statements `all`, with its enum literals updated to the labels in `now`.
     /// `None` if no literal changes.
-    pub fn with_renamed_labels(all: &[&Statement], text: &str, now: &Names, facts: &Facts) -> Result<Option<String>> {
+    pub fn with_renamed_labels(
+        all: &[&Statement],
+        text: &str,
+        now: &AnalyzerCatalog,
+        facts: &SessionSnapshot,
+    ) -> Result<Option<String>> {
         let (tokens, mut edits) = (Tokens::new(text), Edits::default());
         for statement in all {
             let (mut constants, before) = (Vec::new(), statement.names());

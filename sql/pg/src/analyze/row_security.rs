@@ -4,8 +4,8 @@
 //!   FROM t     →     FROM t JOIN gate ON policies
 //! ```
 //!
-//! The [`Gate`] is a dummy relation that only marks the policy conditions. The planner turns them into scan conditions
-//! at the lowest security level, so a condition that is not leakproof never sees a hidden row.
+//! The [`SecurityGate`] is a dummy relation that only marks the policy conditions. The planner turns them into scan
+//! conditions at the lowest security level, so a condition that is not leakproof never sees a hidden row.
 //!
 //! The checks on written rows are attached to the write as unreferenced WITH queries, named by [`RowCheck`], so that
 //! every pass over the statement also visits their tables.
@@ -20,7 +20,7 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_types::{Value, oid::BOOL};
 
 use crate::{
-    Names,
+    AnalyzerCatalog,
     analyze::{privileges, privileges::Authorship},
     catalog::authority::{Authority, Policy},
     functions::c_collation,
@@ -32,7 +32,7 @@ use crate::{
     query::statement::RowCheck,
     runtime::Runtime,
     tree,
-    tree::Gate,
+    tree::SecurityGate,
 };
 
 /// A command, as `pg_policy.polcmd` and as the bit of its privilege.
@@ -73,7 +73,7 @@ enum Source<'a> {
 pub(crate) fn apply(
     query: &mut Query,
     runtime: &Runtime<'_>,
-    names: &Names,
+    names: &AnalyzerCatalog,
     authority: &dyn Authority,
     authorship: &Authorship,
 ) -> Result<()> {
@@ -97,7 +97,7 @@ pub(crate) fn apply(
 
 struct Rewrite<'a> {
     runtime: &'a dyn rupg_analyze::Env,
-    names: &'a Names,
+    names: &'a AnalyzerCatalog,
     authority: &'a dyn Authority,
     perms: Vec<PermInfo>,
     funcs: Vec<u32>,
@@ -376,6 +376,6 @@ fn add_gate(query: &mut Query, at: usize, conditions: Conditions) -> Result<()> 
             aliases: Vec::new(),
             sources: Vec::new(),
         }));
-    query.relations.push(Gate::relation());
+    query.relations.push(SecurityGate::relation());
     Ok(())
 }

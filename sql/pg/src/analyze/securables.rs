@@ -7,7 +7,7 @@ use rupg_pgcatalog::builtin::{self, Owned};
 use rupg_sql::nodes::Node;
 
 use crate::{
-    Facts, Names,
+    AnalyzerCatalog, SessionSnapshot,
     ddl::access::{Class, TypedName},
     oids,
     oids::{OWNER, SQL},
@@ -23,12 +23,12 @@ pub fn builtin_function(oid: u32) -> Option<(&'static str, bool)> {
     Some((row.name, !RESTRICTED.contains(&oid)))
 }
 
-impl Names {
+impl AnalyzerCatalog {
     /// Resolves the name of a function, type or operator to its oid. 42883, 42704, 42725 and 42809 as in PostgreSQL.
     ///
     /// rupg exports no such lookup. So this runs GRANT or OWNER TO on a copy of the catalog, and finds the row that
     /// changed.
-    pub fn find(&self, class: Class, name: &TypedName, facts: &Facts) -> Result<u32> {
+    pub fn find(&self, class: Class, name: &TypedName, facts: &SessionSnapshot) -> Result<u32> {
         let lost = || Error::internal("a lookup has marked no object");
         let text = match class {
             Class::Operator => "ALTER OPERATOR + (int, int) OWNER TO pg_monitor",

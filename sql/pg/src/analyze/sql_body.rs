@@ -79,8 +79,9 @@ fn script(runtime: &Runtime<'_>, function: u32) -> Result<Script> {
     let known = runtime.shared_names()?.catalog().function(function).filter(|known| !known.src.is_empty());
     let source = known.and_then(|known| source::sql_body(known, runtime));
     // A string body must resolve names with the caller's search path, whereas rupg would use the creator's.
-    let mut path =
-        Vec::from_iter(runtime.search_path().into_iter().filter(|schema| *schema != crate::functions::own::NAMESPACE));
+    let mut path = Vec::from_iter(
+        runtime.search_path().into_iter().filter(|schema| *schema != crate::functions::overrides::NAMESPACE),
+    );
     if !path.contains(&PG_CATALOG) {
         path.insert(0, PG_CATALOG);
     }
@@ -93,7 +94,7 @@ fn script(runtime: &Runtime<'_>, function: u32) -> Result<Script> {
     {
         return Ok(script);
     }
-    let mut names = crate::Names::clone(runtime.shared_names()?);
+    let mut names = crate::AnalyzerCatalog::clone(runtime.shared_names()?);
     names.catalog_mut().alter_function(function, |known| {
         let Some(body) = &mut known.body else { return };
         if let Some(text) = with_atomic_body(&body.text) {

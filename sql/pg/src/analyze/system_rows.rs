@@ -5,9 +5,9 @@ use std::sync::Arc;
 use rupg_common::Result;
 
 use crate::{
-    Facts, Names,
+    AnalyzerCatalog, SessionSnapshot,
     catalog::types,
-    compat::fifteen::{later_function, later_type},
+    compat::pg15::{later_function, later_type},
     extensions::base_type,
     parse::parsed::parse,
     query::statement::Rows,
@@ -16,7 +16,7 @@ use crate::{
 
 /// Returns the rows of a system table, including the objects of `names`, projected to `columns`. `None` if rupg has no
 /// such table. With `of_users`, returns only the rows whose first column is the oid of a user-defined object.
-pub fn of(names: &Arc<Names>, table: &str, columns: &[(&str, u32)], of_users: bool) -> Result<Option<Rows>> {
+pub fn of(names: &Arc<AnalyzerCatalog>, table: &str, columns: &[(&str, u32)], of_users: bool) -> Result<Option<Rows>> {
     let Some(known) = rupg_pgcatalog::catalog(table) else { return Ok(None) };
     let column = |(name, oid): &(&str, u32)| match known.column(name) {
         // ACL columns are left NULL, because rupg does not know FlareDB's privileges.
@@ -30,7 +30,7 @@ pub fn of(names: &Arc<Names>, table: &str, columns: &[(&str, u32)], of_users: bo
         first.map_or_else(String::new, |(name, _)| format!(" WHERE {name}::oid >= {}", crate::oids::oid_of(0)));
     let text = format!("SELECT {}, {own} FROM pg_catalog.{table}{condition}", list.join(", "));
     let Some(parsed) = parse(&text)?.pop() else { return Ok(None) };
-    let facts = Facts::default();
+    let facts = SessionSnapshot::default();
     let runtime = Runtime::naming(&facts, names);
     let query = rupg_analyze::analyze(&parsed.node, &runtime, &rupg_analyze::Params::default())?;
     let mut rows = rupg_exec::prepare(query, &runtime)?.run(&[], &runtime)?;

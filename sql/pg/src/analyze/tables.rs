@@ -1,14 +1,14 @@
-//! Adds FlareDB's tables and sequences to the analyser catalog (`Names`).
+//! Adds FlareDB's tables and sequences to the analyser catalog (`AnalyzerCatalog`).
 
 use rupg_catalog::{Column, NewRelation};
 use rupg_common::Result;
 use rupg_types::oid;
 
 use crate::{
-    Facts, Names,
+    AnalyzerCatalog, SessionSnapshot,
     catalog::{
         aliases,
-        names::{NewColumn, Unique},
+        analyzer_catalog::{NewColumn, UniqueKey},
         types,
     },
     functions::c_collation,
@@ -17,7 +17,7 @@ use crate::{
     runtime::Runtime,
 };
 
-impl Names {
+impl AnalyzerCatalog {
     /// Adds a sequence.
     pub fn add_sequence(&mut self, id: u32, schema: &str, name: &str) -> Result<()> {
         let namespace = self.namespace(schema)?;
@@ -32,7 +32,13 @@ impl Names {
 
     /// Adds the table with this catalog id. `uniques` holds its primary key, which GROUP BY relies on, and the other
     /// unique indexes that ON CONFLICT may use.
-    pub fn add_table(&mut self, id: u32, name: (&str, &str), columns: &[NewColumn], uniques: &[Unique]) -> Result<()> {
+    pub fn add_table(
+        &mut self,
+        id: u32,
+        name: (&str, &str),
+        columns: &[NewColumn],
+        uniques: &[UniqueKey],
+    ) -> Result<()> {
         self.add(id, name, (columns, uniques), None)
     }
 
@@ -42,7 +48,7 @@ impl Names {
         id: u32,
         name: (&str, &str),
         columns: &[NewColumn],
-        uniques: &[Unique],
+        uniques: &[UniqueKey],
         by: &str,
     ) -> Result<()> {
         self.add(id, name, (columns, uniques), Some(by))
@@ -52,7 +58,7 @@ impl Names {
         &mut self,
         id: u32,
         (schema, name): (&str, &str),
-        (columns, uniques): (&[NewColumn], &[Unique]),
+        (columns, uniques): (&[NewColumn], &[UniqueKey]),
         by: Option<&str>,
     ) -> Result<()> {
         let namespace = self.namespace(schema)?;
@@ -116,7 +122,7 @@ impl Names {
         // The shortcut is not valid with alias schemas, which may refer to a table that `before_tables` lacks.
         if let ([parsed], true) = (&mut parse(text)?[..], aliases::ids(text).is_empty()) {
             c_collation::mark_definition(&mut parsed.node);
-            let (before, facts) = (self.before_tables(), Facts::without_path());
+            let (before, facts) = (self.before_tables(), SessionSnapshot::without_path());
             let runtime = Runtime::naming(&facts, &before);
             if rupg_analyze::define(&parsed.node, parsed.text(), &runtime, self.catalog_mut(), OWNER).result.is_ok() {
                 return Ok(());
@@ -152,7 +158,7 @@ impl Names {
     /// Applies bound DDL statements to this catalog.
     pub(crate) fn make(&mut self, text: &str) -> Result<()> {
         self.add_aliases(text)?;
-        let facts = Facts::without_path().with_markers(text);
+        let facts = SessionSnapshot::without_path().with_markers(text);
         parse(text)?.iter().try_for_each(|parsed| self.run(parsed, &facts).map(drop))
     }
 
@@ -170,7 +176,7 @@ impl Names {
 
     /// Returns the CREATE TABLE statement for a table that has generated columns or is partitioned.
     fn definition(&self, (schema, name): (&str, &str), columns: &[NewColumn], by: Option<&str>) -> String {
-        let facts = Facts::without_path();
+        let facts = SessionSnapshot::without_path();
         let runtime = Runtime::naming(&facts, self);
         let column = |column: &NewColumn| {
             let generated = column.generated.as_ref();

@@ -13,7 +13,7 @@
 
 use std::{collections::BTreeSet, ops::Range};
 
-use crate::{Facts, oids::MAX_OBJECTS};
+use crate::{SessionSnapshot, oids::MAX_OBJECTS};
 
 /// The name prefix of alias schemas. It cannot clash, because users cannot create schemas that start with `pg_`.
 const PREFIX: &str = "pg_object_";
@@ -105,15 +105,15 @@ pub fn with_markers_of(text: String, original: &str) -> String {
     marked_ids(original).into_iter().fold(text, |text, id| format!("{text} {}", marker(id)))
 }
 
-impl Facts {
+impl SessionSnapshot {
     /// Returns the settings for analysing bound texts: UTC, ISO dates and an empty search path.
-    pub fn without_path() -> Facts {
-        Facts { schemas: Vec::new(), ..Facts::default() }
+    pub fn without_path() -> SessionSnapshot {
+        SessionSnapshot { schemas: Vec::new(), ..SessionSnapshot::default() }
     }
 
     /// Puts the alias schemas of the markers in `text` at the front of the search path, so that their operators shadow
     /// the built-in ones.
-    pub fn with_markers(mut self, text: &str) -> Facts {
+    pub fn with_markers(mut self, text: &str) -> SessionSnapshot {
         let marked = marked_ids(text);
         if !marked.is_empty() && !self.schemas.iter().any(|schema| schema == "pg_catalog") {
             self.schemas.insert(0, "pg_catalog".to_owned());

@@ -1,7 +1,7 @@
 //! The `Authority` trait, through which analysis checks the user's privileges. FlareDB's catalog implements it.
 //!
-//! [`crate::Names`] holds no owners or privileges. rupg only lists what a statement reads and writes, and enforces
-//! nothing.
+//! [`crate::AnalyzerCatalog`] holds no owners or privileges. rupg only lists what a statement reads and writes, and
+//! enforces nothing.
 
 use std::{collections::BTreeSet, fmt, sync::Arc};
 

@@ -143,11 +143,11 @@ fn add_language(catalog: &mut Catalog, template: u32, (language, has_stop_words)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Facts, Names, values::io};
+    use crate::{AnalyzerCatalog, SessionSnapshot, values::io};
 
     #[test]
     fn languages_are_known_under_postgresqls_oids() {
-        let names = Names::new();
+        let names = AnalyzerCatalog::new();
         let english = names.catalog().ts_config_by_name(PG_CATALOG, "english").unwrap();
         assert_eq!(
             (english.oid, named("English"), named("pg_catalog.simple")),
@@ -155,6 +155,6 @@ mod tests {
         );
         assert_eq!(names.catalog().ts_config_by_name(PG_CATALOG, "yiddish").unwrap().oid, 13_206);
         assert_eq!(named("klingon"), None);
-        assert!(io::named("regconfig", &Facts::default()).is_ok());
+        assert!(io::named("regconfig", &SessionSnapshot::default()).is_ok());
     }
 }

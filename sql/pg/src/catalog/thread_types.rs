@@ -27,16 +27,16 @@ thread_local! {
 }
 
 /// A guard. While one exists, [`include()`] merges with the installed lists instead of replacing them.
-pub(crate) struct Retention(PhantomData<*const ()>);
+pub(crate) struct RetainTypesGuard(PhantomData<*const ()>);
 
-impl Retention {
+impl RetainTypesGuard {
     pub(crate) fn new() -> Self {
         RETENTIONS.set(RETENTIONS.get() + 1);
-        Retention(PhantomData)
+        RetainTypesGuard(PhantomData)
     }
 }
 
-impl Drop for Retention {
+impl Drop for RetainTypesGuard {
     fn drop(&mut self) {
         RETENTIONS.set(RETENTIONS.get() - 1);
     }
@@ -139,7 +139,7 @@ mod tests {
         include(&a);
         include(&b);
         assert_eq!(known(), ["", "b"]);
-        let _statement = Retention::new();
+        let _statement = RetainTypesGuard::new();
         include(&a);
         assert_eq!(known(), ["a", "b"]);
         restoring(|| {

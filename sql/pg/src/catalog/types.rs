@@ -17,9 +17,9 @@ use rupg_pgcatalog::builtin::{self, SessionType};
 use rupg_types::Value;
 
 use crate::{
-    Names,
+    AnalyzerCatalog,
     catalog::{thread_types, thread_types::TypeList},
-    compat::fifteen,
+    compat::pg15,
     extensions::base_type,
     oids,
     oids::object_of,
@@ -32,7 +32,7 @@ pub struct TypeSet {
     /// A unique id. Always even, unlike `GENERATION`.
     id: u64,
     database: u32,
-    names: Arc<Names>,
+    names: Arc<AnalyzerCatalog>,
     /// The type entries, without functions and operators. The order matters: an extension type's row shadows a later
     /// row.
     types: TypeList,
@@ -63,18 +63,19 @@ thread_local! {
 }
 
 /// Installs exactly the types and functions of `names` on this thread.
-pub(crate) fn use_names(names: &Names) {
+pub(crate) fn use_names(names: &AnalyzerCatalog) {
     thread_types::replace(names.types());
 }
 
 pub(crate) fn use_types(types: Vec<SessionType>) {
-    thread_types::replace(&crate::catalog::names::type_list(types));
+    thread_types::replace(&crate::catalog::analyzer_catalog::type_list(types));
 }
 
-impl Names {
+impl AnalyzerCatalog {
     /// Creates a catalog with the user-defined types of a database, and no relations.
     pub fn with_types(database: u32) -> Self {
-        find_set(|set| set.database == database).map_or_else(Names::new, |set| Names::clone(&set.names))
+        find_set(|set| set.database == database)
+            .map_or_else(AnalyzerCatalog::new, |set| AnalyzerCatalog::clone(&set.names))
     }
 }
 
@@ -91,7 +92,7 @@ fn identity(known: &SessionType) -> Option<(u32, &str)> {
 
 impl TypeSet {
     /// Creates the set of the types in `names`, which belong to the database with this id.
-    pub fn new(database: u32, names: Names) -> Self {
+    pub fn new(database: u32, names: AnalyzerCatalog) -> Self {
         let is_type = |known: &&SessionType| identity(known).is_some_and(|(oid, _)| object_of(oid).is_some());
         let types = TypeList::from_iter(names.types().iter().filter(is_type).cloned());
         let oids = types.iter().filter_map(identity).map(|(oid, _)| oid).collect();
@@ -141,7 +142,7 @@ fn find_set(fits: impl Fn(&TypeSet) -> bool) -> Option<Arc<TypeSet>> {
 }
 
 /// Returns an analyser catalog that contains this type. For a built-in type, any registered catalog will do.
-pub(crate) fn names_of(oid: u32) -> Option<Arc<Names>> {
+pub(crate) fn names_of(oid: u32) -> Option<Arc<AnalyzerCatalog>> {
     let set = find_set(|set| object_of(oid).is_none() || set.names.catalog().type_by_oid(oid).is_some());
     set.map(|set| Arc::clone(&set.names))
 }
@@ -180,7 +181,7 @@ pub fn labels(id: u32) -> Option<(u32, Vec<(u32, String)>)> {
 
 /// All base types, ranges, multiranges, pseudo-types and their arrays that PostgreSQL 15 has.
 pub fn all() -> impl Iterator<Item = &'static TypeRow> {
-    builtin::types().iter().filter(|row| row.kind != b'c' && !fifteen::later_type(row.oid))
+    builtin::types().iter().filter(|row| row.kind != b'c' && !pg15::later_type(row.oid))
 }
 
 /// Returns the oid of rupg's row type for the system relation with this oid and name.
@@ -211,7 +212,7 @@ pub fn row(oid: u32) -> Option<&'static TypeRow> {
     use_learned_for(oid);
     // Exclude the row types of tables, which are installed on the thread only some of the time.
     let is_learned = oid < rupg_catalog::FIRST_NORMAL_OID || object_of(oid).is_some();
-    builtin::type_by_oid(oid).filter(|row| is_learned && !fifteen::later_type(row.oid))
+    builtin::type_by_oid(oid).filter(|row| is_learned && !pg15::later_type(row.oid))
 }
 
 /// Returns the base type and modifier of a possibly nested domain, or any other type unchanged.

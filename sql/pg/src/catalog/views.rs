@@ -132,7 +132,7 @@ fn columns(query: &Node) -> Option<Vec<String>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Facts, Names, Statement};
+    use crate::{AnalyzerCatalog, SessionSnapshot, Statement};
 
     /// The number of system views that are treated as tables, with rows from the caller or none at all.
     const APART: usize = 35;
@@ -145,11 +145,11 @@ mod tests {
                 apart.push(relation.name);
                 continue;
             }
-            let mut names = Names::new();
+            let mut names = AnalyzerCatalog::new();
             names.add_relation(relation.schema, relation.name).unwrap();
             let text = format!("SELECT * FROM {}.{}", relation.schema, relation.name);
             let parsed = parse(&text).unwrap().remove(0);
-            let statement = Statement::new(&parsed, names.into(), &[], false, &Facts::default());
+            let statement = Statement::new(&parsed, names.into(), &[], false, &SessionSnapshot::default());
             let statement = statement.unwrap_or_else(|error| panic!("{}: {error:?}", relation.name));
             let columns = statement.columns();
             let columns: Vec<(&str, u32)> = columns.iter().map(|column| (column.name.as_str(), column.oid)).collect();

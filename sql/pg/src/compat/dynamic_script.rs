@@ -3,14 +3,14 @@
 use rupg_common::{Error, Result, SqlState};
 use rupg_sql::nodes::Node;
 
-use crate::parse::parsed::{Kind, Parsed, first_parameter, not_yet, parse};
+use crate::parse::parsed::{Kind, ParsedStatement, first_parameter, not_yet, parse};
 
 /// Leaves the last statement in `text` for the interpreter. Returns the statements before it, which the caller runs
 /// first.
 ///
 /// 42P11 for a cursor. 0A000 for transaction control, and for a parameter before the last statement, because only the
 /// interpreter has the USING values.
-pub(crate) fn take_leading(text: &mut String, is_cursor: bool) -> Result<Vec<Parsed>> {
+pub(crate) fn take_leading(text: &mut String, is_cursor: bool) -> Result<Vec<ParsedStatement>> {
     // Ignore syntax errors here; the interpreter reports them.
     let mut leading = if text.contains(';') { parse(text).unwrap_or_default() } else { Vec::new() };
     let Some(last) = leading.pop().filter(|_| !leading.is_empty()) else { return Ok(leading) };

@@ -1,6 +1,6 @@
 //! Makes `(a, b) IN ((1, 2), (3, 4))` compare field by field. rupg compares whole records, for which NULL equals NULL.
 //!
-//! This is the text-level equivalent of [`crate::parse::lists`], for function bodies.
+//! This is the text-level equivalent of [`crate::parse::in_lists`], for function bodies.
 
 use rupg_sql::nodes::Node;
 

@@ -11,7 +11,7 @@ use rupg_sql::nodes::{InsertStmt, List, Node};
 
 use super::{row_expansion, source::scope::strings};
 use crate::parse::{
-    lists::children,
+    in_lists::children,
     tokens::{Edits, Tokens},
 };
 

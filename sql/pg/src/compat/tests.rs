@@ -12,7 +12,7 @@ use rupg_plpgsql::{Cache, Fetched, Spi};
 use rupg_sql::nodes::{FetchDirection, Node};
 use rupg_types::Value;
 
-use crate::{Facts, Names, Rows, catalog::types, oids::OWNER, runtime::Runtime};
+use crate::{AnalyzerCatalog, Rows, SessionSnapshot, catalog::types, oids::OWNER, runtime::Runtime};
 
 const PAIR: &str = "CREATE TYPE pair AS (a int, b int)";
 const TABLE: &str = "CREATE TABLE t (a int, b int)";
@@ -24,7 +24,7 @@ fn tree(text: &str) -> Node {
 
 /// Calls `test` with a catalog that rupg alone has built from `definitions`.
 fn with<T>(definitions: &[&str], test: impl FnOnce(&Runtime<'_>) -> Result<T>) -> Result<T> {
-    let (mut names, facts) = (Names::new(), Facts::default());
+    let (mut names, facts) = (AnalyzerCatalog::new(), SessionSnapshot::default());
     for text in definitions {
         let mut catalog = Catalog::clone(names.catalog());
         rupg_analyze::define(&tree(text), text, &Runtime::naming(&facts, &names), &mut catalog, OWNER).result?;

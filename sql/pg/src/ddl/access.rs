@@ -16,7 +16,7 @@ use crate::{
         policy::{PolicyStatement, table_name, words},
         role::{RoleName, role_name, role_names},
     },
-    parse::parsed::{Parsed, TableName, not_yet, parse},
+    parse::parsed::{ParsedStatement, TableName, not_yet, parse},
 };
 
 /// A kind of object that has an owner.
@@ -89,7 +89,7 @@ pub enum ObjectName {
     Relation(TableName),
     /// A schema, a database or a language.
     Plain(String),
-    /// A function, a type or an operator; [`crate::Names::find`] looks it up.
+    /// A function, a type or an operator; [`crate::AnalyzerCatalog::find`] looks it up.
     Typed(TypedName),
     /// ALL … IN SCHEMA.
     AllIn(String),
@@ -195,7 +195,7 @@ fn object_name(node: &Node, statement: &str) -> ObjectName {
 impl AccessStatement {
     /// Converts a parsed statement, or returns `None` if it is of another kind. 0A000 for object kinds that FlareDB
     /// lacks.
-    pub fn of(parsed: &Parsed) -> Result<Option<Self>> {
+    pub fn of(parsed: &ParsedStatement) -> Result<Option<Self>> {
         let text = parsed.text();
         let change = match &parsed.node {
             Node::GrantStmt(grant) => {

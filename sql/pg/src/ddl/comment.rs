@@ -2,11 +2,11 @@
 
 use rupg_sql::nodes::{Node, ObjectType};
 
-use crate::{Parsed, TableName, ddl::access::Class};
+use crate::{ParsedStatement, TableName, ddl::access::Class};
 
 /// The object that a COMMENT statement refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Commented {
+pub enum CommentTarget {
     /// A table, a materialized view, an index or a sequence.
     Relation(Class, TableName),
     /// A column of any kind of relation.
@@ -17,9 +17,9 @@ pub enum Commented {
     Schema(String),
 }
 
-impl Parsed {
+impl ParsedStatement {
     /// Returns the object and the text of such a COMMENT, with NULL as an empty text. `None` for any other statement.
-    pub fn comment(&self) -> Option<(Commented, String)> {
+    pub fn comment(&self) -> Option<(CommentTarget, String)> {
         let Node::CommentStmt(comment) = &self.node else { return None };
         let name = |part: &Node| if let Node::String(name) = part { Some(name.to_string()) } else { None };
         let mut parts: Vec<String> = match comment.object.as_ref()? {
@@ -28,13 +28,13 @@ impl Parsed {
         };
         let (last, second, third) = (parts.pop()?, parts.pop(), parts.pop());
         let subject = match comment.objtype {
-            ObjectType::OBJECT_TABLE => Commented::Relation(Class::Table, (second, last)),
-            ObjectType::OBJECT_MATVIEW => Commented::Relation(Class::MaterializedView, (second, last)),
-            ObjectType::OBJECT_INDEX => Commented::Relation(Class::Index, (second, last)),
-            ObjectType::OBJECT_SEQUENCE => Commented::Relation(Class::Sequence, (second, last)),
-            ObjectType::OBJECT_COLUMN => Commented::Column((third, second?), last),
-            ObjectType::OBJECT_TABCONSTRAINT => Commented::Constraint((third, second?), last),
-            ObjectType::OBJECT_SCHEMA => Commented::Schema(last),
+            ObjectType::OBJECT_TABLE => CommentTarget::Relation(Class::Table, (second, last)),
+            ObjectType::OBJECT_MATVIEW => CommentTarget::Relation(Class::MaterializedView, (second, last)),
+            ObjectType::OBJECT_INDEX => CommentTarget::Relation(Class::Index, (second, last)),
+            ObjectType::OBJECT_SEQUENCE => CommentTarget::Relation(Class::Sequence, (second, last)),
+            ObjectType::OBJECT_COLUMN => CommentTarget::Column((third, second?), last),
+            ObjectType::OBJECT_TABCONSTRAINT => CommentTarget::Constraint((third, second?), last),
+            ObjectType::OBJECT_SCHEMA => CommentTarget::Schema(last),
             _ => return None,
         };
         Some((subject, comment.comment.as_deref().unwrap_or_default().to_owned()))

@@ -31,7 +31,7 @@ pub struct CreateTable {
     /// The column and table constraints, in source order. NOT VALID is ignored, because a new table has no rows.
     pub constraints: Vec<Constraint>,
     /// The LIKE clauses.
-    pub likes: Vec<Like>,
+    pub likes: Vec<LikeClause>,
     /// The tables of INHERITS, or the table of PARTITION OF.
     pub parents: Vec<RelationName>,
     /// The source text of a partition's bound: `FOR VALUES …` or `DEFAULT`.
@@ -57,7 +57,7 @@ pub enum CommitAction {
 
 /// One LIKE clause. STATISTICS and COMPRESSION are ignored, because no table has them.
 #[derive(Clone, Debug, Default)]
-pub struct Like {
+pub struct LikeClause {
     /// The relation whose columns are copied.
     pub table: RelationName,
     /// The number of column definitions before the clause.
@@ -148,9 +148,9 @@ pub(super) fn partition_bound(bound: &PartitionBoundSpec, source: &Source<'_>) -
     format!("FOR VALUES {}", source.text(start..last.end + 1))
 }
 
-fn like(clause: &TableLikeClause, position: usize, source: &Source<'_>) -> Result<Like> {
+fn like(clause: &TableLikeClause, position: usize, source: &Source<'_>) -> Result<LikeClause> {
     let includes = |option: TableLikeOption| clause.options & option.0 as u32 != 0;
-    Ok(Like {
+    Ok(LikeClause {
         table: source.relation(clause.relation.as_deref())?,
         position,
         comments: includes(TableLikeOption::CREATE_TABLE_LIKE_COMMENTS),

@@ -4,8 +4,8 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_sql::nodes::{Node, ObjectType, Str};
 
 use crate::parse::{
-    copy::{Said, option},
-    parsed::{Parsed, not_yet},
+    copy::{CopyOptionValue, option},
+    parsed::{ParsedStatement, not_yet},
 };
 
 /// A statement about a database.
@@ -71,7 +71,7 @@ fn word(node: &Option<Node>) -> String {
 impl DatabaseStatement {
     /// Converts a parsed statement, or returns `None` if it is of another kind. 42601 (with a byte position) for an
     /// invalid option, 0A000 for an unsupported one.
-    pub fn of(statement: &Parsed) -> Result<Option<Self>> {
+    pub fn of(statement: &ParsedStatement) -> Result<Option<Self>> {
         Ok(Some(match &statement.node {
             Node::CreatedbStmt(create) => Self::create(text(&create.dbname), &create.options)?,
             Node::DropdbStmt(drop) => {
@@ -105,7 +105,7 @@ impl DatabaseStatement {
         let (mut template, mut encoding, mut collation, mut is_template) = (None, None, None, false);
         for said in options.iter().flatten().filter_map(option) {
             // DEFAULT is equivalent to omitting the option.
-            let value = if let Said::Text(text) = said.said { Some(text) } else { None };
+            let value = if let CopyOptionValue::Text(text) = said.said { Some(text) } else { None };
             match said.name.as_str() {
                 "template" => template = value,
                 "encoding" => encoding = value,

@@ -34,14 +34,14 @@ pub use self::{
     column::{ColumnDefinition, ColumnValue, IdentityClause},
     constraint::{CheckClause, Constraint, Deferral, ForeignKeyClause, KeyClause, ReferentialAction},
     create_index::{CreateIndex, IndexKey},
-    create_table::{CommitAction, CreateTable, Like},
+    create_table::{CommitAction, CreateTable, LikeClause},
     create_table_as::CreateTableAs,
     expression::{Expression, ExpressionForm},
     name::{RelationName, TypeName},
     sequence::{AlterSequence, CreateSequence, SequenceOptions},
     storage::Parameter,
 };
-use crate::parse::parsed::Parsed;
+use crate::parse::parsed::ParsedStatement;
 use source::Source;
 
 /// A DDL, LOCK or SET CONSTRAINTS statement.
@@ -59,7 +59,7 @@ pub enum Utility {
     Lock(Lock),
     /// SET CONSTRAINTS.
     SetConstraints(SetConstraints),
-    /// The command tag of a DROP, or of a statement for [`crate::Names::define`].
+    /// The command tag of a DROP, or of a statement for [`crate::AnalyzerCatalog::define`].
     Define(&'static str),
 }
 
@@ -157,7 +157,7 @@ impl Utility {
     /// Converts a statement of a session in `database`. Returns `None` for any other kind of statement.
     ///
     /// 0A000 for a statement or clause that FlareDB lacks. 42601 and other codes for contradictory clauses.
-    pub fn of(parsed: &Parsed, database: &str) -> Result<Option<Self>> {
+    pub fn of(parsed: &ParsedStatement, database: &str) -> Result<Option<Self>> {
         let source = &Source::new(parsed, database)?;
         let ddl = |ddl| Utility::Ddl(Box::new(ddl));
         Ok(Some(match &parsed.node {

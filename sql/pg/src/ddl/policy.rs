@@ -8,7 +8,7 @@ use rupg_sql::{
 
 use crate::{
     ddl::role::{RoleName, role_names},
-    parse::parsed::{Parsed, TableName},
+    parse::parsed::{ParsedStatement, TableName},
 };
 
 /// A statement about one policy.
@@ -73,7 +73,7 @@ pub(crate) fn words(list: &[Option<Node>]) -> Vec<String> {
 
 impl PolicyStatement {
     /// Converts a parsed statement, or returns `None` if it is not about a policy.
-    pub(crate) fn of(parsed: &Parsed) -> Option<Self> {
+    pub(crate) fn of(parsed: &ParsedStatement) -> Option<Self> {
         let clauses = |roles: &[Option<Node>]| {
             let [using, check] = [token::USING, token::CHECK].map(|word| behind(parsed.text(), word));
             PolicyClauses { roles: role_names(roles), using, check }

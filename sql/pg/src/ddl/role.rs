@@ -10,7 +10,7 @@ use rupg_sql::{
     token,
 };
 
-use crate::parse::{parsed::Parsed, settings::Assignment};
+use crate::parse::{parsed::ParsedStatement, settings::Assignment};
 
 /// The value of a PASSWORD clause.
 #[derive(Clone, PartialEq, Eq)]
@@ -165,7 +165,7 @@ pub enum RoleStatement {
 impl RoleStatement {
     /// Converts a parsed statement, or returns `None` if it is of another kind. 42601 (with a byte position) for
     /// conflicting options.
-    pub fn of(statement: &Parsed) -> Result<Option<Self>> {
+    pub fn of(statement: &ParsedStatement) -> Result<Option<Self>> {
         let said = |name: &Option<rupg_sql::nodes::Str>| name.as_deref().unwrap_or_default().to_owned();
         Ok(Some(match &statement.node {
             Node::CreateRoleStmt(create) => {

@@ -5,7 +5,7 @@ use std::ops::Range;
 use rupg_common::{Error, Result, SqlState};
 use rupg_sql::{Lexer, character, nodes::Str};
 
-use crate::parse::parsed::Parsed;
+use crate::parse::parsed::ParsedStatement;
 
 struct Token {
     kind: u16,
@@ -23,7 +23,7 @@ pub(super) struct Source<'a> {
 }
 
 impl<'a> Source<'a> {
-    pub fn new(parsed: &'a Parsed, database: &'a str) -> Result<Self> {
+    pub fn new(parsed: &'a ParsedStatement, database: &'a str) -> Result<Self> {
         let (text, range) = parsed.source();
         let (mut lexer, mut tokens, mut depth) = (Lexer::new(&text[range.clone()]), Vec::new(), 0usize);
         while let Some(token) = Some(lexer.next_token()?).filter(|token| token.kind != 0) {

@@ -10,7 +10,7 @@ use rupg_sql::Lexer;
 use rupg_types::Value;
 
 use crate::{
-    Address, Facts, Names,
+    Address, AnalyzerCatalog, SessionSnapshot,
     catalog::{relations, session_types, types},
     deparse::{
         display::{Display, tidied},
@@ -26,7 +26,7 @@ use crate::{
 /// A function that shows a definition. The discriminant is the `pg_proc.oid` of the overload that takes only an oid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
-pub enum Shown {
+pub enum DefinitionFunction {
     /// `pg_get_viewdef`
     View = 1641,
     /// `pg_get_ruledef`
@@ -90,7 +90,7 @@ pub struct ShownExpression {
 
 /// The name changes that an ALTER TABLE makes to a table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Altered {
+pub struct AlteredNames {
     /// The table's id.
     pub table: u32,
     /// The table's new schema and name.
@@ -103,12 +103,17 @@ pub struct Altered {
     pub constraints: Vec<(String, String)>,
 }
 
-impl Names {
+impl AnalyzerCatalog {
     /// Returns the output of the function `what` for the object with this oid, or `None` if there is no such object.
     /// Names in the search path `schemas` are unqualified. `pretty` is the function's second argument.
-    pub fn shown(&self, what: Shown, oid: u32, (schemas, pretty): (&[String], bool)) -> Result<Option<String>> {
-        let facts = Facts { schemas: schemas.to_vec(), ..Facts::default() };
-        match self.catalog().rule(oid).filter(|rule| what == Shown::Rule && rule.event != oids::VIEWS) {
+    pub fn shown(
+        &self,
+        what: DefinitionFunction,
+        oid: u32,
+        (schemas, pretty): (&[String], bool),
+    ) -> Result<Option<String>> {
+        let facts = SessionSnapshot { schemas: schemas.to_vec(), ..SessionSnapshot::default() };
+        match self.catalog().rule(oid).filter(|rule| what == DefinitionFunction::Rule && rule.event != oids::VIEWS) {
             Some(rule) => RuleDeparser { names: self, rule, facts: &facts, pretty }.definition().map(Some),
             None => self.shown_with(what, (oid, pretty), &facts),
         }
@@ -116,7 +121,7 @@ impl Names {
 
     /// Calls one of PostgreSQL's catalog information functions, given by its `pg_proc.oid`.
     pub fn inquire(&self, function: u32, arguments: &[Value], schemas: &[String]) -> Result<Value> {
-        let facts = Facts { schemas: schemas.to_vec(), ..Facts::default() };
+        let facts = SessionSnapshot { schemas: schemas.to_vec(), ..SessionSnapshot::default() };
         let runtime = Runtime::naming(&facts, self);
         let unknown = || Error::internal(format!("function {function} has no body"));
         let (kernel, row) = rupg_func::kernel(function).zip(builtin::proc_by_oid(function)).ok_or_else(unknown)?;
@@ -168,7 +173,7 @@ impl Names {
     /// Deparses the index `name`, first creating it with `statement` if this catalog lacks it.
     pub fn shown_index(&self, name: &str, statement: &str, schemas: &[String]) -> Result<ShownIndex> {
         const PG_GET_INDEXDEF: u32 = 2507;
-        let found = |names: &Names| {
+        let found = |names: &AnalyzerCatalog| {
             let mut all = names.catalog().relations();
             let index = all.find(|relation| relation.name == name && relation.index.is_some())?;
             Some((index.oid, index.index.clone()?))
@@ -217,7 +222,7 @@ impl Names {
     /// `pg_get_function_arg_default`: the default of a function's argument with this number, from 1.
     pub fn default_of_argument(&self, function: u32, number: i32, schemas: &[String]) -> Result<Option<String>> {
         const SHOWS: u32 = 3808;
-        let facts = Facts { schemas: schemas.to_vec(), ..Facts::default() };
+        let facts = SessionSnapshot { schemas: schemas.to_vec(), ..SessionSnapshot::default() };
         let runtime = Runtime::naming(&facts, self);
         types::use_types(session_types::of(self.catalog(), true));
         let kernel = rupg_func::kernel(SHOWS).ok_or_else(|| Error::internal("no defaults of arguments"))?;
@@ -231,7 +236,8 @@ impl Names {
 
     /// Returns the CREATE OPERATOR statements for the current operators of an object. Empty if all were dropped.
     pub fn operators_of(&self, id: u32) -> Result<Vec<String>> {
-        let (room, facts) = (oids::of_object(id), Facts { schemas: Vec::new(), ..Facts::default() });
+        let (room, facts) =
+            (oids::of_object(id), SessionSnapshot { schemas: Vec::new(), ..SessionSnapshot::default() });
         // With an empty search path, every name is schema-qualified.
         let shown =
             |kind: u32, oid: u32| Ok::<_, Error>(self.output(kind, &Value::Oid(oid), &facts)?.unwrap_or_default());
@@ -333,8 +339,13 @@ impl Names {
         views.chain(functions).chain(catalog.triggers().map(|trigger| trigger.oid)).find(|oid| room.contains(oid))
     }
 
-    pub(super) fn shown_with(&self, what: Shown, (oid, pretty): (u32, bool), facts: &Facts) -> Result<Option<String>> {
-        if what == Shown::View && (!pretty || self.is_misshown(oid, facts)?) {
+    pub(super) fn shown_with(
+        &self,
+        what: DefinitionFunction,
+        (oid, pretty): (u32, bool),
+        facts: &SessionSnapshot,
+    ) -> Result<Option<String>> {
+        if what == DefinitionFunction::View && (!pretty || self.is_misshown(oid, facts)?) {
             return Ok(self.query_of_view(oid, (self, facts))?.map(|query| format!("{query};")));
         }
         let function = what as u32;
@@ -343,13 +354,13 @@ impl Names {
         let returns = builtin::proc_by_oid(function).ok_or_else(unknown)?.rettype;
         let names = Display::new(self, &facts.schemas).finish()?;
         let runtime = Runtime::naming(facts, &names);
-        if what == Shown::Function {
+        if what == DefinitionFunction::Function {
             types::use_types(session_types::of(names.catalog(), true));
         }
         let call = Call { session: &runtime, args: &[crate::oid::OID], ret: returns, variadic: false, want: None };
         let arguments = [Value::Oid(oid), Value::Bool(pretty)];
         match kernel(&call, if pretty { &arguments } else { &arguments[..1] })? {
-            Value::Text(text) if what == Shown::View => {
+            Value::Text(text) if what == DefinitionFunction::View => {
                 let plain = self.query_of_view(oid, (self, facts))?.unwrap_or_default();
                 Ok(Some(with_tables(&format!("{plain};"), &text)))
             }
@@ -360,7 +371,7 @@ impl Names {
 
     /// The condition of a policy as `pg_get_expr` shows it. `id` is the object id of its view.
     pub fn shown_condition(&self, id: u32, schemas: &[String]) -> Result<String> {
-        let facts = Facts { schemas: schemas.to_vec(), ..Facts::default() };
+        let facts = SessionSnapshot { schemas: schemas.to_vec(), ..SessionSnapshot::default() };
         let runtime = Runtime::naming(&facts, self);
         let gone = || Error::internal(format!("the condition {id} of a policy is missing"));
         let query = view_query(&runtime, oids::oid_of_relation(id))?.ok_or_else(gone)?;
@@ -373,21 +384,21 @@ impl Names {
     /// Returns the query of the system view with this `pg_class.oid`, or `None` for any other relation.
     pub fn query_of_system_view(oid: u32) -> Result<Option<String>> {
         let Some(place) = relations::all().iter().position(|known| known.oid == oid) else { return Ok(None) };
-        let mut names = Names::new();
+        let mut names = AnalyzerCatalog::new();
         names.add_own(place)?;
         let schemas = vec![relations::INSIDE.to_owned(), INFORMATION_SCHEMA_NAME.to_owned()];
-        let facts = Facts { schemas, ..Facts::default() };
+        let facts = SessionSnapshot { schemas, ..SessionSnapshot::default() };
         Ok(names.query_of_view(oids::system(OWN + place as u32), (&names, &facts))?.map(|query| format!("{query};")))
     }
 
     /// True for a view whose query the `rupg` crates would show with wrong types or operators.
-    fn is_misshown(&self, view: u32, facts: &Facts) -> Result<bool> {
+    fn is_misshown(&self, view: u32, facts: &SessionSnapshot) -> Result<bool> {
         view_query(&Runtime::naming(facts, self), view)?
             .map_or(Ok(false), |query| self.needs_preparation(&query, facts))
     }
 
     /// Returns true if rupg would deparse this query incorrectly without preparation.
-    pub(super) fn needs_preparation(&self, query: &rupg_analyze::Query, facts: &Facts) -> Result<bool> {
+    pub(super) fn needs_preparation(&self, query: &rupg_analyze::Query, facts: &SessionSnapshot) -> Result<bool> {
         let mut display = Display::new(self, &facts.schemas);
         let mut prepared = query.clone();
         display.query(&mut prepared);
@@ -397,7 +408,11 @@ impl Names {
     }
 
     /// Deparses the query of a view, using the names of the catalog `now`.
-    pub(crate) fn query_of_view(&self, oid: u32, (now, facts): (&Names, &Facts)) -> Result<Option<String>> {
+    pub(crate) fn query_of_view(
+        &self,
+        oid: u32,
+        (now, facts): (&AnalyzerCatalog, &SessionSnapshot),
+    ) -> Result<Option<String>> {
         let Some(view) = now.catalog().relation(oid).filter(|relation| relation.kind == RelKind::View) else {
             return Ok(None);
         };
@@ -435,7 +450,7 @@ impl Names {
     }
 
     /// Returns a copy of this catalog with the name changes of an ALTER TABLE applied.
-    pub fn altered(&self, altered: &Altered) -> Result<Names> {
+    pub fn altered(&self, altered: &AlteredNames) -> Result<AnalyzerCatalog> {
         let mut names = self.clone();
         let oid = oid_of(altered.table);
         let (schema, name) = &altered.name;

@@ -12,7 +12,7 @@ use rupg_common::Result;
 use rupg_pgcatalog::builtin;
 
 use crate::{
-    Names,
+    AnalyzerCatalog,
     catalog::types,
     extensions::base_type,
     oids,
@@ -22,7 +22,7 @@ use crate::{
 
 /// Collects the stand-in operators for one definition.
 pub(crate) struct Display<'a> {
-    names: &'a Names,
+    names: &'a AnalyzerCatalog,
     /// The search path.
     schemas: &'a [String],
     /// Names of the stand-ins, in the order of their oids.
@@ -35,7 +35,7 @@ fn stand_in(place: usize) -> u32 {
 }
 
 impl<'a> Display<'a> {
-    pub(crate) fn new(names: &'a Names, schemas: &'a [String]) -> Self {
+    pub(crate) fn new(names: &'a AnalyzerCatalog, schemas: &'a [String]) -> Self {
         types::use_names(names);
         Display { names, schemas, operators: Vec::new() }
     }
@@ -69,7 +69,7 @@ impl<'a> Display<'a> {
     }
 
     /// Returns the catalog to deparse with: it has the stand-in operators, and all its stored expressions are prepared.
-    pub(crate) fn finish(mut self) -> Result<Cow<'a, Names>> {
+    pub(crate) fn finish(mut self) -> Result<Cow<'a, AnalyzerCatalog>> {
         if !self.is_needed() {
             return Ok(Cow::Borrowed(self.names));
         }

@@ -10,8 +10,8 @@ use rupg_sql::{
 use rupg_types::{Value, oid};
 
 use crate::{
-    Facts, Names, Shown, TableName, oids,
-    parse::parsed::{Parsed, name_of, not_yet, parse, quoted},
+    AnalyzerCatalog, DefinitionFunction, SessionSnapshot, TableName, oids,
+    parse::parsed::{ParsedStatement, name_of, not_yet, parse, quoted},
     runtime::Runtime,
 };
 
@@ -55,7 +55,7 @@ fn behind(text: &str, kind: u16) -> Result<String> {
 
 impl AlterDomain {
     /// Converts a parsed statement, or returns `None` if it is not ALTER DOMAIN. 0A000 for NOT VALID.
-    pub fn of(statement: &Parsed) -> Result<Option<Self>> {
+    pub fn of(statement: &ParsedStatement) -> Result<Option<Self>> {
         let owned = |name: Option<&str>| name.unwrap_or_default().to_owned();
         let (name, change) = match &statement.node {
             Node::RenameStmt(rename) if rename.renameType == ObjectType::OBJECT_DOMCONSTRAINT => {
@@ -90,10 +90,10 @@ impl AlterDomain {
     }
 }
 
-impl Names {
+impl AnalyzerCatalog {
     /// Adds the base domain's default to a CREATE DOMAIN that has none of its own, because rupg does not inherit it.
     /// Returns `None` if there is nothing to add.
-    pub(crate) fn with_base_default(&self, statement: &Node, facts: &Facts) -> Option<Node> {
+    pub(crate) fn with_base_default(&self, statement: &Node, facts: &SessionSnapshot) -> Option<Node> {
         let Node::CreateDomainStmt(create) = statement else { return None };
         let is_default =
             |clause: &Node| matches!(clause, Node::Constraint(clause) if clause.contype == ConstrType::CONSTR_DEFAULT);
@@ -130,7 +130,7 @@ impl Names {
     pub fn altered_domain(&self, id: u32, change: &DomainChange) -> Result<String> {
         const FORMAT_TYPE: u32 = 1081;
         // With an empty search path, every name is schema-qualified.
-        let (catalog, facts) = (self.catalog(), Facts { schemas: Vec::new(), ..Facts::default() });
+        let (catalog, facts) = (self.catalog(), SessionSnapshot { schemas: Vec::new(), ..SessionSnapshot::default() });
         let mut types = catalog.types().filter(|row| oids::object_of(row.oid) == Some(id));
         let Some((row, domain)) = types.find_map(|row| Some((row, row.domain.as_ref()?))) else {
             let name = self.object(id).map(|object| object.name).unwrap_or_default();
@@ -140,7 +140,7 @@ impl Names {
         for check in catalog.constraints_of_domain(row.oid).filter(|known| known.kind == ConKind::Check) {
             checks.push((
                 check.name.clone(),
-                self.shown(Shown::Constraint, check.oid, (&[], false))?.unwrap_or_default(),
+                self.shown(DefinitionFunction::Constraint, check.oid, (&[], false))?.unwrap_or_default(),
             ));
         }
         let default = domain.default.as_ref().map(|stored| self.shown_expression(stored, 0, &[])).transpose()?;

@@ -3,7 +3,7 @@
 pub mod definitions;
 pub(crate) mod display;
 pub mod domains;
+pub(crate) mod object;
 pub(crate) mod only;
 pub mod plan_text;
-pub(crate) mod restate;
 mod rule;

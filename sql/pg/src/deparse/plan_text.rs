@@ -8,7 +8,7 @@ use crate::{
     functions::{
         c_collation::written_arguments,
         operators::{Operator, row_comparison},
-        own,
+        overrides,
     },
     parse::parsed::quoted,
 };
@@ -23,7 +23,7 @@ pub struct ExprPrinter<'a> {
 
 /// Returns the name of the function with this oid. A replacement function has the name of its original.
 pub fn function_name(oid: u32) -> &'static str {
-    builtin::proc_by_oid(own::original(oid)).or_else(|| builtin::proc_by_oid(oid)).map_or("?", |row| row.name)
+    builtin::proc_by_oid(overrides::original(oid)).or_else(|| builtin::proc_by_oid(oid)).map_or("?", |row| row.name)
 }
 
 impl ExprPrinter<'_> {

@@ -13,7 +13,7 @@ use rupg_sql::token;
 use rupg_types::{Value, oid};
 
 use crate::{
-    Facts, Names, Runtime, Shown,
+    AnalyzerCatalog, DefinitionFunction, Runtime, SessionSnapshot,
     catalog::{aliases, types},
     parse::{
         parsed::{not_yet, quoted},
@@ -23,10 +23,10 @@ use crate::{
 
 /// Deparses one rule.
 pub(super) struct RuleDeparser<'a> {
-    pub names: &'a Names,
+    pub names: &'a AnalyzerCatalog,
     pub rule: &'a Rule,
     /// The settings with the caller's search path.
-    pub facts: &'a Facts,
+    pub facts: &'a SessionSnapshot,
     /// Omit unnecessary parentheses.
     pub pretty: bool,
 }
@@ -129,7 +129,7 @@ impl RuleDeparser<'_> {
                 return Err(unsupported());
             }
         }
-        names.shown_with(Shown::Rule, (oid, self.pretty), self.facts)?.ok_or_else(unsupported)
+        names.shown_with(DefinitionFunction::Rule, (oid, self.pretty), self.facts)?.ok_or_else(unsupported)
     }
 
     /// Deparses a query that may read OLD and NEW. The result begins with a blank.
@@ -193,7 +193,7 @@ impl Action<'_> {
             let Some(column) = self.table.columns.iter().find(|own| quoted(&own.name) == target) else {
                 return Ok(text);
             };
-            let (facts, (base, _)) = (Facts::without_path(), types::below_domains(column.ty, -1));
+            let (facts, (base, _)) = (SessionSnapshot::without_path(), types::below_domains(column.ty, -1));
             let runtime = Runtime::naming(&facts, self.deparser.names);
             text += &format!("::{}", types::shown_with(base, -1, &runtime));
         }

@@ -7,7 +7,7 @@ use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
 
 use super::{RowEnvironment, Scalar, compiler::Compiler, constructor::as_element, node::Node};
-use crate::{compat::fifteen, functions::own};
+use crate::{compat::pg15, functions::overrides};
 
 /// Compiles a cast between binary-compatible types. Only `integer` and the oid types need their [`Value`] converted.
 pub(super) fn relabel(node: Node, from: u32, to: u32) -> Node {
@@ -53,7 +53,7 @@ impl Compiler<'_> {
                 let text = scope.runtime().output(from, value)?;
                 match gives_text {
                     true => Ok(Value::Text(text)),
-                    false => rupg_func::input(to, &text, -1, scope.runtime()).map_err(fifteen::worded),
+                    false => rupg_func::input(to, &text, -1, scope.runtime()).map_err(pg15::worded),
                 }
             })
         }))
@@ -93,7 +93,7 @@ impl Compiler<'_> {
         let mut checks = Vec::new();
         for (_, text) in &stored {
             let mut check = rupg_analyze::node::read(text)?;
-            own::replace_calls(&mut check);
+            overrides::replace_calls(&mut check);
             checks.push(Scalar::new(check));
         }
         Ok(Node::computation(move |scope| {

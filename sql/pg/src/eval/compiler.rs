@@ -14,7 +14,7 @@ use super::{
     function::Function,
     node::{Node, inspect_pair, malformed, values},
 };
-use crate::{Runtime, functions::own, parse::parsed::not_yet, tree::Volatility};
+use crate::{Runtime, functions::overrides, parse::parsed::not_yet, tree::Volatility};
 
 /// The compiler's state for one subexpression.
 #[derive(Clone, Copy)]
@@ -168,8 +168,8 @@ fn variability(expr: &Expr, depth: usize) -> Volatility {
         ExprKind::Relabel(..) | ExprKind::Array { .. } | ExprKind::Coalesce(_) => Volatility::Immutable,
         ExprKind::SqlValue(SqlValue::CurrentDate) => Volatility::Stable,
         ExprKind::SqlValue(SqlValue::CurrentTimestamp(_) | SqlValue::LocalTimestamp(_)) => Volatility::Stable,
-        ExprKind::Func(call) if own::original(call.oid) < FIRST_NORMAL_OID => {
-            match (builtin::proc_by_oid(own::original(call.oid)).map(|row| row.volatile), expr.ty) {
+        ExprKind::Func(call) if overrides::original(call.oid) < FIRST_NORMAL_OID => {
+            match (builtin::proc_by_oid(overrides::original(call.oid)).map(|row| row.volatile), expr.ty) {
                 (Some(b'i'), ..FIRST_NORMAL_OID) => Volatility::Immutable,
                 (Some(b's'), oid::DATE | oid::TIMESTAMP | oid::TIMESTAMPTZ | oid::TSQUERY) => Volatility::Stable,
                 _ => return Volatility::Volatile,
@@ -196,6 +196,6 @@ fn sql_value(which: SqlValue, session: &dyn Session) -> Result<Value> {
         SqlValue::User | SqlValue::CurrentUser | SqlValue::CurrentRole => Value::text(session.user()),
         SqlValue::SessionUser => Value::text(session.session_user()),
         SqlValue::CurrentCatalog => Value::text(session.database()),
-        SqlValue::CurrentSchema => own::current_schema(session),
+        SqlValue::CurrentSchema => overrides::current_schema(session),
     })
 }

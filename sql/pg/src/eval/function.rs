@@ -15,8 +15,8 @@ use rupg_types::{Record, Value};
 use super::{RowEnvironment, Scalar, container, fast_path, fast_path::FastPath};
 use crate::{
     Runtime,
-    compat::{fifteen, lsn_output},
-    functions::own,
+    compat::{lsn_output, pg15},
+    functions::overrides,
     parse::parsed::not_yet,
     runtime::ValueStream,
     tree,
@@ -31,7 +31,7 @@ enum Body {
     /// A kernel whose arguments go through [`container::substitute`].
     Comparison(Kernel),
     SetKernel(SetKernel),
-    /// The session runs the function with this oid: a user-defined one, an extension's, or one of [`own`].
+    /// The session runs the function with this oid: a user-defined one, an extension's, or one of [`overrides`].
     Routine(u32),
     /// A built-in function whose body is an SQL expression.
     Expression(Scalar),
@@ -57,7 +57,7 @@ pub(crate) struct Function {
 /// The function's row of `pg_proc`.
 pub(crate) fn catalog_row(function: u32, runtime: &Runtime<'_>) -> Result<&'static ProcRow> {
     runtime.activate();
-    builtin::proc_by_oid(own::original(function))
+    builtin::proc_by_oid(overrides::original(function))
         .or_else(|| builtin::proc_by_oid(function))
         .ok_or_else(|| Error::internal(format!("cache lookup failed for function {function}")))
 }
@@ -82,7 +82,7 @@ impl NativeCode {
                 rupg_func::kernel(row.oid)
             },
             fast_path,
-            is_replaced: own::is_replaced(row.oid),
+            is_replaced: overrides::is_replaced(row.oid),
         };
         match builtin::proc_row(row.oid).and_then(|at| BUILT_IN.get(at)) {
             Some(slot) => *slot.get_or_init(|| find(fast_path::of(row))),
@@ -118,7 +118,7 @@ impl Function {
         function.is_variadic = call.variadic;
         // Use the kernel for a VARIADIC call, because only a kernel is told about that keyword.
         if call.variadic
-            && !own::is_own(call.oid)
+            && !overrides::is_own(call.oid)
             && let Some(kernel) = NativeCode::of(row).kernel
         {
             function.body = Body::Kernel(kernel);
@@ -211,7 +211,7 @@ impl Function {
             Body::Routine(function) => {
                 runtime.activate();
                 let values = Session::call_function(runtime, *function, &self.types, self.result, arguments);
-                return values.map_err(fifteen::worded);
+                return values.map_err(pg15::worded);
             }
             Body::SetKernel(kernel) => kernel(&self.frame(runtime), arguments),
             Body::Query(query) => rupg_exec::prepare(Query::clone(query), runtime)?.run_unchecked(arguments, runtime),
@@ -237,7 +237,7 @@ impl Function {
                 runtime.activate();
                 functions
                     .stream(runtime, *function, (&self.types, self.result), arguments, is_in_from)
-                    .map_err(fifteen::worded)
+                    .map_err(pg15::worded)
             }
             _ => Ok(None),
         }
@@ -259,7 +259,7 @@ impl Function {
 
     #[cold]
     fn reword(&self, error: Error) -> Error {
-        fifteen::raised(error, &[self.row.oid])
+        pg15::raised(error, &[self.row.oid])
     }
 }
 
@@ -284,8 +284,8 @@ fn sql_body(function: u32, types: &[u32], runtime: &Runtime<'_>) -> Result<Body>
         }
         Some(rupg_analyze::Body::Value(expr)) => Body::Expression(Scalar::new(expr)),
         Some(rupg_analyze::Body::Query(mut query)) => {
-            if function == own::TS_DEBUG {
-                own::put_in(&mut query);
+            if function == overrides::TS_DEBUG {
+                overrides::put_in(&mut query);
             }
             Body::Query(query)
         }

@@ -11,7 +11,7 @@ use rupg_types::{
 
 use super::fast_path;
 use crate::{
-    Facts, Runtime,
+    Runtime, SessionSnapshot,
     catalog::types::use_learned_for,
     extensions::base_type,
     functions::operators::order_class,
@@ -69,7 +69,7 @@ pub fn has_binary_order(type_oid: u32) -> bool {
 /// It is empty for a type that [`has_binary_order`], for invalid bytes, and for a value with a part whose order may
 /// change, such as an enum.
 pub fn key_prefix(type_oid: u32, binary: &[u8]) -> Vec<u8> {
-    thread_local!(static FACTS: Facts = Facts::default());
+    thread_local!(static FACTS: SessionSnapshot = SessionSnapshot::default());
     use_learned_for(type_oid);
     if !KeyEncoding::of(type_oid).is_stable() || has_binary_order(type_oid) {
         return Vec::new();
@@ -368,9 +368,10 @@ mod tests {
             (oid::JSONB, "{\"a\": true}", "050a01016100000301"),
         ];
         for (of, text, expected) in examples {
-            let key = stored_sort_key(of, &crate::io::input(of, -1, text, &crate::Facts::default()).unwrap()).unwrap();
+            let key = stored_sort_key(of, &crate::io::input(of, -1, text, &crate::SessionSnapshot::default()).unwrap())
+                .unwrap();
             assert!(has_stored_sort_key(of));
-            let binary = io::send(of, &io::input(of, -1, text, &Facts::default()).unwrap()).unwrap();
+            let binary = io::send(of, &io::input(of, -1, text, &SessionSnapshot::default()).unwrap()).unwrap();
             assert_eq!(key_prefix(of, &binary), key, "{text}");
             assert_eq!(String::from_iter(key.iter().map(|byte| format!("{byte:02x}"))), expected, "{text}");
         }

@@ -12,7 +12,7 @@ use rupg_types::Value;
 
 use super::{Environment, LazyProgram, Scalar, function::Function};
 use crate::{
-    functions::{own, sizes},
+    functions::{overrides, sizes},
     runtime::ValueStream,
 };
 
@@ -137,7 +137,7 @@ enum Source {
 
 impl Source {
     fn new(function: &Function, mut arguments: Vec<Value>, environment: &dyn Environment) -> Result<Self> {
-        if let (own::UNNEST, [Value::Array(array)]) = (function.row.oid, &mut arguments[..]) {
+        if let (overrides::UNNEST, [Value::Array(array)]) = (function.row.oid, &mut arguments[..]) {
             return Ok(Source::Elements(std::mem::take(&mut array.values).into_iter()));
         }
         if let (true, [Value::Text(text), rest @ ..]) =

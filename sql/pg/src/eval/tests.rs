@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rupg_analyze::Params;
 
 use super::*;
-use crate::{Facts, Names, NoHost, Runtime, parse};
+use crate::{AnalyzerCatalog, NoHost, Runtime, SessionSnapshot, parse};
 
 /// Each type with its sample values, separated by semicolons. NULL is added to them.
 const SAMPLES: &[(&str, &str)] = &[
@@ -61,7 +61,7 @@ const FOR_ALL_TYPES: &str = "$1 = $2;$1 <> $2;$1 <= $2;$1 > $2;$1 IS DISTINCT FR
     least($1, $2);coalesce($1, $2);ARRAY[$1, $2];ROW($1, $2) IS NULL;ROW($1, $2) IS NOT NULL;to_jsonb($1)";
 
 fn with_runtime(test: impl FnOnce(&Runtime<'_>)) {
-    test(&Runtime::new(&Facts::default(), &Arc::new(Names::new()), &NoHost));
+    test(&Runtime::new(&SessionSnapshot::default(), &Arc::new(AnalyzerCatalog::new()), &NoHost));
 }
 
 fn analyze(text: &str, types: Vec<u32>, runtime: &Runtime<'_>) -> Expr {

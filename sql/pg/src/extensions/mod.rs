@@ -34,7 +34,7 @@ use rupg_types::{Array, Record, Value, oid};
 use self::base_type::BaseType;
 use crate::{
     oids::{C, object_of},
-    parse::parsed::{Parsed, not_yet, parse},
+    parse::parsed::{ParsedStatement, not_yet, parse},
 };
 
 /// The implementation of a function. A STRICT function never gets NULL arguments. A set-returning function returns its
@@ -106,7 +106,7 @@ impl Extension {
     };
 
     /// Returns the parsed statements of the extension's installation script.
-    pub fn statements(&self) -> Result<Vec<Parsed>> {
+    pub fn statements(&self) -> Result<Vec<ParsedStatement>> {
         parse(self.script)
     }
 }
@@ -133,7 +133,7 @@ pub(crate) fn available() -> Vec<Value> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Statement {
     /// CREATE EXTENSION.
-    Create(Create),
+    Create(CreateExtension),
     /// DROP EXTENSION.
     Drop {
         /// The names of the extensions.
@@ -161,7 +161,7 @@ pub enum Statement {
 
 /// CREATE EXTENSION.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Create {
+pub struct CreateExtension {
     /// The extension's name.
     pub name: String,
     /// IF NOT EXISTS.
@@ -188,10 +188,10 @@ fn said(options: &[Option<Node>], wanted: &str) -> Option<String> {
 
 impl Statement {
     /// Converts a parsed statement, or returns `None` if it is not about an extension. 0A000 for unsupported forms.
-    pub fn of(parsed: &Parsed) -> Result<Option<Self>> {
+    pub fn of(parsed: &ParsedStatement) -> Result<Option<Self>> {
         let named = |name: &Option<rupg_sql::nodes::Str>| name.as_deref().unwrap_or_default().to_owned();
         Ok(Some(match &parsed.node {
-            Node::CreateExtensionStmt(create) => Statement::Create(Create {
+            Node::CreateExtensionStmt(create) => Statement::Create(CreateExtension {
                 name: named(&create.extname),
                 if_not_exists: create.if_not_exists,
                 schema: said(&create.options, "schema"),
@@ -224,8 +224,8 @@ impl Statement {
 }
 
 /// The definition of an extension's C function or base type. rupg supports neither, so it is given an internal function
-/// or a domain to create, and [`Linked::mend`] then corrects the catalog entry.
-pub(crate) struct Linked {
+/// or a domain to create, and [`LinkedMember::mend`] then corrects the catalog entry.
+pub(crate) struct LinkedMember {
     /// The rewritten statement that rupg executes.
     pub node: Node,
     member: Member,
@@ -236,14 +236,15 @@ enum Member {
     Type(&'static BaseType),
 }
 
-/// The placeholder body of a function until [`Linked::mend`] replaces it: a built-in function that no user would name.
+/// The placeholder body of a function until [`LinkedMember::mend`] replaces it: a built-in function that no user would
+/// name.
 const STAND_IN: &str = "shell_in";
 
 /// Recognises `CREATE FUNCTION … LANGUAGE c AS '$libdir/NAME' [, 'function']` and CREATE TYPE of a known extension.
 /// Returns `None` for any other statement.
-pub(crate) fn linked(node: &Node) -> Option<Linked> {
+pub(crate) fn linked(node: &Node) -> Option<LinkedMember> {
     if let Some((base, node)) = base_type::catalog::declared(node) {
-        return Some(Linked { node, member: Member::Type(base) });
+        return Some(LinkedMember { node, member: Member::Type(base) });
     }
     let Node::CreateFunctionStmt(create) = node else { return None };
     let mut create = create.clone();
@@ -270,14 +271,14 @@ pub(crate) fn linked(node: &Node) -> Option<Linked> {
     }
     let (library, symbol) = found.filter(|_| is_c)?;
     named_library(&library)?;
-    Some(Linked { node: Node::CreateFunctionStmt(create), member: Member::Function { library, symbol } })
+    Some(LinkedMember { node: Node::CreateFunctionStmt(create), member: Member::Function { library, symbol } })
 }
 
 fn named_library(library: &str) -> Option<&'static Extension> {
     named(library.strip_prefix("$libdir/")?)
 }
 
-impl Linked {
+impl LinkedMember {
     /// Turns the function that was just created into a C function, or the domain into a base type.
     pub fn mend(self, catalog: &mut Catalog) -> Result<()> {
         let (library, symbol) = match self.member {
@@ -369,7 +370,7 @@ fn invalid(message: impl Into<String>) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Facts, Names};
+    use crate::{AnalyzerCatalog, SessionSnapshot};
 
     #[test]
     fn scripts_name_the_functions_that_there_are() {
@@ -378,9 +379,9 @@ mod tests {
         for (first, extension) in
             (1000..).step_by(100).zip(ALL.iter().filter(|known| known.name != "pg_stat_statements"))
         {
-            let (mut names, mut found) = (Names::new(), Vec::new());
+            let (mut names, mut found) = (AnalyzerCatalog::new(), Vec::new());
             for (id, parsed) in (first..).zip(extension.statements().unwrap()) {
-                let defined = names.define(&parsed, id, &Facts::default());
+                let defined = names.define(&parsed, id, &SessionSnapshot::default());
                 let defined = defined.unwrap_or_else(|error| panic!("{}: {error}", parsed.text()));
                 assert!(defined.made.is_some(), "{}", parsed.text());
                 if let Some(Member::Function { symbol, .. }) = linked(&parsed.node).map(|linked| linked.member) {
@@ -396,7 +397,7 @@ mod tests {
     #[test]
     fn statements_are_read() {
         let read = |text: &str| Statement::of(&parse(text).unwrap()[0]).unwrap();
-        let create = Create {
+        let create = CreateExtension {
             name: "uuid-ossp".into(),
             if_not_exists: true,
             schema: Some("s".into()),

@@ -63,7 +63,7 @@ pub(super) const EXTENSION: Extension = Extension {
 type Trigram = [u8; 3];
 
 /// One occurrence of a trigram in a text.
-struct Placed {
+struct PositionedTrigram {
     trigram: Trigram,
     /// The trigram is the first of a word.
     first: bool,
@@ -78,13 +78,13 @@ fn threshold(call: &Call<'_>, name: &str) -> Result<f32> {
 }
 
 /// Returns the trigrams of a text in order, including duplicates.
-fn placed(text: &str) -> Vec<Placed> {
+fn placed(text: &str) -> Vec<PositionedTrigram> {
     let lower = text.to_lowercase();
     let mut all = Vec::new();
     for word in lower.split(|letter: char| !letter.is_alphanumeric()).filter(|word| !word.is_empty()) {
         let padded: Vec<char> = "  ".chars().chain(word.chars()).chain([' ']).collect();
         let (begin, count) = (all.len(), padded.len() - 2);
-        let one = |(at, letters): (usize, &[char])| Placed {
+        let one = |(at, letters): (usize, &[char])| PositionedTrigram {
             trigram: trigram(letters),
             first: at == 0,
             last: at + 1 == count,
@@ -149,7 +149,7 @@ fn of_words(arguments: &[Value], strict: bool, swapped: bool) -> f32 {
 /// advances whenever that increases the similarity to the word.
 struct Extent<'a> {
     word: &'a BTreeSet<Trigram>,
-    text: &'a [Placed],
+    text: &'a [PositionedTrigram],
     strict: bool,
     /// The start of the window; `None` until the window has been opened.
     begin: Option<usize>,
@@ -162,8 +162,10 @@ struct Extent<'a> {
 }
 
 impl<'a> Extent<'a> {
-    fn new(word: &'a BTreeSet<Trigram>, text: &'a [Placed], strict: bool) -> Self {
-        let first = |placed: &Placed| text.iter().position(|other| other.trigram == placed.trigram).unwrap_or_default();
+    fn new(word: &'a BTreeSet<Trigram>, text: &'a [PositionedTrigram], strict: bool) -> Self {
+        let first = |placed: &PositionedTrigram| {
+            text.iter().position(|other| other.trigram == placed.trigram).unwrap_or_default()
+        };
         let begin = strict.then_some(0);
         let (inside, same) = (vec![None; text.len()], text.iter().map(first).collect());
         Extent { word, text, strict, begin, inside, same, counts: (0, 0) }

@@ -12,9 +12,9 @@ use rupg_sql::nodes::Node;
 use rupg_types::{Value, oid};
 
 use crate::{
-    Names,
+    AnalyzerCatalog,
     compat::source::scope::strings,
-    functions::own,
+    functions::overrides,
     oids::{SQL, object_of},
     parse::{
         parsed::parse,
@@ -143,7 +143,7 @@ pub(crate) fn of_routine(declared: usize, types: &[u32]) -> (&[u32], bool) {
 /// Returns the arguments of a call as written, without the added collation argument.
 pub(crate) fn written_arguments(call: &Func) -> &[Expr] {
     let is_added = |count: usize| {
-        own::uses_collation(call.oid)
+        overrides::uses_collation(call.oid)
             || object_of(call.oid).and(builtin::proc_by_oid(call.oid)).is_some_and(|row| row.argtypes.len() == count)
     };
     match &call.args[..] {
@@ -154,7 +154,7 @@ pub(crate) fn written_arguments(call: &Func) -> &[Expr] {
 
 /// Returns the number of parameters of a user-defined SQL function whose body is a string. Returns `None` for other
 /// functions: a parsed body had its collations fixed at creation.
-fn string_body_parameters(function: u32, names: &Names) -> Option<usize> {
+fn string_body_parameters(function: u32, names: &AnalyzerCatalog) -> Option<usize> {
     let known = names.catalog().function(function).filter(|_| object_of(function).is_some())?;
     (known.lang == SQL && known.kind == b'f' && !known.src.is_empty()).then_some(known.argtypes.len())
 }
@@ -169,17 +169,18 @@ pub(crate) fn locate(error: Error) -> Error {
 /// "C".
 pub(crate) fn of_call(function: u32, arguments: &[Value]) -> (&[Value], bool) {
     match arguments {
-        [rest @ .., Value::Oid(C)] if own::uses_collation(function) => (rest, true),
+        [rest @ .., Value::Oid(C)] if overrides::uses_collation(function) => (rest, true),
         _ => (arguments, false),
     }
 }
 
 /// Adds the collation argument to the calls in a query. Must run after FlareDB's replacement functions have been
 /// substituted.
-pub(crate) fn put_in(query: &mut Query, names: &Names) {
+pub(crate) fn put_in(query: &mut Query, names: &AnalyzerCatalog) {
     let mut is_affected = |expr: &Expr, _| {
         let is_marked = expr.location.is_some_and(|place| place & MARKS != 0);
-        let may_use = |function| own::uses_collation(function) || string_body_parameters(function, names).is_some();
+        let may_use =
+            |function| overrides::uses_collation(function) || string_body_parameters(function, names).is_some();
         (is_marked || matches!(&expr.kind, ExprKind::Func(call) if may_use(call.oid))).then_some(())
     };
     let mut targets = Vec::new();
@@ -192,8 +193,8 @@ pub(crate) fn put_in(query: &mut Query, names: &Names) {
 }
 
 /// Like `put_in`, for a stand-alone expression, which may read the old and the new row of the table with this oid.
-pub(crate) fn put_into_expression(expr: &mut Expr, table: Option<(u32, &Names)>) {
-    let no_names = Names::new();
+pub(crate) fn put_into_expression(expr: &mut Expr, table: Option<(u32, &AnalyzerCatalog)>) {
+    let no_names = AnalyzerCatalog::new();
     let (table, names) = table.unwrap_or((0, &no_names));
     let width = names.catalog().relation(table).map_or(0, |relation| relation.columns.len());
     let columns = (0..width).map(|at| names.has_c_collation(table, at)).collect();
@@ -201,7 +202,7 @@ pub(crate) fn put_into_expression(expr: &mut Expr, table: Option<(u32, &Names)>)
 }
 
 struct Derivation<'a> {
-    names: &'a Names,
+    names: &'a AnalyzerCatalog,
     /// The names and oids of the tables that the statement writes.
     targets: &'a [(String, u32)],
     /// For each query level, the innermost last: for each relation, which columns have the collation "C".
@@ -255,7 +256,7 @@ impl Derivation<'_> {
                 call.args = arguments.into_owned();
                 count.min(call.args.len())
             }
-            None if own::uses_collation(call.oid) && call.args.last().is_some_and(|last| last.ty != oid::OID) => {
+            None if overrides::uses_collation(call.oid) && call.args.last().is_some_and(|last| last.ty != oid::OID) => {
                 call.args.len()
             }
             _ => return,
@@ -306,7 +307,7 @@ impl Derivation<'_> {
 }
 
 /// Returns the COLLATE marks of a user-defined view's query.
-pub(crate) fn marks_of_view(view: u32, names: &Names) -> Option<Vec<usize>> {
+pub(crate) fn marks_of_view(view: u32, names: &AnalyzerCatalog) -> Option<Vec<usize>> {
     let definition = names.catalog().relation(view).filter(|_| object_of(view).is_some())?.view.as_ref()?;
     let mut query = match parse(&definition.text).ok()?.pop()?.node {
         Node::ViewStmt(create) => create.query?,

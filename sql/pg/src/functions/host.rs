@@ -6,10 +6,10 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_types::Value;
 
 use crate::{
-    Names,
-    catalog::{authority::Authority, facts::ValueSettings},
+    AnalyzerCatalog,
+    catalog::{authority::Authority, session_snapshot::ValueSettings},
     functions::call_scope::CallScope,
-    parse::cursor::Motion,
+    parse::cursor::CursorMotion,
     query::statement::{Column, Rows, Statement},
 };
 
@@ -28,7 +28,7 @@ pub struct SuspendedQuery(pub Box<dyn Any + Send>);
 pub trait StatementHost {
     /// Returns an up-to-date version of `names`, extended with every object that its function bodies and `texts` can
     /// refer to.
-    fn routine_names(&self, names: &Names, texts: &[String]) -> Result<Arc<Names>>;
+    fn routine_names(&self, names: &AnalyzerCatalog, texts: &[String]) -> Result<Arc<AnalyzerCatalog>>;
     /// Locks the tables of a dynamic statement. Returns the names of the other objects that it needs, to be passed to
     /// [`StatementHost::routine_names`].
     fn lock_dynamic(&self, text: &str) -> Result<Vec<String>>;
@@ -71,7 +71,7 @@ pub trait StatementHost {
     /// Returns the columns of a cursor. 34000 if it does not exist.
     fn cursor_columns(&self, name: &str) -> Result<Vec<Column>>;
     /// FETCH, or MOVE without `keep_rows`. Returns the rows and their count. 34000, 55000.
-    fn fetch_cursor(&self, name: &str, motion: Motion, keep_rows: bool) -> Result<(Rows, u64)>;
+    fn fetch_cursor(&self, name: &str, motion: CursorMotion, keep_rows: bool) -> Result<(Rows, u64)>;
     /// Closes a cursor. 34000 if it does not exist.
     fn close_cursor(&self, name: &str) -> Result<()>;
     /// Pins or unpins a cursor. A pinned cursor belongs to a running loop, and outlives its transaction.
@@ -85,17 +85,17 @@ pub trait Host {
     fn statements(&self) -> Option<&dyn StatementHost> {
         None
     }
-    /// [`crate::Facts::transaction_start`], if a procedure may have ended the statement's first transaction.
+    /// [`crate::SessionSnapshot::transaction_start`], if a procedure may have ended the statement's first transaction.
     fn transaction_start(&self) -> Option<i64> {
         None
     }
     /// Returns the session's current user and search path, or `None` if there is no session.
     fn authority(&self) -> Option<Arc<dyn Authority>>;
-    /// Returns the session's current settings. `None` means that those in [`crate::Facts`] apply.
+    /// Returns the session's current settings. `None` means that those in [`crate::SessionSnapshot`] apply.
     fn value_settings(&self) -> Option<ValueSettings> {
         None
     }
-    /// Returns `current_user`. `None` means that the user in [`crate::Facts`] applies.
+    /// Returns `current_user`. `None` means that the user in [`crate::SessionSnapshot`] applies.
     fn user_name(&self) -> Option<String> {
         self.authority().map(|authority| authority.user_name())
     }

@@ -14,7 +14,7 @@ use crate::compat::column_definitions::{self, Field};
 
 /// The signature of one of these functions.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Form {
+pub(crate) struct Signature {
     /// `pg_proc.oid`.
     pub oid: u32,
     name: &'static str,
@@ -24,11 +24,11 @@ pub(crate) struct Form {
     set: bool,
 }
 
-const fn form(oid: u32, name: &'static str, has_base: bool, set: bool) -> Form {
-    Form { oid, name, has_base, set }
+const fn form(oid: u32, name: &'static str, has_base: bool, set: bool) -> Signature {
+    Signature { oid, name, has_base, set }
 }
 
-pub(crate) const FORMS: [Form; 8] = [
+pub(crate) const FORMS: [Signature; 8] = [
     form(3960, "json_populate_record", true, false),
     form(3961, "json_populate_recordset", true, true),
     form(3204, "json_to_record", false, false),
@@ -40,7 +40,7 @@ pub(crate) const FORMS: [Form; 8] = [
 ];
 
 /// Runs the function and returns its rows.
-pub(crate) fn rows(form: Form, call: &Call<'_>, arguments: &[Value], env: &dyn Env) -> Result<Vec<Value>> {
+pub(crate) fn rows(form: Signature, call: &Call<'_>, arguments: &[Value], env: &dyn Env) -> Result<Vec<Value>> {
     let at = usize::from(form.has_base);
     let base = arguments.first().filter(|_| form.has_base);
     let base = if let Some(Value::Record(base)) = base { Some(&**base) } else { None };
@@ -62,7 +62,7 @@ pub(crate) fn rows(form: Form, call: &Call<'_>, arguments: &[Value], env: &dyn E
         return Ok(if form.set { Vec::new() } else { vec![kept] });
     };
     let tree = JsonTree::parse(json).map_err(type_error)?;
-    let filling = Filling { tree: &tree, session: call.session, env };
+    let filling = RecordPopulator { tree: &tree, session: call.session, env };
     if !form.set {
         let row = filling.composite(0, (call.ret, &fields), base)?;
         return Ok(match row {
@@ -92,7 +92,7 @@ fn of_record(record: &Record) -> Vec<Field> {
     record.types.iter().enumerate().map(field).collect()
 }
 
-fn no_columns(form: Form) -> Error {
+fn no_columns(form: Signature) -> Error {
     let message = format!("could not determine row type for result of {}", form.name);
     let call = "call the function in the FROM clause using a column definition list.";
     let hint = if form.has_base {
@@ -104,7 +104,7 @@ fn no_columns(form: Form) -> Error {
 }
 
 /// Converts the nodes of one JSON document to SQL values.
-struct Filling<'a> {
+struct RecordPopulator<'a> {
     tree: &'a JsonTree<'a>,
     session: &'a dyn Session,
     env: &'a dyn Env,
@@ -124,7 +124,7 @@ struct Elements<'a> {
     values: Vec<Option<Value>>,
 }
 
-impl Filling<'_> {
+impl RecordPopulator<'_> {
     /// Converts the JSON object at node `at` to a row of a named composite type, or of `record`.
     fn composite(&self, at: usize, (row, fields): (u32, &[Field]), base: Option<&Record>) -> Result<Value> {
         let JsonItem::Object(members) = self.tree.item(at) else {

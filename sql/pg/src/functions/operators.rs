@@ -7,7 +7,7 @@ use rupg_analyze::{CastForm, Expr, ExprKind, Func, FuncForm, RowCompareKind};
 use rupg_pgcatalog::builtin::{self, OperatorRow};
 use rupg_types::{Interval, RegKind, Value, oid};
 
-use crate::{extensions::base_type, functions::own};
+use crate::{extensions::base_type, functions::overrides};
 
 /// `pg_am.oid` of B-trees.
 const BTREE: u32 = 403;
@@ -104,7 +104,7 @@ static BY_FUNCTION: LazyLock<BTreeMap<u32, Operator>> = LazyLock::new(|| {
 impl Operator {
     /// The operator that calls this function.
     pub fn of_function(function: u32) -> Option<Operator> {
-        BY_FUNCTION.get(&own::original(function)).copied()
+        BY_FUNCTION.get(&overrides::original(function)).copied()
     }
 
     /// The operator that an expression calls, and its operands.

@@ -1,16 +1,16 @@
 //! Size estimates for functions whose result may be far larger than their arguments.
 //!
-//! A function cannot be interrupted while it runs, so [`crate::functions::own`] reserves the estimated memory before it
-//! calls one of these functions.
+//! A function cannot be interrupted while it runs, so [`crate::functions::overrides`] reserves the estimated memory
+//! before it calls one of these functions.
 
 use rupg_analyze::{Expr, ExprKind, Query};
 use rupg_common::Result;
 use rupg_types::Value;
 
 /// A callback that runs the function with other arguments, to measure its result.
-pub(crate) type Trial<'a> = &'a dyn Fn(&[Value]) -> Result<Value>;
+pub(crate) type TrialCall<'a> = &'a dyn Fn(&[Value]) -> Result<Value>;
 /// Estimates the size of the result in bytes. Returns `None` if the function would fail or return NULL.
-pub(crate) type Estimate = fn(&[Value], Trial<'_>) -> Option<f64>;
+pub(crate) type Estimate = fn(&[Value], TrialCall<'_>) -> Option<f64>;
 
 /// PostgreSQL's `MaxAllocSize`. From this size on, some functions raise their own error.
 const MAX_VALUE_BYTES: f64 = (1 << 30) as f64;
@@ -84,32 +84,32 @@ fn number(value: &Value) -> Option<f64> {
     }
 }
 
-fn series(arguments: &[Value], _: Trial<'_>) -> Option<f64> {
+fn series(arguments: &[Value], _: TrialCall<'_>) -> Option<f64> {
     let step = arguments.get(2).map_or(Some(1.0), number)?;
     let rows = (number(arguments.get(1)?)? - number(arguments.first()?)?) / step;
     rows.is_finite().then_some(rows * ROW_BYTES)
 }
 
-fn repeat(arguments: &[Value], _: Trial<'_>) -> Option<f64> {
+fn repeat(arguments: &[Value], _: TrialCall<'_>) -> Option<f64> {
     Some(length(arguments.first()?) * number(arguments.get(1)?)?).filter(|bytes| *bytes < MAX_VALUE_BYTES)
 }
 
-fn pad(arguments: &[Value], _: Trial<'_>) -> Option<f64> {
+fn pad(arguments: &[Value], _: TrialCall<'_>) -> Option<f64> {
     number(arguments.get(1)?).filter(|bytes| *bytes < MAX_VALUE_BYTES)
 }
 
-fn array_fill(arguments: &[Value], _: Trial<'_>) -> Option<f64> {
+fn array_fill(arguments: &[Value], _: TrialCall<'_>) -> Option<f64> {
     let [element, Value::Array(dimensions), ..] = arguments else { return None };
     let elements: f64 = dimensions.values.iter().flatten().filter_map(number).product();
     (elements < MAX_ELEMENTS).then(|| elements * (size_of::<Value>() as f64 + length(element)))
 }
 
-fn array_to_string(arguments: &[Value], _: Trial<'_>) -> Option<f64> {
+fn array_to_string(arguments: &[Value], _: TrialCall<'_>) -> Option<f64> {
     let [Value::Array(array), between @ ..] = arguments else { return None };
     Some(array.values.len() as f64 * between.iter().map(length).sum::<f64>())
 }
 
-fn split(arguments: &[Value], _: Trial<'_>) -> Option<f64> {
+fn split(arguments: &[Value], _: TrialCall<'_>) -> Option<f64> {
     let text = arguments.first()?.as_str()?;
     let parts = match arguments.get(1)?.as_str() {
         None => text.len(),
@@ -119,7 +119,7 @@ fn split(arguments: &[Value], _: Trial<'_>) -> Option<f64> {
     Some(parts as f64 * ROW_BYTES)
 }
 
-fn replace(arguments: &[Value], trial: Trial<'_>) -> Option<f64> {
+fn replace(arguments: &[Value], trial: TrialCall<'_>) -> Option<f64> {
     let (text, replacement) = (length(arguments.first()?), arguments.get(2)?.as_str()?);
     let bound = text * replacement.len() as f64;
     if bound < SMALL_BYTES {
@@ -137,7 +137,7 @@ fn replace(arguments: &[Value], trial: Trial<'_>) -> Option<f64> {
 
 /// Estimates the size of `format()`. A specifier pads to a width, given literally or by an argument, and a positional
 /// specifier may repeat an argument.
-fn format(arguments: &[Value], _: Trial<'_>) -> Option<f64> {
+fn format(arguments: &[Value], _: TrialCall<'_>) -> Option<f64> {
     let (template, values) = arguments.split_first()?;
     let width = |digits: &str| digits.trim().parse::<i32>().ok().and_then(i32::checked_abs).map(f64::from);
     let given_width =

@@ -27,23 +27,23 @@ pub struct Copy {
     /// The source or target is a file or program on the server, not the client.
     pub on_server: bool,
     /// The options in the order written. Options in the old syntax are converted to their new names.
-    pub options: Vec<SaidOption>,
+    pub options: Vec<RawCopyOption>,
 }
 
 /// One option of a statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SaidOption {
+pub struct RawCopyOption {
     /// The option's name, in lower case.
     pub name: String,
     /// The option's argument.
-    pub said: Said,
+    pub said: CopyOptionValue,
     /// The option's byte offset in the statement.
     pub at: Option<usize>,
 }
 
 /// An option's argument.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Said {
+pub enum CopyOptionValue {
     /// No argument.
     Nothing,
     /// A word, string or number.
@@ -121,19 +121,19 @@ fn names(list: &[Option<Node>]) -> Vec<String> {
     list.iter().flatten().filter_map(string).map(str::to_owned).collect()
 }
 
-pub(crate) fn option(node: &Node) -> Option<SaidOption> {
+pub(crate) fn option(node: &Node) -> Option<RawCopyOption> {
     let Node::DefElem(option) = node else { return None };
     let DefElem { defname, arg, location, .. } = &**option;
     let said = match arg {
-        None => Said::Nothing,
-        Some(Node::A_Star(_)) => Said::All,
-        Some(Node::List(list)) => Said::Names(names(list)),
-        Some(Node::Integer(number)) => Said::Text(number.to_string()),
-        Some(Node::Boolean(on)) => Said::Text(on.to_string()),
-        Some(Node::Float(text) | Node::String(text)) => Said::Text(text.to_string()),
+        None => CopyOptionValue::Nothing,
+        Some(Node::A_Star(_)) => CopyOptionValue::All,
+        Some(Node::List(list)) => CopyOptionValue::Names(names(list)),
+        Some(Node::Integer(number)) => CopyOptionValue::Text(number.to_string()),
+        Some(Node::Boolean(on)) => CopyOptionValue::Text(on.to_string()),
+        Some(Node::Float(text) | Node::String(text)) => CopyOptionValue::Text(text.to_string()),
         Some(_) => return None,
     };
-    Some(SaidOption { name: defname.as_deref()?.to_owned(), said, at: usize::try_from(*location).ok() })
+    Some(RawCopyOption { name: defname.as_deref()?.to_owned(), said, at: usize::try_from(*location).ok() })
 }
 
 #[cfg(test)]
@@ -145,8 +145,8 @@ mod tests {
         let copy = Copy::parse("copy (select ')' from t where (a)) to stdout (format csv, force_quote *)").unwrap();
         assert_eq!((&copy.query[..], copy.table, copy.from), ("select ')' from t where (a)", None, false));
         let [format, force] = &copy.options[..] else { panic!("{:?}", copy.options) };
-        assert_eq!((&format.name[..], &format.said), ("format", &Said::Text("csv".into())));
-        assert_eq!((&force.name[..], &force.said, force.at), ("force_quote", &Said::All, Some(58)));
+        assert_eq!((&format.name[..], &format.said), ("format", &CopyOptionValue::Text("csv".into())));
+        assert_eq!((&force.name[..], &force.said, force.at), ("force_quote", &CopyOptionValue::All, Some(58)));
         let copy = Copy::parse("COPY s.t (a, \"B\") FROM STDIN WITH CSV HEADER WHERE a > 1 ;").unwrap();
         assert_eq!(copy.table, Some((Some("s".into()), "t".into())));
         assert_eq!((copy.columns, copy.condition), (vec!["a".into(), "B".into()], Some(" a > 1 ".into())));

@@ -13,7 +13,7 @@ use crate::parse::parsed::parse;
 
 /// DECLARE … CURSOR.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Declare {
+pub struct DeclareCursor {
     /// The cursor's name.
     pub name: String,
     /// BINARY: the rows are sent in binary format.
@@ -34,14 +34,14 @@ pub struct Fetch {
     /// The cursor's name.
     pub name: String,
     /// How the cursor moves.
-    pub motion: Motion,
+    pub motion: CursorMotion,
     /// The statement is MOVE, which returns no rows.
     pub moves: bool,
 }
 
 /// How a cursor moves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Motion {
+pub enum CursorMotion {
     /// Moves by this many rows, backwards if negative. `i64::MAX` and `-i64::MAX` mean ALL.
     By(i64),
     /// ABSOLUTE: moves to the row with this number, counted from 1, or from the end if negative.
@@ -58,7 +58,7 @@ fn one(text: &str) -> Result<Node> {
     }
 }
 
-impl Declare {
+impl DeclareCursor {
     /// Parses a text that holds exactly one DECLARE. A syntax error is 42601, with the position in bytes.
     pub fn parse(text: &str) -> Result<Self> {
         let Node::DeclareCursorStmt(declare) = one(text)? else { return Err(Error::internal("no DECLARE")) };
@@ -73,7 +73,7 @@ impl Declare {
             }
         };
         let query = text.get(begin..).unwrap_or_default();
-        Ok(Declare {
+        Ok(DeclareCursor {
             name: declare.portalname.as_deref().unwrap_or_default().to_owned(),
             binary: is(CURSOR_OPT_BINARY),
             scroll,
@@ -84,13 +84,13 @@ impl Declare {
     }
 }
 
-impl Motion {
+impl CursorMotion {
     pub(crate) fn of(direction: FetchDirection, count: i64) -> Self {
         match direction {
-            FetchDirection::FETCH_FORWARD => Motion::By(count),
-            FetchDirection::FETCH_BACKWARD => Motion::By(count.saturating_neg()),
-            FetchDirection::FETCH_ABSOLUTE => Motion::To(count),
-            _ => Motion::ToRelative(count),
+            FetchDirection::FETCH_FORWARD => CursorMotion::By(count),
+            FetchDirection::FETCH_BACKWARD => CursorMotion::By(count.saturating_neg()),
+            FetchDirection::FETCH_ABSOLUTE => CursorMotion::To(count),
+            _ => CursorMotion::ToRelative(count),
         }
     }
 }
@@ -100,7 +100,7 @@ impl Fetch {
     pub fn parse(text: &str) -> Result<Self> {
         let Node::FetchStmt(fetch) = one(text)? else { return Err(Error::internal("no FETCH")) };
         let FetchStmt { direction, howMany: count, portalname, ismove, .. } = &*fetch;
-        let motion = Motion::of(*direction, *count);
+        let motion = CursorMotion::of(*direction, *count);
         Ok(Fetch { name: portalname.as_deref().unwrap_or_default().to_owned(), motion, moves: *ismove })
     }
 }
@@ -111,17 +111,18 @@ mod tests {
 
     #[test]
     fn what_stands_where() {
-        let declare = Declare::parse("declare \"C\" no scroll cursor with hold for select 1 for update ;").unwrap();
+        let declare =
+            DeclareCursor::parse("declare \"C\" no scroll cursor with hold for select 1 for update ;").unwrap();
         assert_eq!((&declare.name[..], declare.scroll, declare.hold), ("C", Some(false), true));
         assert_eq!((&declare.query[..], declare.query_at, declare.binary), (" select 1 for update ", 42, false));
         let fetch = |text: &str| Fetch::parse(text).unwrap();
-        let by = |count| Motion::By(count);
+        let by = |count| CursorMotion::By(count);
         assert_eq!(fetch("fetch c"), Fetch { name: "c".into(), motion: by(1), moves: false });
         assert_eq!(fetch("move all from c"), Fetch { name: "c".into(), motion: by(i64::MAX), moves: true });
         assert_eq!(fetch("fetch prior in c").motion, by(-1));
         assert_eq!(fetch("fetch backward all in c").motion, by(-i64::MAX));
-        assert_eq!(fetch("fetch last c").motion, Motion::To(-1));
-        assert_eq!(fetch("fetch relative -2 c").motion, Motion::ToRelative(-2));
+        assert_eq!(fetch("fetch last c").motion, CursorMotion::To(-1));
+        assert_eq!(fetch("fetch relative -2 c").motion, CursorMotion::ToRelative(-2));
         assert_eq!(Fetch::parse("fetch").unwrap_err().state().as_str(), "42601");
     }
 }

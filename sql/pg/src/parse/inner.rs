@@ -4,7 +4,7 @@ use rupg_common::{Error, Result};
 use rupg_sql::{Lexer, character, nodes::Node, token};
 
 use crate::parse::{
-    copy::{SaidOption, option},
+    copy::{RawCopyOption, option},
     parsed::parse,
 };
 
@@ -21,7 +21,7 @@ pub struct Inner {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Explain {
     /// The options in the order written, including ANALYZE and VERBOSE given without parentheses.
-    pub options: Vec<SaidOption>,
+    pub options: Vec<RawCopyOption>,
     /// The statement to explain.
     pub statement: Inner,
 }
@@ -79,7 +79,7 @@ impl Explain {
     /// Parses a text that holds exactly one EXPLAIN. A syntax error is 42601, with the position in bytes.
     pub fn parse(text: &str) -> Result<Self> {
         let Node::ExplainStmt(explain) = one(text)? else { return Err(Error::internal("no EXPLAIN")) };
-        let options: Vec<SaidOption> = explain.options.iter().flatten().filter_map(option).collect();
+        let options: Vec<RawCopyOption> = explain.options.iter().flatten().filter_map(option).collect();
         let mut lexer = Lexer::new(text);
         let mut end = lexer.next_token()?.end;
         for _ in &options {

@@ -16,7 +16,7 @@ use rupg_sql::nodes::{
 };
 use rupg_types::{JsonItem, JsonTree, Value, json_index, oid};
 
-use crate::parse::lists::children;
+use crate::parse::in_lists::children;
 
 /// The name and number of the FlareDB function that subscript assignments call. PostgreSQL has no function with that
 /// oid.
@@ -173,19 +173,19 @@ pub(crate) fn set_element(arguments: &[Value]) -> Result<Value> {
     let path = path.values.iter().map(key).collect::<Result<Vec<&str>>>()?;
     let tree = JsonTree::parse(old).map_err(rupg_func::type_error)?;
     let new = new.as_str().unwrap_or("null");
-    let text = Setting { tree: &tree, path: &path, new }.element(Some(0), 0)?;
+    let text = PathAssignment { tree: &tree, path: &path, new }.element(Some(0), 0)?;
     rupg_types::jsonb_in(&text).map(Value::Text).map_err(rupg_func::type_error)
 }
 
 /// An assignment to a jsonb element, which also creates the missing containers on its path (PostgreSQL's `setPath` with
 /// `JB_PATH_FILL_GAPS`).
-struct Setting<'a> {
+struct PathAssignment<'a> {
     tree: &'a JsonTree<'a>,
     path: &'a [&'a str],
     new: &'a str,
 }
 
-impl Setting<'_> {
+impl PathAssignment<'_> {
     /// Returns the JSON text of node `at` after the assignment. `at` is `None` for a missing node, and `level` is the
     /// number of subscripts consumed so far.
     fn element(&self, at: Option<usize>, level: usize) -> Result<String> {

@@ -10,7 +10,7 @@ pub type RelationName = (Option<String>, String);
 
 /// A table named by a maintenance statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Kept {
+pub struct MaintenanceTarget {
     /// The table's name.
     pub table: RelationName,
     /// The listed columns; empty if there is no column list.
@@ -88,7 +88,7 @@ pub struct Maintenance {
     /// The name to use in the error if the statement cannot run inside a transaction block; `None` if it can.
     pub alone: Option<&'static str>,
     /// The named tables; empty for the whole database.
-    pub kept: Vec<Kept>,
+    pub kept: Vec<MaintenanceTarget>,
     /// ANALYZE, or VACUUM with that option.
     pub analyzes: bool,
     /// The option FULL.
@@ -98,7 +98,7 @@ pub struct Maintenance {
 }
 
 /// The tables of VACUUM and ANALYZE.
-fn tables(relations: &[Option<Node>]) -> Vec<Kept> {
+fn tables(relations: &[Option<Node>]) -> Vec<MaintenanceTarget> {
     let column = |node: &Option<Node>| match node {
         Some(Node::String(column)) => Some(column.to_string()),
         _ => None,
@@ -106,7 +106,7 @@ fn tables(relations: &[Option<Node>]) -> Vec<Kept> {
     let table = |node: &Option<Node>| match node {
         Some(Node::VacuumRelation(said)) => {
             let relation = said.relation.as_deref()?;
-            Some(Kept { table: name(relation), columns: said.va_cols.iter().filter_map(column).collect() })
+            Some(MaintenanceTarget { table: name(relation), columns: said.va_cols.iter().filter_map(column).collect() })
         }
         _ => None,
     };
@@ -136,8 +136,10 @@ impl Maintenance {
             Node::CheckPointStmt(_) => said("CHECKPOINT", None, Vec::new()),
             Node::RepackStmt(cluster) => {
                 let relation = cluster.relation.as_deref().and_then(|said| said.relation.as_deref());
-                let kept: Vec<Kept> =
-                    relation.map(|relation| Kept { table: name(relation), columns: Vec::new() }).into_iter().collect();
+                let kept: Vec<MaintenanceTarget> = relation
+                    .map(|relation| MaintenanceTarget { table: name(relation), columns: Vec::new() })
+                    .into_iter()
+                    .collect();
                 said("CLUSTER", kept.is_empty().then_some("CLUSTER"), kept)
             }
             _ => Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "such a statement is not supported yet")),
@@ -154,7 +156,7 @@ mod tests {
         let kept = |text: &str| Maintenance::parse(text).unwrap().kept;
         let table = |schema: Option<&str>, name: &str, columns: &[&str]| {
             let columns = columns.iter().map(|column| (*column).to_owned()).collect();
-            Kept { table: (schema.map(str::to_owned), name.to_owned()), columns }
+            MaintenanceTarget { table: (schema.map(str::to_owned), name.to_owned()), columns }
         };
         assert_eq!(kept("vacuum (analyze) s.T, u (a)"), [table(Some("s"), "t", &[]), table(None, "u", &["a"])]);
         let reindex = Reindex { scope: ReindexScope::Index((None, "i".into())), concurrently: true };

@@ -2,13 +2,13 @@
 
 pub mod copy;
 pub mod cursor;
+pub(crate) mod in_lists;
 pub mod inner;
 pub(crate) mod json_subscripts;
-pub(crate) mod later_keywords;
-pub(crate) mod later_syntax;
 pub mod lexemes;
-pub(crate) mod lists;
 pub mod maintenance;
+pub(crate) mod newer_keywords;
+pub(crate) mod newer_syntax;
 pub(crate) mod number_syntax;
 pub mod parsed;
 pub(crate) mod regex_locale;

@@ -5,7 +5,7 @@ use std::{ops::Range, sync::Arc};
 use rupg_common::{Error, Result, SqlState};
 use rupg_sql::{Lexer, nodes::Node, token};
 
-use crate::parse::{later_keywords, later_syntax, lists, number_syntax, tokens::Edits, walk::each_node};
+use crate::parse::{in_lists, newer_keywords, newer_syntax, number_syntax, tokens::Edits, walk::each_node};
 
 pub use rupg_analyze::WriteKind;
 
@@ -14,7 +14,7 @@ pub type TableName = (Option<String>, String);
 
 /// One statement of a text.
 #[derive(Clone, Debug)]
-pub struct Parsed {
+pub struct ParsedStatement {
     pub(crate) node: Node,
     pub(crate) text: Arc<str>,
     pub(crate) range: Range<usize>,
@@ -24,7 +24,7 @@ pub struct Parsed {
     pub(crate) has_collate: bool,
     /// The error for syntax that PostgreSQL 15 lacks. Stored definitions may have such syntax.
     pub(crate) later_syntax: Option<Error>,
-    /// The quotes that [`later_keywords`] has added to the client's text.
+    /// The quotes that [`newer_keywords`] has added to the client's text.
     pub(crate) quotes: Option<Arc<Edits>>,
 }
 
@@ -42,15 +42,15 @@ pub enum Kind {
 }
 
 /// Parses a text into its statements. A syntax error is 42601, with the position in bytes.
-pub fn parse(text: &str) -> Result<Vec<Parsed>> {
-    let quotes = later_keywords::quotes(text);
+pub fn parse(text: &str) -> Result<Vec<ParsedStatement>> {
+    let quotes = newer_keywords::quotes(text);
     let Some(quoted) = quotes.apply(text) else { return parse_verbatim(text) };
     let quotes = Arc::new(quotes);
     let statements = parse_verbatim(&quoted).map_err(|error| quotes.locate(error))?;
-    Ok(statements.into_iter().map(|parsed| Parsed { quotes: Some(Arc::clone(&quotes)), ..parsed }).collect())
+    Ok(statements.into_iter().map(|parsed| ParsedStatement { quotes: Some(Arc::clone(&quotes)), ..parsed }).collect())
 }
 
-fn parse_verbatim(text: &str) -> Result<Vec<Parsed>> {
+fn parse_verbatim(text: &str) -> Result<Vec<ParsedStatement>> {
     let (list, _notices) = rupg_sql::parse(text).map_err(|error| {
         let at = error.location;
         Error::from(error).with_position(at)
@@ -66,20 +66,28 @@ fn parse_verbatim(text: &str) -> Result<Vec<Parsed>> {
             Ok(length) => (start + length).min(text.len()),
         };
         if let Some(mut node) = raw.stmt {
-            lists::spell_out(&mut node);
+            in_lists::spell_out(&mut node);
             let (mut has_collate, mut later_syntax) = (false, None);
             each_node(&mut node, &mut |part| {
                 has_collate |= matches!(part, Node::CollateClause(_));
-                later_syntax = later_syntax.take().or_else(|| later_syntax::refusal(part));
+                later_syntax = later_syntax.take().or_else(|| newer_syntax::refusal(part));
             });
             let (text, range) = (Arc::clone(&text), start..end);
-            statements.push(Parsed { node, text, range, is_corrected: false, has_collate, later_syntax, quotes: None });
+            statements.push(ParsedStatement {
+                node,
+                text,
+                range,
+                is_corrected: false,
+                has_collate,
+                later_syntax,
+                quotes: None,
+            });
         }
     }
     Ok(statements)
 }
 
-impl Parsed {
+impl ParsedStatement {
     /// The statement's own text.
     pub fn text(&self) -> &str {
         self.text[self.range.clone()].trim()

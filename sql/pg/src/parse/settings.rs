@@ -4,7 +4,7 @@
 use rupg_common::Result;
 use rupg_sql::nodes::{Node, TransactionStmtKind, VariableSetKind, VariableSetStmt};
 
-use crate::parse::parsed::{Parsed, not_yet, parse, quoted};
+use crate::parse::parsed::{ParsedStatement, not_yet, parse, quoted};
 
 /// A new value for a setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -98,7 +98,7 @@ pub struct TransactionModes {
 impl TransactionModes {
     /// Extracts the modes of BEGIN, SET TRANSACTION or SET SESSION CHARACTERISTICS. Returns `None` for any other
     /// statement.
-    pub fn of(parsed: &Parsed) -> Option<Self> {
+    pub fn of(parsed: &ParsedStatement) -> Option<Self> {
         let begins = [TransactionStmtKind::TRANS_STMT_BEGIN, TransactionStmtKind::TRANS_STMT_START];
         let (scope, list) = match &parsed.node {
             Node::TransactionStmt(begin) if begins.contains(&begin.kind) => (ModeScope::Begin, &begin.options),

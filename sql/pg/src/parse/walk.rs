@@ -3,7 +3,7 @@
 use rupg_analyze::{Expr, ExprKind, Query, Relation, Write};
 use rupg_sql::nodes::Node;
 
-use crate::parse::lists::children;
+use crate::parse::in_lists::children;
 
 /// Calls `see` for every node of a parsed statement.
 pub(crate) fn each_node(node: &mut Node, see: &mut impl FnMut(&mut Node)) {

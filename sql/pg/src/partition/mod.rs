@@ -1,5 +1,5 @@
 //! Partitions and inheritance: members, routing and pruning.
 
-pub mod families;
+pub mod hierarchy;
 pub mod partition_bounds;
 pub(crate) mod router;

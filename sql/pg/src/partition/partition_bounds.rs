@@ -8,7 +8,7 @@ use rupg_common::{Error, Result};
 use rupg_types::{Value, oid};
 
 use crate::{
-    Names,
+    AnalyzerCatalog,
     compat::partition_keys,
     eval::default_order,
     functions::operators::{Strategy, order_class},
@@ -95,7 +95,7 @@ impl Bound {
 
 impl PartitionBounds {
     /// Returns the bounds of the table with this oid, or `None` if it is not partitioned.
-    pub fn of(names: &Names, table: u32) -> Result<Option<Self>> {
+    pub fn of(names: &AnalyzerCatalog, table: u32) -> Result<Option<Self>> {
         let Some(relation) = names.catalog().relation(table) else { return Ok(None) };
         let Some(key) = &relation.partition_key else { return Ok(None) };
         crate::catalog::thread_types::include(names.types());

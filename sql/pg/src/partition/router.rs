@@ -9,10 +9,10 @@ use rupg_types::Value;
 
 use super::partition_bounds::PartitionBounds;
 use crate::{
-    Names, Runtime,
+    AnalyzerCatalog, Runtime,
     eval::{self, ColumnId, RowEnvironment, Scalar},
     extensions::base_type,
-    functions::{c_collation, own},
+    functions::{c_collation, overrides},
 };
 
 /// The maximum number of bytes of a value that an error message shows, as in PostgreSQL.
@@ -33,13 +33,13 @@ struct Level {
 }
 
 impl Level {
-    fn new(table: u32, names: &Names) -> Result<Self> {
+    fn new(table: u32, names: &AnalyzerCatalog) -> Result<Self> {
         let bounds =
             PartitionBounds::of(names, table)?.ok_or_else(|| Error::internal("a table has no partition key"))?;
         let mut keys = Vec::new();
         for mut key in bounds.keys.iter().cloned() {
             base_type::prepare(&mut key, names.catalog())?;
-            own::replace_calls(&mut key);
+            overrides::replace_calls(&mut key);
             c_collation::put_into_expression(&mut key, Some((table, names)));
             key.each_mut(0, &mut |part, _| {
                 if let ExprKind::Var(var) = &part.kind {

@@ -7,7 +7,7 @@ use rupg_common::{Error, Result};
 use rupg_types::Value;
 
 use crate::{
-    Names, extensions,
+    AnalyzerCatalog, extensions,
     oids::object_of,
     parse::{
         parsed::WriteKind,
@@ -22,7 +22,7 @@ pub type Rows = Vec<Vec<Value>>;
 #[derive(Clone, Debug)]
 pub struct Statement {
     pub(crate) query: Query,
-    pub(crate) names: Arc<Names>,
+    pub(crate) names: Arc<AnalyzerCatalog>,
     /// The error for a privilege that the user lacks. As in PostgreSQL, it is raised on execution, not on preparation.
     pub(crate) refusal: Option<Error>,
 }
@@ -66,7 +66,7 @@ pub struct Column {
     pub oid: u32,
     /// `atttypmod`, or −1 if there is none.
     pub type_mod: i32,
-    /// For a plain table column: the table's oid in [`Names`], and the column's position from 0.
+    /// For a plain table column: the table's oid in [`AnalyzerCatalog`], and the column's position from 0.
     pub origin: Option<(u32, usize)>,
 }
 
@@ -198,7 +198,7 @@ impl Statement {
     }
 
     /// The analyser catalog that the statement was analysed with.
-    pub fn names(&self) -> &Arc<Names> {
+    pub fn names(&self) -> &Arc<AnalyzerCatalog> {
         &self.names
     }
 }

@@ -15,7 +15,7 @@ use rupg_sql::nodes::{Alias, Node, RangeSubselect};
 use rupg_types::Value;
 
 use crate::{
-    Names,
+    AnalyzerCatalog,
     catalog::{relations, relations::SystemRelation, views},
     oids,
     oids::{INFORMATION_SCHEMA_NAME, OWN, OWNER, PG_CATALOG, is_system},
@@ -111,7 +111,7 @@ fn query_for_function(node: &mut Node) {
 
 /// Redirects a parsed statement's system relations to their PostgreSQL 15 definitions. Returns `names` extended with
 /// those relations.
-pub(crate) fn put_into_text(node: &mut Node, names: Arc<Names>) -> Result<Arc<Names>> {
+pub(crate) fn put_into_text(node: &mut Node, names: Arc<AnalyzerCatalog>) -> Result<Arc<AnalyzerCatalog>> {
     let mut queries = BTreeSet::new();
     each_node(node, &mut |node| {
         if let Node::CommonTableExpr(query) = node {
@@ -149,7 +149,7 @@ pub(crate) fn put_into_text(node: &mut Node, names: Arc<Names>) -> Result<Arc<Na
 
 /// Replaces rupg's built-in catalog tables in a query with ordinary tables whose rows the executor supplies. Returns
 /// `names` extended with those tables.
-pub(crate) fn put_in(query: &mut Query, names: &Arc<Names>) -> Result<Arc<Names>> {
+pub(crate) fn put_in(query: &mut Query, names: &Arc<AnalyzerCatalog>) -> Result<Arc<AnalyzerCatalog>> {
     let mut found: Vec<(u32, Vec<Column>)> = Vec::new();
     each_relation(query, &mut |relation| {
         let plain = relation.subquery.is_none() && relation.function.is_none() && relation.values.is_none();
@@ -164,7 +164,7 @@ pub(crate) fn put_in(query: &mut Query, names: &Arc<Names>) -> Result<Arc<Names>
     if found.is_empty() {
         return Ok(Arc::clone(names));
     }
-    let mut names = Names::clone(names);
+    let mut names = AnalyzerCatalog::clone(names);
     for (oid, columns) in found {
         let Some(row) = builtin::named(Named::Class).iter().find(|row| row.oid == oid) else { continue };
         names.add_system(oids::system(oid), (APART, schema_of(row.namespace), row.name), columns)?;
@@ -179,7 +179,7 @@ fn column((name, oid): &(&str, u32)) -> Column {
     Column::new(*name, *oid, -1, builtin::type_by_oid(*oid).map_or(0, |row| row.collation))
 }
 
-impl Names {
+impl AnalyzerCatalog {
     /// Adds one of FlareDB's own system views, as a table.
     pub fn add_view(&mut self, schema: &str, name: &str, columns: &[(&str, u32)]) -> Result<()> {
         let oid = oids::system(FIRST_NORMAL_OID + self.system_views());

@@ -1,7 +1,7 @@
 //! A session's cache for user-defined functions: compiled bodies, and analysed statements with their plans.
 //!
-//! Each session has its own thread, so the cache is thread-local. It holds one [`Routines`] for the `Names` of each
-//! recent calling statement.
+//! Each session has its own thread, so the cache is thread-local. It holds one [`Routines`] for the `AnalyzerCatalog`
+//! of each recent calling statement.
 
 use std::{
     any::Any,
@@ -17,7 +17,7 @@ use rupg_func::Session;
 use rupg_pgcatalog::builtin;
 
 use crate::{
-    Names, Statement,
+    AnalyzerCatalog, Statement,
     analyze::{fold, sql_body::SqlBody},
     catalog::{authority::Authority, types},
     eval::Scalar,
@@ -49,9 +49,9 @@ pub fn clear_function_cache() {
     drop(RECENT.take());
 }
 
-/// The cached functions that are called, directly or indirectly, by statements with the same `Names`.
+/// The cached functions that are called, directly or indirectly, by statements with the same `AnalyzerCatalog`.
 pub(super) struct Routines {
-    callers_names: Arc<Names>,
+    callers_names: Arc<AnalyzerCatalog>,
     /// Further texts whose names must be resolvable, beyond the function bodies: the code of DO, and the words of
     /// dynamic statements.
     texts: RefCell<BTreeSet<String>>,
@@ -62,8 +62,8 @@ pub(super) struct Routines {
 
 /// One version of the catalog, as seen by one user with one search path, and the statements analysed against it.
 pub(super) struct CatalogView {
-    viewer: Viewer,
-    pub names: Arc<Names>,
+    viewer: CatalogViewKey,
+    pub names: Arc<AnalyzerCatalog>,
     /// A number that identifies this view within the thread.
     pub generation: u64,
     /// The PL/pgSQL statements, keyed by the address of the interpreter's plan and, for a dynamic statement, the hash
@@ -73,7 +73,7 @@ pub(super) struct CatalogView {
 }
 
 /// The cache key of a `CatalogView`.
-enum Viewer {
+enum CatalogViewKey {
     Session(Arc<dyn Authority>),
     /// The search path, where there is no session.
     Path(Vec<String>),
@@ -160,7 +160,7 @@ impl Routines {
         Rc::clone(routines).downcast().map_err(|_| Error::internal("a runtime has a foreign cache of functions"))
     }
 
-    fn new(names: &Arc<Names>) -> Rc<Self> {
+    fn new(names: &Arc<AnalyzerCatalog>) -> Rc<Self> {
         let callers_names = Arc::clone(names);
         Rc::new(Routines {
             callers_names,
@@ -171,7 +171,7 @@ impl Routines {
     }
 
     /// Returns whether this cache belongs to `names`. The statements inside a function share that function's cache.
-    fn serve(&self, names: &Arc<Names>) -> bool {
+    fn serve(&self, names: &Arc<AnalyzerCatalog>) -> bool {
         Arc::ptr_eq(&self.callers_names, names)
             || self.views.borrow().iter().any(|view| Arc::ptr_eq(&view.names, names))
     }
@@ -187,17 +187,18 @@ impl Routines {
 
     /// Returns the view for the session's current catalog, user and search path.
     pub(super) fn view(&self, runtime: &Runtime<'_>) -> Result<Rc<CatalogView>> {
-        let viewer = runtime.host().authority().map_or_else(|| Viewer::Path(runtime.schemas()), Viewer::Session);
+        let viewer =
+            runtime.host().authority().map_or_else(|| CatalogViewKey::Path(runtime.schemas()), CatalogViewKey::Session);
         let is_same = |view: &CatalogView| match (&view.viewer, &viewer) {
-            (Viewer::Session(known), Viewer::Session(now)) => Arc::ptr_eq(known, now),
-            (Viewer::Path(known), Viewer::Path(now)) => known == now,
+            (CatalogViewKey::Session(known), CatalogViewKey::Session(now)) => Arc::ptr_eq(known, now),
+            (CatalogViewKey::Path(known), CatalogViewKey::Path(now)) => known == now,
             _ => false,
         };
         if let Some(view) = promote(&mut self.views.borrow_mut(), is_same) {
             return Ok(view);
         }
         let mut names = Arc::clone(&self.callers_names);
-        if let (Some(session), Viewer::Session(authority)) = (runtime.host().statements(), &viewer) {
+        if let (Some(session), CatalogViewKey::Session(authority)) = (runtime.host().statements(), &viewer) {
             names = self.current_names(session)?;
             authority.role_names().install();
             // Reset the thread's registered types, so that dropped objects disappear.
@@ -215,9 +216,9 @@ impl Routines {
         Ok(view)
     }
 
-    /// Returns up-to-date `Names` for the function bodies. A function that accepts any type also needs the caller's
-    /// system row types, and the relation names for its `regclass` values.
-    fn current_names(&self, session: &dyn StatementHost) -> Result<Arc<Names>> {
+    /// Returns up-to-date `AnalyzerCatalog` for the function bodies. A function that accepts any type also needs the
+    /// caller's system row types, and the relation names for its `regclass` values.
+    fn current_names(&self, session: &dyn StatementHost) -> Result<Arc<AnalyzerCatalog>> {
         let (callers, mut texts) = (self.callers_names.catalog(), Vec::from_iter(self.texts.borrow().iter().cloned()));
         let is_open = |of: &u32| *of == rupg_types::oid::RECORD || rupg_analyze::types::is_polymorphic(*of);
         let takes_any_type = callers.functions().any(|function| function.argtypes.iter().any(is_open));

@@ -12,8 +12,8 @@ use rupg_types::Value;
 
 use super::cache::{CatalogView, PreparedStatement, Routines};
 use crate::{
-    CallScope, Facts, Parsed, Rows, Statement, catalog::facts::User, eval::RowEnvironment,
-    functions::host::StatementHost, parse::parsed::not_yet, runtime::Runtime,
+    CallScope, ParsedStatement, Rows, SessionSnapshot, Statement, catalog::session_snapshot::User,
+    eval::RowEnvironment, functions::host::StatementHost, parse::parsed::not_yet, runtime::Runtime,
 };
 
 pub(super) struct Frame<'a> {
@@ -127,12 +127,12 @@ impl<'a> Frame<'a> {
     }
 
     /// Analyses and runs a statement without parameters. Returns the types of its columns, and its rows.
-    pub(super) fn run_parsed(&self, parsed: &Parsed) -> Result<(Vec<u32>, Rows)> {
+    pub(super) fn run_parsed(&self, parsed: &ParsedStatement) -> Result<(Vec<u32>, Rows)> {
         self.cover(parsed.text())?;
         let prepared = self.lock(|| {
             let runtime = self.runtime();
             let user = runtime.authority().map_or_else(|| runtime.facts.user.clone(), User::of);
-            let facts = Facts { user, schemas: runtime.schemas(), ..runtime.current_facts() };
+            let facts = SessionSnapshot { user, schemas: runtime.schemas(), ..runtime.current_facts() };
             let statement = Statement::new(parsed, Arc::clone(runtime.shared_names()?), &[], false, &facts)?;
             statement.check_privileges()?;
             PreparedStatement::new(statement, runtime)

@@ -24,8 +24,8 @@ pub use stack::{CALL_STACK_BYTES, user_function_calls};
 
 use self::{frame::Frame, plpgsql::Interpreter, stack::StackGuard};
 use crate::{
-    CallScope, Facts, Host, Names, Rows,
-    compat::{call_types, column_definitions, fifteen},
+    AnalyzerCatalog, CallScope, Host, Rows, SessionSnapshot,
+    compat::{call_types, column_definitions, pg15},
     extensions,
     oids::{INLINE_CODE, SQL, object_of},
     parse::parsed::{not_yet, parse},
@@ -34,12 +34,12 @@ use crate::{
 
 impl<'a> Runtime<'a> {
     /// Creates the runtime for a statement or a stored expression that was analysed with `names`.
-    pub fn new(facts: &'a Facts, names: &Arc<Names>, host: &'a dyn Host) -> Self {
+    pub fn new(facts: &'a SessionSnapshot, names: &Arc<AnalyzerCatalog>, host: &'a dyn Host) -> Self {
         Runtime::running(facts, names, host).calling(&UserFunctions)
     }
 
     /// Creates a runtime for handling values of one type outside a statement.
-    pub(crate) fn for_type(facts: &'a Facts, oid: u32) -> Self {
+    pub(crate) fn for_type(facts: &'a SessionSnapshot, oid: u32) -> Self {
         Runtime::about(facts, oid).calling(&UserFunctions)
     }
 }
@@ -54,7 +54,7 @@ impl Functions for UserFunctions {
         (types, gives): (&[u32], u32),
         arguments: &[Value],
     ) -> Result<Vec<Value>> {
-        if let Some(name) = crate::functions::own::of_extension(function) {
+        if let Some(name) = crate::functions::overrides::of_extension(function) {
             return runtime.host().call(name, types, arguments, gives).map(|value| vec![value]);
         }
         let call = rupg_func::Call { session: runtime, args: types, ret: gives, variadic: false, want: None };
@@ -126,7 +126,7 @@ impl ValueStream for SqlSetCall {
     fn next(&mut self, most: usize, runtime: &Runtime<'_>) -> Result<Vec<Value>> {
         let function = definition(runtime, self.function)?;
         let read = || std::iter::from_fn(|| self.rows.next(runtime).transpose()).take(most).collect::<Result<Vec<_>>>();
-        let mut values = with_settings(runtime, function, read).map_err(fifteen::worded)?;
+        let mut values = with_settings(runtime, function, read).map_err(pg15::worded)?;
         call_types::coerce_results(&mut values, function, (&self.types, self.gives), self.list.clone(), runtime)?;
         Ok(values)
     }

@@ -25,7 +25,7 @@ use super::{
     stack::StackGuard,
 };
 use crate::{
-    Names, Rows, Statement,
+    AnalyzerCatalog, Rows, Statement,
     analyze::{
         compat::{
             dynamic_prepared, explain_rows, plpgsql, plpgsql_query, row_assignment, utility_parameters,
@@ -37,8 +37,8 @@ use crate::{
     extensions::base_type::bodies,
     functions::host::{StatementHost, invalid_termination},
     parse::{
-        cursor::Motion,
-        parsed::{Kind, Parsed, not_yet, parse},
+        cursor::CursorMotion,
+        parsed::{Kind, ParsedStatement, not_yet, parse},
     },
 };
 
@@ -93,7 +93,7 @@ impl<'a, 'b> Interpreter<'a, 'b> {
     }
 
     /// Runs a DO block, whose code is a temporary function in `callers_names`.
-    pub(super) fn code(mut self, code: &'a Function, callers_names: &Names) -> Result<Vec<Value>> {
+    pub(super) fn code(mut self, code: &'a Function, callers_names: &AnalyzerCatalog) -> Result<Vec<Value>> {
         self.code = Some(&code.src);
         let catalog = bodies::for_interpreter(callers_names.catalog());
         let code = catalog.function(code.oid).unwrap_or(code);
@@ -261,7 +261,7 @@ impl<'a, 'b> Interpreter<'a, 'b> {
     }
 
     /// Runs a statement without parameters for an EXECUTE.
-    fn run_dynamic(&self, parsed: &Parsed) -> Result<Rows> {
+    fn run_dynamic(&self, parsed: &ParsedStatement) -> Result<Rows> {
         match parsed.kind() {
             Kind::Rows => self.frame.run_parsed(parsed).map(|(_, rows)| rows),
             _ => self.utility(&parsed.node, parsed.text(), &mut Vec::new()).map(|_| Vec::new()),
@@ -344,7 +344,7 @@ impl Spi for Interpreter<'_, '_> {
         let session = self.frame.session()?;
         let columns =
             session.cursor_columns(name)?.into_iter().map(|column| (column.name, column.oid, column.type_mod));
-        let (rows, count) = session.fetch_cursor(name, Motion::of(direction, count), keep_rows)?;
+        let (rows, count) = session.fetch_cursor(name, CursorMotion::of(direction, count), keep_rows)?;
         self.frame.refresh().map(|()| Fetched { columns: columns.collect(), rows, count })
     }
     fn close_cursor(&self, name: &str) -> Result<()> {

@@ -14,9 +14,9 @@ use rupg_plpgsql::TriggerCall;
 use rupg_types::{Record, Value};
 
 use crate::{
-    Facts, Names,
+    AnalyzerCatalog, SessionSnapshot,
     catalog::thread_types,
-    compat::fifteen,
+    compat::pg15,
     eval,
     eval::{ColumnId, RowEnvironment, Scalar},
     extensions::base_type,
@@ -84,7 +84,7 @@ pub struct Event {
 /// A trigger, ready to fire for one event. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Trigger {
-    names: Arc<Names>,
+    names: Arc<AnalyzerCatalog>,
     row: Arc<TriggerRow>,
     operation: Operation,
     timing: Timing,
@@ -108,7 +108,7 @@ pub struct DeferrableTrigger {
     pub initially_deferred: bool,
 }
 
-impl Names {
+impl AnalyzerCatalog {
     /// The triggers of an event that are not disabled, at any timing.
     fn triggers_of<'a>(&'a self, event: &'a Event) -> impl Iterator<Item = &'a TriggerRow> {
         let is_set = |number: &i16| event.updated.iter().any(|at| *at as i64 + 1 == i64::from(*number));
@@ -158,12 +158,12 @@ impl Names {
     }
 
     fn trigger_condition(&self, trigger: u32) -> Result<Option<Condition>> {
-        let facts = Facts::default();
+        let facts = SessionSnapshot::default();
         let Some((_, mut test)) = rupg_analyze::trigger_when(&Runtime::naming(&facts, self), trigger)? else {
             return Ok(None);
         };
         base_type::prepare(&mut test, self.catalog())?;
-        crate::functions::own::replace_calls(&mut test);
+        crate::functions::overrides::replace_calls(&mut test);
         let table = self.catalog().trigger(trigger).map(|own| (own.relation, self));
         crate::functions::c_collation::put_into_expression(&mut test, table);
         let mut columns = Vec::new();
@@ -292,6 +292,6 @@ impl Trigger {
         }
         let row = routine::call_trigger(&own, function, &scope, &call, relation.row_type);
         runtime.activate();
-        row.map_err(fifteen::worded)
+        row.map_err(pg15::worded)
     }
 }

@@ -13,7 +13,9 @@ use rupg_func::{Call, Kernel};
 use rupg_pgcatalog::builtin::{self, ProcRow};
 use rupg_types::{Value, oid};
 
-use crate::{Facts, Names, compat::fifteen, functions::own, parse::parsed::parse, runtime::Runtime};
+use crate::{
+    AnalyzerCatalog, SessionSnapshot, compat::pg15, functions::overrides, parse::parsed::parse, runtime::Runtime,
+};
 
 pub use rupg_analyze::Context as CastContext;
 
@@ -25,7 +27,7 @@ const SHOWN_BY_SETTINGS: [u32; 3] = [oid::FLOAT4, oid::FLOAT8, oid::BYTEA];
 type Operators = BTreeMap<(&'static str, Vec<u32>), Option<Arc<Builtin>>>;
 static OPERATORS: RwLock<Operators> = RwLock::new(BTreeMap::new());
 
-static NO_FACTS: LazyLock<Facts> = LazyLock::new(Facts::default);
+static NO_FACTS: LazyLock<SessionSnapshot> = LazyLock::new(SessionSnapshot::default);
 
 thread_local! {
     /// The runtime for immutable functions, which need no session.
@@ -74,7 +76,7 @@ impl Builtin {
     fn resolved(name: &'static str, operands: &[u32]) -> Option<Builtin> {
         let text = if operands.len() == 1 { format!("SELECT {name} $1") } else { format!("SELECT $1 {name} $2") };
         let types = operands.iter().map(|oid| if *oid == oid::UNKNOWN { 0 } else { *oid }).collect();
-        let (statement, names) = (parse(&text).ok()?.pop()?, Names::new());
+        let (statement, names) = (parse(&text).ok()?.pop()?, AnalyzerCatalog::new());
         let parameters = Params { types, variable: true };
         let query = rupg_analyze::analyze(&statement.node, &Runtime::naming(&NO_FACTS, &names), &parameters).ok()?;
         let expr = &query.targets.first()?.expr;
@@ -104,7 +106,7 @@ impl Builtin {
     }
 
     /// Computes the result for non-NULL arguments. `facts` is called only if the result depends on the session.
-    pub fn call(&self, arguments: &[Value], facts: impl FnOnce() -> Facts) -> Result<Value> {
+    pub fn call(&self, arguments: &[Value], facts: impl FnOnce() -> SessionSnapshot) -> Result<Value> {
         let run = |runtime: &Runtime<'_>| {
             let first = self.steps[0].run(arguments, runtime)?;
             self.steps[1..].iter().try_fold(first, |value, step| step.run(&[value], runtime))
@@ -113,7 +115,7 @@ impl Builtin {
             true => NO_SESSION.with(run),
             false => run(&Runtime::without_names(&facts())),
         }
-        .map_err(fifteen::worded)
+        .map_err(pg15::worded)
     }
 }
 
@@ -121,7 +123,7 @@ impl Step {
     /// Builds a call step, passing as many of `constants` as the function takes. Returns `None` if FlareDB replaces the
     /// function or it is not strict.
     fn function(oid: u32, constants: &[Value]) -> Option<Step> {
-        let row = builtin::proc_by_oid(oid).filter(|row| row.strict && !own::is_replaced(oid))?;
+        let row = builtin::proc_by_oid(oid).filter(|row| row.strict && !overrides::is_replaced(oid))?;
         let constants = constants.iter().take(row.argtypes.len() - 1).cloned().collect();
         Some(Step::Function(row, rupg_func::kernel(oid)?, constants))
     }
@@ -176,7 +178,8 @@ mod tests {
 
     #[test]
     fn the_context_decides_what_a_cast_may_do() {
-        let cast = |value, from, to, context| Some(Builtin::cast(from, to, context)?.call(&[value], Facts::default));
+        let cast =
+            |value, from, to, context| Some(Builtin::cast(from, to, context)?.call(&[value], SessionSnapshot::default));
         let (varchar_2, text) = ((oid::VARCHAR, 6), || Value::text("abc"));
         assert_eq!(cast(text(), oid::TEXT, varchar_2, CastContext::Explicit).unwrap().unwrap(), Value::text("ab"));
         let refused = cast(text(), oid::TEXT, varchar_2, CastContext::Assignment).unwrap().unwrap_err();

@@ -5,43 +5,43 @@ use rupg_pgcatalog::builtin;
 use rupg_types::{Range, Record, Recv, Value, array_recv, multirange_recv, oid, range_recv};
 
 use crate::{
-    Facts, Names,
+    AnalyzerCatalog, SessionSnapshot,
     catalog::{
         types,
         types::{below_domains, use_learned_for},
     },
-    compat::{fifteen, nested_domains},
+    compat::{nested_domains, pg15},
     extensions::base_type::{catalog, forms},
     runtime::Runtime,
 };
 
 /// The name of a type with its modifier: `numeric(50,2)`, `interval(3)`.
 pub fn shown_with(oid: u32, type_mod: i32) -> String {
-    types::shown_with(oid, type_mod, &Runtime::for_type(&Facts::default(), oid))
+    types::shown_with(oid, type_mod, &Runtime::for_type(&SessionSnapshot::default(), oid))
 }
 
 /// Parses a built-in type's name, such as `varchar(10)`, `interval day to second` or `int[]`, into its oid and
 /// modifier. 42704 for an unknown type, 42601 for bad syntax.
-pub fn named(text: &str, facts: &Facts) -> Result<(u32, i32)> {
-    named_among(text, &Names::new(), facts)
+pub fn named(text: &str, facts: &SessionSnapshot) -> Result<(u32, i32)> {
+    named_among(text, &AnalyzerCatalog::new(), facts)
 }
 
 /// Like `named`, but also finds the types in `names`.
-pub fn named_among(text: &str, names: &Names, facts: &Facts) -> Result<(u32, i32)> {
+pub fn named_among(text: &str, names: &AnalyzerCatalog, facts: &SessionSnapshot) -> Result<(u32, i32)> {
     let (oid, type_mod) = rupg_analyze::parse_type(text, &Runtime::naming(facts, names))??;
     catalog::check_modifier(oid, type_mod)?;
     Ok((oid, type_mod))
 }
 
 /// Calls the type's input function. Fails with 22P02 or a similar code.
-pub fn input(oid: u32, type_mod: i32, text: &str, facts: &Facts) -> Result<Value> {
-    forms::input(oid, &fifteen::input_text(oid, text)?, type_mod, &Runtime::for_type(facts, oid))
+pub fn input(oid: u32, type_mod: i32, text: &str, facts: &SessionSnapshot) -> Result<Value> {
+    forms::input(oid, &pg15::input_text(oid, text)?, type_mod, &Runtime::for_type(facts, oid))
 }
 
 /// Like `input`, with a fast path for types that need no session: booleans, integers, floats, `oid`, `bytea` and
 /// `uuid`.
 pub fn plain_input(of: u32, text: &str) -> Result<Value> {
-    let text = &*fifteen::input_text(of, text)?;
+    let text = &*pg15::input_text(of, text)?;
     let value = match of {
         oid::BOOL => rupg_types::bool_in(text).map(Value::Bool),
         oid::INT2 => rupg_types::int2_in(text).map(Value::Int2),
@@ -52,7 +52,7 @@ pub fn plain_input(of: u32, text: &str) -> Result<Value> {
         oid::OID => rupg_types::oid_in(text).map(Value::Oid),
         oid::BYTEA => rupg_types::bytea_in(text).map(Value::Bytea),
         oid::UUID => rupg_types::uuid_in(text).map(Value::Uuid),
-        _ => return input(of, -1, text, &Facts::default()),
+        _ => return input(of, -1, text, &SessionSnapshot::default()),
     };
     value.map_err(rupg_func::type_error)
 }
@@ -68,7 +68,7 @@ pub fn fitting(oid: u32, type_mod: i32, value: Value) -> Result<Value> {
 }
 
 /// Checks the domain constraints of a value and of its nested values. 23514 or 23502 on a violation.
-pub fn check_domain(oid: u32, value: &Value, facts: &Facts) -> Result<()> {
+pub fn check_domain(oid: u32, value: &Value, facts: &SessionSnapshot) -> Result<()> {
     if crate::oids::object_of(oid).is_none() {
         return Ok(());
     }
@@ -79,7 +79,7 @@ pub fn check_domain(oid: u32, value: &Value, facts: &Facts) -> Result<()> {
         // failed to find one.
         Some(names) if ["0A000", "42883"].contains(&error.state().as_str()) => {
             types::use_names(&names);
-            crate::functions::own::register();
+            crate::functions::overrides::register();
             check()
         }
         _ => Err(error),
@@ -87,7 +87,7 @@ pub fn check_domain(oid: u32, value: &Value, facts: &Facts) -> Result<()> {
 }
 
 /// The output function; `None` for NULL.
-pub fn output(oid: u32, value: &Value, facts: &Facts) -> Result<Option<String>> {
+pub fn output(oid: u32, value: &Value, facts: &SessionSnapshot) -> Result<Option<String>> {
     if value.is_null() {
         return Ok(None);
     }
@@ -112,7 +112,7 @@ const EMPTY_QUERY: &[u8] = &[0; 4];
 const EMPTY_VECTOR_BYTES: usize = 20;
 
 /// Decodes a value's binary form with the type's receive function. 22P03 for malformed bytes.
-pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], facts: &Facts) -> Result<Value> {
+pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], facts: &SessionSnapshot) -> Result<Value> {
     // A fast path, because scans read many numerics and these need no type lookup.
     if oid == oid::NUMERIC {
         let mut reader = Recv::new(bytes);
@@ -183,7 +183,7 @@ fn far_zone(bytes: &[u8]) -> Option<Value> {
 }
 
 /// `range_recv` of a range over rows.
-fn receive_range(oid: u32, bytes: &[u8], facts: &Facts) -> Result<Value> {
+fn receive_range(oid: u32, bytes: &[u8], facts: &SessionSnapshot) -> Result<Value> {
     let (flags, lower, upper) = range_recv(&mut Recv::new(bytes)).map_err(rupg_func::type_error)?;
     let subtype = builtin::range_subtype(oid).unwrap_or_default();
     let bound = |bytes: Option<&[u8]>| bytes.map_or(Ok(Value::Null), |bytes| receive(subtype, -1, bytes, facts));
@@ -191,7 +191,7 @@ fn receive_range(oid: u32, bytes: &[u8], facts: &Facts) -> Result<Value> {
 }
 
 /// `record_recv`: the number of fields, then type, length and bytes of each.
-fn receive_row(bytes: &mut Recv<'_>, facts: &Facts) -> Result<Value> {
+fn receive_row(bytes: &mut Recv<'_>, facts: &SessionSnapshot) -> Result<Value> {
     let count = usize::try_from(bytes.i32()?).unwrap_or(0);
     let (mut types, mut values) = (Vec::new(), Vec::new());
     for _ in 0..count {
@@ -213,10 +213,10 @@ pub fn send(oid: u32, value: &Value) -> Result<Vec<u8>> {
     Ok(out)
 }
 
-impl Names {
+impl AnalyzerCatalog {
     /// The input function for `regclass` and the other `reg*` types, whose values are names. 42P01, 42704 or 42883 for
     /// an unknown name.
-    pub fn input(&self, oid: u32, text: &str, facts: &Facts) -> Result<Value> {
+    pub fn input(&self, oid: u32, text: &str, facts: &SessionSnapshot) -> Result<Value> {
         rupg_func::input(oid, text, -1, &Runtime::naming(facts, self))
     }
     /// Returns the binary form of a value whose type needs this catalog, such as a row that contains table rows.
@@ -228,7 +228,7 @@ impl Names {
     }
     /// Returns the text form of a value that needs this catalog: a row of a table or view, or a `regclass` or other
     /// `reg*` value.
-    pub fn output(&self, oid: u32, value: &Value, facts: &Facts) -> Result<Option<String>> {
+    pub fn output(&self, oid: u32, value: &Value, facts: &SessionSnapshot) -> Result<Option<String>> {
         if value.is_null() {
             return Ok(None);
         }

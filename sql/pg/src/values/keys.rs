@@ -5,7 +5,7 @@ use rupg_common::Result;
 use rupg_pgcatalog::builtin;
 use rupg_types::{Interval, Numeric, NumericSign, Range, RegKind, Value, oid};
 
-use crate::{Facts, catalog::types::use_learned_for, extensions::base_type, values::io};
+use crate::{SessionSnapshot, catalog::types::use_learned_for, extensions::base_type, values::io};
 
 const DAY_US: i128 = 86_400_000_000;
 const DAYS_OF_A_MONTH: i128 = 30;
@@ -70,7 +70,7 @@ pub fn is_ordered(oid: u32) -> bool {
 
 /// Returns a canonical binary form, which is the same for all equal values. 22P03 for malformed bytes.
 pub fn canonical(oid: u32, binary: &[u8]) -> Result<Vec<u8>> {
-    let mut value = io::receive(oid, -1, binary, &Facts::default())?;
+    let mut value = io::receive(oid, -1, binary, &SessionSnapshot::default())?;
     make_canonical(oid, &mut value)?;
     io::send(oid, &value)
 }
@@ -199,7 +199,7 @@ mod tests {
     use super::*;
 
     fn compared(oid: u32, texts: &[&str]) {
-        let facts = Facts::default();
+        let facts = SessionSnapshot::default();
         let value = |text: &&str| io::input(oid, -1, text, &facts).unwrap();
         let key = |value: &Value| {
             let mut out = Vec::new();

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use rupg_func::base_type;
 use rupg_types::{Inet, Value, oid};
 
-use super::terms::Search;
+use super::terms::TermQuery;
 
 const X: u8 = b'x';
 const Y: u8 = b'y';
@@ -48,12 +48,12 @@ pub fn serves(subject: u32, operator: &str, operand: u32) -> bool {
 
 /// Returns the index search for `value OPERATOR operand`, for an operator that this module [`serves`]. Returns `None`
 /// if the index cannot help.
-pub fn search(operator: &str, operand: &Value) -> Option<Search> {
+pub fn search(operator: &str, operand: &Value) -> Option<TermQuery> {
     if let Value::Inet(address) = operand {
         return of_networks(operator, address);
     }
     let numbers = Some(numbers(operand)).filter(|all| all.iter().all(|number| number.is_finite()))?;
-    let rectangle = |x, y| Search::All(vec![interval(X, x), interval(Y, y)]);
+    let rectangle = |x, y| TermQuery::All(vec![interval(X, x), interval(Y, y)]);
     Some(match (operator, &numbers[..]) {
         ("<<", &[x, _]) => interval(X, [f64::NEG_INFINITY, x]),
         (">>", &[x, _]) => interval(X, [x, f64::INFINITY]),
@@ -82,9 +82,9 @@ fn coordinate(axis: u8, number: f64) -> Vec<u8> {
     [&[axis][..], &bits.to_be_bytes()].concat()
 }
 
-fn interval(axis: u8, [least, most]: [f64; 2]) -> Search {
+fn interval(axis: u8, [least, most]: [f64; 2]) -> TermQuery {
     let margin = |number: f64| TOLERANCE + number.abs() * ROUNDING;
-    Search::Between(coordinate(axis, least - margin(least)), coordinate(axis, most + margin(most)))
+    TermQuery::Between(coordinate(axis, least - margin(least)), coordinate(axis, most + margin(most)))
 }
 
 /// Returns the term of the network given by the first `bits` bits of an address. With `is_last`, returns the greatest
@@ -97,14 +97,14 @@ fn network(address: &Inet, bits: u8, is_last: bool) -> Vec<u8> {
     [address.family.max_bits()].into_iter().chain(bytes).chain([if is_last { u8::MAX } else { bits }]).collect()
 }
 
-fn of_networks(operator: &str, address: &Inet) -> Option<Search> {
-    let inner = || Search::Between(network(address, address.bits, false), network(address, address.bits, true));
-    let outer = || (0..=address.bits).map(|bits| Search::Term(network(address, bits, false)));
+fn of_networks(operator: &str, address: &Inet) -> Option<TermQuery> {
+    let inner = || TermQuery::Between(network(address, address.bits, false), network(address, address.bits, true));
+    let outer = || (0..=address.bits).map(|bits| TermQuery::Term(network(address, bits, false)));
     Some(match operator {
-        "=" => Search::Term(network(address, address.bits, false)),
+        "=" => TermQuery::Term(network(address, address.bits, false)),
         "<<" | "<<=" => inner(),
-        ">>" | ">>=" => Search::Any(outer().collect()),
-        "&&" => Search::Any(outer().chain([inner()]).collect()),
+        ">>" | ">>=" => TermQuery::Any(outer().collect()),
+        "&&" => TermQuery::Any(outer().chain([inner()]).collect()),
         _ => return None,
     })
 }

@@ -7,8 +7,8 @@
 //! | `tsvector` | each lexeme | `@@` |
 //! | `text` | each run of three letters or digits, in lower case | `LIKE` `ILIKE` `=` |
 //!
-//! A value for which the operator is true always satisfies the [`Search`]. The reverse need not hold, because the scan
-//! rechecks each row. Terms are stored, so changing their bytes changes the storage format.
+//! A value for which the operator is true always satisfies the [`TermQuery`]. The reverse need not hold, because the
+//! scan rechecks each row. Terms are stored, so changing their bytes changes the storage format.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +24,7 @@ const MAX_QUERY_ITEMS: usize = 256;
 
 /// A condition on the terms of a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Search {
+pub enum TermQuery {
     /// The value has this term.
     Term(Vec<u8>),
     /// The value has a term that begins with these bytes of UTF-8.
@@ -32,9 +32,9 @@ pub enum Search {
     /// The value has a term in this inclusive range.
     Between(Vec<u8>, Vec<u8>),
     /// All of these hold. An empty list matches every value.
-    All(Vec<Search>),
+    All(Vec<TermQuery>),
     /// One of these holds.
-    Any(Vec<Search>),
+    Any(Vec<TermQuery>),
 }
 
 /// Returns whether values of the type have terms.
@@ -73,13 +73,13 @@ pub fn serves(subject: u32, operator: &str) -> bool {
 
 /// Returns the index search for `value OPERATOR operand`, where `value` has the type `subject`. Returns `None` if the
 /// index cannot help.
-pub fn search(subject: u32, operator: &str, operand: &Value) -> Option<Search> {
-    let each = |terms: BTreeSet<Vec<u8>>| terms.into_iter().map(Search::Term).collect();
+pub fn search(subject: u32, operator: &str, operand: &Value) -> Option<TermQuery> {
+    let each = |terms: BTreeSet<Vec<u8>>| terms.into_iter().map(TermQuery::Term).collect();
     let is_text = matches!(subject, oid::TEXT | oid::VARCHAR);
     Some(match (operator, operand) {
-        ("@>", _) => Search::All(each(of(subject, operand).ok()?)),
-        ("&&", Value::Array(_)) => Search::Any(each(of(subject, operand).ok()?)),
-        ("?", Value::Text(key)) => Search::Term(top_key(key)),
+        ("@>", _) => TermQuery::All(each(of(subject, operand).ok()?)),
+        ("&&", Value::Array(_)) => TermQuery::Any(each(of(subject, operand).ok()?)),
+        ("?", Value::Text(key)) => TermQuery::Term(top_key(key)),
         ("?|" | "?&", Value::Array(keys)) => {
             let terms = keys
                 .values
@@ -87,13 +87,13 @@ pub fn search(subject: u32, operator: &str, operand: &Value) -> Option<Search> {
                 .flatten()
                 .map(|key| if let Value::Text(key) = key { Some(top_key(key)) } else { None });
             let terms = each(terms.collect::<Option<_>>()?);
-            if operator == "?|" { Search::Any(terms) } else { Search::All(terms) }
+            if operator == "?|" { TermQuery::Any(terms) } else { TermQuery::All(terms) }
         }
         ("@@", Value::TsQuery(items)) if subject == oid::TSVECTOR && items.len() <= MAX_QUERY_ITEMS => {
             of_query(items, 0)
         }
         // `%`, `_` and `\` are not letters, so every trigram of the pattern occurs in any matching text.
-        ("~~" | "~~*" | "=", Value::Text(pattern)) if is_text => Search::All(each(trigrams(pattern))),
+        ("~~" | "~~*" | "=", Value::Text(pattern)) if is_text => TermQuery::All(each(trigrams(pattern))),
         _ => return None,
     })
 }
@@ -147,14 +147,14 @@ fn trigrams(text: &str) -> BTreeSet<Vec<u8>> {
 }
 
 /// Converts the `tsquery` item at `at` to a search. An operator's right operand is the next item.
-fn of_query(items: &[QueryItem], at: usize) -> Search {
+fn of_query(items: &[QueryItem], at: usize) -> TermQuery {
     match items.get(at) {
-        Some(QueryItem::Operand { word, prefix: true, .. }) => Search::Prefix(cut(&[word.as_bytes()])),
-        Some(QueryItem::Operand { word, .. }) => Search::Term(cut(&[word.as_bytes()])),
-        Some(QueryItem::Operator { op: TSQUERY_NOT, .. }) | None => Search::All(Vec::new()),
+        Some(QueryItem::Operand { word, prefix: true, .. }) => TermQuery::Prefix(cut(&[word.as_bytes()])),
+        Some(QueryItem::Operand { word, .. }) => TermQuery::Term(cut(&[word.as_bytes()])),
+        Some(QueryItem::Operator { op: TSQUERY_NOT, .. }) | None => TermQuery::All(Vec::new()),
         Some(QueryItem::Operator { op, left, .. }) => {
             let both = vec![of_query(items, at + 1), of_query(items, at + (*left).max(1) as usize)];
-            if *op == TSQUERY_OR { Search::Any(both) } else { Search::All(both) }
+            if *op == TSQUERY_OR { TermQuery::Any(both) } else { TermQuery::All(both) }
         }
     }
 }

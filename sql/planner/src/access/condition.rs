@@ -9,7 +9,7 @@ use pg::{
     tree::{BoolOp, Expr, ExprKind},
 };
 
-use super::{Goal, Path};
+use super::{Path, PathGoal};
 use crate::{
     cost::{self, Estimator},
     plan::{ColumnId, Estimate, Filter, Node, NodeKind, Scalar, SortKey, Values},
@@ -33,7 +33,7 @@ pub(crate) struct Request<'a> {
     pub conditions: &'a [Rc<Condition>],
     /// The registers needed above. The plan must assign those that belong to the relation.
     pub needed: &'a BTreeSet<ColumnId>,
-    pub goal: &'a Goal,
+    pub goal: &'a PathGoal,
 }
 
 impl Condition {
@@ -123,12 +123,12 @@ pub(crate) fn filter(
 }
 
 /// The plan of a relation that is known to be empty.
-pub(crate) fn no_rows(columns: impl IntoIterator<Item = ColumnId>, goal: &Goal) -> Path {
+pub(crate) fn no_rows(columns: impl IntoIterator<Item = ColumnId>, goal: &PathGoal) -> Path {
     let values = Values { columns: columns.into_iter().collect(), rows: Vec::new() };
     Path { node: Node::new(NodeKind::Values(values), Estimate::default()), presorted: goal.order.len() }
 }
 
-impl Goal {
+impl PathGoal {
     /// Returns the cost until the consumer has its rows, given a plan sorted by the goal's first `presorted` keys.
     pub(crate) fn cost(&self, estimate: Estimate, presorted: usize, estimator: &Estimator) -> f64 {
         let finished = match presorted {

@@ -20,4 +20,4 @@ pub(crate) mod system;
 
 pub(crate) use condition::{Condition, Request, filter, in_test_order, no_rows};
 pub(crate) use hierarchy::TableAccess;
-pub use relation::{AccessCatalog, Goal, Path, TableRelation};
+pub use relation::{AccessCatalog, Path, PathGoal, TableRelation};

@@ -14,7 +14,7 @@ use crate::{
 /// The catalog and the statistics of the statement that is being planned.
 pub trait AccessCatalog {
     /// The analyser's catalog.
-    fn names(&self) -> &pg::Names;
+    fn names(&self) -> &pg::AnalyzerCatalog;
     /// The runtime for evaluating constants, and conditions on table samples.
     fn runtime(&self) -> &pg::Runtime<'_>;
     /// Returns the partition or inheritance child with this OID.
@@ -51,7 +51,7 @@ pub struct TableRelation {
 
 /// The order and number of rows that a plan's consumer wants.
 #[derive(Clone, Debug, Default)]
-pub struct Goal {
+pub struct PathGoal {
     /// The wanted order, most significant key first. If a plan does not deliver it, the cost of a sort is added.
     pub order: Vec<(Expr, SortOrder)>,
     /// Whether the consumer can hash unsorted rows instead of sorting them, as for GROUP BY and DISTINCT.
@@ -60,7 +60,7 @@ pub struct Goal {
     pub rows: Option<f64>,
 }
 
-/// A plan for a [`Goal`].
+/// A plan for a [`PathGoal`].
 #[derive(Clone, Debug)]
 pub struct Path {
     /// The top node.

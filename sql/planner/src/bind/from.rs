@@ -1,7 +1,7 @@
 //! Binds FROM and WHERE.
 
 use catalog::error::{SqlError, SqlResult};
-use pg::tree::{Expr, FromItem, Gate, Join, JoinKind, Query};
+use pg::tree::{Expr, FromItem, Join, JoinKind, Query, SecurityGate};
 
 use super::Binder;
 use crate::{
@@ -43,7 +43,7 @@ impl Binder<'_, '_> {
             FromItem::Join(join) => return self.outer_join(query, join, position.is_nullable),
         };
         let mut left = self.item(query, &join.left, position)?;
-        if Gate::of(&join.right, &query.relations).is_some() {
+        if SecurityGate::of(&join.right, &query.relations).is_some() {
             let JoinTree::Table(table) = &mut left else { return Err(SqlError::internal("policies of no table")) };
             table.security.extend(self.optional(&join.on)?);
             return Ok(left);

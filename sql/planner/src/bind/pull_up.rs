@@ -9,7 +9,7 @@ use super::{Binder, from::Position};
 use crate::{
     expression::{Assignments, may_copy, propagates_null, returns_set, substitute},
     join::JoinTree,
-    logical::{Block, Derived, items_of, tree_columns, with_placeholders},
+    logical::{Block, DerivedTable, items_of, tree_columns, with_placeholders},
     plan::ColumnId,
 };
 
@@ -19,7 +19,7 @@ impl Binder<'_, '_> {
     pub(super) fn subquery(&mut self, block: Block, position: Position, is_locked: bool) -> (JoinTree, Vec<Expr>) {
         let mut values = self.values_of(&block.output);
         if !self.is_simple(&block, is_locked) || !self.is_within_reach(&block, position) {
-            return (self.derived(Derived::Block(block)), values);
+            return (self.derived(DerivedTable::Block(block)), values);
         }
         // Above an outer join, a column must be NULL where the join has found no row.
         let own = if position.is_nullable { tree_columns(&block.tree) } else { Default::default() };

@@ -20,7 +20,7 @@ use crate::{
     access::{AccessCatalog, TableRelation},
     expression::boolean,
     join::{DerivedRelation, DerivedSource, JoinTree},
-    logical::{Block, Derived, FunctionCalls, RowMark, derived_keys, one_row, with_placeholders},
+    logical::{Block, DerivedTable, FunctionCalls, RowMark, derived_keys, one_row, with_placeholders},
     plan::{ColumnId, Scalar, ScanColumn, SystemRelation, SystemScan, TableSample},
 };
 
@@ -96,7 +96,7 @@ impl Binder<'_, '_> {
         let mut rows = rows.iter().map(|row| self.exprs(row)).collect::<SqlResult<Vec<_>>>()?;
         let columns = self.new_columns(relation);
         if rows.len() != 1 {
-            return Ok(Source::Leaf(self.derived(Derived::Values(columns.clone(), rows)), columns));
+            return Ok(Source::Leaf(self.derived(DerivedTable::Values(columns.clone(), rows)), columns));
         }
         let projection = columns.iter().copied().zip(rows.remove(0)).collect();
         Ok(Source::Block(Block { projection, ..Block::new(one_row(), columns) }))
@@ -117,7 +117,7 @@ impl Binder<'_, '_> {
             columns: columns.clone(),
             is_nested: self.outer_levels.len() > 1,
         };
-        Ok(Source::Leaf(self.derived(Derived::Functions(functions)), columns))
+        Ok(Source::Leaf(self.derived(DerivedTable::Functions(functions)), columns))
     }
 
     fn stored_table(&mut self, relation: &Relation, table: Table) -> SqlResult<(JoinTree, RelationScope)> {
@@ -192,7 +192,7 @@ impl Binder<'_, '_> {
     }
 
     /// Registers a relation that is planned separately, and returns its leaf for the join tree.
-    pub(super) fn derived(&mut self, derived: Derived) -> JoinTree {
+    pub(super) fn derived(&mut self, derived: DerivedTable) -> JoinTree {
         let mut usage = self.usage();
         usage.derived(&derived);
         let relation = DerivedRelation {

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     join::JoinTree,
-    logical::{Block, Derived, SetOperation, SetOperator},
+    logical::{Block, DerivedTable, SetOperation, SetOperator},
     plan::SortKey,
 };
 
@@ -59,7 +59,7 @@ impl Binder<'_, '_> {
         });
         let keys = keys.collect();
         let set = SetOperation { kind, all: operation.all, inputs, columns: columns.clone(), keys };
-        Ok(Block::new(self.derived(Derived::Set(set)), columns))
+        Ok(Block::new(self.derived(DerivedTable::Set(set)), columns))
     }
 
     /// Returns the operator of a set operation. For a recursive UNION, also brings its work table into scope.

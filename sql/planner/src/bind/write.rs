@@ -7,7 +7,7 @@ use pg::tree::{Expr, Query};
 
 use super::{Binder, scope::RelationScope};
 use crate::{
-    access::Goal,
+    access::PathGoal,
     expression::Columns,
     logical::{reduce_outer_joins, table_columns},
     plan::Branch,
@@ -36,7 +36,7 @@ impl<'a> QueryPlanner<'a> for Binder<'_, 'a> {
         let locked: Columns = table_columns(&table).collect();
         let needed = &self.usage().exprs(&targets).read | &locked;
         let tree = reduce_outer_joins(rewrite::simplify_tree(self.state, tree, &mut needed.clone())?);
-        let (path, recheck) = upper::plan_joins(self.state, tree, needed, Goal::default(), locked)?;
+        let (path, recheck) = upper::plan_joins(self.state, tree, needed, PathGoal::default(), locked)?;
         Ok(WriteSource { node: path.node, targets, table, recheck })
     }
 

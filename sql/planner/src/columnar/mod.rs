@@ -40,7 +40,7 @@ const MAX_OUTPUT_BYTES: f64 = 256e6;
 
 /// The consumer's requirements on a block that is offered to the columnar engine.
 #[derive(Clone, Copy)]
-pub(crate) struct Offer<'a> {
+pub(crate) struct BlockRequirements<'a> {
     /// One register for each column of the offered query.
     pub columns: &'a [ColumnId],
     /// The approximate number of rows after which the consumer stops; `None` if it reads all.
@@ -56,7 +56,7 @@ pub(crate) struct Offer<'a> {
 pub(crate) fn choose(
     state: &PlannerState,
     row_plan: &Node,
-    offer: Offer,
+    offer: BlockRequirements,
     query: impl FnOnce() -> Option<Query>,
 ) -> Option<Node> {
     let (engine, mode) = state.request.columnar.filter(|(_, mode)| *mode != ColumnarMode::Off)?;

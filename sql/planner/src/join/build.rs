@@ -13,7 +13,7 @@ use super::{
     search::{Candidate, Search, Step},
 };
 use crate::{
-    access::{Condition, Goal, Request, in_test_order},
+    access::{Condition, PathGoal, Request, in_test_order},
     cost,
     plan::{
         ColumnId, Distinct, Estimate, Filter, HashJoin, JoinKey, JoinType, Materialize, Memoize, NestedLoop, Node,
@@ -107,7 +107,7 @@ pub(super) fn full_join(
     needed: &BTreeSet<ColumnId>,
 ) -> SqlResult<Node> {
     let needed = on.iter().flat_map(|condition| &condition.columns).chain(needed).copied().collect();
-    let request = Request { conditions: &[], needed: &needed, goal: &Goal::default() };
+    let request = Request { conditions: &[], needed: &needed, goal: &PathGoal::default() };
     let mut inputs = [sides[0].plan(host, request)?.node, sides[1].plan(host, request)?.node];
     let hashed = usize::from(inputs[1].estimate.rows <= inputs[0].estimate.rows);
     inputs.swap(hashed, 1);

@@ -12,7 +12,7 @@ use pg::{
 
 use super::{equivalence::Equivalence, item_set::ItemSet, relation::JoinList};
 use crate::{
-    access::{Condition, Goal, Request},
+    access::{Condition, PathGoal, Request},
     cost::Estimator,
     plan::{ColumnId, JoinType},
     predicate::{combine, operands},
@@ -154,7 +154,7 @@ impl JoinGraph {
 
     /// Returns the goal for one item: the leading sort keys that it can provide, without the constant ones. Element `n`
     /// of the returned list is the number of the original goal's keys that are satisfied if the item delivers `n` keys.
-    pub fn goal_for(&self, item: usize, goal: &Goal, estimator: &Estimator) -> (Goal, Vec<usize>) {
+    pub fn goal_for(&self, item: usize, goal: &PathGoal, estimator: &Estimator) -> (PathGoal, Vec<usize>) {
         let (mut order, mut reach, mut end) = (Vec::new(), Vec::new(), 0);
         for (expr, wanted) in goal.order.iter().take_while(|(expr, _)| !estimator.is_volatile(expr)) {
             let class = self.equivalences.iter().find(|class| class.contains(expr) && wanted.is_encodable());
@@ -171,6 +171,6 @@ impl JoinGraph {
         let rows = goal.rows.filter(|_| end == goal.order.len() || !order.is_empty());
         // Leading constant keys alone do not count as presorted, unless they are the whole order.
         reach[0] = if reach[0] == goal.order.len() { end } else { 0 };
-        (Goal { order, can_hash: goal.can_hash, rows }, reach)
+        (PathGoal { order, can_hash: goal.can_hash, rows }, reach)
     }
 }

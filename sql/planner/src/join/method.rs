@@ -6,7 +6,7 @@ use catalog::error::SqlResult;
 
 use super::search::{Candidate, JoinSet, Search, Step};
 use crate::{
-    access::{Goal, Path},
+    access::{Path, PathGoal},
     cost::{self, BYTE, HASH_BUILD, HASH_PROBE, ROW},
     plan::{Estimate, JoinType, Node, NodeKind},
 };
@@ -182,7 +182,8 @@ impl Search<'_> {
             // A table scan only gets cheaper through an index. A subquery also gets cheaper through a mere filter, so
             // demand a factor of 2, or it might be read whole for each outer row.
             let gain = if relation.is_table() { 1.0 } else { 2.0 };
-            let node = self.plan_item(item, &pushed, &Goal { rows: step.wanted_rows(), ..Goal::default() })?.node;
+            let node =
+                self.plan_item(item, &pushed, &PathGoal { rows: step.wanted_rows(), ..PathGoal::default() })?.node;
             let without_trips = |node: &Node| node.estimate.total - cost::shared_round_trips(node);
             plan = (without_trips(&node) * gain < without_trips(&whole)).then(|| Rc::new(node));
         }

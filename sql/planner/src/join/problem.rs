@@ -8,7 +8,7 @@ use catalog::error::SqlResult;
 use pg::tree::Expr;
 
 use crate::{
-    access::{AccessCatalog, Goal, Path, TableRelation},
+    access::{AccessCatalog, Path, PathGoal, TableRelation},
     plan::{ColumnId, JoinType, SystemScan},
 };
 
@@ -20,7 +20,7 @@ pub struct JoinProblem {
     /// The registers that are read above the joins.
     pub needed: BTreeSet<ColumnId>,
     /// The wanted order and number of rows.
-    pub goal: Goal,
+    pub goal: PathGoal,
 }
 
 /// Relations and conditions, nested as the statement nests them. A condition may be an AND.
@@ -98,6 +98,6 @@ pub trait JoinHost: AccessCatalog {
         id: usize,
         conditions: Vec<Expr>,
         needed: &BTreeSet<ColumnId>,
-        goal: &Goal,
+        goal: &PathGoal,
     ) -> SqlResult<Path>;
 }

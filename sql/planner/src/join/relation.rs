@@ -8,7 +8,7 @@ use table::statistics::LEAST_ROWS;
 
 use super::{DerivedRelation, DerivedSource, JoinHost, JoinTree, build, search};
 use crate::{
-    access::{self, Condition, Goal, Path, Request, TableAccess},
+    access::{self, Condition, Path, PathGoal, Request, TableAccess},
     cost::{self, Estimator},
     expression::has_subplan,
     plan::{ColumnId, Estimate, JoinType, Node, NodeKind, Project, Scalar, SystemScan, Values},
@@ -308,7 +308,7 @@ fn project(
 ) -> SqlResult<Path> {
     let mut needed = request.needed.clone();
     needed.extend(columns.iter().flat_map(|(_, expr)| host.estimator().columns(expr)));
-    let goal = Goal { rows: request.goal.rows.filter(|_| request.goal.order.is_empty()), ..Goal::default() };
+    let goal = PathGoal { rows: request.goal.rows.filter(|_| request.goal.order.is_empty()), ..PathGoal::default() };
     let input = input.plan(host, Request { needed: &needed, goal: &goal, ..request })?.node;
     let row_cost = columns.iter().map(|(_, expr)| host.estimator().cost(expr)).sum();
     let estimate = cost::per_row(input.estimate, row_cost, input.estimate.rows);

@@ -16,7 +16,7 @@ use super::{
     relation::JoinList,
 };
 use crate::{
-    access::{Condition, Goal, Path, Request, in_test_order},
+    access::{Condition, Path, PathGoal, Request, in_test_order},
     cost,
     plan::{Estimate, Filter, JoinType, Node, NodeKind, Sort},
 };
@@ -34,7 +34,7 @@ pub(super) struct Search<'a> {
     pub host: &'a mut dyn JoinHost,
     pub list: &'a mut JoinList,
     pub graph: JoinGraph,
-    pub goal: &'a Goal,
+    pub goal: &'a PathGoal,
     /// The base plans of each item.
     pub bases: Vec<Base>,
     /// The estimate of each join clause.
@@ -107,7 +107,7 @@ pub(super) fn plan(host: &mut dyn JoinHost, list: &mut JoinList, request: Reques
 }
 
 impl JoinSet {
-    fn add(&mut self, new: Rc<Candidate>, goal: &Goal) {
+    fn add(&mut self, new: Rc<Candidate>, goal: &PathGoal) {
         let is_as_good = |one: &Candidate, other: &Candidate| {
             one.presorted >= other.presorted
                 && one.estimate.total <= other.estimate.total * FUZZ
@@ -126,7 +126,7 @@ impl Search<'_> {
     }
 
     /// Plans an item for its restrictions and some clauses.
-    pub fn plan_item(&mut self, item: usize, clauses: &[usize], goal: &Goal) -> SqlResult<Path> {
+    pub fn plan_item(&mut self, item: usize, clauses: &[usize], goal: &PathGoal) -> SqlResult<Path> {
         let conditions = [self.graph.vertices[item].restrictions.clone(), self.conditions(clauses)].concat();
         self.list.items[item]
             .relation
@@ -175,7 +175,7 @@ impl Search<'_> {
         let is_single = self.is_unique(item, &[]);
         let has_goal = vertex.join_type == JoinType::Inner && (goal.rows.is_some() || !goal.order.is_empty());
         let follows_goal = has_goal && !is_single && relation.follows_goals() && self.may_plan_again(item);
-        let cheapest = Rc::new(self.plan_item(item, &[], &Goal::default())?.node);
+        let cheapest = Rc::new(self.plan_item(item, &[], &PathGoal::default())?.node);
         let mut plans = vec![(cheapest, reach[if is_single { goal.order.len() } else { 0 }])];
         if follows_goal {
             let Path { node, presorted } = self.plan_item(item, &[], &goal)?;

@@ -13,13 +13,13 @@ use std::rc::Rc;
 
 pub(crate) use origin::BlockOrigin;
 pub(crate) use outer_joins::reduce_outer_joins;
-use pg::tree::{Column, Expr, Frame, Strength, SubLinkKind, WaitPolicy};
+use pg::tree::{Column, Expr, Frame, LockStrength, SubLinkKind, WaitPolicy};
 pub(crate) use tree::*;
 pub(crate) use unique::*;
 pub(crate) use usage::Usage;
 
 use crate::{
-    access::{Goal, Path, TableRelation},
+    access::{Path, PathGoal, TableRelation},
     expression::Assignments,
     join::JoinTree,
     plan::{ColumnId, GroupingSets, Node, SortKey, Subplan},
@@ -82,14 +82,14 @@ pub(crate) struct LimitClause {
 #[derive(Clone, Debug)]
 pub(crate) struct RowMark {
     pub table: TableRelation,
-    pub strength: Strength,
+    pub strength: LockStrength,
     pub wait: WaitPolicy,
 }
 
 /// A relation in FROM that is not a table.
 #[derive(Clone, Debug)]
 #[allow(clippy::large_enum_variant)]
-pub(crate) enum Derived {
+pub(crate) enum DerivedTable {
     Block(Block),
     Set(SetOperation),
     /// The registers and the rows.
@@ -161,11 +161,11 @@ pub(crate) struct SubQuery {
     pub updated_row: Vec<ColumnId>,
 }
 
-/// A cached plan of a [`Derived`], with the conditions and goal that it was made for.
+/// A cached plan of a [`DerivedTable`], with the conditions and goal that it was made for.
 pub(crate) struct DerivedPath {
     pub id: usize,
     pub conditions: Vec<Expr>,
-    pub goal: Goal,
+    pub goal: PathGoal,
     pub path: Path,
 }
 
@@ -213,21 +213,21 @@ impl LimitClause {
     }
 }
 
-impl Derived {
+impl DerivedTable {
     /// The registers of its result.
     pub fn columns(&self) -> &[ColumnId] {
         match self {
-            Derived::Block(block) => &block.output,
-            Derived::Set(SetOperation { columns, .. })
-            | Derived::Values(columns, _)
-            | Derived::Functions(FunctionCalls { columns, .. }) => columns,
+            DerivedTable::Block(block) => &block.output,
+            DerivedTable::Set(SetOperation { columns, .. })
+            | DerivedTable::Values(columns, _)
+            | DerivedTable::Functions(FunctionCalls { columns, .. }) => columns,
         }
     }
 }
 
-impl Default for Derived {
+impl Default for DerivedTable {
     fn default() -> Self {
-        Derived::Values(Vec::new(), Vec::new())
+        DerivedTable::Values(Vec::new(), Vec::new())
     }
 }
 

@@ -1,6 +1,6 @@
 //! Finds the unique keys of relations, as sets of registers. An empty key means that there is at most one row.
 
-use super::{Block, Derived, SetOperator};
+use super::{Block, DerivedTable, SetOperator};
 use crate::{
     access::TableRelation,
     expression::returns_set,
@@ -55,10 +55,12 @@ fn block_keys(block: &Block) -> Vec<Vec<ColumnId>> {
 }
 
 /// Returns the unique keys of a subquery or set operation that consist only of its output columns.
-pub(crate) fn derived_keys(derived: &Derived) -> Vec<Vec<ColumnId>> {
+pub(crate) fn derived_keys(derived: &DerivedTable) -> Vec<Vec<ColumnId>> {
     let mut keys = match derived {
-        Derived::Block(block) => block_keys(block),
-        Derived::Set(set) if !set.all && !matches!(set.kind, SetOperator::Recursive(_)) => vec![registers(&set.keys)],
+        DerivedTable::Block(block) => block_keys(block),
+        DerivedTable::Set(set) if !set.all && !matches!(set.kind, SetOperator::Recursive(_)) => {
+            vec![registers(&set.keys)]
+        }
         _ => Vec::new(),
     };
     keys.retain(|key| key.iter().all(|column| derived.columns().contains(column)));

@@ -2,7 +2,7 @@
 
 use pg::tree::Expr;
 
-use super::{Block, Derived, SetOperator, each_part, tree_columns};
+use super::{Block, DerivedTable, SetOperator, each_part, tree_columns};
 use crate::{
     cost::Estimator,
     expression::{Assignments, Columns},
@@ -98,17 +98,17 @@ impl<'e> Usage<'e> {
         self.trees([&block.tree]).clauses(block)
     }
 
-    pub fn derived(&mut self, derived: &Derived) -> &mut Self {
+    pub fn derived(&mut self, derived: &DerivedTable) -> &mut Self {
         match derived {
-            Derived::Block(block) => self.block(block),
-            Derived::Set(set) => {
+            DerivedTable::Block(block) => self.block(block),
+            DerivedTable::Set(set) => {
                 if let SetOperator::Recursive(work_table) = set.kind {
                     self.assigned.insert(work_table);
                 }
                 set.inputs.iter().fold(self, |usage, input| usage.block(input))
             }
-            Derived::Values(_, rows) => self.exprs(rows.iter().flatten()),
-            Derived::Functions(functions) => self.exprs(functions.calls.iter().map(|(call, _)| call)),
+            DerivedTable::Values(_, rows) => self.exprs(rows.iter().flatten()),
+            DerivedTable::Functions(functions) => self.exprs(functions.calls.iter().map(|(call, _)| call)),
         }
     }
 }

@@ -55,7 +55,7 @@ pub struct ColumnarBlock {
     /// The tables that the query reads, by OID.
     pub tables: BTreeMap<u32, ColumnarTable>,
     /// The analyser's catalog.
-    pub names: Arc<pg::Names>,
+    pub names: Arc<pg::AnalyzerCatalog>,
 }
 
 /// A table of a [`ColumnarBlock`].
@@ -89,7 +89,7 @@ pub struct ColumnarInput {
     /// The statement's view of the tables.
     pub reader: Reader,
     /// The session's settings, for stable functions.
-    pub facts: Arc<pg::Facts>,
+    pub facts: Arc<pg::SessionSnapshot>,
     /// The memory pool and spill files that all statements share.
     pub space: SpillSpace,
     /// Whether a large scan should run at low priority, because other sessions are busy.

@@ -8,7 +8,7 @@ use catalog::Table;
 use pg::{
     RowCheck, WriteKind,
     eval::{ColumnId, Scalar},
-    tree::{Strength, WaitPolicy},
+    tree::{LockStrength, WaitPolicy},
 };
 pub use result_relation::*;
 
@@ -49,7 +49,7 @@ pub struct LockedTable {
     /// The tables that store this table's rows (itself, or its partitions or children), by OID.
     pub members: BTreeMap<u32, Table>,
     /// The lock's mode.
-    pub strength: Strength,
+    pub strength: LockStrength,
     /// Whether to wait for a locked row, fail (NOWAIT) or skip it (SKIP LOCKED).
     pub wait: WaitPolicy,
 }

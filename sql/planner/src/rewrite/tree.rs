@@ -10,8 +10,8 @@ use crate::{
     expression::{Columns, conjunction, take},
     join::{DerivedRelation, DerivedSource, JoinTree},
     logical::{
-        Derived, SetOperation, SetOperator, Usage, derived_keys, inner_join, no_rows, outer_join, planned_relation,
-        with_placeholders,
+        DerivedTable, SetOperation, SetOperator, Usage, derived_keys, inner_join, no_rows, outer_join,
+        planned_relation, with_placeholders,
     },
     plan::{ColumnId, JoinType, Scalar},
     state::PlannerState,
@@ -36,7 +36,7 @@ pub(crate) fn simplify_tree(state: &mut PlannerState, tree: JoinTree, read: &mut
             if let ([JoinTree::Derived(relation)], [condition]) = (&items[..], &conditions[..])
                 && condition.as_const().is_some()
                 && let DerivedSource::Subquery { id, .. } = relation.source
-                && matches!(*state.derived[id], Derived::Block(_) | Derived::Set(_))
+                && matches!(*state.derived[id], DerivedTable::Block(_) | DerivedTable::Set(_))
             {
                 return Ok(planned_relation(no_rows(relation.columns.clone()), relation.columns.clone(), Vec::new()));
             }
@@ -82,13 +82,13 @@ fn simplify_derived(
 ) -> SqlResult<()> {
     let mut derived = Rc::unwrap_or_clone(mem::take(&mut state.derived[id]));
     match &mut derived {
-        Derived::Block(block) => {
+        DerivedTable::Block(block) => {
             block.output.retain(|column| read.contains(column));
             simplify_block(state, block)?;
         }
-        Derived::Set(set) => simplify_set(state, set, read)?,
-        Derived::Values(_, rows) => rows.iter_mut().flatten().try_for_each(|value| fold(state, value))?,
-        Derived::Functions(functions) => functions.calls.iter_mut().try_for_each(|(call, _)| fold(state, call))?,
+        DerivedTable::Set(set) => simplify_set(state, set, read)?,
+        DerivedTable::Values(_, rows) => rows.iter_mut().flatten().try_for_each(|value| fold(state, value))?,
+        DerivedTable::Functions(functions) => functions.calls.iter_mut().try_for_each(|(call, _)| fold(state, call))?,
     }
     let mut usage = Usage::new(&state.estimator);
     relation.is_volatile = usage.derived(&derived).is_volatile;
@@ -98,9 +98,9 @@ fn simplify_derived(
     }
     (relation.columns, relation.unique_keys) = (derived.columns().to_vec(), derived_keys(&derived));
     relation.source = match derived {
-        Derived::Values(columns, rows) => DerivedSource::Node(upper::plan_values(state, columns, rows)),
-        Derived::Functions(functions) => DerivedSource::Node(upper::plan_functions(state, functions)),
-        Derived::Block(_) | Derived::Set(_) => {
+        DerivedTable::Values(columns, rows) => DerivedSource::Node(upper::plan_values(state, columns, rows)),
+        DerivedTable::Functions(functions) => DerivedSource::Node(upper::plan_functions(state, functions)),
+        DerivedTable::Block(_) | DerivedTable::Set(_) => {
             let pushable = upper::pushable_columns(state, &derived);
             state.derived[id] = Rc::new(derived);
             DerivedSource::Subquery { id, pushable }

@@ -4,7 +4,7 @@ use pg::tree::Expr;
 
 use super::stream::common_prefix;
 use crate::{
-    access::Goal,
+    access::PathGoal,
     cost,
     expression::{Columns, returns_set, substitute},
     logical::{Block, Grouping, LimitClause, WindowClause},
@@ -15,7 +15,7 @@ use crate::{
 /// The assumed number of rows per group, before the joins have been planned.
 const ROWS_PER_GROUP: f64 = 10.0;
 
-/// A [`Goal`] whose keys are registers.
+/// A [`PathGoal`] whose keys are registers.
 #[derive(Clone, Default)]
 pub(super) struct Demand {
     pub order: Vec<SortKey>,
@@ -82,7 +82,7 @@ pub(super) fn of_joins(
     block: &Block,
     reader: &Demand,
     computed: &Columns,
-) -> (Goal, Vec<SortKey>) {
+) -> (PathGoal, Vec<SortKey>) {
     let mut demand = reader.clone();
     if !block.sort.is_empty() || block.limit.is_present() || !block.row_marks.is_empty() {
         demand = demand.below(block.sort.clone(), false, 1.0);
@@ -114,5 +114,5 @@ pub(super) fn of_joins(
     let order: Vec<_> = demand.order.iter().map_while(over_joins).collect();
     let rows = demand.rows.filter(|_| !order.is_empty() || demand.order.is_empty());
     demand.order.truncate(order.len());
-    (Goal { order, can_hash: demand.can_hash, rows }, demand.order)
+    (PathGoal { order, can_hash: demand.can_hash, rows }, demand.order)
 }

@@ -2,10 +2,10 @@
 //! version of the row.
 
 use catalog::error::{SqlError, SqlResult, SqlState};
-use pg::tree::{Expr, Strength};
+use pg::tree::{Expr, LockStrength};
 
 use crate::{
-    access::{Goal, Path},
+    access::{Path, PathGoal},
     cost::Estimator,
     expression::{Columns, conjunction},
     join::{self, JoinProblem, JoinTree},
@@ -19,7 +19,7 @@ pub(crate) fn plan_joins(
     state: &mut PlannerState,
     tree: JoinTree,
     mut needed: Columns,
-    goal: Goal,
+    goal: PathGoal,
     locked: Columns,
 ) -> SqlResult<(Path, Vec<RecheckStep>)> {
     needed.extend(&locked);
@@ -101,10 +101,10 @@ pub(super) fn check_outer_joins(tree: &JoinTree, marks: &[RowMark]) -> SqlResult
     let is_nullable = |mark: &&RowMark| table_columns(&mark.table).any(|column| nullable.contains(&column));
     let clause = match marks.iter().find(is_nullable).map(|mark| mark.strength) {
         None => return Ok(()),
-        Some(Strength::KeyShare) => "FOR KEY SHARE",
-        Some(Strength::Share) => "FOR SHARE",
-        Some(Strength::NoKeyUpdate) => "FOR NO KEY UPDATE",
-        Some(Strength::Update) => "FOR UPDATE",
+        Some(LockStrength::KeyShare) => "FOR KEY SHARE",
+        Some(LockStrength::Share) => "FOR SHARE",
+        Some(LockStrength::NoKeyUpdate) => "FOR NO KEY UPDATE",
+        Some(LockStrength::Update) => "FOR UPDATE",
     };
     let message = format!("{clause} cannot be applied to the nullable side of an outer join");
     Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message))

@@ -15,7 +15,7 @@ use pg::{
 
 use super::stream::Stream;
 use crate::{
-    access::Goal,
+    access::PathGoal,
     cost,
     expression::is_not_null,
     join::{self, JoinProblem, JoinTree},
@@ -67,7 +67,7 @@ fn plan_call(state: &mut PlannerState, tree: &JoinTree, column: ColumnId, call: 
         let problem = JoinProblem {
             tree: inner_join([tree.clone()], vec![is_not_null(argument.clone())]),
             needed: state.estimator.columns(argument),
-            goal: Goal { order: vec![(argument.clone(), order)], can_hash: false, rows: Some(1.0) },
+            goal: PathGoal { order: vec![(argument.clone(), order)], can_hash: false, rows: Some(1.0) },
         };
         let path = join::plan(state, problem)?;
         if path.presorted > 0 {

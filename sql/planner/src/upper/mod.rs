@@ -32,7 +32,7 @@ use self::{
     stream::{Stream, common_prefix},
 };
 use crate::{
-    columnar::{self, Offer},
+    columnar::{self, BlockRequirements},
     expression::Columns,
     logical::{Block, Usage, reduce_outer_joins, table_columns},
     modify,
@@ -56,7 +56,7 @@ fn plan_block(state: &mut PlannerState, block: &Block, conditions: Vec<Expr>, de
         return Ok(stream);
     };
     let order = if conditions.is_empty() { block.sort.clone() } else { Vec::new() };
-    let offer = Offer {
+    let offer = BlockRequirements {
         columns: &block.output,
         wanted_rows: demand.rows,
         loses_order: !demand.can_hash
@@ -129,7 +129,7 @@ fn plan_from(state: &mut PlannerState, block: &Block, demand: &Demand) -> SqlRes
     let locked: Columns = block.row_marks.iter().flat_map(|mark| table_columns(&mark.table)).collect();
     let (wanted_rows, can_hash, is_ordered) = (goal.rows, goal.can_hash, !goal.order.is_empty());
     let (path, recheck) = plan_joins(state, tree, columns.iter().copied().collect(), goal, locked)?;
-    let offer = Offer {
+    let offer = BlockRequirements {
         columns: &columns,
         wanted_rows: wanted_rows.filter(|_| !is_ordered || path.presorted > 0),
         loses_order: path.presorted > 0 && !can_hash,

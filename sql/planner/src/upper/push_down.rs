@@ -11,7 +11,7 @@ use pg::{eval::as_column, operators::without_relabeling, tree::Expr};
 use crate::{
     access::Condition,
     expression::{Assignments, as_subplan, has_subplan, into_conjuncts, may_copy, node_count, returns_set, substitute},
-    logical::{Block, Derived, Grouping, SetOperation, SetOperator, Usage, inner_join, take_tree},
+    logical::{Block, DerivedTable, Grouping, SetOperation, SetOperator, Usage, inner_join, take_tree},
     plan::{ColumnId, SortKey},
     state::PlannerState,
 };
@@ -119,7 +119,7 @@ pub(super) fn passes_conditions(set: &SetOperation) -> bool {
 }
 
 /// Returns the columns of a subquery whose join conditions can be pushed down to its FROM.
-pub(crate) fn pushable_columns(state: &PlannerState, derived: &Derived) -> Vec<ColumnId> {
+pub(crate) fn pushable_columns(state: &PlannerState, derived: &DerivedTable) -> Vec<ColumnId> {
     let in_from = |block: &Block, at: usize| {
         let expr = below_targets(state, block, &state.column_expr(block.output[at]))?;
         block.grouping.iter().try_fold(expr, |expr, grouping| below_groups(state, grouping, &expr))
@@ -127,9 +127,13 @@ pub(crate) fn pushable_columns(state: &PlannerState, derived: &Derived) -> Vec<C
     let is_pushable = |at: &usize| match derived {
         // Only plain columns qualify. PostgreSQL pushes no join condition into such a block, so the query may rely on
         // WHERE to keep a computed target from failing.
-        Derived::Block(block) => in_from(block, *at).is_some_and(|expr| as_column(without_relabeling(&expr)).is_some()),
-        Derived::Set(set) => passes_conditions(set) && set.inputs.iter().any(|input| in_from(input, *at).is_some()),
-        Derived::Values(..) | Derived::Functions(_) => false,
+        DerivedTable::Block(block) => {
+            in_from(block, *at).is_some_and(|expr| as_column(without_relabeling(&expr)).is_some())
+        }
+        DerivedTable::Set(set) => {
+            passes_conditions(set) && set.inputs.iter().any(|input| in_from(input, *at).is_some())
+        }
+        DerivedTable::Values(..) | DerivedTable::Functions(_) => false,
     };
     (0..derived.columns().len()).filter(is_pushable).map(|at| derived.columns()[at]).collect()
 }

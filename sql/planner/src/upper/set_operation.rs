@@ -13,7 +13,7 @@ use crate::{
     cost,
     expression::Assignments,
     join::{DerivedRelation, DerivedSource, JoinTree},
-    logical::{Block, Derived, SetOperation, SetOperator},
+    logical::{Block, DerivedTable, SetOperation, SetOperator},
     plan::{Append, Branch, Estimate, Node, NodeKind, RecursiveUnion, SetOp, SortKey},
     state::PlannerState,
 };
@@ -78,7 +78,7 @@ fn nested_set<'a>(state: &'a PlannerState, block: &Block) -> Option<&'a SetOpera
     let JoinTree::Derived(DerivedRelation { source: DerivedSource::Subquery { id, .. }, .. }) = &block.tree else {
         return None;
     };
-    if let Derived::Set(set) = &*state.derived[*id] { Some(set) } else { None }
+    if let DerivedTable::Set(set) = &*state.derived[*id] { Some(set) } else { None }
 }
 
 fn input_condition(state: &PlannerState, set: &SetOperation, input: &Block, condition: &Expr) -> Option<Expr> {

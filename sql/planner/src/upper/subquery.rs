@@ -7,18 +7,18 @@ use pg::{eval::as_column, tree::Expr};
 
 use super::{goal::Demand, plan_block, set_operation::plan_set, stream::common_prefix};
 use crate::{
-    access::{Goal, Path},
+    access::{Path, PathGoal},
     expression::Columns,
     join::JoinHost,
-    logical::{Derived, DerivedPath},
+    logical::{DerivedPath, DerivedTable},
     plan::SortKey,
     state::PlannerState,
 };
 
 impl JoinHost for PlannerState<'_> {
-    fn plan_subquery(&mut self, id: usize, conditions: Vec<Expr>, _: &Columns, goal: &Goal) -> SqlResult<Path> {
+    fn plan_subquery(&mut self, id: usize, conditions: Vec<Expr>, _: &Columns, goal: &PathGoal) -> SqlResult<Path> {
         let is_same =
-            |known: &Goal| (&known.order, known.can_hash, known.rows) == (&goal.order, goal.can_hash, goal.rows);
+            |known: &PathGoal| (&known.order, known.can_hash, known.rows) == (&goal.order, goal.can_hash, goal.rows);
         let mut known = self.derived_paths.iter().filter(|known| known.id == id);
         if let Some(known) = known.find(|known| known.conditions == conditions && is_same(&known.goal)) {
             return Ok(known.path.clone());
@@ -32,8 +32,8 @@ impl JoinHost for PlannerState<'_> {
         let rows = goal.rows.filter(|_| !order.is_empty() || goal.order.is_empty());
         let demand = Demand { order, can_hash: goal.can_hash, rows };
         let stream = match &*derived {
-            Derived::Block(block) => plan_block(self, block, conditions.clone(), &demand)?,
-            Derived::Set(set) => plan_set(self, set, conditions.clone(), &demand)?,
+            DerivedTable::Block(block) => plan_block(self, block, conditions.clone(), &demand)?,
+            DerivedTable::Set(set) => plan_set(self, set, conditions.clone(), &demand)?,
             _ => return Err(SqlError::internal("a subquery is planned before it is simplified")),
         };
         let path = Path { presorted: common_prefix(&stream.order, &demand.order), node: stream.node };

@@ -85,13 +85,13 @@ pub enum Scope {
 
 /// The advisory locks that a session holds.
 #[derive(Debug, Default)]
-pub struct Held {
+pub struct HeldLocks {
     locks: BTreeMap<Name, Counts>,
     /// The transaction-level locks in acquisition order, so that ROLLBACK TO can release the latest ones.
     order: Vec<(Name, bool)>,
 }
 
-impl Held {
+impl HeldLocks {
     /// Returns whether no lock is held.
     pub fn is_empty(&self) -> bool {
         self.locks.is_empty()
@@ -127,7 +127,7 @@ impl Held {
         *count = count.checked_sub(1)?;
         Some(self.settle(name, shared))
     }
-    /// Returns the number of transaction-level acquisitions so far, as a position for [`Held::end_since`].
+    /// Returns the number of transaction-level acquisitions so far, as a position for [`HeldLocks::end_since`].
     pub fn place(&self) -> usize {
         self.order.len()
     }
@@ -175,7 +175,7 @@ mod tests {
 
     #[test]
     fn a_lock_is_free_when_each_taking_of_it_was_given_back() {
-        let mut held = Held::default();
+        let mut held = HeldLocks::default();
         held.add(A, false, Scope::Session);
         held.add(A, false, Scope::Session);
         held.add(A, true, Scope::Transaction);
@@ -189,7 +189,7 @@ mod tests {
 
     #[test]
     fn a_savepoint_gives_back_what_came_after_it() {
-        let mut held = Held::default();
+        let mut held = HeldLocks::default();
         held.add(A, true, Scope::Transaction);
         let place = held.place();
         held.add(A, true, Scope::Transaction);

@@ -28,7 +28,7 @@ use bytes::Bytes;
 use catalog::{
     LeasedCatalog,
     error::{SqlError, SqlResult, SqlState},
-    planted::{Plant, Planted},
+    planted::{Planted, PlantedSlot},
 };
 use futures::{
     FutureExt,
@@ -37,7 +37,7 @@ use futures::{
 use kv::{CommitOptions, CommitTsFloor, OnLocked, PairedTxnId, RowLock, RowLockMode, Txn};
 use parking_lot::Mutex;
 
-use self::holders::{Held, Holder, MAX_HOLDERS, decode, encode};
+use self::holders::{HeldLocks, Holder, MAX_HOLDERS, decode, encode};
 use crate::config::GatewayConfig;
 
 pub use self::{holders::Scope, name::Name};
@@ -52,26 +52,26 @@ const MAX_PAUSE: Duration = Duration::from_millis(200);
 const LEAVE_ATTEMPTS: usize = 20;
 
 /// A session's advisory locks.
-pub struct Advisory {
+pub struct SessionAdvisoryLocks {
     config: GatewayConfig,
     catalog: Arc<LeasedCatalog>,
     gateway: u64,
     pid: u32,
-    plant: Plant,
-    twins: Twins,
+    plant: PlantedSlot,
+    paired_txns: PairedTxns,
     state: Mutex<State>,
 }
 
 /// The start timestamps of the session's owner and of its SQL transaction, paired for deadlock detection.
 #[derive(Default)]
-struct Twins {
+struct PairedTxns {
     owner: PairedTxnId,
     transaction: PairedTxnId,
 }
 
 #[derive(Default)]
 struct State {
-    held: Held,
+    held: HeldLocks,
     /// The gateway's count of lapsed leases when the first held lock was taken. If it changes, the locks are lost.
     lapses: u64,
     /// The transaction that holds the row locks in the locks' queues.
@@ -86,7 +86,7 @@ struct State {
 
 /// A request for an advisory lock.
 #[derive(Clone, Debug)]
-pub struct Ask {
+pub struct AdvisoryRequest {
     /// The lock's name.
     pub name: Name,
     /// Whether to lock in shared mode rather than exclusively.
@@ -100,22 +100,30 @@ pub struct Ask {
 }
 
 /// Guard for an acquisition in progress. If the acquisition fails or is cancelled, dropping it releases the lock.
-struct Taking<'a> {
-    advisory: &'a Arc<Advisory>,
+struct AcquireGuard<'a> {
+    advisory: &'a Arc<SessionAdvisoryLocks>,
     name: Name,
     shared: bool,
 }
 
-impl Advisory {
+impl SessionAdvisoryLocks {
     /// Creates the empty lock set of a new session.
     pub(crate) fn new(
         config: GatewayConfig,
         catalog: Arc<LeasedCatalog>,
         gateway: u64,
         pid: u32,
-        plant: Plant,
+        plant: PlantedSlot,
     ) -> Arc<Self> {
-        Arc::new(Advisory { config, catalog, gateway, pid, plant, twins: Twins::default(), state: Mutex::default() })
+        Arc::new(SessionAdvisoryLocks {
+            config,
+            catalog,
+            gateway,
+            pid,
+            plant,
+            paired_txns: PairedTxns::default(),
+            state: Mutex::default(),
+        })
     }
 
     /// Fails with 57P01 if the session has lost its locks because the gateway's lease lapsed.
@@ -150,19 +158,19 @@ impl Advisory {
 
     /// Pairs the session's new transaction with the owner, so that deadlock detection treats both as one waiter.
     pub(crate) fn begins(&self, txn: &Txn) {
-        txn.pair_with(&self.twins.owner);
-        self.twins.transaction.set(txn.start_ts());
+        txn.pair_with(&self.paired_txns.owner);
+        self.paired_txns.transaction.set(txn.start_ts());
     }
 
     /// Removes the pairing with the session's transaction, which has ended.
     pub(crate) fn ends(&self) {
-        self.twins.transaction.set(proto::Timestamp::ZERO);
+        self.paired_txns.transaction.set(proto::Timestamp::ZERO);
     }
 
     /// Takes a lock. Returns `false` if another session holds it and `ask.wait` is false. Fails with 40P01 or 55P03
     /// like a row lock.
-    pub async fn take(self: &Arc<Self>, ask: Ask) -> SqlResult<bool> {
-        let Ask { name, shared, scope, wait, .. } = ask;
+    pub async fn take(self: &Arc<Self>, ask: AdvisoryRequest) -> SqlResult<bool> {
+        let AdvisoryRequest { name, shared, scope, wait, .. } = ask;
         self.freed().await;
         let lapses = self.catalog.lapses();
         let (mode, on_locked) = {
@@ -184,7 +192,7 @@ impl Advisory {
             (mode, on_locked)
         };
         let owner = self.ask().await?;
-        let _taking = Taking { advisory: self, name, shared };
+        let _taking = AcquireGuard { advisory: self, name, shared };
         match owner
             .lock_rows(&[name.queue()], &RowLock { mode, on_locked, absent: true, label: ask.label.clone() })
             .await
@@ -224,7 +232,8 @@ impl Advisory {
         self.freed().await;
     }
 
-    /// Returns the number of transaction-level acquisitions so far, as a position for [`Advisory::end_since`].
+    /// Returns the number of transaction-level acquisitions so far, as a position for
+    /// [`SessionAdvisoryLocks::end_since`].
     pub(crate) fn place(&self) -> usize {
         self.state.lock().held.place()
     }
@@ -262,8 +271,8 @@ impl Advisory {
         let mut state = self.state.lock();
         state.asking += 1;
         let owner = state.owner.get_or_insert(begun);
-        owner.pair_with(&self.twins.transaction);
-        self.twins.owner.set(owner.start_ts());
+        owner.pair_with(&self.paired_txns.transaction);
+        self.paired_txns.owner.set(owner.start_ts());
         Ok(owner.clone())
     }
 
@@ -272,7 +281,7 @@ impl Advisory {
     }
 
     /// Adds this session to the lock's holder record once the record lists no live conflicting holder.
-    async fn enter(&self, ask: &Ask) -> SqlResult<bool> {
+    async fn enter(&self, ask: &AdvisoryRequest) -> SqlResult<bool> {
         let (me, key) = (self.me(ask.shared), ask.name.holders());
         let until = self.state.lock().timeout.map(|limit| self.config.clock.now() + limit);
         let mut pause = FIRST_PAUSE;
@@ -371,7 +380,7 @@ impl Advisory {
             && state.asking == 0
             && let Some(owner) = state.owner.take()
         {
-            self.twins.owner.set(proto::Timestamp::ZERO);
+            self.paired_txns.owner.set(proto::Timestamp::ZERO);
             owner.rollback();
         }
     }
@@ -392,7 +401,7 @@ impl Advisory {
     }
 }
 
-impl Drop for Taking<'_> {
+impl Drop for AcquireGuard<'_> {
     fn drop(&mut self) {
         let unwanted = {
             let mut state = self.advisory.state.lock();
@@ -405,7 +414,7 @@ impl Drop for Taking<'_> {
     }
 }
 
-impl fmt::Debug for Advisory {
+impl fmt::Debug for SessionAdvisoryLocks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Advisory")
     }

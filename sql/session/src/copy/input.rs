@@ -12,7 +12,7 @@ use catalog::{
 use super::{bad_format, columns_of, fields, forced, lines::Lines, tuples::Tuples};
 use crate::{
     scalar::default,
-    scalar::{Env, Scalar, Typed, assignment},
+    scalar::{Env, Scalar, TypedScalar, assignment},
     statement::{
         CopyStatement,
         copy::{Header, Kind, Layout},
@@ -34,7 +34,7 @@ pub struct Input {
     settings: FormatSettings,
     layout: Layout,
     /// The columns that are copied.
-    columns: Vec<Copied>,
+    columns: Vec<CopyColumn>,
     /// The initial value of each row: constant defaults, and NULL in the copied columns.
     template: Vec<Datum>,
     /// The volatile defaults with their column positions, and the transaction's start time in microseconds.
@@ -54,7 +54,7 @@ pub struct Input {
     /// The fields of the current row. The allocation is reused.
     fields: Vec<Option<Bytes>>,
     /// Resolves the names in columns of `regclass` and the other OID alias types.
-    pub names: Option<(Arc<pg::Names>, pg::Facts)>,
+    pub names: Option<(Arc<pg::AnalyzerCatalog>, pg::SessionSnapshot)>,
 }
 
 #[derive(Debug)]
@@ -65,7 +65,7 @@ enum Source {
 
 /// A column that is copied.
 #[derive(Clone, Copy, Debug)]
-struct Copied {
+struct CopyColumn {
     /// The column's position in the table.
     column: usize,
     /// The column's position in the returned rows.
@@ -87,7 +87,7 @@ impl Input {
         let not_null = forced(&layout.force_not_null, (&names, Some(table)), "FORCE_NOT_NULL")?;
         let column = |(at, column): (usize, &usize)| {
             let column_type = table.columns[*column].column_type;
-            Copied { column: *column, at, column_type, null: null[at], not_null: not_null[at] }
+            CopyColumn { column: *column, at, column_type, null: null[at], not_null: not_null[at] }
         };
         let source = match layout.kind {
             Kind::Text => Source::Lines(Lines::default()),
@@ -125,7 +125,7 @@ impl Input {
             if column.hidden {
                 input.template[at] = Datum::Int8(0);
             } else if column.sequence.is_some() && !is_copied {
-                let value = Typed { scalar: Scalar::Column(0), column_type: PgType::Int8.plain() };
+                let value = TypedScalar { scalar: Scalar::Column(0), column_type: PgType::Int8.plain() };
                 let stored = assignment(value, column.column_type, &column.name)
                     .map_err(|refusal| refusal.into_error("COPY with a sequence for a column of this type"))?;
                 input.template[at] = stored.eval(&Env::of_row(&[Datum::Int8(0)]))?;
@@ -287,7 +287,7 @@ impl Input {
     }
 
     /// NULL, unless the column's domain refuses it. A constraint that needs the session is left to the INSERT.
-    fn null(&self, column: &Copied) -> SqlResult<Datum> {
+    fn null(&self, column: &CopyColumn) -> SqlResult<Datum> {
         let oid = column.column_type.pg_type.oid();
         let check =
             || pg::io::check_domain(oid, &pg::Value::Null, &values::facts(&self.settings, self.settings.now_us)).err();
@@ -301,7 +301,7 @@ impl Input {
         }
     }
 
-    fn datum(&self, field: &Bytes, column: &Copied) -> SqlResult<Datum> {
+    fn datum(&self, field: &Bytes, column: &CopyColumn) -> SqlResult<Datum> {
         let name = &self.table.columns[column.column].name;
         if self.layout.kind == Kind::Binary {
             let read = binary::receive_in_session(field, column.column_type, &self.settings)

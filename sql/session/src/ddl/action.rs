@@ -14,7 +14,7 @@ use pg::{
     ddl::{SequenceOptions, TriggerSelection},
 };
 
-use super::{Pending, foreign_key, sequence};
+use super::{PendingDdl, foreign_key, sequence};
 use crate::gateway::Gateway;
 
 /// Returns `error`, or with IF EXISTS a "skipping" notice instead.
@@ -31,7 +31,7 @@ fn is_not(table: &Table, column: &str, what: &str) -> SqlError {
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }
 
-fn identity_sequence(pending: &Pending, table: &Table, at: usize) -> SqlResult<Sequence> {
+fn identity_sequence(pending: &PendingDdl, table: &Table, at: usize) -> SqlResult<Sequence> {
     let column = &table.columns[at];
     let sequence = column.identity.and(column.sequence).and_then(|id| pending.catalog.sequence(id));
     sequence.cloned().ok_or_else(|| is_not(table, &column.name, "an identity column"))
@@ -40,7 +40,7 @@ fn identity_sequence(pending: &Pending, table: &Table, at: usize) -> SqlResult<S
 /// SET GENERATED, RESTART and SET of a sequence option, for the column at a position.
 pub(super) async fn set_identity(
     gateway: &Gateway,
-    pending: &mut Pending,
+    pending: &mut PendingDdl,
     (table, at): (&Table, usize),
     options: &SequenceOptions,
 ) -> SqlResult<()> {
@@ -56,7 +56,7 @@ pub(super) async fn set_identity(
 
 /// DROP IDENTITY of the column at a position. Returns the notice of IF EXISTS.
 pub(super) fn drop_identity(
-    pending: &mut Pending,
+    pending: &mut PendingDdl,
     table: &Table,
     at: usize,
     if_exists: bool,
@@ -73,7 +73,7 @@ pub(super) fn drop_identity(
 
 /// Runs DROP EXPRESSION on the table and its descendants. Returns the notice of IF EXISTS.
 pub(super) fn drop_expression(
-    pending: &mut Pending,
+    pending: &mut PendingDdl,
     table: &Table,
     name: &str,
     (if_exists, only): (bool, bool),
@@ -101,13 +101,13 @@ pub(super) fn drop_expression(
 }
 
 /// Returns the table and, unless `only`, all its partitions.
-fn with_partitions(pending: &Pending, table: &Table, only: bool) -> Vec<Table> {
+fn with_partitions(pending: &PendingDdl, table: &Table, only: bool) -> Vec<Table> {
     let count = if only || table.family.partitioned_by.is_none() { 1 } else { usize::MAX };
     pending.catalog.descendants(table.id).into_iter().take(count).cloned().collect()
 }
 
 /// ALTER CONSTRAINT, also in the partitions.
-pub(super) fn set_deferral(pending: &mut Pending, table: &Table, name: &str, deferral: Deferral) -> SqlResult<()> {
+pub(super) fn set_deferral(pending: &mut PendingDdl, table: &Table, name: &str, deferral: Deferral) -> SqlResult<()> {
     let refused = |state, why: &str| {
         Err(SqlError::new(state, format!("constraint \"{name}\" of relation \"{}\" {why}", table.name)))
     };
@@ -139,7 +139,7 @@ pub(super) fn set_deferral(pending: &mut Pending, table: &Table, name: &str, def
 
 /// ENABLE or DISABLE TRIGGER.
 pub(super) fn switch_triggers(
-    pending: &mut Pending,
+    pending: &mut PendingDdl,
     table: &Table,
     (which, verb): (&TriggerSelection, &str),
     only: bool,

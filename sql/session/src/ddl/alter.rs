@@ -13,7 +13,7 @@ use std::sync::Arc;
 use catalog::{
     CatalogSnapshot, ColumnDescriptor, Entity, SequenceDescriptor, Table, TableDescriptor,
     access::{Securable, roles},
-    annotation::Topic,
+    annotation::AnnotationKind,
     dependency,
     descriptor::MAX_COLUMNS,
     error::{SqlError, SqlResult, SqlState},
@@ -30,41 +30,41 @@ use table::codec::table::alone;
 use table::expression::{Check, Expression};
 
 use super::{
-    Pending, action, collation,
-    column::{self, Draws},
+    PendingDdl, action, collation,
+    column::{self, DefaultSequence},
     constraint::{self, DdlTransaction},
     create_table, default,
     drop::Request,
-    family::{self, Place},
     foreign_key, hint, object, owner,
+    partition::{self, DdlScope},
     rewrite::{Rewrite, Source, rewrite},
     type_name, validate,
 };
 use crate::gateway::Gateway;
 
 /// The context of an ALTER TABLE statement, shared by its subcommands.
-pub struct Altering<'a> {
+pub struct AlterScope<'a> {
     /// The gateway that runs the statement.
     pub gateway: &'a Arc<Gateway>,
     /// The statement's transaction.
     pub transaction: &'a DdlTransaction<'a>,
     /// The session settings used to parse the constants of partition bounds.
-    pub facts: &'a pg::Facts,
+    pub facts: &'a pg::SessionSnapshot,
     /// ALTER TABLE ONLY.
     pub only: bool,
 }
 
-impl Altering<'_> {
+impl AlterScope<'_> {
     /// Applies one subcommand to a table and updates the objects that depend on it. Returns notices for the client.
     pub async fn change(
         &self,
-        pending: &mut Pending,
+        pending: &mut PendingDdl,
         table: &Table,
         operation: &AlterAction,
     ) -> SqlResult<Vec<SqlError>> {
         use AlterAction as A;
-        let (&Altering { gateway, transaction, facts, only }, catalog) = (self, Arc::clone(&pending.catalog));
-        let (place, mut notices) = (Place { gateway, transaction, facts }, Vec::new());
+        let (&AlterScope { gateway, transaction, facts, only }, catalog) = (self, Arc::clone(&pending.catalog));
+        let (place, mut notices) = (DdlScope { gateway, transaction, facts }, Vec::new());
         match operation {
             A::DropColumn { .. } | A::DropConstraint { .. } => {
                 notices =
@@ -91,14 +91,14 @@ impl Altering<'_> {
                 notices.extend(owner::alter(pending, &Securable::table(table), roles::resolve(&catalog, to)?)?)
             }
             A::Attach(other, bound) => {
-                Box::pin(family::attach(place, pending, (table, catalog.relation(other)?), bound)).await?
+                Box::pin(partition::attach(place, pending, (table, catalog.relation(other)?), bound)).await?
             }
             A::AttachIndex(_) => return Err(SqlError::internal("an index is attached to a table")),
             A::Detach { partition, mode } => {
                 Box::pin(super::detach::run(place, pending, (table, catalog.relation(partition)?), *mode)).await?
             }
-            A::Inherit(parent) => family::inherit(place, pending, table, catalog.relation(parent)?).await?,
-            A::NoInherit(parent) => family::disinherit(pending, table, catalog.relation(parent)?)?,
+            A::Inherit(parent) => partition::inherit(place, pending, table, catalog.relation(parent)?).await?,
+            A::NoInherit(parent) => partition::disinherit(pending, table, catalog.relation(parent)?)?,
             A::SwitchTriggers(which, verb) => action::switch_triggers(pending, table, (which, verb), only)?,
             A::Hint(said) => {
                 let mut new = foreign_key::next(table);
@@ -121,7 +121,12 @@ impl Altering<'_> {
     }
 
     /// Adds a column whose name is not taken. The column's constraints are added by separate subcommands.
-    async fn add_column(&self, pending: &mut Pending, table: &Table, definition: &ColumnDefinition) -> SqlResult<()> {
+    async fn add_column(
+        &self,
+        pending: &mut PendingDdl,
+        table: &Table,
+        definition: &ColumnDefinition,
+    ) -> SqlResult<()> {
         let (column, draws) = column::read(definition, table.next_column_id, &pending.catalog)?;
         if table.columns.len() >= MAX_COLUMNS {
             let message = format!("tables can have at most {MAX_COLUMNS} columns");
@@ -137,10 +142,10 @@ impl Altering<'_> {
     /// Puts a table with a new last column into `pending`, and gives its existing rows the column's default.
     async fn fill_column(
         &self,
-        pending: &mut Pending,
+        pending: &mut PendingDdl,
         table: &Table,
         mut new: TableDescriptor,
-        draws: Option<Draws>,
+        draws: Option<DefaultSequence>,
     ) -> SqlResult<()> {
         let at = new.columns.len() - 1;
         if draws.is_none() {
@@ -151,7 +156,7 @@ impl Altering<'_> {
         }
         let source = match draws {
             Some(draws) => {
-                let is_named = matches!(draws, Draws::Named(_));
+                let is_named = matches!(draws, DefaultSequence::Named(_));
                 let id = self.draw(pending, &mut new, at, draws).await?;
                 let sequence = pending.catalog.sequence(id).cloned();
                 if is_named && let Some(sequence) = &sequence {
@@ -203,7 +208,7 @@ impl Altering<'_> {
     /// Like `fill_column`, for a new generated column.
     async fn fill_generated(
         &self,
-        pending: &mut Pending,
+        pending: &mut PendingDdl,
         table: &Table,
         new: TableDescriptor,
         text: &str,
@@ -219,14 +224,14 @@ impl Altering<'_> {
     /// Makes a column take its default from a sequence, creating the sequence if necessary. Returns the sequence's id.
     async fn draw(
         &self,
-        pending: &mut Pending,
+        pending: &mut PendingDdl,
         table: &mut TableDescriptor,
         at: usize,
-        draws: Draws,
+        draws: DefaultSequence,
     ) -> SqlResult<u32> {
         let sequence = match draws {
-            Draws::Named(name) => create_table::named_sequence(&pending.catalog, &name)?,
-            Draws::New(options) => {
+            DefaultSequence::Named(name) => create_table::named_sequence(&pending.catalog, &name)?,
+            DefaultSequence::New(options) => {
                 let id = self.gateway.new_ids(1).await?;
                 let sequence = create_table::owned_sequence(&pending.catalog, table, at, &options, id, &[])?;
                 if table.columns[at].identity.is_none() {
@@ -242,7 +247,7 @@ impl Altering<'_> {
 
     async fn alter_column(
         &self,
-        pending: &mut Pending,
+        pending: &mut PendingDdl,
         table: &Table,
         name: &str,
         operation: &ColumnAction,
@@ -306,7 +311,7 @@ impl Altering<'_> {
 
     async fn set_type(
         &self,
-        pending: &mut Pending,
+        pending: &mut PendingDdl,
         table: &Table,
         at: usize,
         (data_type, using): (&TypeName, Option<&str>),
@@ -327,7 +332,7 @@ impl Altering<'_> {
             super::expressions::keep_constants(&pending.catalog, &mut new, at, to.pg_type.oid())?;
         }
         new.columns[at].column_type = to;
-        new.annotate(Topic::Storage, column.id, None);
+        new.annotate(AnnotationKind::Storage, column.id, None);
         let indexed = table.key.contains(&at)
             || table.indexes.iter().any(|index| index.columns.iter().any(|column| column.at == at));
         if indexed {
@@ -480,7 +485,7 @@ fn is_binary_coercible(from: ColumnType, to: ColumnType) -> bool {
 
 /// Updates the column positions in the foreign keys that reference `parent`. `kept` lists the old positions in their
 /// new order.
-pub(super) fn moved_columns(pending: &mut Pending, parent: &Table, kept: &[usize]) {
+pub(super) fn moved_columns(pending: &mut PendingDdl, parent: &Table, kept: &[usize]) {
     for child in parent.family.referrers.iter().filter(|child| **child != parent.id) {
         let Some(table) = pending.catalog.by_id(*child) else { continue };
         let mut new = foreign_key::next(table);
@@ -492,7 +497,7 @@ pub(super) fn moved_columns(pending: &mut Pending, parent: &Table, kept: &[usize
     }
 }
 
-fn rename_column(pending: &mut Pending, table: &Table, old: &str, name: String) -> SqlResult<()> {
+fn rename_column(pending: &mut PendingDdl, table: &Table, old: &str, name: String) -> SqlResult<()> {
     let at = table.place_of(old).map_err(|error| error.with_message(format!("column \"{old}\" does not exist")))?;
     if table.position(&name).is_some() {
         let message = format!("column \"{name}\" of relation \"{}\" already exists", table.name);
@@ -506,7 +511,7 @@ fn rename_column(pending: &mut Pending, table: &Table, old: &str, name: String) 
     Ok(())
 }
 
-fn rename_constraint(pending: &mut Pending, table: &Table, old: &str, name: String) -> SqlResult<()> {
+fn rename_constraint(pending: &mut PendingDdl, table: &Table, old: &str, name: String) -> SqlResult<()> {
     if table.has_constraint(&name) {
         let message = format!("constraint \"{name}\" for relation \"{}\" already exists", table.name);
         return Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message));
@@ -526,7 +531,7 @@ fn rename_constraint(pending: &mut Pending, table: &Table, old: &str, name: Stri
 }
 
 /// RENAME TO of a table, or of one of its indexes.
-pub fn rename_relation(pending: &mut Pending, table: &Table, old: &str, name: &str) -> SqlResult<()> {
+pub fn rename_relation(pending: &mut PendingDdl, table: &Table, old: &str, name: &str) -> SqlResult<()> {
     if pending.catalog.has_relation(&table.schema, name) {
         return Err(store::duplicate_relation(name));
     }
@@ -546,7 +551,7 @@ pub fn rename_relation(pending: &mut Pending, table: &Table, old: &str, name: &s
 }
 
 /// Runs ALTER TABLE … SET SCHEMA. The sequences owned by the table's columns move too. Fails with 3F000 or 42P07.
-pub fn move_table(pending: &mut Pending, table: &Table, schema: &str) -> SqlResult<()> {
+pub fn move_table(pending: &mut PendingDdl, table: &Table, schema: &str) -> SqlResult<()> {
     let name = |name: &str| RelationName { schema: Some(schema.to_owned()), name: name.to_owned() };
     let schema = pending.catalog.creation_schema(&name(&table.name), false)?;
     if schema == table.schema {
@@ -573,7 +578,7 @@ pub fn move_table(pending: &mut Pending, table: &Table, schema: &str) -> SqlResu
     object::follow(pending, &table)
 }
 
-fn force_row_security(pending: &mut Pending, table: &Table, binds_owner: bool) {
+fn force_row_security(pending: &mut PendingDdl, table: &Table, binds_owner: bool) {
     let object = Securable::table(table);
     pending.protect(&object, Protection { binds_owner, ..Protection::clone(&pending.catalog.protection(&object)) });
 }

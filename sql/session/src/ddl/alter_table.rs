@@ -13,10 +13,11 @@ use catalog::{
 use pg::ddl::{AlterAction, AlterTable, ColumnAction, Constraint, Hint};
 
 use super::{
-    Pending,
-    alter::{self, Altering},
-    family::{self, Place},
-    foreign_key, heirs, hint, sequence,
+    PendingDdl,
+    alter::{self, AlterScope},
+    foreign_key, hint, inheritance,
+    partition::{self, DdlScope},
+    sequence,
 };
 
 /// Subcommands run in the order of their passes, as in PostgreSQL 15. Within a pass they keep the order of the text.
@@ -127,7 +128,7 @@ fn check_class(alter: &AlterTable, found: &Securable) -> SqlResult<()> {
 }
 
 /// Runs the statement in `pending`. Returns the notices.
-pub async fn run(place: Place<'_>, pending: &mut Pending, alter: &AlterTable) -> SqlResult<Vec<SqlError>> {
+pub async fn run(place: DdlScope<'_>, pending: &mut PendingDdl, alter: &AlterTable) -> SqlResult<Vec<SqlError>> {
     let found = match pending.catalog.securable_relation(&alter.name.pair()) {
         Err(error) if alter.if_exists && error.sqlstate == SqlState::UNDEFINED_TABLE => {
             let message = format!("relation \"{}\" does not exist, skipping", alter.name.name);
@@ -138,7 +139,7 @@ pub async fn run(place: Place<'_>, pending: &mut Pending, alter: &AlterTable) ->
     check_class(alter, &found)?;
     match table(&pending.catalog, alter).filter(|_| found.class != Class::Index).cloned() {
         Some(table) => {
-            let altering = Altering {
+            let altering = AlterScope {
                 gateway: place.gateway,
                 transaction: place.transaction,
                 facts: place.facts,
@@ -155,12 +156,17 @@ pub async fn run(place: Place<'_>, pending: &mut Pending, alter: &AlterTable) ->
 }
 
 /// A subcommand on an index or a sequence.
-fn change_other(pending: &mut Pending, alter: &AlterTable, found: &Securable, action: &AlterAction) -> SqlResult<()> {
+fn change_other(
+    pending: &mut PendingDdl,
+    alter: &AlterTable,
+    found: &Securable,
+    action: &AlterAction,
+) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
     match (action, table(&catalog, alter), catalog.resolve_sequence(found.schema.as_deref(), &found.name)) {
         (AlterAction::Rename(name), Some(table), _) => alter::rename_relation(pending, table, &found.name, name)
             .and_then(|()| super::object::follow(pending, table)),
-        (AlterAction::AttachIndex(other), ..) => family::attach_index(pending, &alter.name, other),
+        (AlterAction::AttachIndex(other), ..) => partition::attach_index(pending, &alter.name, other),
         (AlterAction::Hint(said), Some(table), _) => {
             let mut new = foreign_key::next(table);
             hint::alter(&mut new, &found.name, said).map(|()| pending.put(Arc::new(new)))
@@ -180,8 +186,8 @@ fn change_other(pending: &mut Pending, alter: &AlterTable, found: &Securable, ac
 }
 
 async fn run_passes(
-    altering: &Altering<'_>,
-    pending: &mut Pending,
+    altering: &AlterScope<'_>,
+    pending: &mut PendingDdl,
     table: &Table,
     actions: &[AlterAction],
 ) -> SqlResult<Vec<SqlError>> {
@@ -194,7 +200,7 @@ async fn run_passes(
     while let Some((pass, action)) = passes.iter_mut().find_map(|(pass, queue)| Some((*pass, queue.pop_front()?))) {
         let table = Arc::clone(pending.catalog.by_id(table.id).unwrap_or(table));
         super::detach::check_alterable(&pending.catalog, &table, &action)?;
-        heirs::check(&pending.catalog, &table, &action)?;
+        inheritance::check(&pending.catalog, &table, &action)?;
         if let Some(notice) = skipped_column(&table, &action)? {
             notices.push(notice);
             continue;
@@ -205,7 +211,7 @@ async fn run_passes(
             passes.entry(Pass::of_constraint(constraint)).or_default().push_back(later);
         }
         if pass != Pass::AddConstraint {
-            notices.extend(change_with_heirs(altering, pending, &table, &action).await?);
+            notices.extend(change_with_children(altering, pending, &table, &action).await?);
         }
     }
     for action in actions {
@@ -230,15 +236,15 @@ fn skipped_column(table: &Table, action: &AlterAction) -> SqlResult<Option<SqlEr
     }
 }
 
-async fn change_with_heirs(
-    altering: &Altering<'_>,
-    pending: &mut Pending,
+async fn change_with_children(
+    altering: &AlterScope<'_>,
+    pending: &mut PendingDdl,
     table: &Table,
     action: &AlterAction,
 ) -> SqlResult<Vec<SqlError>> {
     if altering.only {
-        heirs::check_only(table, action)?;
-        heirs::leave_to_children(pending, table, action);
+        inheritance::check_only(table, action)?;
+        inheritance::leave_to_children(pending, table, action);
     }
     let before = Arc::clone(&pending.catalog);
     let mut notices = Box::pin(altering.change(pending, table, action)).await?;
@@ -250,12 +256,12 @@ async fn change_with_heirs(
         let (now, heir) = (pending.catalog.by_id(table.id).cloned(), pending.catalog.by_id(heir).cloned());
         let (Some(now), Some(heir)) = (now, heir) else { continue };
         super::inherited_constraints::check_added(&pending.catalog, &heir, (table, &now))?;
-        notices.extend(heirs::merge(pending, &before, action, &heir));
-        if let Some(action) = heirs::followed(&pending.catalog, action, (table, &now), &heir)? {
+        notices.extend(inheritance::merge(pending, &before, action, &heir));
+        if let Some(action) = inheritance::followed(&pending.catalog, action, (table, &now), &heir)? {
             notices.extend(Box::pin(altering.change(pending, &heir, &action)).await?);
         }
     }
-    family::check_keys(pending, table.id).map(|()| notices)
+    partition::check_keys(pending, table.id).map(|()| notices)
 }
 
 /// Keeps only the last ALTER TYPE of each column, because each one computes from the old row. Fails with 0A000 if an

@@ -12,7 +12,7 @@ use catalog::{
     name::RelationName,
 };
 use pg::{
-    DatabaseStatement, Defined, ObjectKind,
+    DatabaseStatement, DefinitionOutcome, ObjectKind,
     ddl::{AlterAction, AlterTable, ColumnAction, Constraint, Ddl, Truncate, TypeName},
 };
 
@@ -136,7 +136,11 @@ pub fn database(catalog: &CatalogSnapshot, statement: &DatabaseStatement) -> Sql
 
 /// Checks the privileges for a statement that the crate `pg` has run on `names`, based on its effects. `id` is the id
 /// of the new object.
-pub fn definition(catalog: &CatalogSnapshot, defined: &Defined, (id, names): (u32, &pg::Names)) -> SqlResult<()> {
+pub fn definition(
+    catalog: &CatalogSnapshot,
+    defined: &DefinitionOutcome,
+    (id, names): (u32, &pg::AnalyzerCatalog),
+) -> SqlResult<()> {
     if catalog.is_superuser() {
         return Ok(());
     }
@@ -156,7 +160,7 @@ pub fn definition(catalog: &CatalogSnapshot, defined: &Defined, (id, names): (u3
 }
 
 /// Checks that the user may use the objects that a new or changed object refers to.
-fn parts(catalog: &CatalogSnapshot, object: &pg::Object, (id, names): (u32, &pg::Names)) -> SqlResult<()> {
+fn parts(catalog: &CatalogSnapshot, object: &pg::Object, (id, names): (u32, &pg::AnalyzerCatalog)) -> SqlResult<()> {
     let relation = || {
         names
             .relation_of(id)

@@ -11,11 +11,11 @@ use pg::{
 };
 use table::expression::Expression;
 
-use super::Pending;
+use super::PendingDdl;
 
 /// Builds the descriptor of a new CHECK constraint. `taken` are the names of the table's other constraints.
 pub fn described(
-    pending: &Pending,
+    pending: &PendingDdl,
     table: &TableDescriptor,
     said: CheckClause,
     id: u32,

@@ -2,7 +2,7 @@
 
 use catalog::{
     TableDescriptor,
-    annotation::Topic,
+    annotation::AnnotationKind,
     error::{Severity, SqlError, SqlResult, SqlState},
     name::RelationName,
     system::{PG_CATALOG, oids},
@@ -31,7 +31,7 @@ pub fn set(table: &mut TableDescriptor, at: usize, collation: Option<&RelationNa
         let message = format!("collations are not supported by type {}", pg_type.sql_name());
         return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
     }
-    table.annotate(Topic::Collation, id, found.and_then(|(_, oid)| oid).map(|oid| oid.to_string()));
+    table.annotate(AnnotationKind::Collation, id, found.and_then(|(_, oid)| oid).map(|oid| oid.to_string()));
     Ok(())
 }
 
@@ -42,7 +42,7 @@ pub fn stored_name(clause: Option<&RelationName>) -> &str {
 
 /// The collation of the column with an id, unless that is the default.
 pub fn of_column(table: &TableDescriptor, id: u32) -> Option<RelationName> {
-    let oid = table.annotation(Topic::Collation, id)?.parse().ok()?;
+    let oid = table.annotation(AnnotationKind::Collation, id)?.parse().ok()?;
     COLLATIONS
         .into_iter()
         .find(|(_, known)| *known == Some(oid))

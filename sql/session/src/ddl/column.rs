@@ -2,7 +2,7 @@
 
 use catalog::{
     CatalogSnapshot, ColumnDescriptor, Identity, TableDescriptor,
-    annotation::Topic,
+    annotation::AnnotationKind,
     descriptor::ROW_ID_COLUMN,
     error::{SqlError, SqlResult, SqlState},
     types::{ColumnType, NO_TYPE_MOD, TypeRow},
@@ -12,7 +12,7 @@ use pg::ddl::{ColumnDefinition, ColumnValue, Expression, ExpressionForm, Identit
 use super::{collation, type_name};
 
 /// The sequence that supplies a column's default.
-pub enum Draws {
+pub enum DefaultSequence {
     /// A sequence created with the column, for serial and identity columns.
     New(Box<SequenceOptions>),
     /// An existing sequence: `DEFAULT nextval('name')`.
@@ -36,7 +36,7 @@ pub fn read(
     definition: &ColumnDefinition,
     id: u32,
     catalog: &CatalogSnapshot,
-) -> SqlResult<(ColumnDescriptor, Option<Draws>)> {
+) -> SqlResult<(ColumnDescriptor, Option<DefaultSequence>)> {
     let name = &definition.name;
     check_name(name)?;
     // Only a partition's column definition may omit the type. If it gets here, the parent has no such column.
@@ -47,7 +47,7 @@ pub fn read(
         ColumnDescriptor { nullable: !definition.not_null, ..ColumnDescriptor::new(id, name.clone(), column_type) };
     let draws = match &definition.value {
         None => None,
-        Some(ColumnValue::Serial) => Some(Draws::New(Box::default())),
+        Some(ColumnValue::Serial) => Some(DefaultSequence::New(Box::default())),
         Some(ColumnValue::Default(expr)) => set_default(&mut column, expr),
         Some(ColumnValue::Identity(identity)) => Some(set_identity(&mut column, identity)?),
         Some(ColumnValue::Generated(text)) => {
@@ -60,29 +60,29 @@ pub fn read(
 
 /// Records the collation and the storage mode of the new column at position `at`.
 pub fn annotate(table: &mut TableDescriptor, at: usize, definition: &ColumnDefinition) -> SqlResult<()> {
-    table.annotate(Topic::Storage, table.columns[at].id, definition.storage.clone());
+    table.annotate(AnnotationKind::Storage, table.columns[at].id, definition.storage.clone());
     collation::set(table, at, definition.collation.as_ref())
 }
 
 /// Makes a column an identity column. 22023 unless its type is an integer.
-pub fn set_identity(column: &mut ColumnDescriptor, identity: &IdentityClause) -> SqlResult<Draws> {
+pub fn set_identity(column: &mut ColumnDescriptor, identity: &IdentityClause) -> SqlResult<DefaultSequence> {
     if !column.column_type.pg_type.is_integer() {
         let message = "identity column type must be smallint, integer, or bigint";
         return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
     }
     column.identity = Some(if identity.always { Identity::Always } else { Identity::ByDefault });
-    Ok(Draws::New(Box::new(identity.options.clone())))
+    Ok(DefaultSequence::New(Box::new(identity.options.clone())))
 }
 
 /// Sets a column's DEFAULT, without binding it. Returns the sequence if the default is a plain `nextval` call.
-pub fn set_default(column: &mut ColumnDescriptor, expr: &Expression) -> Option<Draws> {
+pub fn set_default(column: &mut ColumnDescriptor, expr: &Expression) -> Option<DefaultSequence> {
     // DEFAULT NULL is not stored, except for a domain (it overrides the domain's default) and, as in PostgreSQL, for a
     // type with a modifier.
     let ColumnType { pg_type, type_mod } = column.column_type;
     let is_kept = expr.form != ExpressionForm::Null || pg::types::is_domain(pg_type.oid()) || type_mod != NO_TYPE_MOD;
     (column.default, column.sequence) = (is_kept.then(|| expr.text.clone()), None);
     match &expr.form {
-        ExpressionForm::NextValue(sequence) if pg_type.is_integer() => Some(Draws::Named(sequence.clone())),
+        ExpressionForm::NextValue(sequence) if pg_type.is_integer() => Some(DefaultSequence::Named(sequence.clone())),
         _ => None,
     }
 }

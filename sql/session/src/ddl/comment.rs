@@ -11,25 +11,25 @@ use catalog::{
     descriptor::PUBLIC_SCHEMA,
     error::{SqlError, SqlResult, SqlState},
     system::{
-        made::{Description, read_note, subject_in},
         oids,
+        user_objects::{Description, read_note, subject_in},
     },
 };
-use pg::{Address, ObjectKind, comment::Commented, dependencies::PG_NAMESPACE};
+use pg::{Address, ObjectKind, comment::CommentTarget, dependencies::PG_NAMESPACE};
 
-use super::Pending;
+use super::PendingDdl;
 
 /// Returns the subject of a comment, and the object whose owner may set it. `None` if the subject's comment is not
 /// stored as a `Note`.
-pub fn find(catalog: &CatalogSnapshot, commented: &Commented) -> SqlResult<Option<(Address, Securable)>> {
+pub fn find(catalog: &CatalogSnapshot, commented: &CommentTarget) -> SqlResult<Option<(Address, Securable)>> {
     let (holder, class) = match commented {
-        Commented::Schema(name) if name == PUBLIC_SCHEMA => {
+        CommentTarget::Schema(name) if name == PUBLIC_SCHEMA => {
             let subject = Address { class: PG_NAMESPACE, oid: oids::PUBLIC_NAMESPACE, column: 0 };
             return Ok(Some((subject, catalog.securable_schema(name)?)));
         }
-        Commented::Schema(_) => return Ok(None),
-        Commented::Relation(class, name) => (catalog.securable_relation(name)?, Some(*class)),
-        Commented::Column(name, _) | Commented::Constraint(name, _) => match catalog.securable_relation(name) {
+        CommentTarget::Schema(_) => return Ok(None),
+        CommentTarget::Relation(class, name) => (catalog.securable_relation(name)?, Some(*class)),
+        CommentTarget::Column(name, _) | CommentTarget::Constraint(name, _) => match catalog.securable_relation(name) {
             Ok(found) if matches!(found.class, Class::Table | Class::MaterializedView) => (found, None),
             _ => return Ok(None),
         },
@@ -46,7 +46,7 @@ pub fn find(catalog: &CatalogSnapshot, commented: &Commented) -> SqlResult<Optio
 
 /// Stores a comment, replacing the subject's previous one or else using the new id `id`. Fails with 42501 unless the
 /// user owns `holder`.
-pub fn put(pending: &mut Pending, id: u32, (subject, holder): (Address, Securable), text: String) -> SqlResult<()> {
+pub fn put(pending: &mut PendingDdl, id: u32, (subject, holder): (Address, Securable), text: String) -> SqlResult<()> {
     let (catalog, relation) = (Arc::clone(&pending.catalog), pg::oids::id_of(holder.oid));
     catalog.check_owner(&holder)?;
     let is_older = |note: &&Object| read_note(&catalog, note).is_some_and(|said| said.subject == subject);
@@ -74,7 +74,7 @@ pub fn put(pending: &mut Pending, id: u32, (subject, holder): (Address, Securabl
 }
 
 /// Drops the comments on the columns, indexes and constraints that a statement has dropped.
-pub fn settle(before: &CatalogSnapshot, pending: &mut Pending) {
+pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) {
     let mut gone = Vec::new();
     for table in pending.tables_since(before) {
         let is_gone = |Description { subject, .. }| match subject.column {

@@ -15,11 +15,11 @@ use pg::ddl::{CheckClause, Constraint, KeyClause};
 use proto::Timestamp;
 
 use super::{
-    Pending, check,
+    PendingDdl, check,
     create_table::{self, Key},
     foreign_key, index, primary_key, validate,
 };
-use crate::{cancel::Guard, gateway::Gateway};
+use crate::{cancel::StatementGuard, gateway::Gateway};
 use table::expression::{Check, SharedEvaluator};
 
 /// The transaction that a change of the schema is part of.
@@ -37,7 +37,7 @@ pub struct DdlTransaction<'a> {
     /// `lock_timeout`, which applies to each lock wait; `None` means no limit.
     pub lock_timeout: Option<Duration>,
     /// Interrupts the statement during long scans and writes.
-    pub(crate) guard: Guard,
+    pub(crate) guard: StatementGuard,
     /// Shows the progress of index builds and copies.
     pub(crate) backend: Arc<crate::backend::Backend>,
     /// A lock that the statement has not taken yet. Until it does, other transactions still write to the table.
@@ -62,7 +62,7 @@ impl DdlTransaction<'_> {
 /// ADD CONSTRAINT.
 pub async fn add(
     gateway: &Arc<Gateway>,
-    pending: &mut Pending,
+    pending: &mut PendingDdl,
     table: &Table,
     constraint: &Constraint,
     (not_valid, transaction): (bool, &DdlTransaction<'_>),
@@ -86,7 +86,7 @@ pub async fn add(
 /// ADD … USING INDEX. A primary key rewrites the table, and a deferrable constraint builds the index anew.
 async fn add_using(
     gateway: &Arc<Gateway>,
-    pending: &mut Pending,
+    pending: &mut PendingDdl,
     table: &Table,
     (key, old): (&KeyClause, &str),
     transaction: &DdlTransaction<'_>,
@@ -139,7 +139,7 @@ async fn add_using(
         gateway,
         pending,
         &table,
-        index::Unique {
+        index::UniqueClause {
             name,
             columns,
             included: found.included.clone(),
@@ -156,7 +156,7 @@ async fn add_using(
 /// 23514 for a row that breaks a CHECK.
 async fn check_rows(
     gateway: &Gateway,
-    pending: &Pending,
+    pending: &PendingDdl,
     table: &Table,
     (check, transaction): (&CheckDescriptor, &DdlTransaction<'_>),
 ) -> SqlResult<()> {
@@ -174,7 +174,7 @@ async fn check_rows(
 
 async fn add_check(
     gateway: &Arc<Gateway>,
-    pending: &mut Pending,
+    pending: &mut PendingDdl,
     table: &Table,
     said: CheckClause,
     (not_valid, transaction): (bool, &DdlTransaction<'_>),
@@ -210,7 +210,7 @@ pub(super) fn unknown(table: &TableDescriptor, name: &str) -> SqlError {
 /// Runs VALIDATE CONSTRAINT. Writers already enforce the constraint, so they are not blocked.
 pub async fn validate(
     gateway: &Gateway,
-    pending: &mut Pending,
+    pending: &mut PendingDdl,
     table: &Table,
     (name, transaction): (&str, &DdlTransaction<'_>),
 ) -> SqlResult<()> {

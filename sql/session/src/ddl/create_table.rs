@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use catalog::{
     CatalogSnapshot, ColumnDescriptor, SequenceDescriptor, TableDescriptor,
-    annotation::{Topic, WHOLE},
+    annotation::{AnnotationKind, WHOLE},
     descriptor::{MAX_COLUMNS, ROW_ID_COLUMN},
     error::{Severity, SqlError, SqlResult, SqlState},
-    family::OnCommit,
     foreign_key::Deferral,
     name::quoted,
+    relationships::OnCommit,
     sequence::Owner,
     store,
     system::oids,
@@ -18,10 +18,10 @@ use catalog::{
 use pg::ddl::{CheckClause, CommitAction, Constraint, CreateTable, ForeignKeyClause, KeyClause, SequenceOptions};
 
 use super::{
-    Pending, check,
-    column::{self, Draws},
+    PendingDdl, check,
+    column::{self, DefaultSequence},
     foreign_key,
-    index::{self, Unique},
+    index::{self, UniqueClause},
 };
 use crate::gateway::Gateway;
 use table::expression::Expression;
@@ -30,7 +30,7 @@ use table::expression::Expression;
 pub type Notice = Option<SqlError>;
 
 /// Creates a table in `pending`, with the sequences and indexes its definition asks for.
-pub async fn create(gateway: &Arc<Gateway>, pending: &mut Pending, create: &CreateTable) -> SqlResult<Notice> {
+pub async fn create(gateway: &Arc<Gateway>, pending: &mut PendingDdl, create: &CreateTable) -> SqlResult<Notice> {
     let name = &create.name;
     let schema = pending.catalog.creation_schema(name, create.temporary)?;
     if pending.catalog.has_relation(&schema, &name.name) {
@@ -54,7 +54,7 @@ pub async fn create(gateway: &Arc<Gateway>, pending: &mut Pending, create: &Crea
         Some(CommitAction::PreserveRows) | None => OnCommit::PreserveRows,
     };
     super::hint::set_parameters(&mut design.table, WHOLE, &create.parameters)?;
-    design.table.annotate(Topic::Unlogged, WHOLE, create.unlogged.then(String::new));
+    design.table.annotate(AnnotationKind::Unlogged, WHOLE, create.unlogged.then(String::new));
     for (at, definition) in create.columns.iter().enumerate() {
         column::annotate(&mut design.table, at, definition)?;
     }
@@ -94,9 +94,14 @@ fn add_references(
 
 /// Assigns new ids to a design and returns its table. Puts its sequences into `pending`, and reserves `more` further
 /// ids.
-async fn made(gateway: &Gateway, pending: &mut Pending, design: Design, more: usize) -> SqlResult<TableDescriptor> {
+async fn made(
+    gateway: &Gateway,
+    pending: &mut PendingDdl,
+    design: TableDefinition,
+    more: usize,
+) -> SqlResult<TableDescriptor> {
     let catalog = &Arc::clone(&pending.catalog);
-    let Design { mut table, draws, uniques, checks, .. } = design;
+    let TableDefinition { mut table, draws, uniques, checks, .. } = design;
     let mut names = vec![table.name.clone()];
     names.extend(table.primary_key.clone());
     if let Some(taken) = names[1..].iter().find(|name| catalog.has_relation(&table.schema, name)) {
@@ -107,8 +112,8 @@ async fn made(gateway: &Gateway, pending: &mut Pending, design: Design, more: us
     table.storage_id = id;
     for (at, draws) in draws {
         let sequence = match draws {
-            Draws::Named(name) => named_sequence(catalog, &name)?,
-            Draws::New(options) => {
+            DefaultSequence::Named(name) => named_sequence(catalog, &name)?,
+            DefaultSequence::New(options) => {
                 id += 1;
                 let sequence = owned_sequence(catalog, &table, at, &options, id, &names)?;
                 names.push(sequence.name.clone());
@@ -188,11 +193,11 @@ pub fn described(create: &CreateTable, catalog: &CatalogSnapshot) -> SqlResult<T
 }
 
 /// A new table, and the sequences, indexes and constraints to create with it.
-struct Design {
+struct TableDefinition {
     table: TableDescriptor,
     /// Positions of columns whose default is drawn from a sequence.
-    draws: Vec<(usize, Draws)>,
-    uniques: Vec<Unique>,
+    draws: Vec<(usize, DefaultSequence)>,
+    uniques: Vec<UniqueClause>,
     checks: Vec<CheckClause>,
     references: Vec<ForeignKeyClause>,
 }
@@ -207,7 +212,11 @@ pub fn check_width(create: &CreateTable) -> SqlResult<()> {
     }
 }
 
-fn describe(create: &CreateTable, (schema, name): (String, String), catalog: &CatalogSnapshot) -> SqlResult<Design> {
+fn describe(
+    create: &CreateTable,
+    (schema, name): (String, String),
+    catalog: &CatalogSnapshot,
+) -> SqlResult<TableDefinition> {
     check_width(create)?;
     let mut columns: Vec<ColumnDescriptor> = Vec::with_capacity(create.columns.len() + 1);
     let mut key: Option<Key> = None;
@@ -238,13 +247,13 @@ fn describe(create: &CreateTable, (schema, name): (String, String), catalog: &Ca
     let (primary_key, key, beside) = keyed_by(key, &name, &mut columns);
     uniques.splice(0..0, beside);
     let table = TableDescriptor { schema, primary_key, hash_shards, ..TableDescriptor::new(0, name, columns, key) };
-    Ok(Design { table, draws, uniques, checks, references })
+    Ok(TableDefinition { table, draws, uniques, checks, references })
 }
 
 /// Removes each UNIQUE that duplicates the primary key or an earlier UNIQUE. If that constraint has no name, it takes
 /// the duplicate's.
-fn without_repeats(key: &mut Option<Key>, said: Vec<Unique>) -> Vec<Unique> {
-    let mut kept: Vec<Unique> = Vec::new();
+fn without_repeats(key: &mut Option<Key>, said: Vec<UniqueClause>) -> Vec<UniqueClause> {
+    let mut kept: Vec<UniqueClause> = Vec::new();
     for unique in said {
         if !unique.included.is_empty() {
             kept.push(unique);
@@ -285,18 +294,26 @@ pub struct Key {
 impl Key {
     /// Converts a deferrable key into a unique index, because rows cannot be stored by it. Returns any other key as
     /// `Err`.
-    pub fn beside_rows(self) -> Result<Unique, Key> {
+    pub fn beside_rows(self) -> Result<UniqueClause, Key> {
         if self.deferral == Deferral::Never {
             return Err(self);
         }
         let Key { name, columns, deferral, hash_shards } = self;
-        Ok(Unique { name, columns, included: Vec::new(), nulls_distinct: true, deferral, primary: true, hash_shards })
+        Ok(UniqueClause {
+            name,
+            columns,
+            included: Vec::new(),
+            nulls_distinct: true,
+            deferral,
+            primary: true,
+            hash_shards,
+        })
     }
 }
 
 /// Reads a table's PRIMARY KEY. Rows are stored by the key, so it includes all other columns anyway.
 pub fn read_key(primary: &KeyClause, columns: &[ColumnDescriptor]) -> SqlResult<Key> {
-    let Unique { name, columns, deferral, hash_shards, .. } = index::read_unique(primary, columns)?;
+    let UniqueClause { name, columns, deferral, hash_shards, .. } = index::read_unique(primary, columns)?;
     Ok(Key { name, columns, deferral, hash_shards })
 }
 
@@ -306,7 +323,7 @@ fn keyed_by(
     key: Option<Key>,
     table: &str,
     columns: &mut Vec<ColumnDescriptor>,
-) -> (Option<String>, Vec<usize>, Option<Unique>) {
+) -> (Option<String>, Vec<usize>, Option<UniqueClause>) {
     key.iter().flat_map(|key| &key.columns).for_each(|at| columns[*at].nullable = false);
     match key.map(Key::beside_rows) {
         Some(Err(key)) => (Some(key.name.unwrap_or_else(|| format!("{table}_pkey"))), key.columns, None),

@@ -13,7 +13,7 @@ use catalog::{
 };
 use pg::{DatabaseStatement, ObjectKind, RoleName};
 
-use super::Pending;
+use super::PendingDdl;
 use crate::gateway::Gateway;
 
 /// The locales that order text by bytes.
@@ -33,7 +33,7 @@ fn check_free(catalog: &CatalogSnapshot, name: &str) -> SqlResult<()> {
 /// Runs a database statement in `pending`, and returns notices for the client. `all` is the catalog of all databases.
 pub async fn run(
     gateway: &Gateway,
-    pending: &mut Pending,
+    pending: &mut PendingDdl,
     statement: &DatabaseStatement,
     all: &CatalogSnapshot,
 ) -> SqlResult<Vec<SqlError>> {
@@ -105,7 +105,7 @@ pub async fn run(
 }
 
 /// An empty text removes the comment.
-fn comment(pending: &mut Pending, database: u32, text: &str) {
+fn comment(pending: &mut PendingDdl, database: u32, text: &str) {
     let mut roles = Roles::clone(pending.catalog.roles());
     if roles.database_comments.insert(database, text.to_owned()).unwrap_or_default() != text {
         roles.database_comments.retain(|_, text| !text.is_empty());
@@ -113,7 +113,7 @@ fn comment(pending: &mut Pending, database: u32, text: &str) {
     }
 }
 
-fn limit_connections(pending: &mut Pending, database: u32, limit: Option<i32>) {
+fn limit_connections(pending: &mut PendingDdl, database: u32, limit: Option<i32>) {
     let mut roles = Roles::clone(pending.catalog.roles());
     let Some(limit) = limit.filter(|limit| *limit != roles.database_limit(database)) else { return };
     roles.database_limits.insert(database, limit);
@@ -147,7 +147,7 @@ fn changed(catalog: &CatalogSnapshot, name: &str) -> SqlResult<Database> {
 }
 
 /// Drops a database with all its contents. The caller has made sure that no session uses it.
-fn drop(pending: &mut Pending, all: &CatalogSnapshot, database: u32) {
+fn drop(pending: &mut PendingDdl, all: &CatalogSnapshot, database: u32) {
     let own = all.of_database(database);
     let changes = &mut pending.changes;
     for table in own.tables().filter_map(|table| all.by_id(table.id)) {

@@ -1,16 +1,16 @@
 //! Binds DEFAULT and GENERATED expressions when they are defined.
 
 use catalog::{
-    Callable, TableDescriptor,
+    ReferencedRoutines, TableDescriptor,
     error::{SqlError, SqlResult, SqlState},
 };
 use pg::binding::{columns_of, has_subquery};
 use table::expression::Expression;
 
-use super::Pending;
+use super::PendingDdl;
 
 /// Binds the new default or generation expression of the column at this position. Errors are PostgreSQL's.
-pub fn bind(pending: &Pending, table: &mut TableDescriptor, at: usize) -> SqlResult<()> {
+pub fn bind(pending: &PendingDdl, table: &mut TableDescriptor, at: usize) -> SqlResult<()> {
     let mut column = table.columns[at].clone();
     let refuse = |what: &str| Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("cannot use {what}")));
     let kind = column.assignment();
@@ -23,7 +23,7 @@ pub fn bind(pending: &Pending, table: &mut TableDescriptor, at: usize) -> SqlRes
     };
     *text = pending.bind(table, kind, text)?;
     table.columns[at] = column;
-    table.family.callable = Callable::of_table(table, &pending.catalog);
+    table.family.callable = ReferencedRoutines::of_table(table, &pending.catalog);
     let (column, callable) = (&table.columns[at], &table.family.callable);
     match (&column.default, &column.generated) {
         (_, Some(text)) => super::create_table::generation(text, table, column).map(drop),

@@ -6,16 +6,16 @@ use catalog::{
     CatalogSnapshot, ColumnDescriptor, ForeignKeyDescriptor, Identity, TableDescriptor,
     access::{Class, Securable},
     acl,
-    annotation::Topic,
+    annotation::AnnotationKind,
     descriptor::HASH_SHARDS,
     error::{SqlError, SqlResult, SqlState},
     name::{RelationName, quoted},
-    system::{functions, made, oids},
+    system::{functions, oids, user_objects},
     types::{ColumnType, PgType},
 };
 use pg::ddl::{
     CheckClause, ColumnDefinition, ColumnValue, Constraint, CreateIndex, Expression, ForeignKeyClause, IdentityClause,
-    KeyClause, Like, SequenceOptions,
+    KeyClause, LikeClause, SequenceOptions,
 };
 
 use super::{collation, expressions::copied, type_name};
@@ -35,7 +35,7 @@ pub struct Definitions {
 
 /// Returns the definitions that a LIKE clause copies to the table `new`. Fails with 42P01, with 42501 without SELECT,
 /// and with 42809 for a sequence or an index.
-pub fn of_like(catalog: &Arc<CatalogSnapshot>, like: &Like, new: &RelationName) -> SqlResult<Definitions> {
+pub fn of_like(catalog: &Arc<CatalogSnapshot>, like: &LikeClause, new: &RelationName) -> SqlResult<Definitions> {
     if let Some(columns) = of_composite_type(catalog, &like.table)? {
         return Ok(Definitions { columns, ..Definitions::default() });
     }
@@ -56,7 +56,8 @@ pub fn of_like(catalog: &Arc<CatalogSnapshot>, like: &Like, new: &RelationName) 
     let Some(view) = catalog.view(schema, name) else {
         return of_table(catalog, catalog.resolve(schema, name)?, like, new);
     };
-    let columns = made::views(catalog)?.into_iter().find(|known| known.object.id == view.id).map(|known| known.columns);
+    let columns =
+        user_objects::views(catalog)?.into_iter().find(|known| known.object.id == view.id).map(|known| known.columns);
     Ok(Definitions { columns: columns.iter().flatten().map(name_and_type).collect(), ..Definitions::default() })
 }
 
@@ -69,7 +70,7 @@ fn of_composite_type(catalog: &CatalogSnapshot, name: &RelationName) -> SqlResul
         .map_or_else(|| Vec::from_iter(searched.schemas()), |schema| vec![searched.meant(schema)]);
     for schema in schemas.into_iter().take_while(|schema| !catalog.has_relation(schema, &name.name)) {
         let Some(object) = catalog.named(pg::ObjectKind::Type, schema, &name.name) else { continue };
-        let attributes = catalog::names::about(object.id, catalog)?.columns_of_composite(object.id);
+        let attributes = catalog::analyzer_catalog::about(object.id, catalog)?.columns_of_composite(object.id);
         let Some((attributes, found)) = attributes.zip(Securable::object(object)) else { continue };
         catalog.check_schema_usage(&found)?;
         catalog.check(&found, acl::USAGE)?;
@@ -87,7 +88,7 @@ fn of_composite_type(catalog: &CatalogSnapshot, name: &RelationName) -> SqlResul
 pub fn of_table(
     catalog: &Arc<CatalogSnapshot>,
     table: &TableDescriptor,
-    like: &Like,
+    like: &LikeClause,
     new: &RelationName,
 ) -> SqlResult<Definitions> {
     let columns = table.visible().map(|(_, own)| column(catalog, table, own, like)).collect::<SqlResult<_>>()?;
@@ -102,7 +103,9 @@ pub fn of_table(
     }
     if like.comments {
         let oid = oids::of(table.id);
-        for comment in made::descriptions(catalog, Some(oid))?.iter().filter(|comment| comment.subject.oid == oid) {
+        for comment in
+            user_objects::descriptions(catalog, Some(oid))?.iter().filter(|comment| comment.subject.oid == oid)
+        {
             let Some((_, column)) = table.visible().find(|(_, column)| column.id == comment.subject.column) else {
                 continue;
             };
@@ -114,8 +117,15 @@ pub fn of_table(
 }
 
 /// Returns the LIKE options that describe what a partition or child inherits. Foreign keys are copied separately.
-pub fn inheritance(is_partition: bool) -> Like {
-    Like { defaults: true, generated: true, constraints: true, storage: true, indexes: is_partition, ..Like::default() }
+pub fn inheritance(is_partition: bool) -> LikeClause {
+    LikeClause {
+        defaults: true,
+        generated: true,
+        constraints: true,
+        storage: true,
+        indexes: is_partition,
+        ..LikeClause::default()
+    }
 }
 
 fn name_and_type(column: &ColumnDescriptor) -> ColumnDefinition {
@@ -131,18 +141,18 @@ pub fn column(
     catalog: &CatalogSnapshot,
     table: &TableDescriptor,
     column: &ColumnDescriptor,
-    like: &Like,
+    like: &LikeClause,
 ) -> SqlResult<ColumnDefinition> {
     Ok(ColumnDefinition {
         collation: collation::of_column(table, column.id),
-        storage: table.annotation(Topic::Storage, column.id).filter(|_| like.storage).map(str::to_owned),
+        storage: table.annotation(AnnotationKind::Storage, column.id).filter(|_| like.storage).map(str::to_owned),
         not_null: !column.nullable,
         value: value(catalog, column, like)?,
         ..name_and_type(column)
     })
 }
 
-fn value(catalog: &CatalogSnapshot, column: &ColumnDescriptor, like: &Like) -> SqlResult<Option<ColumnValue>> {
+fn value(catalog: &CatalogSnapshot, column: &ColumnDescriptor, like: &LikeClause) -> SqlResult<Option<ColumnValue>> {
     if let Some(expr) = &column.generated {
         return Ok(like.generated.then(|| ColumnValue::Generated(copied(expr))));
     }

@@ -15,10 +15,11 @@ use catalog::{
 use pg::ddl::{AlterAction, CheckClause, DetachMode};
 
 use super::{
-    Pending, check, constraint,
+    PendingDdl, check, constraint,
     expressions::copied,
-    family::{self, Place},
-    foreign_key, inherited_constraints, validate,
+    foreign_key, inherited_constraints,
+    partition::{self, DdlScope},
+    validate,
 };
 
 const FINALIZE_HINT: &str =
@@ -31,21 +32,21 @@ fn wrong_state(message: String) -> SqlError {
 
 /// Runs the subcommand in `pending`; of CONCURRENTLY only the first step. 55000 unless the mode fits the state of the partition.
 pub async fn run(
-    place: Place<'_>,
-    pending: &mut Pending,
+    place: DdlScope<'_>,
+    pending: &mut PendingDdl,
     (table, partition): (&Table, &Table),
     mode: DetachMode,
 ) -> SqlResult<()> {
-    family::check_partitioned(table)?;
+    partition::check_partitioned(table)?;
     check_state(&pending.catalog, table, partition, mode)?;
     match mode {
-        DetachMode::Immediate => family::leave(pending, partition.id, Some(table.id))?,
+        DetachMode::Immediate => partition::leave(pending, partition.id, Some(table.id))?,
         DetachMode::Concurrently => {
-            family::change_family(pending, table.id, |family| family.detach_pending = Some(partition.id))
+            partition::change_family(pending, table.id, |family| family.detach_pending = Some(partition.id))
         }
         DetachMode::Finalize => {
             keep_bound(place, pending, partition).await?;
-            return family::leave(pending, partition.id, Some(table.id));
+            return partition::leave(pending, partition.id, Some(table.id));
         }
     }
     check_unreferenced(place, pending, table, partition).await
@@ -54,7 +55,7 @@ pub async fn run(
 fn check_state(catalog: &CatalogSnapshot, table: &Table, partition: &Table, mode: DetachMode) -> SqlResult<()> {
     let (name, is_pending) = (&partition.name, catalog.is_detach_pending(partition.id));
     let has_default =
-        table.family.children.iter().filter_map(|id| catalog.by_id(*id)).any(|child| family::is_default(child));
+        table.family.children.iter().filter_map(|id| catalog.by_id(*id)).any(|child| partition::is_default(child));
     Err(match (mode, table.family.detach_pending.and_then(|id| catalog.by_id(id))) {
         (DetachMode::Concurrently, _) if has_default => {
             wrong_state("cannot detach partitions concurrently when a default partition exists".to_owned())
@@ -100,10 +101,10 @@ pub fn check_alterable(catalog: &CatalogSnapshot, table: &Table, action: &AlterA
 
 /// Makes the bound a CHECK constraint of the partition and of its own partitions, unless it has the same one.
 /// A hash bound names the parent, so it is not kept.
-async fn keep_bound(place: Place<'_>, pending: &mut Pending, partition: &Table) -> SqlResult<()> {
+async fn keep_bound(place: DdlScope<'_>, pending: &mut PendingDdl, partition: &Table) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
     let Some(bound) = &partition.family.partition else { return Ok(()) };
-    let names = catalog::names::of_table(partition, &catalog)?;
+    let names = catalog::analyzer_catalog::of_table(partition, &catalog)?;
     if catalog
         .upwards(partition.id)
         .skip(1)
@@ -134,7 +135,12 @@ async fn keep_bound(place: Place<'_>, pending: &mut Pending, partition: &Table) 
 
 /// Fails with 23503 if a foreign key references a row of the partition, which `pending` has already detached from
 /// `table`.
-async fn check_unreferenced(place: Place<'_>, pending: &Pending, table: &Table, partition: &Table) -> SqlResult<()> {
+async fn check_unreferenced(
+    place: DdlScope<'_>,
+    pending: &PendingDdl,
+    table: &Table,
+    partition: &Table,
+) -> SqlResult<()> {
     let catalog = &pending.catalog;
     for (child, key) in catalog.keys_on(table) {
         let Some(parent) = catalog.by_id(key.parent) else { continue };

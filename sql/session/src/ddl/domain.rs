@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use catalog::{
-    CatalogSnapshot, Object, ObjectDescriptor, Table,
+    CatalogSnapshot, Object, ObjectDescriptor, Table, analyzer_catalog,
     descriptor::CheckDescriptor,
     error::{Severity, SqlError, SqlResult, SqlState},
     name::quoted,
-    names,
     table_locks::Mode,
 };
 use pg::{
@@ -17,7 +16,7 @@ use pg::{
     oids::object_of,
 };
 
-use super::{Pending, family::Place, object, validate};
+use super::{PendingDdl, object, partition::DdlScope, validate};
 use table::expression::Check;
 
 /// Returns the type that the statement names, or fails with 42704.
@@ -57,23 +56,28 @@ pub fn locks(alter: &AlterDomain, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)>
 }
 
 /// Returns `change` with its new expression bound for the domain `id`.
-fn bound(catalog: &CatalogSnapshot, id: u32, change: &DomainChange, facts: &pg::Facts) -> SqlResult<DomainChange> {
+fn bound(
+    catalog: &CatalogSnapshot,
+    id: u32,
+    change: &DomainChange,
+    facts: &pg::SessionSnapshot,
+) -> SqlResult<DomainChange> {
     let mut change = change.clone();
-    let (kind, text) = match (&mut change, names::about(id, catalog)?.domain_base(id)) {
+    let (kind, text) = match (&mut change, analyzer_catalog::about(id, catalog)?.domain_base(id)) {
         (DomainChange::Default(Some(text)), Some((base, type_mod))) => (TextKind::Assignment(base, type_mod), text),
         (DomainChange::Add(_, text), Some((base, _))) => (TextKind::DomainCheck(base), text),
         _ => return Ok(change),
     };
-    let names = names::for_expression(text, id, catalog)?;
+    let names = analyzer_catalog::for_expression(text, id, catalog)?;
     *text = names.bind_text(None, (kind, text), facts, &names)?;
     Ok(change)
 }
 
 /// Runs the statement in `pending`. Returns its notice.
-pub async fn alter(place: Place<'_>, pending: &mut Pending, alter: &AlterDomain) -> SqlResult<Option<SqlError>> {
+pub async fn alter(place: DdlScope<'_>, pending: &mut PendingDdl, alter: &AlterDomain) -> SqlResult<Option<SqlError>> {
     let old = Arc::clone(find(&pending.catalog, alter)?);
     let change = bound(&pending.catalog, old.id, &alter.change, place.facts)?;
-    let clauses = match names::about(old.id, &pending.catalog)?
+    let clauses = match analyzer_catalog::about(old.id, &pending.catalog)?
         .deparsing_aliases(None)?
         .altered_domain(old.id, &change)
         .map_err(SqlError::from)
@@ -94,9 +98,9 @@ pub async fn alter(place: Place<'_>, pending: &mut Pending, alter: &AlterDomain)
     let id = place.gateway.new_ids(1).await?;
     let (name, unmade) = (format!("trial {id}"), || SqlError::internal("a domain was not made"));
     let parsed = pg::parse(&create(&name))?.pop().ok_or_else(unmade)?;
-    let mut names = Arc::unwrap_or_clone(names::of(parsed.text(), &pending.catalog)?);
+    let mut names = Arc::unwrap_or_clone(analyzer_catalog::of(parsed.text(), &pending.catalog)?);
     names.add_aliases(&clauses)?;
-    let facts = pg::Facts::without_path().with_markers(&clauses);
+    let facts = pg::SessionSnapshot::without_path().with_markers(&clauses);
     let defined = names.define(&parsed, id, &facts);
     let defined = defined
         .map_err(|error| SqlError::from(error.clone()).with_message(error.message().replace(&name, &old.name)))?;
@@ -115,11 +119,11 @@ pub async fn alter(place: Place<'_>, pending: &mut Pending, alter: &AlterDomain)
         ..ObjectDescriptor::clone(&old)
     }));
     object::check_apart(&pending.catalog, &[old.id])?;
-    names::about(old.id, &pending.catalog).map(|_| None)
+    analyzer_catalog::about(old.id, &pending.catalog).map(|_| None)
 }
 
 async fn check_rows(
-    place: Place<'_>,
+    place: DdlScope<'_>,
     catalog: &CatalogSnapshot,
     (table, at): (&Table, usize),
     (domain, change): (&Object, &DomainChange),

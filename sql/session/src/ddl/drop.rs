@@ -9,10 +9,10 @@ use std::{collections::BTreeSet, sync::Arc};
 use catalog::{
     Address, CatalogSnapshot, Entity, Object, ObjectDescriptor, Table,
     access::{Class, Securable, denied},
-    dependency::Closure,
+    analyzer_catalog,
+    dependency::DropClosure,
     descriptor::PUBLIC_SCHEMA,
     error::{Severity, SqlError, SqlResult, SqlState},
-    names,
     protection::Protection,
     system::oids,
 };
@@ -23,8 +23,8 @@ use pg::{
 };
 
 use super::{
-    Pending, alter, constraint::DdlTransaction, domain, extension, family, foreign_key, index, object, primary_key,
-    special_index,
+    PendingDdl, alter, constraint::DdlTransaction, domain, extension, foreign_key, index, object, partition,
+    primary_key, special_index,
 };
 use crate::gateway::Gateway;
 
@@ -53,9 +53,9 @@ impl Request {
         } else if let Some((class, names)) = &said.relations {
             names.iter().try_for_each(|name| request.add(relation(catalog, *class, name), said.if_exists))?;
         } else {
-            let facts = pg::Facts {
+            let facts = pg::SessionSnapshot {
                 schemas: catalog.searched().schemas().map(str::to_owned).collect(),
-                ..pg::Facts::default()
+                ..pg::SessionSnapshot::default()
             };
             let found = object::names_for(&parsed, &facts, catalog)?.dropped_by(&parsed, &facts);
             let (named, skipped) = found.map_err(|error| SqlError::located(error, sql))?;
@@ -122,12 +122,12 @@ enum Step {
 /// Drops what a request names, with all that depends on it. Returns the notices. 2BP01 without CASCADE.
 pub async fn run(
     gateway: &Arc<Gateway>,
-    pending: &mut Pending,
+    pending: &mut PendingDdl,
     request: Request,
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<Vec<SqlError>> {
     let before = Arc::clone(&pending.catalog);
-    let closure = Closure::of(&before, &request.named)?;
+    let closure = DropClosure::of(&before, &request.named)?;
     let notices = request.skipped.into_iter().chain(closure.report(request.cascade)?).collect();
     let is_part = |address: Address| address.column != 0 || address.class == PG_CONSTRAINT;
     let whole =
@@ -182,7 +182,7 @@ fn is_needed_by_tables(object: &Object) -> bool {
 /// Removes one entity. Its dependents are already removed, or will be later in the same statement.
 async fn remove(
     gateway: &Arc<Gateway>,
-    pending: &mut Pending,
+    pending: &mut PendingDdl,
     address: Address,
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<()> {
@@ -231,17 +231,17 @@ async fn remove(
     Ok(())
 }
 
-fn remove_table(pending: &mut Pending, table: &Table) -> SqlResult<()> {
+fn remove_table(pending: &mut PendingDdl, table: &Table) -> SqlResult<()> {
     if !table.foreign_keys.is_empty() {
         foreign_key::remove(pending, table.id, &Vec::from_iter(table.foreign_keys.iter().map(|key| key.id)));
     }
-    family::leave(pending, table.id, None)?;
+    partition::leave(pending, table.id, None)?;
     pending.catalog.by_id(table.id).cloned().iter().for_each(|table| pending.drop(table));
     Ok(())
 }
 
 /// Removes a CHECK or foreign key constraint. Other constraints are removed with their index.
-fn remove_constraint(pending: &mut Pending, table: &Table, address: Address) {
+fn remove_constraint(pending: &mut PendingDdl, table: &Table, address: Address) {
     match table.foreign_keys.iter().find(|key| oids::of(key.id) == address.oid) {
         Some(key) => foreign_key::remove(pending, table.id, &[key.id]),
         None => {
@@ -254,14 +254,14 @@ fn remove_constraint(pending: &mut Pending, table: &Table, address: Address) {
 
 /// Removes an attribute of a composite type, a constraint of a domain, or an operator. Operators that name it as
 /// commutator or negator lose that link.
-fn remove_part(pending: &mut Pending, object: &Object, part: Address) -> SqlResult<()> {
+fn remove_part(pending: &mut PendingDdl, object: &Object, part: Address) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
     let is_linked = |other: &&Object| {
         let says = |name: &String| other.statements.iter().any(|text| text.contains(name));
         part.class == PG_OPERATOR && other.extension.is_none() && object.others.iter().chain([&object.name]).any(says)
     };
     let linked = catalog.of_kind(ObjectKind::Operator).filter(is_linked).chain([object]);
-    for group in names::groups(BTreeSet::from_iter(linked.map(|own| own.id)).into_iter(), &catalog)? {
+    for group in analyzer_catalog::groups(BTreeSet::from_iter(linked.map(|own| own.id)).into_iter(), &catalog)? {
         let now = group.kept.names.without(part)?;
         for old in group.ids.iter().filter_map(|id| catalog.object(*id)) {
             match now.object(old.id) {

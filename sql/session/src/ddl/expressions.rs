@@ -3,33 +3,32 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use catalog::{
-    CatalogSnapshot, Object, ObjectDescriptor, Sequence, TableDescriptor, dependency,
+    CatalogSnapshot, Object, ObjectDescriptor, Sequence, TableDescriptor, analyzer_catalog, dependency,
     error::{SqlError, SqlResult},
-    names,
 };
 use pg::{
-    Facts, Names,
+    AnalyzerCatalog, SessionSnapshot,
     binding::{RenameMode, TextKind},
 };
 
-use super::Pending;
+use super::PendingDdl;
 
 /// Prefix that marks an expression as already bound. Users cannot forge it, because their expressions start with a
 /// token, not a comment.
 const COPIED: &str = "/*bound*/";
 
-/// Marks a bound expression that is copied from another table, so that [`Pending::bind`] does not resolve it by the
+/// Marks a bound expression that is copied from another table, so that [`PendingDdl::bind`] does not resolve it by the
 /// session's search path.
 pub fn copied(text: &str) -> String {
     format!("{COPIED}{text}")
 }
 
-impl Pending {
+impl PendingDdl {
     /// Binds the names in a new expression of a table. Fails with 42501 for an object in a schema that the user may not
     /// use.
     pub fn bind(&self, table: &TableDescriptor, kind: TextKind, text: &str) -> SqlResult<String> {
         if let Some(text) = text.strip_prefix(COPIED) {
-            return self.catalog.bind(table, (kind, text), &Facts::without_path());
+            return self.catalog.bind(table, (kind, text), &SessionSnapshot::without_path());
         }
         let bound = self.catalog.bind(table, (kind, text), &self.facts)?;
         super::authorize::expression(&self.catalog, &bound).map(|()| bound)
@@ -60,7 +59,12 @@ impl Dependents {
     /// `changed`.
     ///
     /// 0A000 for a definition that no text can express with the new names.
-    pub fn follow(&self, pending: &mut Pending, changed: Vec<Object>, names: [&Names; 2]) -> SqlResult<()> {
+    pub fn follow(
+        &self,
+        pending: &mut PendingDdl,
+        changed: Vec<Object>,
+        names: [&AnalyzerCatalog; 2],
+    ) -> SqlResult<()> {
         let (catalog, mut rewritten, mut objects) = (Arc::clone(&pending.catalog), changed, Vec::new());
         for old in self.objects.iter().filter_map(|id| catalog.object(*id)) {
             let bound = old.bind(None, names)?;
@@ -99,10 +103,10 @@ impl Dependents {
     }
 }
 
-fn followed(table: &TableDescriptor, [old, new]: [&Names; 2]) -> SqlResult<TableDescriptor> {
+fn followed(table: &TableDescriptor, [old, new]: [&AnalyzerCatalog; 2]) -> SqlResult<TableDescriptor> {
     let mut followed = table.clone();
     for (kind, text) in followed.texts_mut() {
-        *text = old.bind_text(Some(table.id), (kind, text), &Facts::without_path(), new)?;
+        *text = old.bind_text(Some(table.id), (kind, text), &SessionSnapshot::without_path(), new)?;
     }
     if let Some(partition) = &mut followed.family.partition {
         partition.bound = new.partition_bound(table.id)?;
@@ -111,11 +115,11 @@ fn followed(table: &TableDescriptor, [old, new]: [&Names; 2]) -> SqlResult<Table
 }
 
 /// Writes the new schema and name of a sequence into the definitions that name it.
-pub fn follow_sequence(pending: &mut Pending, before: &CatalogSnapshot, old: &Sequence) -> SqlResult<()> {
+pub fn follow_sequence(pending: &mut PendingDdl, before: &CatalogSnapshot, old: &Sequence) -> SqlResult<()> {
     let Some(now) = pending.catalog.sequence(old.id) else { return Ok(()) };
     let name = (now.schema.clone(), now.name.clone());
-    let was = names::with_dependents(old.id, before)?;
-    let is = was.altered(&pg::Altered { table: old.id, name, ..Default::default() })?;
+    let was = analyzer_catalog::with_dependents(old.id, before)?;
+    let is = was.altered(&pg::AlteredNames { table: old.id, name, ..Default::default() })?;
     Dependents::of(before, [old.id]).follow(pending, Vec::new(), [&was, &is])
 }
 
@@ -124,7 +128,8 @@ pub fn follow_sequence(pending: &mut Pending, before: &CatalogSnapshot, old: &Se
 pub fn keep_constants(catalog: &CatalogSnapshot, table: &mut TableDescriptor, at: usize, to: u32) -> SqlResult<()> {
     let (id, column) = (table.id, table.columns[at].clone());
     let keep = |(kind, text): (TextKind, &mut String)| -> SqlResult<()> {
-        *text = names::for_expression(text, id, catalog)?.with_literal_types(id, (kind, text.as_str()), to)?;
+        *text =
+            analyzer_catalog::for_expression(text, id, catalog)?.with_literal_types(id, (kind, text.as_str()), to)?;
         Ok(())
     };
     if let (Some(default), None) = (&mut table.columns[at].default, column.sequence) {
@@ -134,15 +139,15 @@ pub fn keep_constants(catalog: &CatalogSnapshot, table: &mut TableDescriptor, at
 }
 
 /// Binds the checks and the indexes over a column again, after ALTER COLUMN TYPE. As in PostgreSQL, their calls may find other overloads.
-pub fn follow_type(pending: &Pending, table: &mut TableDescriptor, at: usize) -> SqlResult<()> {
+pub fn follow_type(pending: &PendingDdl, table: &mut TableDescriptor, at: usize) -> SqlResult<()> {
     let (retyped, catalog) = (table.clone(), &pending.catalog);
-    let facts = Facts { schemas: Vec::new(), ..Facts::clone(&pending.facts) };
+    let facts = SessionSnapshot { schemas: Vec::new(), ..SessionSnapshot::clone(&pending.facts) };
     for (kind, text) in table.texts_mut() {
         if kind.columns(text).contains(&retyped.columns[at].name) {
             let anew = |_| pending.bind(&retyped, kind, &catalog.without_aliases(text));
             *text = catalog.bind(&retyped, (kind, text), &facts).or_else(anew)?;
         }
     }
-    table.family.callable = catalog::Callable::of_table(table, catalog);
+    table.family.callable = catalog::ReferencedRoutines::of_table(table, catalog);
     super::special_index::retype(catalog, table)
 }

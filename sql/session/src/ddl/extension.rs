@@ -8,18 +8,17 @@ use std::sync::Arc;
 use catalog::{
     CatalogSnapshot, Object, ObjectDescriptor,
     access::{Securable, all_privileges},
-    acl,
+    acl, analyzer_catalog,
     descriptor::PUBLIC_SCHEMA,
     error::{Severity, SqlError, SqlResult, SqlState},
-    names,
     protection::Protection,
 };
 use pg::{
     ObjectKind,
-    extensions::{Create, Extension, Statement},
+    extensions::{CreateExtension, Extension, Statement},
 };
 
-use super::Pending;
+use super::PendingDdl;
 use crate::gateway::Gateway;
 
 /// The extension that every database has.
@@ -28,9 +27,9 @@ const LANGUAGE: &str = "plpgsql";
 /// Runs an extension statement in `pending`. Returns its notices.
 pub async fn run(
     gateway: &Gateway,
-    pending: &mut Pending,
+    pending: &mut PendingDdl,
     statement: Statement,
-    facts: &pg::Facts,
+    facts: &pg::SessionSnapshot,
 ) -> SqlResult<Vec<SqlError>> {
     match statement {
         Statement::Create(create) => self::create(gateway, pending, &create, facts).await,
@@ -82,7 +81,11 @@ fn check_version(extension: &Extension, version: Option<&str>) -> SqlResult<()> 
 }
 
 /// Returns the schema for a new extension's members. Fails with 3F000 if there is none.
-fn schema_for(catalog: &catalog::CatalogSnapshot, create: &Create, facts: &pg::Facts) -> SqlResult<String> {
+fn schema_for(
+    catalog: &catalog::CatalogSnapshot,
+    create: &CreateExtension,
+    facts: &pg::SessionSnapshot,
+) -> SqlResult<String> {
     let missing = |message: &str| SqlError::new(SqlState::INVALID_SCHEMA_NAME, message);
     match &create.schema {
         Some(schema) if !catalog.has_schema(schema) => Err(missing(&format!("schema \"{schema}\" does not exist"))),
@@ -93,9 +96,9 @@ fn schema_for(catalog: &catalog::CatalogSnapshot, create: &Create, facts: &pg::F
 
 async fn create(
     gateway: &Gateway,
-    pending: &mut Pending,
-    create: &Create,
-    facts: &pg::Facts,
+    pending: &mut PendingDdl,
+    create: &CreateExtension,
+    facts: &pg::SessionSnapshot,
 ) -> SqlResult<Vec<SqlError>> {
     let name = &create.name;
     if name == LANGUAGE || pending.catalog.of_kind(pg::ObjectKind::Extension).any(|known| known.name == *name) {
@@ -119,11 +122,11 @@ async fn create(
     }
     let statements = extension.statements()?;
     let id = gateway.new_ids(1 + statements.len() as u32).await?;
-    let mut names = Arc::unwrap_or_clone(names::for_definition(
-        &Vec::from_iter(statements.iter().map(pg::Parsed::text)).join(";"),
+    let mut names = Arc::unwrap_or_clone(analyzer_catalog::for_definition(
+        &Vec::from_iter(statements.iter().map(pg::ParsedStatement::text)).join(";"),
         &pending.catalog,
     )?);
-    let facts = pg::Facts { schemas: vec![schema.clone()], ..facts.clone() };
+    let facts = pg::SessionSnapshot { schemas: vec![schema.clone()], ..facts.clone() };
     let new = |id, kind, name: &str| ObjectDescriptor {
         id,
         kind,

@@ -13,7 +13,7 @@ use catalog::{
 };
 use pg::ddl::ForeignKeyClause;
 
-use super::{Pending, constraint::DdlTransaction, index::joined, validate};
+use super::{PendingDdl, constraint::DdlTransaction, index::joined, validate};
 use crate::gateway::Gateway;
 
 /// Returns the table that a foreign key of `child` references, which may be `child` itself. Fails with 42P01 if there
@@ -173,7 +173,7 @@ fn check_types(name: &str, own: (&TableDescriptor, usize), other: (&TableDescrip
 }
 
 /// Registers `child` as a referrer in each table that its foreign keys reference.
-pub fn link(pending: &mut Pending, child: &TableDescriptor) {
+pub fn link(pending: &mut PendingDdl, child: &TableDescriptor) {
     let parents: BTreeSet<u32> = child.foreign_keys.iter().map(|key| key.parent).collect();
     for parent in parents.into_iter().filter(|parent| *parent != child.id) {
         let Some(table) = pending.catalog.by_id(parent) else { continue };
@@ -193,7 +193,7 @@ pub fn next(table: &TableDescriptor) -> TableDescriptor {
 /// Runs ALTER TABLE … ADD FOREIGN KEY. Unless `unchecked`, fails with 23503 if an existing row has no parent.
 pub async fn add(
     gateway: &Arc<Gateway>,
-    pending: &mut Pending,
+    pending: &mut PendingDdl,
     child: &Table,
     said: &ForeignKeyClause,
     (unchecked, transaction): (bool, &DdlTransaction<'_>),
@@ -215,7 +215,7 @@ pub async fn add(
 /// violates it.
 pub async fn inherit(
     gateway: &Gateway,
-    pending: &mut Pending,
+    pending: &mut PendingDdl,
     (partition, table): (&Table, &Table),
     key: &ForeignKeyDescriptor,
     transaction: &DdlTransaction<'_>,
@@ -234,7 +234,7 @@ pub async fn inherit(
 
 async fn put(
     gateway: &Gateway,
-    pending: &mut Pending,
+    pending: &mut PendingDdl,
     child: &Table,
     key: ForeignKeyDescriptor,
     transaction: &DdlTransaction<'_>,
@@ -254,7 +254,7 @@ async fn put(
 
 /// Removes the foreign keys `gone` from a table, and the table from the referrers of the parents that it no longer
 /// references.
-pub fn remove(pending: &mut Pending, child: u32, gone: &[u32]) {
+pub fn remove(pending: &mut PendingDdl, child: u32, gone: &[u32]) {
     let Some(table) = pending.catalog.by_id(child) else { return };
     let mut new = TableDescriptor { version: table.version + 1, ..(**table).clone() };
     let (removed, kept) = new.foreign_keys.into_iter().partition(|key| gone.contains(&key.id));
@@ -285,7 +285,7 @@ pub fn on_table(catalog: &CatalogSnapshot, parent: &TableDescriptor, index: Opti
 
 /// Updates the referrers after a statement: a partition lists those of its ancestors, and a detached table no longer
 /// does.
-pub fn settle(before: &CatalogSnapshot, pending: &mut Pending) -> SqlResult<()> {
+pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
     let changed = pending.tables_since(before).flat_map(|table| catalog.with_partitions(table.id));
     for table in BTreeSet::from_iter(changed.map(|table| table.id)).into_iter().filter_map(|id| catalog.by_id(id)) {

@@ -5,9 +5,9 @@ use std::{collections::BTreeMap, sync::Arc};
 use catalog::{
     CatalogSnapshot,
     access::{Class, Securable, all_privileges, default_acl, denied, roles},
-    acl::{self, Acl, AclItem, Grantors, Held, Privileges},
+    acl::{self, Acl, AclItem, Grantors, HeldPrivileges, Privileges},
+    analyzer_catalog,
     error::{Severity, SqlError, SqlResult, SqlState},
-    names,
     protection::{DefaultAcl, Protection},
 };
 use pg::{
@@ -15,7 +15,7 @@ use pg::{
     access::{AclChange, ObjectName},
 };
 
-use super::Pending;
+use super::PendingDdl;
 
 fn invalid(message: impl Into<String>) -> SqlError {
     SqlError::new(SqlState::INVALID_GRANT_OPERATION, message)
@@ -26,7 +26,7 @@ pub fn resolve(
     catalog: &CatalogSnapshot,
     class: Class,
     name: &ObjectName,
-    facts: &pg::Facts,
+    facts: &pg::SessionSnapshot,
 ) -> SqlResult<Vec<Securable>> {
     Ok(vec![match name {
         ObjectName::Relation(name) => match catalog.securable_relation(name)? {
@@ -43,7 +43,7 @@ pub fn resolve(
         ObjectName::Plain(name) if class == Class::Language => Securable::language(name)?,
         ObjectName::Plain(name) => catalog.securable_schema(name)?,
         ObjectName::Typed(name) => {
-            let oid = names::of(&name.statement, catalog)?.find(class, name, facts)?;
+            let oid = analyzer_catalog::of(&name.statement, catalog)?.find(class, name, facts)?;
             let found = catalog.securable(oid).filter(|found| all_privileges(found.class) == all_privileges(class));
             let found =
                 found.ok_or_else(|| SqlError::unsupported("an owner or a privilege of a part of another object"))?;
@@ -66,17 +66,17 @@ pub fn resolve(
 }
 
 /// The privileges that a statement names.
-struct Wanted {
+struct RequestedPrivileges {
     /// The privileges on whole objects; `None` means ALL.
     whole: Option<Privileges>,
     /// The privileges on columns, by column name.
     columns: Vec<(String, Privileges)>,
 }
 
-impl Wanted {
+impl RequestedPrivileges {
     /// 42601 for an unknown privilege, 0LP01 for a privilege outside of `valid`.
     fn of(change: &AclChange, valid: Privileges) -> SqlResult<Self> {
-        let mut wanted = Wanted { whole: Some(0), columns: Vec::new() };
+        let mut wanted = RequestedPrivileges { whole: Some(0), columns: Vec::new() };
         for (name, columns) in &change.privileges {
             let known = |name: &String| {
                 acl::named(name).ok_or_else(|| SqlError::syntax(format!("unrecognized privilege type \"{name}\"")))
@@ -103,7 +103,7 @@ impl Wanted {
 }
 
 /// The state of one GRANT or REVOKE statement.
-struct Granting<'a> {
+struct GrantExecution<'a> {
     catalog: &'a CatalogSnapshot,
     change: &'a AclChange,
     grantees: Vec<u32>,
@@ -112,10 +112,10 @@ struct Granting<'a> {
 
 /// Runs GRANT or REVOKE. Returns its warnings.
 pub fn run(
-    pending: &mut Pending,
+    pending: &mut PendingDdl,
     change: &AclChange,
     names: &[ObjectName],
-    facts: &pg::Facts,
+    facts: &pg::SessionSnapshot,
 ) -> SqlResult<Vec<SqlError>> {
     let catalog = Arc::clone(&pending.catalog);
     if change
@@ -129,10 +129,12 @@ pub fn run(
     }
     let objects =
         names.iter().map(|name| resolve(&catalog, change.class, name, facts)).collect::<SqlResult<Vec<_>>>()?;
-    let mut granting = Granting::new(&catalog, change)?;
+    let mut granting = GrantExecution::new(&catalog, change)?;
     // ON TABLE also takes sequences.
-    let wanted =
-        Wanted::of(change, all_privileges(change.class) | if change.class == Class::Table { acl::USAGE } else { 0 })?;
+    let wanted = RequestedPrivileges::of(
+        change,
+        all_privileges(change.class) | if change.class == Class::Table { acl::USAGE } else { 0 },
+    )?;
     for object in objects.iter().flatten() {
         let mut protection = Protection::clone(&pending.catalog.protection(object));
         granting.object(object, &wanted, &mut protection)?;
@@ -141,18 +143,23 @@ pub fn run(
     Ok(granting.warnings)
 }
 
-impl<'a> Granting<'a> {
+impl<'a> GrantExecution<'a> {
     fn new(catalog: &'a CatalogSnapshot, change: &'a AclChange) -> SqlResult<Self> {
         let grantees =
             change.grantees.iter().map(|name| roles::resolve_grantee(catalog, name)).collect::<SqlResult<_>>()?;
-        Ok(Granting { catalog, change, grantees, warnings: Vec::new() })
+        Ok(GrantExecution { catalog, change, grantees, warnings: Vec::new() })
     }
 
     fn warn(&mut self, state: &'static str, message: String) {
         self.warnings.push(SqlError::notice(Severity::Warning, SqlState(state), message));
     }
 
-    fn object(&mut self, object: &Securable, wanted: &Wanted, protection: &mut Protection) -> SqlResult<()> {
+    fn object(
+        &mut self,
+        object: &Securable,
+        wanted: &RequestedPrivileges,
+        protection: &mut Protection,
+    ) -> SqlResult<()> {
         let (all, name, owner) = (all_privileges(object.class), &object.name, protection.owner);
         let whole = wanted.whole.unwrap_or(all);
         match object.class {
@@ -169,7 +176,7 @@ impl<'a> Granting<'a> {
         }
         let before = protection.acl.clone().unwrap_or_else(|| default_acl(object.class, owner));
         if whole & all != 0 {
-            if self.catalog.held(self.catalog.user(), object) == Held::default() {
+            if self.catalog.held(self.catalog.user(), object) == HeldPrivileges::default() {
                 return Err(object.refusal());
             }
             let (grantor, allowed) =
@@ -195,7 +202,7 @@ impl<'a> Granting<'a> {
     fn columns(
         &self,
         object: &Securable,
-        wanted: &Wanted,
+        wanted: &RequestedPrivileges,
         protection: &Protection,
     ) -> SqlResult<BTreeMap<u32, (String, Privileges)>> {
         let mut changed = BTreeMap::new();
@@ -267,14 +274,14 @@ fn default_letter(class: Class) -> &'static str {
 
 /// ALTER DEFAULT PRIVILEGES.
 pub fn alter_defaults(
-    pending: &mut Pending,
+    pending: &mut PendingDdl,
     roles: &[RoleName],
     schemas: &[String],
     change: &AclChange,
 ) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
-    let (granting, all) = (Granting::new(&catalog, change)?, all_privileges(change.class));
-    let wanted = Wanted::of(change, all)?;
+    let (granting, all) = (GrantExecution::new(&catalog, change)?, all_privileges(change.class));
+    let wanted = RequestedPrivileges::of(change, all)?;
     if !wanted.columns.is_empty() {
         return Err(invalid("default privileges cannot be set for columns"));
     }
@@ -316,7 +323,7 @@ pub fn first_acl(catalog: &CatalogSnapshot, object: &Securable, owner: u32) -> O
 }
 
 /// Removes a role from all ACLs, default privileges and policies of this database, for DROP OWNED.
-pub fn revoke_all(pending: &mut Pending, role: u32) -> SqlResult<()> {
+pub fn revoke_all(pending: &mut PendingDdl, role: u32) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
     for (object, protection) in catalog.protected() {
         let mut protection = Protection::clone(&protection);

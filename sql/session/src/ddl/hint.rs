@@ -2,7 +2,7 @@
 
 use catalog::{
     TableDescriptor,
-    annotation::{Topic, WHOLE},
+    annotation::{AnnotationKind, WHOLE},
     descriptor::{HASH_SHARDS, MAX_HASH_SHARDS},
     error::{SqlError, SqlResult, SqlState},
     system::{oids, opclasses},
@@ -45,9 +45,9 @@ pub fn set_parameters(table: &mut TableDescriptor, part: u32, said: &[Parameter]
             hints.push((name.clone(), value.clone()));
         }
     }
-    let known = table.annotations(Topic::Parameters, part).map(str::to_owned).collect();
+    let known = table.annotations(AnnotationKind::Parameters, part).map(str::to_owned).collect();
     let all = with_parameters(known, &hints, part == WHOLE)?;
-    table.annotate(Topic::Parameters, part, (!all.is_empty()).then(|| all.join(",")));
+    table.annotate(AnnotationKind::Parameters, part, (!all.is_empty()).then(|| all.join(",")));
     Ok(())
 }
 
@@ -109,7 +109,7 @@ pub fn of_new_index(table: &mut TableDescriptor, create: &CreateIndex) -> SqlRes
     let classes =
         Vec::from_iter(classes.map(|class| class.filter(|name| opclasses::is_optional(name)).unwrap_or_default()));
     table.annotate(
-        Topic::OperatorClasses,
+        AnnotationKind::OperatorClasses,
         id,
         classes.iter().any(|class| !class.is_empty()).then(|| classes.join(",")),
     );
@@ -139,18 +139,20 @@ pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlRes
         Hint::Statistics(_, target) if *target < -1 => {
             return Err(invalid(format!("statistics target {target} is too low")));
         }
-        Hint::Statistics(name, target) => (Topic::Statistics, column(name)?, Some(MAX_TARGET.min(*target).to_string())),
+        Hint::Statistics(name, target) => {
+            (AnnotationKind::Statistics, column(name)?, Some(MAX_TARGET.min(*target).to_string()))
+        }
         Hint::Storage(name, storage) => {
             let letters = [("plain", "p"), ("main", "m"), ("external", "e"), ("extended", "x")];
             let known = letters.into_iter().find(|(known, _)| known == storage);
             let (_, letter) = known.ok_or_else(|| invalid(format!("invalid storage type \"{storage}\"")))?;
-            (Topic::Storage, column(name)?, Some(letter.to_owned()))
+            (AnnotationKind::Storage, column(name)?, Some(letter.to_owned()))
         }
-        Hint::Cluster(name) => (Topic::Cluster, WHOLE, name.as_ref().map(index).transpose()?),
+        Hint::Cluster(name) => (AnnotationKind::Cluster, WHOLE, name.as_ref().map(index).transpose()?),
         Hint::ReplicaIdentity(letter, name) => {
-            (Topic::ReplicaIdentity, WHOLE, Some(name.as_ref().map_or(Ok(letter.to_string()), index)?))
+            (AnnotationKind::ReplicaIdentity, WHOLE, Some(name.as_ref().map_or(Ok(letter.to_string()), index)?))
         }
-        Hint::Unlogged(said) => (Topic::Unlogged, WHOLE, said.then(String::new)),
+        Hint::Unlogged(said) => (AnnotationKind::Unlogged, WHOLE, said.then(String::new)),
         Hint::Other(Some(name)) => return column(name).map(drop),
         Hint::Other(None) | Hint::Parameters(_) => return Ok(()),
     };

@@ -19,7 +19,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use bytes::Bytes;
 use catalog::{
     CatalogSnapshot, ColumnDescriptor, Table, TableDescriptor,
-    changes::Changes,
+    changes::CatalogChanges,
     descriptor::{IndexColumn, IndexDescriptor, MAX_KEY_COLUMNS},
     error::{Severity, SqlError, SqlResult, SqlState},
     foreign_key::Deferral,
@@ -31,8 +31,8 @@ use futures::FutureExt;
 use kv::{CommitOptions, CommitTsFloor};
 use pg::ddl::{CreateIndex, IndexKey, KeyClause};
 
-use super::{Pending, constraint::DdlTransaction, fill, foreign_key, special_index, validate};
-use crate::{gateway::Gateway, table_locks::Ask};
+use super::{PendingDdl, backfill, constraint::DdlTransaction, foreign_key, special_index, validate};
+use crate::{gateway::Gateway, table_locks::TableLockRequest};
 use table::codec::IndexCodec;
 
 /// Pause between two attempts to change the catalog.
@@ -41,7 +41,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 const CHANGE_ATTEMPTS: u32 = 200;
 
 /// A UNIQUE constraint with its columns resolved.
-pub struct Unique {
+pub struct UniqueClause {
     /// The constraint's name, if one was given.
     pub name: Option<String>,
     /// Positions of the key columns.
@@ -59,14 +59,14 @@ pub struct Unique {
 }
 
 /// Finds the columns of a UNIQUE or PRIMARY KEY constraint. 42703, 42701 for a column that is named twice, 54011 for too many.
-pub fn read_unique(key: &KeyClause, columns: &[ColumnDescriptor]) -> SqlResult<Unique> {
+pub fn read_unique(key: &KeyClause, columns: &[ColumnDescriptor]) -> SqlResult<UniqueClause> {
     let found = positions(&key.columns, columns, "named in key")?;
     if let Some(twice) = (1..found.len()).find(|at| found[..*at].contains(&found[*at])) {
         let kind = if key.primary { "primary key" } else { "unique" };
         let message = format!("column \"{}\" appears twice in {kind} constraint", key.columns[twice]);
         return Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message));
     }
-    Ok(Unique {
+    Ok(UniqueClause {
         hash_shards: super::hint::of_constraint(&key.parameters)?,
         name: key.name.clone(),
         columns: found,
@@ -136,7 +136,7 @@ pub(super) fn push_name_part(parts: &mut Vec<String>, column: &str) {
 pub fn unique_index(
     catalog: &CatalogSnapshot,
     table: &TableDescriptor,
-    unique: Unique,
+    unique: UniqueClause,
     id: u32,
     taken: &[String],
 ) -> SqlResult<IndexDescriptor> {
@@ -179,9 +179,9 @@ pub fn unique_index(
 /// Runs ALTER TABLE … ADD of a constraint that is backed by a unique index.
 pub async fn add(
     gateway: &Arc<Gateway>,
-    pending: &mut Pending,
+    pending: &mut PendingDdl,
     table: &Table,
-    unique: Unique,
+    unique: UniqueClause,
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<()> {
     let id = gateway.new_ids(1).await?;
@@ -192,7 +192,7 @@ pub async fn add(
 /// Runs CREATE INDEX. Returns the notice of IF NOT EXISTS.
 pub async fn create(
     gateway: &Arc<Gateway>,
-    pending: &mut Pending,
+    pending: &mut PendingDdl,
     create: &CreateIndex,
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<Option<SqlError>> {
@@ -289,7 +289,7 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
 /// Adds the index to the table in `pending` and backfills it.
 async fn build(
     gateway: &Arc<Gateway>,
-    pending: &mut Pending,
+    pending: &mut PendingDdl,
     table: &Table,
     index: IndexDescriptor,
     transaction: &DdlTransaction<'_>,
@@ -307,7 +307,7 @@ async fn build(
 /// Backfills the index that `new` has in addition to `table`, and puts `new` into `pending`.
 pub async fn fill_in(
     gateway: &Arc<Gateway>,
-    pending: &mut Pending,
+    pending: &mut PendingDdl,
     (table, new): (&Table, TableDescriptor),
     codec: IndexCodec,
     transaction: &DdlTransaction<'_>,
@@ -323,11 +323,11 @@ pub async fn fill_in(
     let filled = transaction.guard.run(async {
         transaction.backend.begins_progress("CREATE INDEX", table.id, index.id);
         if let Some(older @ (_, at)) = transaction.txn.as_ref().zip(snapshot)
-            && fill::load_at((gateway, &reader), older, &new, &codec, transaction).await?
+            && backfill::load_at((gateway, &reader), older, &new, &codec, transaction).await?
         {
             return validate::unique(gateway, &new, &index).await.map(|()| at);
         }
-        let has_entries = fill::load((gateway, &reader), &new, codec, transaction).await?;
+        let has_entries = backfill::load((gateway, &reader), &new, codec, transaction).await?;
         // In a single-statement transaction the reader began after the lock, so an empty index is valid from its start.
         let at =
             if has_entries || !transaction.single { gateway.client().timestamp().await? } else { reader.start_ts() };
@@ -377,7 +377,7 @@ pub async fn build_concurrently(
     transaction.backend.begins_progress("CREATE INDEX CONCURRENTLY", table.id, index);
     let label = Bytes::from(format!("CREATE INDEX CONCURRENTLY ON {}", create.table));
     let (known_by, version) = change(gateway, table.id, Some(table.version), add).await?;
-    let ask = Ask { wait: true, timeout: transaction.lock_timeout, label };
+    let ask = TableLockRequest { wait: true, timeout: transaction.lock_timeout, label };
     let filled = transaction.guard.run(async {
         gateway.publish(version).await?;
         gateway.writers_ended(table.id, transaction.txn.as_ref(), &ask).await?;
@@ -388,7 +388,7 @@ pub async fn build_concurrently(
         // The stored descriptor has a database-qualified schema, and lacks the functions that expressions call.
         let written =
             TableDescriptor { schema: table.schema.clone(), family: table.family.clone(), ..(*written).clone() };
-        fill::beside_writers(gateway, &Arc::new(written), index, transaction).await
+        backfill::beside_writers(gateway, &Arc::new(written), index, transaction).await
     });
     if let Err(error) = filled.await {
         give_up(gateway, &known_by, index).await;
@@ -422,7 +422,7 @@ pub(super) async fn change(
         new.version += 1;
         let new = Arc::new(new);
         let expected = BTreeMap::from([(id, table.version)]);
-        let changes = Changes { put: vec![Arc::clone(&new)], expected, ..Default::default() };
+        let changes = CatalogChanges { put: vec![Arc::clone(&new)], expected, ..Default::default() };
         let changed = match gateway.write_catalog(&txn, &changes, None).await {
             Ok(version) => {
                 let options = CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None };
@@ -459,7 +459,7 @@ async fn give_up(gateway: &Arc<Gateway>, table: &TableDescriptor, index: u32) {
     // Current writers of the table may still add entries, so wait for them before deleting the entries.
     let (gateway_then, id, entries) = (Arc::clone(gateway), table.id, (table.storage_id, index));
     let collect = async move {
-        let ask = Ask { wait: true, timeout: None, label: Bytes::new() };
+        let ask = TableLockRequest { wait: true, timeout: None, label: Bytes::new() };
         while let Err(error) = gateway_then.writers_ended(id, None, &ask).await {
             tracing::warn!(index, %error, "it is not known yet whether entries of a dropped index are still written");
             gateway_then.config().clock.sleep(PAUSE).await;
@@ -491,7 +491,7 @@ pub fn find(catalog: &CatalogSnapshot, name: &RelationName) -> Option<(Table, Op
 }
 
 /// Removes an index from a table, and marks its entries as garbage.
-pub fn remove(pending: &mut Pending, table: &Table, index: u32) {
+pub fn remove(pending: &mut PendingDdl, table: &Table, index: u32) {
     let mut new = (**table).clone();
     new.indexes.retain(|known| known.id != index);
     new.version += 1;

@@ -3,18 +3,17 @@
 //! Writes check only the constraints of the table that stores the row. So these must imply the parent's constraints.
 
 use catalog::{
-    CatalogSnapshot, ColumnDescriptor, Table, TableDescriptor,
+    CatalogSnapshot, ColumnDescriptor, Table, TableDescriptor, analyzer_catalog,
     descriptor::CheckDescriptor,
     error::{SqlError, SqlResult, SqlState},
     name::quoted,
-    names,
 };
 use pg::{
     binding::TextKind,
     ddl::{CheckClause, ColumnDefinition, Constraint},
 };
 
-use super::Pending;
+use super::PendingDdl;
 
 /// 42804 for a CHECK constraint or a generation expression of `parent` that `child` lacks or defines otherwise.
 /// 42P17 for a constraint of `child` that is NO INHERIT, or NOT VALID where the parent's is valid.
@@ -66,7 +65,7 @@ pub fn check_added(
 
 /// 42710 for a CHECK clause of the new `table` that has the name of a different constraint of one of its `parents`.
 pub fn check_declared(
-    pending: &Pending,
+    pending: &PendingDdl,
     table: &TableDescriptor,
     parents: &[Table],
     clauses: &[Constraint],
@@ -155,7 +154,7 @@ pub fn differ(
     other: (&TableDescriptor, &str),
 ) -> SqlResult<bool> {
     let deparse = |(table, text): (&TableDescriptor, &str)| -> SqlResult<String> {
-        Ok(names::of_table(table, catalog)?.shown_value(table.id, text, &[])?.plain)
+        Ok(analyzer_catalog::of_table(table, catalog)?.shown_value(table.id, text, &[])?.plain)
     };
     Ok(one.1 != other.1 && deparse(one)? != deparse(other)?)
 }

@@ -3,7 +3,7 @@
 //! An unknown name locks nothing. The statement itself reports or skips it.
 
 use catalog::{
-    CatalogSnapshot, Entity, Sequence, Table, TableDescriptor, access::Securable, acl, dependency::Closure,
+    CatalogSnapshot, Entity, Sequence, Table, TableDescriptor, access::Securable, acl, dependency::DropClosure,
     descriptor::TEMPORARY, name::RelationName, table_locks::Mode,
 };
 use pg::{
@@ -13,7 +13,7 @@ use pg::{
     },
 };
 
-use super::{alter, alter_table, drop::Request, family};
+use super::{alter, alter_table, drop::Request, partition};
 
 /// Returns the ids of the tables and sequences to lock, with their modes, in statement order.
 pub fn of(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
@@ -136,7 +136,7 @@ impl<'a> Locks<'a> {
     fn defaults(&mut self, table: &TableDescriptor) {
         let children = table.family.children.iter().filter_map(|id| self.catalog.by_id(*id));
         children
-            .filter(|child| family::is_default(child))
+            .filter(|child| partition::is_default(child))
             .for_each(|default| self.below(default.id, Mode::AccessExclusive));
     }
 
@@ -166,7 +166,7 @@ impl<'a> Locks<'a> {
     /// Locks the tables that a DROP affects. The named ones come first, so that they are locked in statement order.
     fn dropped(&mut self, request: &Request) {
         let catalog = self.catalog;
-        let Ok(closure) = Closure::of(catalog, &request.named) else { return };
+        let Ok(closure) = DropClosure::of(catalog, &request.named) else { return };
         for address in request.named.iter().copied().chain(closure.addresses().rev()) {
             let Some(entity) = catalog.entity(address) else { continue };
             entity.table().into_iter().for_each(|table| self.add(table.id, Mode::AccessExclusive));
@@ -220,8 +220,8 @@ impl<'a> Locks<'a> {
         // The strongest mode comes first: two statements that upgrade their locks would deadlock.
         let mode = |action| alter_mode(action, table.name != alter.name.name);
         alter.actions.iter().filter_map(mode).max().into_iter().for_each(|mode| self.add(table.id, mode));
-        let of_heirs = alter.actions.iter().filter(|action| action.recurses()).filter_map(mode).max();
-        of_heirs.into_iter().for_each(|mode| self.below(table.id, mode));
+        let of_children = alter.actions.iter().filter(|action| action.recurses()).filter_map(mode).max();
+        of_children.into_iter().for_each(|mode| self.below(table.id, mode));
         for action in &alter.actions {
             self.referenced(action.constraints());
             // A primary key moves columns, and foreign keys name the columns of their parent by position.

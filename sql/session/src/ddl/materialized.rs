@@ -19,7 +19,7 @@ use catalog::{
 };
 use pg::ObjectKind;
 
-use super::{Pending, foreign_key, object};
+use super::{PendingDdl, foreign_key, object};
 use crate::gateway::Gateway;
 
 /// Name prefix of the hidden views that hold the queries. They are in `information_schema`, which is never dropped.
@@ -55,9 +55,9 @@ pub fn locks(change: &Change<'_>, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)>
 /// Makes the change in `pending`; notices for the client.
 pub async fn run(
     gateway: &Gateway,
-    pending: &mut Pending,
+    pending: &mut PendingDdl,
     change: &Change<'_>,
-    facts: &pg::Facts,
+    facts: &pg::SessionSnapshot,
 ) -> SqlResult<Vec<SqlError>> {
     match change {
         Change::Open { name, anew } => {
@@ -92,9 +92,9 @@ pub async fn run(
 /// Stores a materialized view's query as a hidden view. `query` is the text after the name: `(columns) AS …`.
 async fn keep(
     gateway: &Gateway,
-    pending: &mut Pending,
+    pending: &mut PendingDdl,
     (table, query): (&Table, &str),
-    facts: &pg::Facts,
+    facts: &pg::SessionSnapshot,
 ) -> SqlResult<Vec<SqlError>> {
     let (schema, name) = (INFORMATION_SCHEMA, format!("{QUERY}{}", table.id));
     let text = format!("CREATE VIEW {}.{name} {query}", quoted(schema));
@@ -111,7 +111,7 @@ async fn keep(
 }
 
 /// Renames a column in the stored query of a materialized view. Does nothing for other tables.
-pub fn rename_column(pending: &mut Pending, table: &Table, [old, new]: [&str; 2]) {
+pub fn rename_column(pending: &mut PendingDdl, table: &Table, [old, new]: [&str; 2]) {
     let Some(query) = pending.catalog.query_of(table.id) else { return };
     let [schema, name, old, new] = [&query.schema, &query.name, old, new].map(quoted);
     let mut renamed = ObjectDescriptor { version: query.version + 1, ..ObjectDescriptor::clone(query) };

@@ -13,13 +13,14 @@
 //! A table that is filled in bulk (TRUNCATE, COPY into a new table, ADD PRIMARY KEY) gets a storage id that no published
 //! descriptor names yet: its rows are committed in batches, and become visible when the descriptor is.
 //!
-//! ROLLBACK TO restores the pending changes as of the savepoint, and releases the table locks taken since (`restore`).
+//! ROLLBACK TO restores the pending changes as of the savepoint, and releases the table locks taken since
+//! (`savepoint`).
 
 pub mod action;
 pub mod alter;
 pub mod alter_table;
 pub mod authorize;
-pub mod borders;
+pub mod backfill;
 pub mod check;
 pub mod collation;
 pub mod column;
@@ -34,29 +35,29 @@ pub mod domain;
 pub mod drop;
 mod expressions;
 pub mod extension;
-pub mod family;
-pub mod fill;
 pub mod foreign_key;
 pub mod grant;
-pub mod heirs;
 pub mod hint;
 pub mod index;
+pub mod inheritance;
 mod inherited_constraints;
 pub mod locks;
 pub mod materialized;
 pub mod membership;
 pub mod object;
 pub mod owner;
+pub mod partition;
 pub mod placement;
 pub mod policy;
 pub mod primary_key;
 pub mod reindex;
-pub mod restore;
 pub mod rewrite;
 pub mod role;
+pub mod savepoint;
 mod schema;
 pub mod sequence;
 pub mod special_index;
+pub mod split_keys;
 pub mod stored_type;
 pub mod template;
 pub mod truncate;
@@ -68,23 +69,23 @@ use std::{collections::BTreeMap, sync::Arc};
 use catalog::{
     CatalogSnapshot, Object, Roles, Sequence, Table,
     access::Securable,
-    changes::Changes,
-    learned,
+    changes::CatalogChanges,
     protection::{Protection, ProtectionChange, ProtectionKey},
+    user_types,
 };
 use proto::Timestamp;
 
 /// The uncommitted schema changes of a transaction.
 #[derive(Clone, Debug)]
-pub struct Pending {
+pub struct PendingDdl {
     /// The catalog version that the changes are based on.
     pub base_version: u64,
     /// The catalog as the transaction sees it.
     pub catalog: Arc<CatalogSnapshot>,
     /// The search path and the settings of the running statement, by which its expressions are bound.
-    pub facts: Arc<pg::Facts>,
+    pub facts: Arc<pg::SessionSnapshot>,
     /// The catalog changes that the commit writes.
-    pub changes: Changes,
+    pub changes: CatalogChanges,
     /// Storage ids that only this transaction knows.
     pub unpublished: Vec<u32>,
     /// Unpublished storage ids that this transaction no longer needs. They are no catalog change: no other session saw
@@ -105,16 +106,16 @@ pub struct Pending {
     created_objects: Vec<u32>,
 }
 
-impl Pending {
+impl PendingDdl {
     /// Creates an empty set of changes on top of `base`.
     pub fn new(base: &CatalogSnapshot) -> Self {
         let mut catalog = base.clone();
         catalog.private = true;
-        Pending {
+        PendingDdl {
             base_version: base.version,
             catalog: Arc::new(catalog),
             facts: Arc::default(),
-            changes: Changes::default(),
+            changes: CatalogChanges::default(),
             unpublished: Vec::new(),
             discarded: Vec::new(),
             copied: Vec::new(),
@@ -140,7 +141,7 @@ impl Pending {
         (self.base_version, self.catalog) = (base.version, Arc::new(catalog));
     }
     /// Merges the fill counts from `other`, where a statement's functions have recorded their writes.
-    pub fn keep_fills_of(&mut self, other: &Pending) {
+    pub fn keep_fills_of(&mut self, other: &PendingDdl) {
         for (storage_id, count) in &other.fills {
             let own = self.fills.entry(*storage_id).or_default();
             *own = (*own).max(*count);
@@ -249,7 +250,7 @@ impl Pending {
             self.changes.put_objects.push(Arc::clone(&object));
             Arc::make_mut(&mut self.catalog).put_object(object);
         }
-        learned::learn(&self.catalog);
+        user_types::learn(&self.catalog);
     }
     /// Drops an object.
     pub fn drop_object(&mut self, id: u32) {

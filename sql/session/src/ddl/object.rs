@@ -4,28 +4,31 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use catalog::{
-    CatalogSnapshot, Object, ObjectDescriptor, Table,
+    CatalogSnapshot, Object, ObjectDescriptor, Table, analyzer_catalog,
     descriptor::{PUBLIC_SCHEMA, TEMPORARY},
     error::{Severity, SqlError, SqlResult, SqlState},
-    names,
 };
-use pg::{Defined, ObjectKind, binding::BoundObject};
+use pg::{DefinitionOutcome, ObjectKind, binding::BoundObject};
 
-use super::{Pending, authorize, comment, expressions::Dependents, extension};
+use super::{PendingDdl, authorize, comment, expressions::Dependents, extension};
 use crate::gateway::Gateway;
 use table::write::special_indexes;
 
 /// Returns the name resolution context for a statement that creates or changes objects, including the temporary
 /// schemas.
-pub(super) fn names_for(parsed: &pg::Parsed, facts: &pg::Facts, catalog: &CatalogSnapshot) -> SqlResult<pg::Names> {
+pub(super) fn names_for(
+    parsed: &pg::ParsedStatement,
+    facts: &pg::SessionSnapshot,
+    catalog: &CatalogSnapshot,
+) -> SqlResult<pg::AnalyzerCatalog> {
     let names = match parsed.stands_alone() {
-        true => names::for_definition(parsed.text(), catalog)?,
-        false => names::for_change(parsed, catalog)?,
+        true => analyzer_catalog::for_definition(parsed.text(), catalog)?,
+        false => analyzer_catalog::for_change(parsed, catalog)?,
     };
     with_temporary(names, facts)
 }
 
-fn with_temporary(names: Arc<pg::Names>, facts: &pg::Facts) -> SqlResult<pg::Names> {
+fn with_temporary(names: Arc<pg::AnalyzerCatalog>, facts: &pg::SessionSnapshot) -> SqlResult<pg::AnalyzerCatalog> {
     let mut names = Arc::unwrap_or_clone(names);
     for temporary in facts.schemas.iter().filter(|schema| schema.starts_with(TEMPORARY)) {
         names.add_schema(temporary)?;
@@ -34,7 +37,7 @@ fn with_temporary(names: Arc<pg::Names>, facts: &pg::Facts) -> SqlResult<pg::Nam
 }
 
 /// Parses a text with one statement. Fails with 42601 for a syntax error.
-pub(super) fn parsed(sql: &str) -> SqlResult<pg::Parsed> {
+pub(super) fn parsed(sql: &str) -> SqlResult<pg::ParsedStatement> {
     let parsed = pg::parse(sql).map_err(|error| SqlError::located(error, sql))?.pop();
     parsed.ok_or_else(|| SqlError::syntax("syntax error at end of input"))
 }
@@ -42,9 +45,9 @@ pub(super) fn parsed(sql: &str) -> SqlResult<pg::Parsed> {
 /// Runs such a DDL statement in `pending`, and returns its notices. Errors match PostgreSQL's.
 pub async fn define(
     gateway: &Gateway,
-    pending: &mut Pending,
+    pending: &mut PendingDdl,
     sql: &str,
-    facts: &pg::Facts,
+    facts: &pg::SessionSnapshot,
 ) -> SqlResult<Vec<SqlError>> {
     let is_schema =
         |name: &str| pending.catalog.has_schema(name) && !pending.catalog.has_relation(&facts.database, name);
@@ -68,7 +71,8 @@ pub async fn define(
     // A range type implies a multirange whose name is not in the text, so check that name for collisions too.
     for other in defined.made.iter().filter(|made| made.kind == ObjectKind::Type).flat_map(|made| &made.others) {
         let said = format!("{} {}", parsed.text(), pg::quoted(other));
-        with_temporary(names::for_definition(&said, &pending.catalog)?, facts)?.define(&parsed, id, facts)?;
+        with_temporary(analyzer_catalog::for_definition(&said, &pending.catalog)?, facts)?
+            .define(&parsed, id, facts)?;
     }
     authorize::definition(&pending.catalog, &defined, (id, &names))?;
     if let Some((schema, name)) = renamed_schema(&pending.catalog, &defined, &names) {
@@ -92,11 +96,11 @@ pub async fn define(
 
 /// Fails if an object's stored statements cannot be replayed, which would break every statement that names it.
 fn check_remade(catalog: &CatalogSnapshot, ids: impl Iterator<Item = u32>) -> SqlResult<()> {
-    ids.filter_map(|id| catalog.object(id)).try_for_each(|known| names::about(known.id, catalog).map(drop))
+    ids.filter_map(|id| catalog.object(id)).try_for_each(|known| analyzer_catalog::about(known.id, catalog).map(drop))
 }
 
 /// Recreates the built-in schema `public` by removing the marker that it was dropped.
-fn restore_public(pending: &mut Pending) {
+fn restore_public(pending: &mut PendingDdl) {
     let gone: Vec<u32> = pending.catalog.objects().filter(|object| object.is_gone()).map(|gone| gone.id).collect();
     gone.into_iter().for_each(|gone| pending.drop_object(gone));
 }
@@ -104,8 +108,8 @@ fn restore_public(pending: &mut Pending) {
 /// Appends a statement to an object's definition. `names` are the name contexts before and after the statement.
 fn with_statement(
     object: ObjectDescriptor,
-    (text, facts): (&str, &pg::Facts),
-    names: [&pg::Names; 2],
+    (text, facts): (&str, &pg::SessionSnapshot),
+    names: [&pg::AnalyzerCatalog; 2],
 ) -> SqlResult<(Object, Option<BoundObject>)> {
     if object.is_bindable() {
         let bound = object.bind(Some((text, facts)), names)?;
@@ -122,10 +126,10 @@ fn with_statement(
 
 /// Stores the objects that a statement has changed, and rewrites the definitions that refer to them.
 fn change_objects(
-    pending: &mut Pending,
+    pending: &mut PendingDdl,
     changed: &[u32],
-    (parsed, facts): (&pg::Parsed, &pg::Facts),
-    names: [&pg::Names; 2],
+    (parsed, facts): (&pg::ParsedStatement, &pg::SessionSnapshot),
+    names: [&pg::AnalyzerCatalog; 2],
 ) -> SqlResult<()> {
     let (catalog, mut objects, mut bindings) = (Arc::clone(&pending.catalog), Vec::new(), Vec::new());
     for old in changed.iter().filter(|id| names[1].object(**id).is_some()).filter_map(|id| catalog.object(*id)) {
@@ -146,14 +150,18 @@ fn change_objects(
             || names[0].columns_of_view(*id) != names[1].columns_of_view(*id)
     };
     let mut dependents =
-        Dependents::of(&catalog, names::with_users(changed.iter().copied().filter(has_new_names), &catalog));
+        Dependents::of(&catalog, analyzer_catalog::with_users(changed.iter().copied().filter(has_new_names), &catalog));
     dependents.objects.retain(|id| !changed.contains(id));
     dependents.follow(pending, objects, names)?;
     bindings.iter().try_for_each(|(id, bound)| pending.catalog.check_bound(*id, bound))
 }
 
 /// The schema that a statement has renamed, and its new name.
-fn renamed_schema(catalog: &CatalogSnapshot, defined: &Defined, names: &pg::Names) -> Option<(Object, String)> {
+fn renamed_schema(
+    catalog: &CatalogSnapshot,
+    defined: &DefinitionOutcome,
+    names: &pg::AnalyzerCatalog,
+) -> Option<(Object, String)> {
     let schemas =
         defined.changed.iter().filter_map(|id| catalog.object(*id)).filter(|old| old.kind == ObjectKind::Schema);
     schemas.filter_map(|old| Some((Arc::clone(old), names.object(old.id)?.name))).find(|(old, now)| old.name != *now)
@@ -198,7 +206,7 @@ pub(super) fn notice(error: pg::Error) -> SqlError {
 
 /// Fails if a statement leaves a table or an object whose definition cannot be replayed, which would break later
 /// statements.
-pub fn check_changed(before: &CatalogSnapshot, pending: &Pending) -> SqlResult<()> {
+pub fn check_changed(before: &CatalogSnapshot, pending: &PendingDdl) -> SqlResult<()> {
     let (catalog, changes) = (&pending.catalog, &pending.changes);
     let renamed = changes
         .put_sequences
@@ -221,14 +229,14 @@ pub fn check_changed(before: &CatalogSnapshot, pending: &Pending) -> SqlResult<(
             || table.family.callable.has_session_expression()
             || !table.family.callable.is_empty()
         {
-            names::of_table(table, catalog)?;
+            analyzer_catalog::of_table(table, catalog)?;
         }
     }
     let says_more =
         |new: &&Table| before.by_id(new.id).is_some_and(|old| new.expressions().count() > old.expressions().count());
     for table in pending.tables_since(before).filter(says_more) {
         if !table.family.callable.is_empty() {
-            names::around(table, catalog)?;
+            analyzer_catalog::around(table, catalog)?;
         }
     }
     // The second round finds the views of a function that returns a changed table's rows.
@@ -238,11 +246,11 @@ pub fn check_changed(before: &CatalogSnapshot, pending: &Pending) -> SqlResult<(
     }
     let objects: Vec<&Object> =
         changed.iter().filter_map(|id| catalog.object(*id)).filter(|object| object.kind != ObjectKind::Note).collect();
-    if objects.is_empty() || names::groups(objects.iter().map(|object| object.id), catalog).is_ok() {
+    if objects.is_empty() || analyzer_catalog::groups(objects.iter().map(|object| object.id), catalog).is_ok() {
         return Ok(());
     }
     objects.into_iter().try_for_each(|object| {
-        names::about(object.id, catalog).map(drop).map_err(|error| {
+        analyzer_catalog::about(object.id, catalog).map(drop).map_err(|error| {
             SqlError::unsupported(format!("such a change of what {} is made of", object.name))
                 .with_detail(error.message.clone())
                 .with_hint("Drop the object, and create it again afterwards.")
@@ -252,7 +260,7 @@ pub fn check_changed(before: &CatalogSnapshot, pending: &Pending) -> SqlResult<(
 
 /// Rewrites a table's expressions and its dependent objects after its names or columns have changed. A `*` keeps
 /// meaning the columns that existed before.
-pub fn follow(pending: &mut Pending, before: &Table) -> SqlResult<()> {
+pub fn follow(pending: &mut PendingDdl, before: &Table) -> SqlResult<()> {
     let Some(now) = pending.catalog.by_id(before.id).cloned() else { return Ok(()) };
     let columns = |table: &Table| table.visible().map(|(_, column)| column.name.clone()).collect::<Vec<_>>();
     let altered = alteration(before, &now);
@@ -272,12 +280,12 @@ pub fn follow(pending: &mut Pending, before: &Table) -> SqlResult<()> {
     if dependents.objects.is_empty() && dependents.tables.is_empty() {
         return Ok(());
     }
-    let was = names::with_dependents(before.id, &earlier)?;
+    let was = analyzer_catalog::with_dependents(before.id, &earlier)?;
     dependents.follow(pending, Vec::new(), [&was, &was.altered(&altered)?])
 }
 
 /// How the names of a table have changed.
-fn alteration(before: &Table, now: &Table) -> pg::Altered {
+fn alteration(before: &Table, now: &Table) -> pg::AlteredNames {
     let name_now = |id: u32| now.visible().find(|(_, column)| column.id == id).map(|(_, column)| column.name.clone());
     let added = now.visible().filter(|(_, new)| new.id >= before.next_column_id);
     let indexes = before
@@ -286,7 +294,7 @@ fn alteration(before: &Table, now: &Table) -> pg::Altered {
         .filter(|old| old.constraint)
         .filter_map(|old| Some((old.name.clone(), now.indexes.iter().find(|new| new.id == old.id)?.name.clone())));
     let constraints = indexes.chain(before.primary_key.clone().zip(now.primary_key.clone()));
-    pg::Altered {
+    pg::AlteredNames {
         table: before.id,
         name: (now.schema.clone(), now.name.clone()),
         columns: before.visible().map(|(_, column)| name_now(column.id)).collect(),
@@ -296,11 +304,15 @@ fn alteration(before: &Table, now: &Table) -> pg::Altered {
 }
 
 /// Takes the columns that `tables` have lost out of the alias lists of the objects that read those tables.
-pub fn follow_dropped_columns(before: &CatalogSnapshot, pending: &mut Pending, tables: BTreeSet<u32>) -> SqlResult<()> {
+pub fn follow_dropped_columns(
+    before: &CatalogSnapshot,
+    pending: &mut PendingDdl,
+    tables: BTreeSet<u32>,
+) -> SqlResult<()> {
     let now = Arc::clone(&pending.catalog);
     for old in Dependents::of(&now, tables.iter().copied()).objects.into_iter().filter_map(|id| now.object(id)) {
-        let was = names::about(old.id, before)?;
-        let mut is = pg::Names::clone(&was);
+        let was = analyzer_catalog::about(old.id, before)?;
+        let mut is = pg::AnalyzerCatalog::clone(&was);
         for id in old.tables.iter().filter(|id| tables.contains(*id)) {
             if let Some((wide, narrow)) = before.by_id(*id).zip(now.by_id(*id)) {
                 is = is.altered(&alteration(wide, narrow))?;

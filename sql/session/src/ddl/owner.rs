@@ -17,11 +17,11 @@ use catalog::{
 };
 use pg::oids::{id_of, object_of};
 
-use super::{Pending, grant};
+use super::{PendingDdl, grant};
 
 /// Gives the new objects of a statement their owner and default privileges, and removes the records of dropped objects.
 /// Fails with 42501 if the user may not create an object in the schema where it ends up.
-pub fn settle(before: &CatalogSnapshot, pending: &mut Pending) -> SqlResult<()> {
+pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<()> {
     let (now, changes) = (Arc::clone(&pending.catalog), &pending.changes);
     let tables = pending.tables_since(before).map(|table| Securable::table(table));
     let sequences = changes
@@ -68,7 +68,7 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut Pending) -> SqlResult<()> 
 }
 
 /// Removes the owner and ACL records of dropped objects, dropped columns and the objects of dropped databases.
-fn forget_dropped(pending: &mut Pending) {
+fn forget_dropped(pending: &mut PendingDdl) {
     let now = Arc::clone(&pending.catalog);
     let databases: Vec<_> = now.databases().collect();
     let own = now.searched().database;
@@ -128,7 +128,7 @@ pub fn table_of_sequence(catalog: &CatalogSnapshot, object: &Securable) -> Optio
 }
 
 /// Runs ALTER … OWNER TO. For an index it only returns a warning.
-pub fn alter(pending: &mut Pending, object: &Securable, to: u32) -> SqlResult<Option<SqlError>> {
+pub fn alter(pending: &mut PendingDdl, object: &Securable, to: u32) -> SqlResult<Option<SqlError>> {
     let (catalog, name) = (Arc::clone(&pending.catalog), &object.name);
     if catalog.protection(object).owner == to && object.class == Class::Schema {
         return Ok(None);
@@ -160,7 +160,7 @@ pub fn alter(pending: &mut Pending, object: &Securable, to: u32) -> SqlResult<Op
 }
 
 /// Gives an object, with its linked sequences, to a role that could have created it.
-fn transfer(pending: &mut Pending, object: &Securable, to: u32) -> SqlResult<()> {
+fn transfer(pending: &mut PendingDdl, object: &Securable, to: u32) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
     if object.class == Class::Database && !catalog.roles().may_create_databases(catalog.user()) {
         return Err(denied("permission denied to change owner of database"));
@@ -196,7 +196,7 @@ pub fn owned_by(catalog: &CatalogSnapshot, role: u32, verb: &str) -> SqlResult<V
 }
 
 /// REASSIGN OWNED.
-pub fn reassign(pending: &mut Pending, role: u32, to: u32) -> SqlResult<()> {
+pub fn reassign(pending: &mut PendingDdl, role: u32, to: u32) -> SqlResult<()> {
     let mut owned = owned_by(&pending.catalog, role, "reassign")?;
     if !pending.catalog.acts_as(pending.catalog.user(), to) {
         return Err(denied("permission denied to reassign objects"));

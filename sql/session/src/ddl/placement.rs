@@ -11,14 +11,14 @@ use proto::{
     wire::{Store, StoreState},
 };
 
-use super::Pending;
+use super::PendingDdl;
 use crate::gateway::Gateway;
 
 /// Checks what a statement has changed since `before`. 22023 for a policy that the stores cannot satisfy, 54000 for too many rules.
 ///
 /// A table that only inherits its policy is not checked, so CREATE TABLE works while stores are missing. If a policy
 /// was already unsatisfiable, only the changed parameters are checked, so that it can be fixed one parameter at a time.
-pub async fn check(gateway: &Gateway, before: &CatalogSnapshot, pending: &Pending, database: u32) -> SqlResult<()> {
+pub async fn check(gateway: &Gateway, before: &CatalogSnapshot, pending: &PendingDdl, database: u32) -> SqlResult<()> {
     let is_new_default = before.roles().placement != pending.catalog.roles().placement;
     let changed = pending.tables_since(before).filter(|table| is_placed_anew(before, table));
     let below = changed.flat_map(|table| pending.catalog.descendants(table.id));

@@ -18,7 +18,7 @@ use pg::{
     policy::{PolicyAction, PolicyClauses, PolicyStatement},
 };
 
-use super::{Pending, object};
+use super::{PendingDdl, object};
 use crate::gateway::Gateway;
 
 /// Name prefix of the hidden views. They are in `information_schema`, which is never dropped.
@@ -42,9 +42,9 @@ pub fn table(catalog: &CatalogSnapshot, statement: &PolicyStatement) -> SqlResul
 /// Runs a policy statement in `pending`. Returns its notices.
 pub async fn run(
     gateway: &Gateway,
-    pending: &mut Pending,
+    pending: &mut PendingDdl,
     statement: &PolicyStatement,
-    facts: &pg::Facts,
+    facts: &pg::SessionSnapshot,
 ) -> SqlResult<Vec<SqlError>> {
     let PolicyStatement { name, action, .. } = statement;
     let skips = matches!(action, PolicyAction::Drop { if_exists: true });
@@ -131,9 +131,9 @@ fn set_roles(catalog: &CatalogSnapshot, policy: &mut Policy, clauses: &PolicyCla
 /// Creates the hidden view of a condition. Returns its object id.
 async fn keep_condition(
     gateway: &Gateway,
-    pending: &mut Pending,
+    pending: &mut PendingDdl,
     (table, text): (&Table, &str),
-    facts: &pg::Facts,
+    facts: &pg::SessionSnapshot,
 ) -> SqlResult<u32> {
     let name = format!("{CONDITION}{}_", gateway.new_ids(1).await?);
     let (schema, own) = (quoted(&table.schema), quoted(&table.name));

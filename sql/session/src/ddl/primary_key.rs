@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use catalog::{
     Table,
-    annotation::{Topic, WHOLE},
+    annotation::{AnnotationKind, WHOLE},
     error::SqlResult,
     system::oids,
 };
 
 use super::{
-    Pending,
+    PendingDdl,
     constraint::DdlTransaction,
     create_table::{self, Key},
     foreign_key, index,
@@ -21,7 +21,7 @@ use crate::gateway::Gateway;
 /// Adds the key in `pending`.
 pub async fn add_key(
     gateway: &Arc<Gateway>,
-    pending: &mut Pending,
+    pending: &mut PendingDdl,
     table: &Table,
     key: Key,
     transaction: &DdlTransaction<'_>,
@@ -50,7 +50,7 @@ pub async fn add_key(
 /// Drops the primary key, and rewrites the table with a hidden row id as its key.
 pub async fn drop(
     gateway: &Arc<Gateway>,
-    pending: &mut Pending,
+    pending: &mut PendingDdl,
     table: &Table,
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<()> {
@@ -60,8 +60,8 @@ pub async fn drop(
     (new.key, new.primary_key, new.hash_shards) = (vec![new.columns.len() - 1], None, 0);
     sources.push(Source::RowId);
     // Clear CLUSTER ON, or it would apply to a later primary key, which gets the same oid.
-    if table.annotation(Topic::Cluster, WHOLE) == Some(oids::primary_index(table).to_string().as_str()) {
-        new.annotate(Topic::Cluster, WHOLE, None);
+    if table.annotation(AnnotationKind::Cluster, WHOLE) == Some(oids::primary_index(table).to_string().as_str()) {
+        new.annotate(AnnotationKind::Cluster, WHOLE, None);
     }
     rewrite(gateway, pending, table, Rewrite { new, sources, checks: Vec::new() }, transaction).await
 }

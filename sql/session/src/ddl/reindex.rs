@@ -22,7 +22,7 @@ use super::index::{change, not_created, set_state};
 use crate::{
     gateway::Gateway,
     integrity::index::{Batches, ExpectedEntry, IndexComparison},
-    table_locks::Ask,
+    table_locks::TableLockRequest,
 };
 use table::{
     codec::IndexCodec,
@@ -68,7 +68,7 @@ impl Rebuild<'_> {
     }
 
     /// Rebuilds the index while others write, and makes it valid. `holder` has the table's SHARE UPDATE EXCLUSIVE lock.
-    pub(crate) async fn concurrently(self, gateway: &Gateway, holder: &Txn, ask: &Ask) -> SqlResult<()> {
+    pub(crate) async fn concurrently(self, gateway: &Gateway, holder: &Txn, ask: &TableLockRequest) -> SqlResult<()> {
         let (table, index) = (self.target.table.id, &self.index.descriptor);
         if index.public {
             return self.beside_writers(gateway).await;

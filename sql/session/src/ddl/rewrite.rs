@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use catalog::{
-    Fence, Sequence, Table, TableDescriptor,
-    annotation::{Topic, WHOLE},
+    SchemaFence, Sequence, Table, TableDescriptor,
+    annotation::{AnnotationKind, WHOLE},
     error::{SqlError, SqlResult, SqlState},
     garbage,
     planted::Planted,
@@ -26,14 +26,14 @@ use kv::{ScanOptions, Txn};
 use table::{
     codec::TableCodec,
     expression::{Check, Expression, SharedEvaluator},
-    write::{BulkWriter, Certainty, Target, WriteOptions, target::Change},
+    write::{BulkWriter, ConflictCheck, Target, WriteOptions, target::Change},
 };
 
-use super::{Pending, constraint::DdlTransaction, index::not_created};
+use super::{PendingDdl, constraint::DdlTransaction, index::not_created};
 use crate::{
     backend::Backend,
     gateway::Gateway,
-    table_locks::{Ask, TableLocks},
+    table_locks::{TableLockRequest, TableLocks},
 };
 
 /// Maximum number of changed keys in one catch-up. They are held in memory.
@@ -83,9 +83,9 @@ impl Rewrite {
 /// The ACCESS EXCLUSIVE lock that a statement takes when its copy is nearly complete.
 pub struct LateLock {
     pub(crate) tables: Arc<TableLocks>,
-    pub(crate) fence: Arc<Fence>,
+    pub(crate) fence: Arc<SchemaFence>,
     pub(crate) txn: Txn,
-    pub(crate) ask: Ask,
+    pub(crate) ask: TableLockRequest,
 }
 
 impl LateLock {
@@ -101,7 +101,7 @@ impl LateLock {
 /// constraint.
 pub async fn rewrite(
     gateway: &Arc<Gateway>,
-    pending: &mut Pending,
+    pending: &mut PendingDdl,
     old: &Table,
     mut rewrite: Rewrite,
     transaction: &DdlTransaction<'_>,
@@ -110,11 +110,11 @@ pub async fn rewrite(
     let storage_id = gateway.new_ids(1).await?;
     rewrite.new.reset_storage(storage_id);
     if rewrite.keeps_visibility() {
-        rewrite.new.annotate(Topic::Origin, WHOLE, Some(old.origin().to_string()));
+        rewrite.new.annotate(AnnotationKind::Origin, WHOLE, Some(old.origin().to_string()));
         pending.copied.push(old.storage_id);
     }
     for (at, _) in rewrite.sources.iter().enumerate().filter(|(_, source)| matches!(source, Source::Mapped(..))) {
-        rewrite.new.annotate(Topic::Conversion, rewrite.new.columns[at].id, Some(storage_id.to_string()));
+        rewrite.new.annotate(AnnotationKind::Conversion, rewrite.new.columns[at].id, Some(storage_id.to_string()));
     }
     transaction.backend.begins_progress("ALTER TABLE", old.id, 0);
     let mut copier =
@@ -251,7 +251,7 @@ impl<'a> Copier<'a> {
                     row: self.target.codec.decode(key, &value)?,
                 });
             }
-            self.target.delete(&txn, &gone, self.options(Certainty::AtCommit)).await?;
+            self.target.delete(&txn, &gone, self.options(ConflictCheck::AtCommit)).await?;
             commit(&txn).await?;
         }
         for keys in keys.chunks(CATCH_UP_ROWS) {
@@ -262,15 +262,15 @@ impl<'a> Copier<'a> {
                 }
             }
             let txn = client.begin().await?;
-            self.target.insert(&txn, &rows, self.options(Certainty::Read)).await.map_err(not_created)?;
+            self.target.insert(&txn, &rows, self.options(ConflictCheck::Read)).await.map_err(not_created)?;
             commit(&txn).await?;
         }
         *copied = now;
         Ok(keys.len())
     }
 
-    fn options<'b>(&'b self, certainty: Certainty<'b>) -> WriteOptions<'b> {
-        WriteOptions { certainty, settings: &self.settings, plant: self.gateway.plant() }
+    fn options<'b>(&'b self, conflict_check: ConflictCheck<'b>) -> WriteOptions<'b> {
+        WriteOptions { conflict_check, settings: &self.settings, plant: self.gateway.plant() }
     }
 
     /// The key of an old row's copy. The new key must depend on the old key alone.

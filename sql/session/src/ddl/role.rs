@@ -18,7 +18,7 @@ use pg::{MembershipChange, Password, RoleName, RoleOptions, RoleStatement, setti
 use postgres_protocol::password::scram_sha_256;
 use uuid::Uuid;
 
-use super::{Pending, membership, owner};
+use super::{PendingDdl, membership, owner};
 use crate::{
     login::{Verifier, parse_rules},
     session::{
@@ -33,7 +33,7 @@ const RESERVED: &str = "pg_";
 /// Runs a role statement, and returns its command tag and notices. Errors match PostgreSQL's.
 pub async fn run(
     client: &kv::Client,
-    pending: &mut Pending,
+    pending: &mut PendingDdl,
     statement: &RoleStatement,
     format: &FormatSettings,
 ) -> SqlResult<(&'static str, Vec<SqlError>)> {
@@ -154,7 +154,7 @@ fn grant_on_namespaces(
 }
 
 /// Sets or resets a placement parameter of the cluster. 0A000 for another setting, 42501 for others than superusers.
-fn set_placement(pending: &mut Pending, name: &str, value: Option<&str>) -> SqlResult<()> {
+fn set_placement(pending: &mut PendingDdl, name: &str, value: Option<&str>) -> SqlResult<()> {
     if !placement::PARAMETERS.contains(&name) {
         let hint =
             format!("ALTER SYSTEM sets hba, {}, {}.", placement::PARAMETERS.join(", "), log_settings::NAMES.join(", "));
@@ -190,7 +190,7 @@ fn check_logins(before: &Roles, now: &Roles) -> SqlResult<Option<SqlError>> {
     Ok(turned(before, now))
 }
 
-fn put(pending: &mut Pending, mut roles: Roles) {
+fn put(pending: &mut PendingDdl, mut roles: Roles) {
     if roles.secret.is_empty() {
         // A version 4 UUID holds 122 random bits.
         roles.secret = Bytes::from([Uuid::new_v4().into_bytes(), Uuid::new_v4().into_bytes()].concat());

@@ -4,18 +4,17 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use catalog::{
-    Object, ObjectDescriptor, TableDescriptor,
+    Object, ObjectDescriptor, TableDescriptor, analyzer_catalog,
     error::{SqlError, SqlResult},
     name::quoted,
-    names,
     sequence::SequenceDescriptor,
 };
 use pg::qualifiers;
 
-use super::Pending;
+use super::PendingDdl;
 
 /// Renames a schema to an unused name. Fails with 0A000 if a definition that names the schema would become invalid.
-pub fn rename(pending: &mut Pending, schema: &Object, new: &str) -> SqlResult<()> {
+pub fn rename(pending: &mut PendingDdl, schema: &Object, new: &str) -> SqlResult<()> {
     let (before, old) = (Arc::clone(&pending.catalog), schema.name.as_str());
     let named = (before.tables().map(|table| (&table.schema, &table.name)))
         .chain(before.sequences().map(|sequence| (&sequence.schema, &sequence.name)))
@@ -55,10 +54,10 @@ pub fn rename(pending: &mut Pending, schema: &Object, new: &str) -> SqlResult<()
 
     let now = &pending.catalog;
     let lost = |error: SqlError| SqlError::unsupported("RENAME of this schema").with_detail(error.message.clone());
-    names::groups(objects.iter().map(|object| object.id), now).map_err(lost)?;
+    analyzer_catalog::groups(objects.iter().map(|object| object.id), now).map_err(lost)?;
     tables
         .iter()
         .filter_map(|id| now.by_id(*id))
-        .try_for_each(|table| names::of_table(table, now).map(drop))
+        .try_for_each(|table| analyzer_catalog::of_table(table, now).map(drop))
         .map_err(lost)
 }

@@ -12,13 +12,13 @@ use catalog::{
 };
 use pg::ddl::{AlterSequence, CreateSequence, SequenceOptions};
 
-use super::{Pending, type_name};
+use super::{PendingDdl, type_name};
 use crate::gateway::Gateway;
 
 /// CREATE SEQUENCE. Returns the notice of IF NOT EXISTS.
 pub async fn create(
     gateway: &Gateway,
-    pending: &mut Pending,
+    pending: &mut PendingDdl,
     statement: &CreateSequence,
 ) -> SqlResult<Option<SqlError>> {
     let name = &statement.name;
@@ -145,7 +145,11 @@ fn owner(catalog: &CatalogSnapshot, (table, column): &(RelationName, String), sc
 }
 
 /// ALTER SEQUENCE with options. Returns the notice of IF EXISTS.
-pub async fn alter(gateway: &Gateway, pending: &mut Pending, statement: &AlterSequence) -> SqlResult<Option<SqlError>> {
+pub async fn alter(
+    gateway: &Gateway,
+    pending: &mut PendingDdl,
+    statement: &AlterSequence,
+) -> SqlResult<Option<SqlError>> {
     let name = &statement.name;
     let old = match pending.catalog.resolve_sequence(name.schema.as_deref(), &name.name) {
         Ok(sequence) => Arc::clone(sequence),
@@ -161,7 +165,7 @@ pub async fn alter(gateway: &Gateway, pending: &mut Pending, statement: &AlterSe
 /// Changes the options of a sequence. Fails with 22023 for inconsistent options.
 pub async fn set_options(
     gateway: &Gateway,
-    pending: &mut Pending,
+    pending: &mut PendingDdl,
     old: &Sequence,
     said: &SequenceOptions,
 ) -> SqlResult<()> {
@@ -183,7 +187,7 @@ pub async fn set_options(
 }
 
 /// ALTER SEQUENCE … RENAME TO. 42P07.
-pub fn rename(pending: &mut Pending, old: &Sequence, name: &str) -> SqlResult<()> {
+pub fn rename(pending: &mut PendingDdl, old: &Sequence, name: &str) -> SqlResult<()> {
     if pending.catalog.has_relation(&old.schema, name) {
         return Err(store::duplicate_relation(name));
     }
@@ -191,7 +195,7 @@ pub fn rename(pending: &mut Pending, old: &Sequence, name: &str) -> SqlResult<()
 }
 
 /// ALTER SEQUENCE … SET SCHEMA. 0A000 for the sequence of a column.
-pub fn move_to(pending: &mut Pending, old: &Sequence, schema: &str) -> SqlResult<()> {
+pub fn move_to(pending: &mut PendingDdl, old: &Sequence, schema: &str) -> SqlResult<()> {
     if let Some(table) = old.owner.and_then(|owner| pending.catalog.by_id(owner.table)) {
         return Err(SqlError::new(
             SqlState::FEATURE_NOT_SUPPORTED,
@@ -209,7 +213,7 @@ pub fn move_to(pending: &mut Pending, old: &Sequence, schema: &str) -> SqlResult
 }
 
 /// Sets a sequence's new descriptor. After a rename or move, rewrites the definitions that refer to it.
-pub(super) fn put(pending: &mut Pending, old: &Sequence, new: SequenceDescriptor) -> SqlResult<()> {
+pub(super) fn put(pending: &mut PendingDdl, old: &Sequence, new: SequenceDescriptor) -> SqlResult<()> {
     let (before, is_moved) = (Arc::clone(&pending.catalog), (&old.schema, &old.name) != (&new.schema, &new.name));
     pending.put_sequence(old, Arc::new(new));
     if is_moved { super::expressions::follow_sequence(pending, &before, old) } else { Ok(()) }
@@ -254,7 +258,7 @@ async fn restart(gateway: &Gateway, sequence: &mut SequenceDescriptor, to: Optio
 }
 
 /// Restarts the sequences that the table's columns own, for TRUNCATE … RESTART IDENTITY.
-pub async fn restart_owned(gateway: &Gateway, pending: &mut Pending, table: u32) -> SqlResult<()> {
+pub async fn restart_owned(gateway: &Gateway, pending: &mut PendingDdl, table: u32) -> SqlResult<()> {
     for old in pending.owned_sequences(table) {
         let mut new = (*old).clone();
         new.version += 1;

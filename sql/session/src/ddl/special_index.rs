@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use catalog::{
     CatalogSnapshot, Table, TableDescriptor,
-    descriptor::{Entries, KeyOrder, SpecialIndex, SpecialKey},
+    descriptor::{IndexEntryKind, KeyOrder, SpecialIndex, SpecialKey},
     error::{Severity, SqlError, SqlResult, SqlState},
     name::{RelationName, quoted},
     system::functions::order_words,
@@ -21,7 +21,7 @@ use pg::{
     extensions::IndexMethod,
 };
 
-use super::{Pending, constraint::DdlTransaction, index};
+use super::{PendingDdl, constraint::DdlTransaction, index};
 use crate::gateway::Gateway;
 use table::codec::IndexCodec;
 use table::expression::Expression;
@@ -159,7 +159,8 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
     // Later schema changes read the definition again.
     pg::parse(&definition).map_err(|_| SqlError::unsupported("this form of an index key"))?;
     let nulls_distinct = !create.nulls_not_distinct;
-    let (unique, entries) = (create.unique, if create.unique { Entries::Values } else { entries(&method, &keys) });
+    let (unique, entries) =
+        (create.unique, if create.unique { IndexEntryKind::Values } else { entries(&method, &keys) });
     Ok(SpecialIndex {
         id: 0,
         name,
@@ -174,13 +175,13 @@ fn described(catalog: &CatalogSnapshot, table: &TableDescriptor, create: &Create
     })
 }
 
-fn entries(method: &str, keys: &[SpecialKey]) -> Entries {
+fn entries(method: &str, keys: &[SpecialKey]) -> IndexEntryKind {
     let mut types = keys.iter().map(|key| key.column_type.pg_type.oid());
     match method {
-        "gist" | "spgist" if types.clone().any(pg::spatial_terms::has) => Entries::SpatialTerms,
-        "gin" | "gist" if types.any(pg::terms::has) => Entries::Terms,
-        "btree" | "hash" | "brin" if types.all(pg::keys::is_ordered) => Entries::Values,
-        _ => Entries::None,
+        "gist" | "spgist" if types.clone().any(pg::spatial_terms::has) => IndexEntryKind::SpatialTerms,
+        "gin" | "gist" if types.any(pg::terms::has) => IndexEntryKind::Terms,
+        "btree" | "hash" | "brin" if types.all(pg::keys::is_ordered) => IndexEntryKind::Values,
+        _ => IndexEntryKind::None,
     }
 }
 
@@ -206,7 +207,7 @@ fn operator_class(catalog: &CatalogSnapshot, key: &IndexKey, method: &str) -> St
 /// Creates the index in `pending`. Returns a notice if it has no entries, so that no query can use it.
 pub async fn create(
     gateway: &Arc<Gateway>,
-    pending: &mut Pending,
+    pending: &mut PendingDdl,
     table: &Table,
     (create, id): (&CreateIndex, u32),
     transaction: &DdlTransaction<'_>,
@@ -222,11 +223,11 @@ pub async fn create(
     let calling = Arc::new(pending.catalog.saying(table, &special.definition));
     let codec = IndexCodec::special(&calling, &special);
     if !special.unique && codec.definition().is_none() {
-        special.entries = Entries::None;
+        special.entries = IndexEntryKind::None;
     }
     let mut new = super::foreign_key::next(&calling);
     new.special_indexes.push(special.clone());
-    if special.entries != Entries::None {
+    if special.entries != IndexEntryKind::None {
         match create.concurrently {
             true => {
                 index::build_concurrently(
@@ -247,10 +248,12 @@ pub async fn create(
 }
 
 /// Removes a special index, and marks its entries as garbage.
-pub fn remove(pending: &mut Pending, table: &Table, name: &str) {
+pub fn remove(pending: &mut PendingDdl, table: &Table, name: &str) {
     let mut new = super::foreign_key::next(table);
-    for index in
-        new.special_indexes.extract_if(.., |index| index.name == name).filter(|index| index.entries != Entries::None)
+    for index in new
+        .special_indexes
+        .extract_if(.., |index| index.name == name)
+        .filter(|index| index.entries != IndexEntryKind::None)
     {
         pending.discard_index((table.storage_id, index.id));
     }

@@ -8,17 +8,16 @@ use bytes::BufMut;
 use catalog::{
     CatalogSnapshot, Object, Table,
     access::Securable,
+    analyzer_catalog,
     error::{SqlError, SqlResult},
-    names,
     table_locks::Mode,
     types::Datum,
 };
 use pg::{ObjectKind, oids::object_of};
 
 use super::{
-    Pending, domain,
-    family::Place,
-    foreign_key,
+    PendingDdl, domain, foreign_key,
+    partition::DdlScope,
     rewrite::{Rewrite, Source, rewrite},
 };
 
@@ -58,14 +57,19 @@ impl AlterStoredType {
     }
 
     /// Rewrites the tables after the type has changed. 0A000 for values within ranges, and for attributes in the keys of partitions.
-    pub async fn follow(&self, place: Place<'_>, pending: &mut Pending, before: &CatalogSnapshot) -> SqlResult<()> {
+    pub async fn follow(
+        &self,
+        place: DdlScope<'_>,
+        pending: &mut PendingDdl,
+        before: &CatalogSnapshot,
+    ) -> SqlResult<()> {
         let Some(changed) = self.types(before).find(|old| pending.catalog.object(old.id) != Some(old)) else {
             return Ok(());
         };
         let change = match &self.label {
             Some(label) => Change::Label(label.clone()),
             None => {
-                let [old, new] = [before, &pending.catalog].map(|catalog| names::about(changed.id, catalog));
+                let [old, new] = [before, &pending.catalog].map(|catalog| analyzer_catalog::about(changed.id, catalog));
                 let (old, new) = (old?.attributes(changed.id), new?.attributes(changed.id));
                 if old == new {
                     return Ok(());
@@ -76,7 +80,7 @@ impl AlterStoredType {
         // Bind the tables' expressions again, because a constant of the type may have become invalid.
         for table in catalog::dependency::tables_using(&pending.catalog, changed.id) {
             for (kind, text) in foreign_key::next(table).texts_mut() {
-                pending.catalog.bind(table, (kind, text), &pg::Facts::without_path())?;
+                pending.catalog.bind(table, (kind, text), &pg::SessionSnapshot::without_path())?;
             }
         }
         let mut tables: BTreeMap<u32, (&Table, Vec<usize>)> = BTreeMap::new();

@@ -11,19 +11,19 @@ use std::{
 use catalog::{
     CatalogSnapshot, Database, ObjectDescriptor, SequenceDescriptor, TableDescriptor,
     access::Securable,
-    annotation::{Topic, WHOLE},
+    annotation::{AnnotationKind, WHOLE},
     database,
     descriptor::TEMPORARY,
     error::{SqlError, SqlResult},
-    learned,
     protection::{Protection, ProtectionChange},
     store,
     types::{ColumnType, Datum, PgType},
+    user_types,
 };
 use pg::{ObjectKind, oids};
 
 use super::{
-    Pending,
+    PendingDdl,
     rewrite::{Copier, Rewrite, Source},
 };
 use crate::{backend::Backend, gateway::Gateway};
@@ -103,13 +103,13 @@ impl Renumbering {
         let family = &mut table.family;
         self.renumber(family.referrers.iter_mut().chain(&mut family.parents).chain(&mut family.children));
         self.renumber(&mut family.detach_pending);
-        for topic in [Topic::Parameters, Topic::OperatorClasses, Topic::LocalCheck] {
+        for topic in [AnnotationKind::Parameters, AnnotationKind::OperatorClasses, AnnotationKind::LocalCheck] {
             for member in old.member_ids() {
                 table.annotate(topic, member, None);
                 table.annotate(topic, self.id(member), old.annotation(topic, member).map(str::to_owned));
             }
         }
-        for topic in [Topic::ReplicaIdentity, Topic::Cluster] {
+        for topic in [AnnotationKind::ReplicaIdentity, AnnotationKind::Cluster] {
             table.annotate(topic, WHOLE, old.annotation(topic, WHOLE).map(|index| self.oid_in(index)));
         }
         table
@@ -147,7 +147,7 @@ impl Renumbering {
 /// session may use the template.
 pub async fn copy(
     (gateway, backend): (&Gateway, &Backend),
-    pending: &mut Pending,
+    pending: &mut PendingDdl,
     all: &CatalogSnapshot,
     (template, new): (&Database, &Database),
 ) -> SqlResult<()> {
@@ -164,7 +164,7 @@ pub async fn copy(
             .push(Arc::new(ObjectDescriptor { schema: stored(&object.schema), ..(*object).clone() }));
         copy.put_object(object);
     }
-    [&old, &copy].into_iter().for_each(learned::learn);
+    [&old, &copy].into_iter().for_each(user_types::learn);
     for sequence in old.sequences().filter(|sequence| is_kept(&sequence.schema)) {
         let value = store::sequence_value(&reader, sequence).await?;
         let sequence =

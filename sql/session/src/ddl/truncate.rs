@@ -8,7 +8,7 @@ use catalog::{
 };
 use pg::ddl::Truncate;
 
-use super::{Pending, foreign_key, sequence};
+use super::{PendingDdl, foreign_key, sequence};
 use crate::gateway::Gateway;
 
 /// The tables that a statement empties, with notices for those that follow under CASCADE.
@@ -36,7 +36,11 @@ pub fn tables(catalog: &CatalogSnapshot, truncate: &Truncate) -> SqlResult<(Vec<
 }
 
 /// Truncates tables in `pending`. Returns the notices.
-pub async fn truncate(gateway: &Arc<Gateway>, pending: &mut Pending, truncate: &Truncate) -> SqlResult<Vec<SqlError>> {
+pub async fn truncate(
+    gateway: &Arc<Gateway>,
+    pending: &mut PendingDdl,
+    truncate: &Truncate,
+) -> SqlResult<Vec<SqlError>> {
     let (tables, notices) = tables(&pending.catalog, truncate)?;
 
     for table in tables {

@@ -1,9 +1,8 @@
 //! Resolves type names in DDL by the session's search path. PURE.
 
 use catalog::{
-    CatalogSnapshot,
+    CatalogSnapshot, analyzer_catalog,
     error::{SqlError, SqlResult},
-    names,
     system::PG_CATALOG,
     types::{ColumnType, PgType, TYPES},
 };
@@ -25,8 +24,12 @@ pub fn resolve(type_name: &TypeName, catalog: &CatalogSnapshot) -> SqlResult<Col
             let text = format!("{name}{modifiers}{}", if *is_array { "[]" } else { "" });
             // An array type's name is its element's name with a leading underscore, so load that name too.
             let element = pg::quoted(name.name.trim_start_matches('_'));
-            let names = names::for_definition(&format!("{text} {element}"), catalog)?;
-            pg::io::named_among(&text, &names, &pg::Facts { schemas: catalog.schemas(), ..pg::Facts::default() })?
+            let names = analyzer_catalog::for_definition(&format!("{text} {element}"), catalog)?;
+            pg::io::named_among(
+                &text,
+                &names,
+                &pg::SessionSnapshot { schemas: catalog.schemas(), ..pg::SessionSnapshot::default() },
+            )?
         }
     };
     let is_type = |id| catalog.object(id).is_some_and(|object| object.kind == ObjectKind::Type);
@@ -37,8 +40,8 @@ pub fn resolve(type_name: &TypeName, catalog: &CatalogSnapshot) -> SqlResult<Col
 
 /// The type of a parameter of PREPARE, from its source text. 42704, 0A000 for the row type of a table.
 pub fn of_parameter(text: &str, catalog: &CatalogSnapshot) -> SqlResult<PgType> {
-    let names = names::for_definition(text, catalog)?;
-    let facts = pg::Facts { schemas: catalog.schemas(), ..pg::Facts::default() };
+    let names = analyzer_catalog::for_definition(text, catalog)?;
+    let facts = pg::SessionSnapshot { schemas: catalog.schemas(), ..pg::SessionSnapshot::default() };
     let (oid, _) = pg::io::named_among(text, &names, &facts).map_err(|error| error.with_position(None))?;
     PgType::from_oid(oid).ok_or_else(|| SqlError::unsupported(format!("the type {text} of a parameter")))
 }

@@ -19,11 +19,11 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use catalog::{
     CatalogSnapshot, Database, LeasedCatalog,
-    changes::Changes,
+    changes::CatalogChanges,
     error::{SqlError, SqlResult, SqlState},
-    ids::Ids,
+    ids::IdAllocator,
     journal::Version,
-    planted::Plant,
+    planted::PlantedSlot,
     role::MONITOR,
     store,
     table_locks::{Modes, SessionId, record::Holder},
@@ -40,10 +40,10 @@ use table::{counters::Counters, statistics::Statistics};
 
 use self::{garbage::GarbageQueue, seen_catalogs::SeenCatalogs};
 use crate::{
-    advisory::Advisory,
+    advisory::SessionAdvisoryLocks,
     backend::{Backend, Backends},
     config::{GatewayConfig, Startup},
-    login::{self, Applicant, Proof},
+    login::{self, LoginRequest, RequiredCredential},
     notify::Channels,
     plan::StatementPlanner,
     sequence::{Pools, Sequences},
@@ -65,7 +65,7 @@ pub struct Gateway {
     planner: StatementPlanner,
     seen_catalogs: SeenCatalogs,
     /// Preallocated ids for catalog objects, and for the hidden row ids of tables without a primary key.
-    ids: (Ids, RowIds),
+    ids: (IdAllocator, RowIds),
     garbage: parking_lot::Mutex<GarbageQueue>,
     pools: Arc<Pools>,
     statistics: Arc<Statistics>,
@@ -75,17 +75,17 @@ pub struct Gateway {
     id: OnceLock<u64>,
     started_us: u64,
     trusting: AtomicBool,
-    plant: Plant,
+    plant: PlantedSlot,
 }
 
 impl Gateway {
     /// A gateway that has not started yet.
     pub fn new(config: GatewayConfig) -> Arc<Self> {
-        Self::with_plant(config, Plant::default())
+        Self::with_plant(config, PlantedSlot::default())
     }
 
     /// Creates a gateway with a planted bug, to test that the simulator finds it.
-    pub fn with_plant(config: GatewayConfig, plant: Plant) -> Arc<Self> {
+    pub fn with_plant(config: GatewayConfig, plant: PlantedSlot) -> Arc<Self> {
         let row_ids = RowIds::new(Arc::clone(&config.pd));
         let pools = Arc::new(Pools::new(config.client.clone()));
         let channels = Channels::new(config.clone());
@@ -103,7 +103,7 @@ impl Gateway {
             catalog: OnceLock::new(),
             planner: StatementPlanner::default(),
             seen_catalogs: SeenCatalogs::default(),
-            ids: (Ids::default(), row_ids),
+            ids: (IdAllocator::default(), row_ids),
             garbage: Default::default(),
             pools,
             backends: Arc::default(),
@@ -179,7 +179,7 @@ impl Gateway {
 
     /// Returns how a client must authenticate. Fails with 28000 if the login rules reject it, and with 57P03 if this
     /// node does not know the current roles.
-    pub async fn proof(&self, applicant: &Applicant<'_>) -> SqlResult<Proof> {
+    pub async fn proof(&self, applicant: &LoginRequest<'_>) -> SqlResult<RequiredCredential> {
         let catalog = self.catalog.get().ok_or_else(starting_up)?;
         let refused = |error: SqlError| {
             let message = "the database system is not accepting connections";
@@ -231,7 +231,8 @@ impl Gateway {
     pub(crate) fn enter(&self, startup: (&Startup, u32, Database), catalog: &Arc<LeasedCatalog>) -> Arc<Backend> {
         let store = self.config.client.local_store().map_or(0, |store| store.0);
         let sequences = Arc::new(Sequences::new(Arc::clone(&self.pools)));
-        let advisory = |pid| Advisory::new(self.config.clone(), Arc::clone(catalog), self.id(), pid, self.plant);
+        let advisory =
+            |pid| SessionAdvisoryLocks::new(self.config.clone(), Arc::clone(catalog), self.id(), pid, self.plant);
         self.backends.enter(store, startup, sequences, self.now_us(), advisory)
     }
 
@@ -289,7 +290,7 @@ impl Gateway {
     pub(crate) fn uses(&self) -> Vec<TableUse> {
         self.catalog.get().map(|catalog| catalog.uses()).unwrap_or_default()
     }
-    pub(crate) fn plant(&self) -> Plant {
+    pub(crate) fn plant(&self) -> PlantedSlot {
         self.plant
     }
     /// Returns the gateway's configuration.
@@ -339,7 +340,7 @@ impl Gateway {
     pub(crate) async fn write_catalog(
         &self,
         txn: &kv::Txn,
-        changes: &Changes,
+        changes: &CatalogChanges,
         locks: Option<(SessionId, Vec<u32>)>,
     ) -> SqlResult<Version> {
         self.check_cluster_version(&changes.gated_features()).await?;

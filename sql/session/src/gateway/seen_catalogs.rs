@@ -2,7 +2,7 @@
 
 use std::{num::NonZeroUsize, sync::Arc};
 
-use catalog::{CatalogSnapshot, snapshot::Searched};
+use catalog::{CatalogSnapshot, snapshot::SearchPathAndRole};
 use lru::LruCache;
 use parking_lot::Mutex;
 
@@ -11,7 +11,7 @@ const MAX_SHARED: NonZeroUsize = NonZeroUsize::new(64).expect("not zero");
 
 /// An LRU cache of catalogs by user and search path. Sessions that share a catalog also share its name tables and
 /// system tables.
-pub(crate) struct SeenCatalogs(Mutex<LruCache<Searched, Arc<CatalogSnapshot>>>);
+pub(crate) struct SeenCatalogs(Mutex<LruCache<SearchPathAndRole, Arc<CatalogSnapshot>>>);
 
 impl Default for SeenCatalogs {
     fn default() -> Self {
@@ -20,7 +20,7 @@ impl Default for SeenCatalogs {
 }
 
 impl SeenCatalogs {
-    pub(crate) fn of(&self, catalog: &Arc<CatalogSnapshot>, searched: Searched) -> Arc<CatalogSnapshot> {
+    pub(crate) fn of(&self, catalog: &Arc<CatalogSnapshot>, searched: SearchPathAndRole) -> Arc<CatalogSnapshot> {
         if *catalog.searched() == searched {
             return Arc::clone(catalog);
         }

@@ -16,7 +16,7 @@ use kv::Txn;
 use proto::{Timestamp, wire::TableUse};
 
 use crate::gateway::Gateway;
-use crate::table_locks::{Ask, FIRST_PAUSE, MAX_PAUSE};
+use crate::table_locks::{FIRST_PAUSE, MAX_PAUSE, TableLockRequest};
 
 /// A dummy table id. Deadlock detection records a wait at a row that the waiter has locked, and a shared lock on this
 /// id's queue row blocks no one.
@@ -61,7 +61,12 @@ impl Writers {
 impl Gateway {
     /// Waits for all transactions on any node that currently write `table`. `waiter` is the waiting transaction, which
     /// has locked the table. Fails with 40P01 on a deadlock, and 55P03 at the lock timeout.
-    pub(crate) async fn writers_ended(&self, table: u32, waiter: Option<&Txn>, ask: &Ask) -> SqlResult<()> {
+    pub(crate) async fn writers_ended(
+        &self,
+        table: u32,
+        waiter: Option<&Txn>,
+        ask: &TableLockRequest,
+    ) -> SqlResult<()> {
         if self.plant().has(Planted::IgnoreWriters) {
             return Ok(());
         }
@@ -70,7 +75,7 @@ impl Gateway {
     }
 
     /// Like `writers_ended`, for the transactions that lock `table` in any mode. `waiter` has not locked the table.
-    pub(crate) async fn users_ended(&self, table: u32, waiter: &Txn, ask: &Ask) -> SqlResult<()> {
+    pub(crate) async fn users_ended(&self, table: u32, waiter: &Txn, ask: &TableLockRequest) -> SqlResult<()> {
         waiter.lock_rows(&[record::queue_key(NO_TABLE)], &ask.row_lock(kv::RowLockMode::KeyShare)).await?;
         self.holders_ended((table, |modes: Modes| !modes.is_empty()), (Some(waiter), NO_TABLE), ask).await
     }
@@ -81,7 +86,7 @@ impl Gateway {
         &self,
         (table, count): (u32, impl Fn(Modes) -> bool),
         (waiter, queue): (Option<&Txn>, u32),
-        ask: &Ask,
+        ask: &TableLockRequest,
     ) -> SqlResult<()> {
         let (clock, key) = (&self.config().clock, record::queue_key(queue));
         let until = ask.until(&**clock);

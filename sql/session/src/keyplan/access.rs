@@ -19,8 +19,8 @@ use catalog::{
 use pg::CastContext;
 use sqlparser::ast::{BinaryOperator, Expr};
 
-use crate::scalar::{Compiler, Env, Function, Refusal, Scalar, Typed};
-use table::read::bounds::Fitted;
+use crate::scalar::{CompileError, Compiler, Env, Function, Scalar, TypedScalar};
+use table::read::bounds::FittedValue;
 
 /// Maximum number of point lookups in a key plan. A statement with more goes to the executor.
 const MAX_POINTS: usize = 1000;
@@ -39,23 +39,23 @@ pub struct KeyValue {
 impl KeyValue {
     /// Evaluates the value and fits it to the column's type. Fails with 0A000 for a numeric bound with more digits than
     /// a key holds.
-    pub fn eval(&self, env: &Env<'_>) -> SqlResult<Fitted> {
+    pub fn eval(&self, env: &Env<'_>) -> SqlResult<FittedValue> {
         Ok(match (self.scalar.eval(env)?, &self.cast) {
-            (Datum::Null, _) => Fitted::Nothing,
+            (Datum::Null, _) => FittedValue::Nothing,
             (wide @ Datum::Other(_), _) => match Decimal::parse(&text::without_padding(&wide, self.to)) {
-                Err(_) if self.comparison == Comparison::Equal => Fitted::Nothing,
-                narrow => Fitted::Value(Datum::Numeric(narrow?)),
+                Err(_) if self.comparison == Comparison::Equal => FittedValue::Nothing,
+                narrow => FittedValue::Value(Datum::Numeric(narrow?)),
             },
             (Datum::Text(text), _) if self.to == PgType::Bpchar => {
-                Fitted::Value(Datum::Text(text.truncated(text.as_str().trim_end_matches(' ').len())))
+                FittedValue::Value(Datum::Text(text.truncated(text.as_str().trim_end_matches(' ').len())))
             }
-            (datum, None) => Fitted::Value(datum),
+            (datum, None) => FittedValue::Value(datum),
             (datum, Some(cast)) => {
                 match cast.call(std::slice::from_ref(&datum), env) {
                     Err(error) if error.sqlstate == SqlState::NUMERIC_VALUE_OUT_OF_RANGE => {
-                        if datum.as_i64() < Some(0) { Fitted::Below } else { Fitted::Above }
+                        if datum.as_i64() < Some(0) { FittedValue::Below } else { FittedValue::Above }
                     }
-                    cast => Fitted::Value(cast?),
+                    cast => FittedValue::Value(cast?),
                 }
             }
         })
@@ -114,12 +114,12 @@ struct ColumnBounds {
     high: Option<Bound>,
 }
 
-/// Splits a WHERE clause into a key access and a filter. Returns a `Refusal` if a part of it does not compile.
+/// Splits a WHERE clause into a key access and a filter. Returns a `CompileError` if a part of it does not compile.
 pub fn select(
     compiler: &mut Compiler<'_>,
     table: &TableDescriptor,
     selection: Option<&Expr>,
-) -> Result<Selection, Refusal> {
+) -> Result<Selection, CompileError> {
     let mut conjuncts = Vec::new();
     if let Some(selection) = selection {
         split(selection, &mut conjuncts);
@@ -132,17 +132,21 @@ pub fn select(
         }
         Err(_) => false,
     };
-    if narrow || matches!(primary, Err(Refusal::Error(_))) || conjuncts.is_empty() {
+    if narrow || matches!(primary, Err(CompileError::Error(_))) || conjuncts.is_empty() {
         return primary;
     }
     match by_index(compiler, table, &conjuncts) {
         Ok(Some(found)) => Ok(found),
-        Ok(None) | Err(Refusal::Unknown) => primary,
+        Ok(None) | Err(CompileError::Unknown) => primary,
         Err(error) => Err(error),
     }
 }
 
-fn by_primary(compiler: &mut Compiler<'_>, table: &TableDescriptor, conjuncts: &[&Expr]) -> Result<Selection, Refusal> {
+fn by_primary(
+    compiler: &mut Compiler<'_>,
+    table: &TableDescriptor,
+    conjuncts: &[&Expr],
+) -> Result<Selection, CompileError> {
     let mut bounds: Vec<ColumnBounds> = table.key.iter().map(|_| ColumnBounds::default()).collect();
     let mut filters: Vec<Scalar> = Vec::new();
     for conjunct in conjuncts {
@@ -152,7 +156,7 @@ fn by_primary(compiler: &mut Compiler<'_>, table: &TableDescriptor, conjuncts: &
     }
     let access = access(bounds)?;
     if spans_shards(&access, table.hash_shards) {
-        return Err(Refusal::Unknown);
+        return Err(CompileError::Unknown);
     }
     let filter = filters.into_iter().reduce(|a, b| Scalar::And(Box::new(a), Box::new(b)));
     Ok(Selection { index: None, access, filter })
@@ -163,10 +167,10 @@ fn spans_shards(access: &Access, hash_shards: u8) -> bool {
     hash_shards > 0 && matches!(access, Access::Range { prefix, .. } if prefix.is_empty())
 }
 
-fn condition(compiler: &mut Compiler<'_>, conjunct: &Expr) -> Result<Scalar, Refusal> {
+fn condition(compiler: &mut Compiler<'_>, conjunct: &Expr) -> Result<Scalar, CompileError> {
     let filter = compiler.expr(conjunct)?;
     if filter.column_type.pg_type != PgType::Bool {
-        return Err(Refusal::Unknown);
+        return Err(CompileError::Unknown);
     }
     Ok(filter.scalar)
 }
@@ -176,7 +180,7 @@ fn by_index(
     compiler: &mut Compiler<'_>,
     table: &TableDescriptor,
     conjuncts: &[&Expr],
-) -> Result<Option<Selection>, Refusal> {
+) -> Result<Option<Selection>, CompileError> {
     let mut best: Option<((bool, usize, usize), Selection)> = None;
     for (place, index) in table.indexes.iter().enumerate().filter(|(_, index)| index.public) {
         let key: Vec<usize> = index.columns.iter().map(|column| column.at).collect();
@@ -233,22 +237,22 @@ fn bind(
     key: &[usize],
     conjunct: &Expr,
     bounds: &mut [ColumnBounds],
-) -> Result<bool, Refusal> {
+) -> Result<bool, CompileError> {
     match conjunct {
         Expr::InList { expr, list, negated: false } if list.len() <= MAX_POINTS => {
             let column = compiler.expr(expr)?;
-            let Some(at) = key_column(key, &column) else { return Err(Refusal::Unknown) };
+            let Some(at) = key_column(key, &column) else { return Err(CompileError::Unknown) };
             let mut values = Vec::with_capacity(list.len());
             for item in list {
                 let probe =
                     Expr::BinaryOp { left: expr.clone(), op: BinaryOperator::Eq, right: Box::new(item.clone()) };
                 let Some((_, value)) = bound(table, key, &compiler.expr(&probe)?.scalar)? else {
-                    return Err(Refusal::Unknown);
+                    return Err(CompileError::Unknown);
                 };
                 values.push(value);
             }
             if bounds[at].equal.is_some() {
-                return Err(Refusal::Unknown);
+                return Err(CompileError::Unknown);
             }
             bounds[at].equal = Some(values);
             Ok(true)
@@ -286,14 +290,14 @@ fn bind(
     }
 }
 
-fn key_column(key: &[usize], expr: &Typed) -> Option<usize> {
+fn key_column(key: &[usize], expr: &TypedScalar) -> Option<usize> {
     let Scalar::Column(column) = expr.scalar else { return None };
     key.iter().position(|at| *at == column)
 }
 
 /// Matches a comparison of a key column with a constant, in either order; `None` for any other condition. Refuses a
 /// column of an opaque type, whose keys only the executor can encode.
-fn bound(table: &TableDescriptor, key: &[usize], scalar: &Scalar) -> Result<Option<(usize, KeyValue)>, Refusal> {
+fn bound(table: &TableDescriptor, key: &[usize], scalar: &Scalar) -> Result<Option<(usize, KeyValue)>, CompileError> {
     let Scalar::Call(operator, operands) = scalar else { return Ok(None) };
     let (column, constant) = match operands[..] {
         [Scalar::Column(column), _] => (column, 1),
@@ -311,7 +315,7 @@ fn bound(table: &TableDescriptor, key: &[usize], scalar: &Scalar) -> Result<Opti
         _ => return Ok(None),
     };
     if table.columns[column].column_type.is_opaque() {
-        return Err(Refusal::Unknown);
+        return Err(CompileError::Unknown);
     }
     let (from, to) = (operator.takes[constant].pg_type, table.columns[column].column_type.pg_type);
     let cast = match (from, to) {
@@ -326,18 +330,18 @@ fn bound(table: &TableDescriptor, key: &[usize], scalar: &Scalar) -> Result<Opti
     Ok(Some((at, KeyValue { scalar: operands[constant].clone(), to, comparison, cast })))
 }
 
-fn access(bounds: Vec<ColumnBounds>) -> Result<Access, Refusal> {
+fn access(bounds: Vec<ColumnBounds>) -> Result<Access, CompileError> {
     let width = bounds.len();
     let equal = bounds.iter().take_while(|column| column.equal.is_some()).count();
     if equal == width {
         if bounds.iter().any(|column| column.low.is_some() || column.high.is_some()) {
-            return Err(Refusal::Unknown);
+            return Err(CompileError::Unknown);
         }
         let mut points: Vec<Vec<KeyValue>> = vec![Vec::with_capacity(width)];
         for column in bounds {
             let values = column.equal.unwrap_or_default();
             if points.len() * values.len() > MAX_POINTS {
-                return Err(Refusal::Unknown);
+                return Err(CompileError::Unknown);
             }
             points = points
                 .into_iter()
@@ -357,14 +361,14 @@ fn access(bounds: Vec<ColumnBounds>) -> Result<Access, Refusal> {
     for column in bounds.by_ref().take(equal) {
         let mut values = column.equal.unwrap_or_default();
         if values.len() != 1 || column.low.is_some() || column.high.is_some() {
-            return Err(Refusal::Unknown);
+            return Err(CompileError::Unknown);
         }
         prefix.append(&mut values);
     }
     let next = bounds.next().unwrap_or_default();
     // Conditions on later key columns were not kept as filters, so give up.
     if bounds.any(|column| column.equal.is_some() || column.low.is_some() || column.high.is_some()) {
-        return Err(Refusal::Unknown);
+        return Err(CompileError::Unknown);
     }
     Ok(Access::Range { prefix, low: next.low, high: next.high })
 }

@@ -11,7 +11,7 @@ use kv::{Scan, ScanOptions, Txn};
 use proto::KeyRange;
 use table::{
     codec::{IndexCodec, KeyForm},
-    read::bounds::{Fitted, Spans, prefix_end, range},
+    read::bounds::{FittedValue, Spans, prefix_end, range},
 };
 
 use super::{
@@ -19,7 +19,7 @@ use super::{
     access::{Bound, KeyValue},
     run::{Rows, project},
 };
-use crate::{scalar::Env, work::Work};
+use crate::{execution_state::ExecutionState, scalar::Env};
 
 /// Rows fetched at a time.
 pub(super) const ROWS_AT_ONCE: usize = 256;
@@ -30,7 +30,7 @@ const SPARE_ROWS: usize = 8;
 fn values(of: &[KeyValue], env: &Env<'_>) -> SqlResult<Option<Vec<Datum>>> {
     let mut values = Vec::with_capacity(of.len() + 1);
     for value in of {
-        let Fitted::Value(datum) = value.eval(env)? else { return Ok(None) };
+        let FittedValue::Value(datum) = value.eval(env)? else { return Ok(None) };
         values.push(datum);
     }
     Ok(Some(values))
@@ -109,7 +109,7 @@ enum Entries {
 
 impl IndexRead {
     /// Starts the read of `plan`, which returns at most `limit` rows.
-    pub fn new(plan: &Arc<KeyPlan>, work: &Work<'_>, limit: Option<u64>) -> SqlResult<Self> {
+    pub fn new(plan: &Arc<KeyPlan>, work: &ExecutionState<'_>, limit: Option<u64>) -> SqlResult<Self> {
         let (read, index) = parts(plan)?;
         // The transaction may write between two pages of a portal.
         let txn = work.reader.txn(read.target.table.storage_id).as_statement();

@@ -16,7 +16,7 @@ use table::write::Target;
 use super::{Access, InsertPlan, KeyPlan, ModifyPlan, ReadPlan, Selection, access, returning::Projection};
 use crate::{
     keyplan::{identity, returning::mark},
-    scalar::{Compiler, Refusal, Scalar, StatementInputs, assignment},
+    scalar::{CompileError, Compiler, Scalar, StatementInputs, assignment},
     statement::{
         identifier::{folded, relation_name},
         row_lock::{self, RowLockClause},
@@ -24,45 +24,45 @@ use crate::{
 };
 
 /// A plan and its parameters' types.
-pub struct Compiled {
+pub struct CompiledPlan {
     /// The compiled plan.
     pub plan: KeyPlan,
     /// The types of all parameters, up to the highest one that the statement uses.
     pub params: Vec<PgType>,
 }
 
-type Result<T> = std::result::Result<T, Refusal>;
+type Result<T> = std::result::Result<T, CompileError>;
 
 /// Compiles a statement with the parameters that the client declared.
-pub fn compile(statement: &Statement, catalog: &CatalogSnapshot, params: StatementInputs) -> Result<Compiled> {
+pub fn compile(statement: &Statement, catalog: &CatalogSnapshot, params: StatementInputs) -> Result<CompiledPlan> {
     match statement {
-        _ if catalog.hides_builtins(&["now", "transaction_timestamp", "nextval"]) => Err(Refusal::Unknown),
+        _ if catalog.hides_builtins(&["now", "transaction_timestamp", "nextval"]) => Err(CompileError::Unknown),
         Statement::Query(query) => read(query, catalog, params),
         Statement::Insert(insert) => insert_values(insert, catalog, params),
         Statement::Update(update) => update_rows(update, catalog, params),
         Statement::Delete(delete) => delete_rows(delete, catalog, params),
-        _ => Err(Refusal::Unknown),
+        _ => Err(CompileError::Unknown),
     }
 }
 
 /// Resolves a FROM item that is a plain user table, and returns it with its alias.
 fn plain_table(from: &TableWithJoins, catalog: &CatalogSnapshot) -> Result<(Table, Option<String>)> {
     if !from.joins.is_empty() {
-        return Err(Refusal::Unknown);
+        return Err(CompileError::Unknown);
     }
     let TableFactor::Table { name, alias, args: None, with_hints, version: None, partitions, sample: None, .. } =
         &from.relation
     else {
-        return Err(Refusal::Unknown);
+        return Err(CompileError::Unknown);
     };
     let renamed = alias.as_ref().is_some_and(|alias| !alias.columns.is_empty());
     if !with_hints.is_empty() || !partitions.is_empty() || renamed {
-        return Err(Refusal::Unknown);
+        return Err(CompileError::Unknown);
     }
     let table = known_table(name, catalog)?;
     // A table with partitions or children needs the executor.
     if table.family.has_others_rows() {
-        return Err(Refusal::Unknown);
+        return Err(CompileError::Unknown);
     }
     Ok((table, alias.as_ref().map(|alias| folded(&alias.name))))
 }
@@ -70,7 +70,7 @@ fn plain_table(from: &TableWithJoins, catalog: &CatalogSnapshot) -> Result<(Tabl
 fn known_table(name: &ObjectName, catalog: &CatalogSnapshot) -> Result<Table> {
     let name = relation_name(name)?;
     // An unknown name may be a view or a system table, so leave it, and any error, to the analyser.
-    catalog.resolve(name.schema.as_deref(), &name.name).cloned().map_err(|_| Refusal::Unknown)
+    catalog.resolve(name.schema.as_deref(), &name.name).cloned().map_err(|_| CompileError::Unknown)
 }
 
 /// The SELECT of a query over one plain table without groups, the table, and its alias.
@@ -78,17 +78,17 @@ pub(super) fn one_table<'q>(
     query: &'q Query,
     catalog: &CatalogSnapshot,
 ) -> Result<(&'q Select, Table, Option<String>)> {
-    let SetExpr::Select(select) = &*query.body else { return Err(Refusal::Unknown) };
+    let SetExpr::Select(select) = &*query.body else { return Err(CompileError::Unknown) };
     let bare =
         query.with.is_none() && query.fetch.is_none() && query.for_clause.is_none() && query.pipe_operators.is_empty();
-    let ([from], true) = (select.from.as_slice(), bare && is_plain(select)) else { return Err(Refusal::Unknown) };
+    let ([from], true) = (select.from.as_slice(), bare && is_plain(select)) else { return Err(CompileError::Unknown) };
     plain_table(from, catalog).map(|(table, alias)| (&**select, table, alias))
 }
 
-fn read(query: &Query, catalog: &CatalogSnapshot, params: StatementInputs) -> Result<Compiled> {
+fn read(query: &Query, catalog: &CatalogSnapshot, params: StatementInputs) -> Result<CompiledPlan> {
     let (select, table, alias) = one_table(query, catalog)?;
     if select.distinct.is_some() {
-        return Err(Refusal::Unknown);
+        return Err(CompileError::Unknown);
     }
     let lock = lock(query, alias.as_deref().unwrap_or(&table.name))?;
     let mut compiler = Compiler::over(&table, alias, params);
@@ -108,10 +108,10 @@ fn read(query: &Query, catalog: &CatalogSnapshot, params: StatementInputs) -> Re
     };
     // Leave wide ranges to the executor, whose scans run in parallel and filter at the store.
     if !short || (limit.is_some() && selection.filter.is_some() && selection.index.is_none()) {
-        return Err(Refusal::Unknown);
+        return Err(CompileError::Unknown);
     }
     if has_rival_index(&table, &selection) {
-        return Err(Refusal::Unknown);
+        return Err(CompileError::Unknown);
     }
     let mut wanted = vec![false; table.columns.len()];
     projection.mark_columns(&mut wanted);
@@ -119,7 +119,7 @@ fn read(query: &Query, catalog: &CatalogSnapshot, params: StatementInputs) -> Re
     let params = compiler.params.finish()?;
     let reverse = order == Order::Descending;
     let plan = ReadPlan { target: Target::new(table), selection, projection, wanted, reverse, limit, lock };
-    Ok(Compiled { plan: KeyPlan::Read(plan), params })
+    Ok(CompiledPlan { plan: KeyPlan::Read(plan), params })
 }
 
 /// Returns whether a range's filter tests a column that another index could serve. Only the planner can tell which
@@ -139,12 +139,12 @@ fn has_rival_index(table: &Table, selection: &Selection) -> bool {
 /// Returns the query's locking clause, which must apply to its only table `name`.
 fn lock(query: &Query, name: &str) -> Result<Option<RowLockClause>> {
     let [clause] = query.locks.as_slice() else {
-        return if query.locks.is_empty() { Ok(None) } else { Err(Refusal::Unknown) };
+        return if query.locks.is_empty() { Ok(None) } else { Err(CompileError::Unknown) };
     };
-    let clause = row_lock::decoded(clause).ok_or(Refusal::Unknown)?;
+    let clause = row_lock::decoded(clause).ok_or(CompileError::Unknown)?;
     match clause.of.iter().all(|of| folded(of) == name) {
         true => Ok(Some(clause)),
-        false => Err(Refusal::Unknown),
+        false => Err(CompileError::Unknown),
     }
 }
 
@@ -169,13 +169,13 @@ fn is_plain(select: &Select) -> bool {
 fn limit(compiler: &mut Compiler<'_>, query: &Query) -> Result<Option<Scalar>> {
     let Some(clause) = &query.limit_clause else { return Ok(None) };
     let LimitClause::LimitOffset { limit: Some(limit), offset: None, limit_by } = clause else {
-        return Err(Refusal::Unknown);
+        return Err(CompileError::Unknown);
     };
     if !limit_by.is_empty() {
-        return Err(Refusal::Unknown);
+        return Err(CompileError::Unknown);
     }
-    let scalar = compiler.assigned(limit, PgType::Int8.plain(), "limit").map_err(|_| Refusal::Unknown)?;
-    if scalar.is_constant() { Ok(Some(scalar)) } else { Err(Refusal::Unknown) }
+    let scalar = compiler.assigned(limit, PgType::Int8.plain(), "limit").map_err(|_| CompileError::Unknown)?;
+    if scalar.is_constant() { Ok(Some(scalar)) } else { Err(CompileError::Unknown) }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -193,14 +193,14 @@ fn order(
     selection: &Selection,
 ) -> Result<Order> {
     let Some(order_by) = &query.order_by else { return Ok(Order::Any) };
-    let OrderByKind::Expressions(expressions) = &order_by.kind else { return Err(Refusal::Unknown) };
+    let OrderByKind::Expressions(expressions) = &order_by.kind else { return Err(CompileError::Unknown) };
     if order_by.interpolate.is_some() {
-        return Err(Refusal::Unknown);
+        return Err(CompileError::Unknown);
     }
     let key = ordered_by(table, selection);
     let fixed = match &selection.access {
         Access::Points(points) if points.len() == 1 => key.len(),
-        Access::Points(_) => return Err(Refusal::Unknown),
+        Access::Points(_) => return Err(CompileError::Unknown),
         Access::Range { prefix, .. } => prefix.len(),
     };
     let mut rest = key[fixed..].iter();
@@ -208,15 +208,15 @@ fn order(
     for expression in expressions {
         let column = sorted_column(compiler, select, &expression.expr)?;
         if expression.with_fill.is_some() {
-            return Err(Refusal::Unknown);
+            return Err(CompileError::Unknown);
         }
         if key[..fixed].iter().any(|known| known.at == column) {
             continue;
         }
-        let Some(next) = rest.next().filter(|next| next.at == column) else { return Err(Refusal::Unknown) };
-        let direction = direction(&expression.options, next, table).ok_or(Refusal::Unknown)?;
+        let Some(next) = rest.next().filter(|next| next.at == column) else { return Err(CompileError::Unknown) };
+        let direction = direction(&expression.options, next, table).ok_or(CompileError::Unknown)?;
         if order != Order::Any && order != direction {
-            return Err(Refusal::Unknown);
+            return Err(CompileError::Unknown);
         }
         order = direction;
     }
@@ -233,7 +233,7 @@ pub(super) fn sorted_column(compiler: &mut Compiler<'_>, select: &Select, expr: 
         matches!(expr, Expr::CompoundIdentifier(_)) || matches!(expr, Expr::Identifier(name) if !is_alias(name));
     match is_column.then(|| compiler.expr(expr)).transpose()?.map(|typed| typed.scalar) {
         Some(Scalar::Column(column)) => Ok(column),
-        _ => Err(Refusal::Unknown),
+        _ => Err(CompileError::Unknown),
     }
 }
 
@@ -314,14 +314,14 @@ pub fn default_scalar(table: &Table, at: usize) -> SqlResult<Scalar> {
     }
 }
 
-fn insert_values(insert: &Insert, catalog: &CatalogSnapshot, params: StatementInputs) -> Result<Compiled> {
+fn insert_values(insert: &Insert, catalog: &CatalogSnapshot, params: StatementInputs) -> Result<CompiledPlan> {
     check_insert(insert)?;
     if insert.on.is_some() {
-        return Err(Refusal::Unknown);
+        return Err(CompileError::Unknown);
     }
     let table = insert_table(insert, catalog)?;
     if table.family.partitioned_by.is_some() {
-        return Err(Refusal::Unknown);
+        return Err(CompileError::Unknown);
     }
     let columns = insert_columns(&table, &insert.columns)?;
     let mut compiler = Compiler::drawing(catalog, params);
@@ -335,17 +335,17 @@ fn insert_values(insert: &Insert, catalog: &CatalogSnapshot, params: StatementIn
         Some(query) => {
             identity::check_source(query, &table, &columns)?;
             let bare = query.with.is_none() && query.order_by.is_none() && query.limit_clause.is_none();
-            let SetExpr::Values(values) = &*query.body else { return Err(Refusal::Unknown) };
+            let SetExpr::Values(values) = &*query.body else { return Err(CompileError::Unknown) };
             if !bare {
-                return Err(Refusal::Unknown);
+                return Err(CompileError::Unknown);
             }
             if values.rows.windows(2).any(|pair| pair[0].len() != pair[1].len()) {
-                return Err(Refusal::Error(SqlError::syntax("VALUES lists must all be the same length")));
+                return Err(CompileError::Error(SqlError::syntax("VALUES lists must all be the same length")));
             }
             // Leave the error "INSERT has more target columns than expressions" to the analyser, which knows its
             // position.
             if !insert.columns.is_empty() && values.rows.iter().any(|row| row.len() < columns.len()) {
-                return Err(Refusal::Unknown);
+                return Err(CompileError::Unknown);
             }
             let mut rows = Vec::with_capacity(values.rows.len());
             for row in &values.rows {
@@ -361,7 +361,7 @@ fn insert_values(insert: &Insert, catalog: &CatalogSnapshot, params: StatementIn
         draws.clear();
     }
     let plan = InsertPlan { target: Target::new(table), rows, draws, returning };
-    Ok(Compiled { plan: KeyPlan::Insert(plan), params: params.finish()? })
+    Ok(CompiledPlan { plan: KeyPlan::Insert(plan), params: params.finish()? })
 }
 
 fn alias(insert: &Insert) -> Option<String> {
@@ -435,9 +435,9 @@ pub fn assignment_targets<'a>(update: &'a Update, table: &Table) -> SqlResult<Ve
     Ok(targets)
 }
 
-fn update_rows(update: &Update, catalog: &CatalogSnapshot, params: StatementInputs) -> Result<Compiled> {
+fn update_rows(update: &Update, catalog: &CatalogSnapshot, params: StatementInputs) -> Result<CompiledPlan> {
     if update.from.is_some() || update.or.is_some() || update.limit.is_some() || !update.order_by.is_empty() {
-        return Err(Refusal::Unknown);
+        return Err(CompileError::Unknown);
     }
     let (table, alias) = plain_table(&update.table, catalog)?;
     let mut compiler = Compiler::over(&table, alias, params);
@@ -446,7 +446,7 @@ fn update_rows(update: &Update, catalog: &CatalogSnapshot, params: StatementInpu
         let column = &table.columns[at];
         identity::check_assigned(&table, at, expr)?;
         if is_default(expr) && column.sequence.is_some() {
-            return Err(Refusal::Unknown);
+            return Err(CompileError::Unknown);
         }
         let scalar = if is_default(expr) {
             default_scalar(&table, at)?
@@ -458,11 +458,11 @@ fn update_rows(update: &Update, catalog: &CatalogSnapshot, params: StatementInpu
     modify(compiler, &table, update.selection.as_ref(), Some(assignments), update.returning.as_deref())
 }
 
-fn delete_rows(delete: &Delete, catalog: &CatalogSnapshot, params: StatementInputs) -> Result<Compiled> {
+fn delete_rows(delete: &Delete, catalog: &CatalogSnapshot, params: StatementInputs) -> Result<CompiledPlan> {
     let (FromTable::WithFromKeyword(from) | FromTable::WithoutKeyword(from)) = &delete.from;
-    let [from] = from.as_slice() else { return Err(Refusal::Unknown) };
+    let [from] = from.as_slice() else { return Err(CompileError::Unknown) };
     if delete.using.is_some() || delete.limit.is_some() || !delete.tables.is_empty() || !delete.order_by.is_empty() {
-        return Err(Refusal::Unknown);
+        return Err(CompileError::Unknown);
     }
     let (table, alias) = plain_table(from, catalog)?;
     let compiler = Compiler::over(&table, alias, params);
@@ -475,10 +475,10 @@ fn modify(
     selection: Option<&Expr>,
     assignments: Option<Vec<(usize, Scalar)>>,
     items: Option<&[SelectItem]>,
-) -> Result<Compiled> {
+) -> Result<CompiledPlan> {
     let selection = access::select(&mut compiler, table, selection)?;
     if !can_lock(&selection) {
-        return Err(Refusal::Unknown);
+        return Err(CompileError::Unknown);
     }
     let returning = match items {
         Some(items) => Some(Projection::compile(&mut compiler, table, items)?),
@@ -486,7 +486,7 @@ fn modify(
     };
     let params = compiler.params.finish()?;
     let plan = ModifyPlan { target: Target::new(table.clone()), selection, assignments, returning };
-    Ok(Compiled { plan: KeyPlan::Modify(plan), params })
+    Ok(CompiledPlan { plan: KeyPlan::Modify(plan), params })
 }
 
 /// Whether a key plan can lock or change these rows. During a wait a row may move from one of several primary keys to another,

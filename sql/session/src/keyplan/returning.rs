@@ -9,7 +9,7 @@ use sqlparser::ast::{Expr, SelectItem, SelectItemQualifiedWildcardKind, UnaryOpe
 
 use crate::{
     field::Field,
-    scalar::{Compiler, Env, Refusal, Scalar},
+    scalar::{CompileError, Compiler, Env, Scalar},
     statement::identifier::folded,
 };
 
@@ -30,7 +30,7 @@ impl Projection {
         compiler: &mut Compiler<'_>,
         table: &TableDescriptor,
         items: &[SelectItem],
-    ) -> Result<Self, Refusal> {
+    ) -> Result<Self, CompileError> {
         let mut projection = Projection { fields: Vec::new(), scalars: Vec::new() };
         for item in items {
             match item {
@@ -43,13 +43,13 @@ impl Projection {
                     if name.0.len() == 1 =>
                 {
                     // Compile `name.first_column` to check that `name` is the table's alias.
-                    let qualifier = name.0[0].as_ident().ok_or(Refusal::Unknown)?.clone();
-                    let first = table.columns.iter().find(|column| !column.hidden).ok_or(Refusal::Unknown)?;
+                    let qualifier = name.0[0].as_ident().ok_or(CompileError::Unknown)?.clone();
+                    let first = table.columns.iter().find(|column| !column.hidden).ok_or(CompileError::Unknown)?;
                     let column = sqlparser::ast::Ident::with_quote('"', first.name.clone());
                     compiler.expr(&Expr::CompoundIdentifier(vec![qualifier, column]))?;
                     projection.push_all(table);
                 }
-                _ => return Err(Refusal::Unknown),
+                _ => return Err(CompileError::Unknown),
             }
         }
         Ok(projection)
@@ -61,7 +61,7 @@ impl Projection {
         table: &TableDescriptor,
         expr: &Expr,
         name: String,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), CompileError> {
         let typed = compiler.result(expr)?;
         if let Scalar::Column(at) = typed.scalar {
             self.fields.push(column_field(table, at, name));
@@ -149,7 +149,7 @@ pub fn column_field(table: &TableDescriptor, at: usize, name: String) -> Field {
 }
 
 /// The name PostgreSQL gives to an unnamed expression, where that is simple.
-fn name_of(expr: &Expr) -> Result<String, Refusal> {
+fn name_of(expr: &Expr) -> Result<String, CompileError> {
     Ok(match expr {
         Expr::Identifier(name) => folded(name),
         Expr::CompoundIdentifier(parts) => parts.last().map(folded).unwrap_or_default(),
@@ -157,6 +157,6 @@ fn name_of(expr: &Expr) -> Result<String, Refusal> {
         Expr::BinaryOp { .. } | Expr::IsNull(_) | Expr::IsNotNull(_) => ANONYMOUS.to_owned(),
         Expr::Value(value) if !matches!(value.value, sqlparser::ast::Value::Boolean(_)) => ANONYMOUS.to_owned(),
         Expr::UnaryOp { op: UnaryOperator::Minus | UnaryOperator::Not, .. } => ANONYMOUS.to_owned(),
-        _ => return Err(Refusal::Unknown),
+        _ => return Err(CompileError::Unknown),
     })
 }

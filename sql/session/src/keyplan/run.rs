@@ -10,10 +10,10 @@ use catalog::{
 };
 use kv::{LockedRow, OnLocked, RowLockMode, RowStatus, Scan, ScanOptions, Txn};
 use table::{
-    codec::{KeyForm, TableCodec, row::Stored},
+    codec::{KeyForm, TableCodec, row::StoredValue},
     constraint::RowChange,
     counters::Counter,
-    read::bounds::{Fitted, Spans},
+    read::bounds::{FittedValue, Spans},
     write::{
         RowLocking, Target,
         locking::{lock_error, moved_away, unique_columns},
@@ -29,9 +29,9 @@ use super::{
     stored::StoredRows,
 };
 use crate::{
+    execution_state::ExecutionState,
     scalar::{Env, Scalar},
     statement::row_lock::RowLockClause,
-    work::Work,
 };
 
 /// The rows of a result, stored in one flat vector.
@@ -59,7 +59,7 @@ fn point_keys(points: &[Vec<KeyValue>], codec: &TableCodec, env: &Env<'_>) -> Sq
     'points: for point in points {
         let mut values = Vec::with_capacity(point.len());
         for value in point {
-            let Fitted::Value(datum) = value.eval(env)? else { continue 'points };
+            let FittedValue::Value(datum) = value.eval(env)? else { continue 'points };
             values.push(datum);
         }
         let key = codec.key_of(&values)?;
@@ -137,7 +137,7 @@ pub fn project<'r>(
     out.datums.reserve(stored.size_hint().0 * plan.projection.fields.len());
     for (key, value) in stored {
         row.fill(Datum::Null);
-        plan.target.codec.decode_into(key, Stored::Shared(value), Some(&plan.wanted), &mut row)?;
+        plan.target.codec.decode_into(key, StoredValue::Shared(value), Some(&plan.wanted), &mut row)?;
         if passes(&plan.selection, &Env { row: &row, ..*env })? {
             plan.projection.consume(&mut row, env, &mut out.datums)?;
             out.count += 1;
@@ -165,7 +165,7 @@ fn limit(plan: &ReadPlan, env: &Env<'_>) -> SqlResult<Option<u64>> {
 }
 
 /// Runs a read at the transaction's snapshot.
-pub async fn read(plan: &Arc<KeyPlan>, work: &Work<'_>) -> SqlResult<Read> {
+pub async fn read(plan: &Arc<KeyPlan>, work: &ExecutionState<'_>) -> SqlResult<Read> {
     let KeyPlan::Read(read) = &**plan else { return Err(SqlError::internal("a writing plan was run as a read")) };
     let env = work.env(&[]);
     let limit = limit(read, &env)?;
@@ -213,7 +213,7 @@ pub async fn read(plan: &Arc<KeyPlan>, work: &Work<'_>) -> SqlResult<Read> {
 async fn lock_points(
     plan: &ReadPlan,
     clause: &RowLockClause,
-    work: &Work<'_>,
+    work: &ExecutionState<'_>,
     txn: &Txn,
     keys: Vec<Bytes>,
 ) -> SqlResult<Rows> {
@@ -266,7 +266,7 @@ impl RangeScan {
 }
 
 /// Runs a write into the transaction's buffer. Returns the row count and the values of RETURNING.
-pub async fn write(plan: &KeyPlan, work: &Work<'_>) -> SqlResult<Rows> {
+pub async fn write(plan: &KeyPlan, work: &ExecutionState<'_>) -> SqlResult<Rows> {
     tracing::trace!(write_path = "key plan");
     match plan {
         KeyPlan::Insert(plan) => insert(plan, work).await,
@@ -278,7 +278,7 @@ pub async fn write(plan: &KeyPlan, work: &Work<'_>) -> SqlResult<Rows> {
     }
 }
 
-async fn insert(plan: &InsertPlan, work: &Work<'_>) -> SqlResult<Rows> {
+async fn insert(plan: &InsertPlan, work: &ExecutionState<'_>) -> SqlResult<Rows> {
     let row_id = plan.target.table.row_id();
     let mut rows = Vec::with_capacity(plan.rows.len());
     let drawn = draw(plan, work).await?;
@@ -298,7 +298,7 @@ async fn insert(plan: &InsertPlan, work: &Work<'_>) -> SqlResult<Rows> {
 }
 
 /// Takes the sequence values for all rows of an INSERT, with one call per sequence.
-async fn draw(plan: &InsertPlan, work: &Work<'_>) -> SqlResult<Vec<Vec<Datum>>> {
+async fn draw(plan: &InsertPlan, work: &ExecutionState<'_>) -> SqlResult<Vec<Vec<Datum>>> {
     let mut drawn: Vec<Vec<Datum>> = plan.draws.iter().map(|row| vec![Datum::Null; row.len()]).collect();
     let mut sequences: Vec<&Sequence> = Vec::new();
     for sequence in plan.draws.iter().flatten() {
@@ -322,7 +322,7 @@ async fn draw(plan: &InsertPlan, work: &Work<'_>) -> SqlResult<Vec<Vec<Datum>>> 
     Ok(drawn)
 }
 
-fn give_back(returning: Option<&Projection>, rows: &[Vec<Datum>], work: &Work<'_>) -> SqlResult<Rows> {
+fn give_back(returning: Option<&Projection>, rows: &[Vec<Datum>], work: &ExecutionState<'_>) -> SqlResult<Rows> {
     let mut out = Rows { count: rows.len(), datums: Vec::new() };
     if let Some(returning) = returning {
         for row in rows {
@@ -332,7 +332,7 @@ fn give_back(returning: Option<&Projection>, rows: &[Vec<Datum>], work: &Work<'_
     Ok(out)
 }
 
-async fn modify(plan: &ModifyPlan, work: &Work<'_>) -> SqlResult<Rows> {
+async fn modify(plan: &ModifyPlan, work: &ExecutionState<'_>) -> SqlResult<Rows> {
     let target = &plan.target;
     let txn = work.reader.txn(target.table.storage_id);
     let changes = changes_of(plan, work, chosen(plan, work, txn).await?)?;
@@ -353,7 +353,7 @@ async fn modify(plan: &ModifyPlan, work: &Work<'_>) -> SqlResult<Rows> {
 }
 
 /// Computes the change that the UPDATE or DELETE makes to each row.
-fn changes_of(plan: &ModifyPlan, work: &Work<'_>, rows: Vec<(Bytes, Vec<Datum>)>) -> SqlResult<Vec<Change>> {
+fn changes_of(plan: &ModifyPlan, work: &ExecutionState<'_>, rows: Vec<(Bytes, Vec<Datum>)>) -> SqlResult<Vec<Change>> {
     let change = |(old_key, mut row): (Bytes, Vec<Datum>)| {
         let Some(assignments) = &plan.assignments else { return Ok(Change { old_key, old: Vec::new(), row }) };
         let (old, env) = (plan.target.kept(&row), work.env(&row));
@@ -378,7 +378,7 @@ fn assigns_key(plan: &ModifyPlan) -> bool {
 
 /// The mode in which a statement locks the rows under `keys`. An UPDATE that assigns a key reads them first, to see whether
 /// the value changes.
-async fn lock_mode(plan: &ModifyPlan, work: &Work<'_>, txn: &Txn, keys: &[Bytes]) -> SqlResult<RowLockMode> {
+async fn lock_mode(plan: &ModifyPlan, work: &ExecutionState<'_>, txn: &Txn, keys: &[Bytes]) -> SqlResult<RowLockMode> {
     if !assigns_key(plan) {
         return Ok(if plan.assignments.is_some() { RowLockMode::NoKeyWrite } else { RowLockMode::KeyWrite });
     }
@@ -387,7 +387,7 @@ async fn lock_mode(plan: &ModifyPlan, work: &Work<'_>, txn: &Txn, keys: &[Bytes]
 }
 
 /// Returns the rows to change, locked if the table needs row locks.
-async fn chosen(plan: &ModifyPlan, work: &Work<'_>, txn: &Txn) -> SqlResult<Vec<(Bytes, Vec<Datum>)>> {
+async fn chosen(plan: &ModifyPlan, work: &ExecutionState<'_>, txn: &Txn) -> SqlResult<Vec<(Bytes, Vec<Datum>)>> {
     let Access::Points(points) = &plan.selection.access else {
         return Err(SqlError::internal("a range was compiled into a write"));
     };
@@ -437,7 +437,7 @@ fn is_null(scalar: &Scalar, params: &[Datum]) -> bool {
 /// Locks the rows of an UPDATE. Before a wait, their new values are computed from the snapshot and checked.
 async fn check_and_lock(
     plan: &ModifyPlan,
-    work: &Work<'_>,
+    work: &ExecutionState<'_>,
     locking: &RowLocking,
     keys: &[Bytes],
     mode: RowLockMode,
@@ -458,7 +458,7 @@ async fn check_and_lock(
 async fn seen_rows(
     target: &Target,
     selection: &Selection,
-    work: &Work<'_>,
+    work: &ExecutionState<'_>,
     txn: &Txn,
     keys: Vec<Bytes>,
 ) -> SqlResult<Vec<(Bytes, Vec<Datum>)>> {
@@ -483,7 +483,7 @@ async fn seen_rows(
 async fn locked_rows<L>(
     target: &Target,
     selection: &Selection,
-    work: &Work<'_>,
+    work: &ExecutionState<'_>,
     txn: &Txn,
     mut keys: Vec<Bytes>,
     (mode, on_locked): (RowLockMode, OnLocked),

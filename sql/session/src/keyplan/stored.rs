@@ -7,7 +7,7 @@ use catalog::{error::SqlResult, types::Datum};
 
 use super::KeyPlan;
 use table::codec::{
-    row::{Payload, Stored},
+    row::{Payload, StoredValue},
     table::Cell,
 };
 
@@ -61,13 +61,13 @@ impl StoredRows {
             |at: usize| if self.columns.get(at) == Some(&at) { Ok(at) } else { self.columns.binary_search(&at) };
         target.codec.cells(
             key,
-            Stored::Shared(stored),
+            StoredValue::Shared(stored),
             |at| place(at).is_ok(),
             |at, cell| {
                 let (Ok(place), column_type) = (place(at), target.table.columns[at].column_type) else { return Ok(()) };
                 values[place] = match cell {
                     Cell::Field(Payload::Bytes(text)) if column_type.pg_type.is_text() => Value::Text(text),
-                    Cell::Field(payload) => Value::Datum(Stored::Shared(stored).datum(payload, column_type)?),
+                    Cell::Field(payload) => Value::Datum(StoredValue::Shared(stored).datum(payload, column_type)?),
                     Cell::Datum(datum) => Value::Datum(datum),
                 };
                 Ok(())
@@ -82,12 +82,12 @@ impl StoredRows {
         let (wanted, mut found) = (self.columns[column], Datum::Null);
         target.codec.cells(
             key,
-            Stored::Shared(stored),
+            StoredValue::Shared(stored),
             |at| at == wanted,
             |at, cell| {
                 found = match cell {
                     Cell::Field(payload) => {
-                        Stored::Shared(stored).datum(payload, target.table.columns[at].column_type)?
+                        StoredValue::Shared(stored).datum(payload, target.table.columns[at].column_type)?
                     }
                     Cell::Datum(datum) => datum,
                 };

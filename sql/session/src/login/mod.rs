@@ -16,7 +16,7 @@ pub mod throttle;
 mod verifier;
 
 use self::rules::{BadRule, ClientCert, Method, Rule};
-pub use self::{rules::Applicant, verifier::Verifier};
+pub use self::{rules::LoginRequest, verifier::Verifier};
 use catalog::{
     Role, Roles,
     error::{SqlError, SqlResult, SqlState},
@@ -24,7 +24,7 @@ use catalog::{
 
 /// The authentication that is required of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Proof {
+pub enum RequiredCredential {
     /// None: the client is trusted, or identified by its certificate.
     None,
     /// A SCRAM exchange against this verifier.
@@ -51,8 +51,13 @@ pub(crate) fn rules_in_force(roles: &Roles, trusting: bool) -> SqlResult<Vec<Rul
 
 /// Returns how the client must authenticate, or 28000 if the rules reject it. `now_us` (microseconds since 1970 UTC)
 /// decides password expiry.
-pub(crate) fn proof(roles: &Roles, trusting: bool, applicant: &Applicant<'_>, now_us: i64) -> SqlResult<Proof> {
-    let Applicant { user, database, address, tls, certificate } = *applicant;
+pub(crate) fn proof(
+    roles: &Roles,
+    trusting: bool,
+    applicant: &LoginRequest<'_>,
+    now_us: i64,
+) -> SqlResult<RequiredCredential> {
+    let LoginRequest { user, database, address, tls, certificate } = *applicant;
     let refused = |message: &str| SqlError::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, message).fatal();
     let encryption = if tls { "SSL encryption" } else { "no encryption" };
     let client = format!("host \"{address}\", user \"{user}\", database \"{database}\", {encryption}");
@@ -71,17 +76,17 @@ pub(crate) fn proof(roles: &Roles, trusting: bool, applicant: &Applicant<'_>, no
         (_, Some(ClientCert::VerifyFull), Some(name)) if name != user => {
             Err(refused(&format!("certificate authentication failed for user \"{user}\"")))
         }
-        (Method::Trust | Method::Cert, ..) => Ok(Proof::None),
+        (Method::Trust | Method::Cert, ..) => Ok(RequiredCredential::None),
         (Method::Scram, ..) if !roles.has_passwords() => Err(refused("no role has a password yet")
             .with_hint("Set the first one with: flaredb ctl login set-password postgres")),
         (Method::Scram, ..) => Ok(password_of(roles, user, now_us)),
     }
 }
 
-fn password_of(roles: &Roles, user: &str, now_us: i64) -> Proof {
+fn password_of(roles: &Roles, user: &str, now_us: i64) -> RequiredCredential {
     let counts = |role: &&Role| role.valid_until_us.is_none_or(|until| until >= now_us);
     let known = roles.named(user).filter(counts).and_then(|role| role.verifier.as_ref()?.parse().ok());
-    Proof::Password(known.unwrap_or_else(|| Verifier::of_nobody(user, &roles.secret)))
+    RequiredCredential::Password(known.unwrap_or_else(|| Verifier::of_nobody(user, &roles.secret)))
 }
 
 /// Returns the role of a client that has authenticated as `user`. Fails with 28000 if the role does not exist or may
@@ -124,7 +129,7 @@ mod tests {
     #[test]
     fn from_the_first_password_on_everybody_is_asked() {
         let mut roles = Roles::default();
-        let applicant = |user| Applicant {
+        let applicant = |user| LoginRequest {
             user,
             database: "postgres",
             address: [127, 0, 0, 1].into(),
@@ -136,14 +141,14 @@ mod tests {
             "only a trusting node admits without a password"
         );
         let proof = |roles: &Roles, user, now_us| proof(roles, true, &applicant(user), now_us).unwrap();
-        assert_eq!(proof(&roles, "postgres", 5), Proof::None);
+        assert_eq!(proof(&roles, "postgres", 5), RequiredCredential::None);
         assert!(admit(&roles, "ann").is_err());
         roles.all[0].verifier = Some(PENCIL.to_owned());
         roles.all[0].valid_until_us = Some(5);
-        let own = Proof::Password(PENCIL.parse().unwrap());
+        let own = RequiredCredential::Password(PENCIL.parse().unwrap());
         assert_eq!(proof(&roles, "postgres", 5), own);
         for (user, now_us) in [("postgres", 6), ("ann", 5)] {
-            assert_eq!(proof(&roles, user, now_us), Proof::Password(Verifier::of_nobody(user, b"")));
+            assert_eq!(proof(&roles, user, now_us), RequiredCredential::Password(Verifier::of_nobody(user, b"")));
         }
         assert!(admit(&roles, "postgres").is_ok() && admit(&roles, "ann").is_err());
         roles.all[0].can_login = false;

@@ -67,7 +67,7 @@ pub enum BadRule {
 
 /// A client that asks for a session.
 #[derive(Clone, Copy, Debug)]
-pub struct Applicant<'a> {
+pub struct LoginRequest<'a> {
     /// The role that the client names.
     pub user: &'a str,
     /// The database that the client names.
@@ -179,8 +179,8 @@ impl Rule {
     }
 
     /// Whether the rule is for this client. `is_member` says whether the client's role is a member of a role.
-    pub fn matches(&self, applicant: &Applicant<'_>, is_member: impl Fn(&str) -> bool) -> bool {
-        let Applicant { user, database, address, tls, .. } = *applicant;
+    pub fn matches(&self, applicant: &LoginRequest<'_>, is_member: impl Fn(&str) -> bool) -> bool {
+        let LoginRequest { user, database, address, tls, .. } = *applicant;
         let fits_database = |word: &Word| match word.keyword() {
             "all" => true,
             "sameuser" => database == user,
@@ -206,7 +206,7 @@ mod tests {
     #[test]
     fn a_rule_matches_by_all_of_its_fields() {
         let address = "::ffff:10.1.2.3".parse().unwrap();
-        let applicant = Applicant { user: "postgres", database: "my shop", address, tls: true, certificate: None };
+        let applicant = LoginRequest { user: "postgres", database: "my shop", address, tls: true, certificate: None };
         for (rule, matches) in [
             ("host all all all trust # every client", true),
             ("hostssl a, \"my shop\" +postgres 10.0.0.0/8 md5", true),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use catalog::{
     CatalogSnapshot,
-    snapshot::Searched,
+    snapshot::SearchPathAndRole,
     types::{Datum, FormatSettings, PgType, Text, datetime::DAY_US, text},
 };
 use lru::LruCache;
@@ -47,7 +47,7 @@ struct Key {
     is_shape: bool,
     /// The types of the declared parameters, or of a shape's literals.
     types: Vec<PgType>,
-    searched: Searched,
+    searched: SearchPathAndRole,
     settings: Arc<str>,
 }
 
@@ -270,7 +270,8 @@ fn analyze_twice(
     declared: [&[PgType]; 2],
     Analysis { catalog, facts }: &Analysis,
 ) -> Option<[QueryStatement; 2]> {
-    let later = pg::Facts { transaction_start: facts.transaction_start + 182 * DAY_US + DAY_US / 7, ..facts.clone() };
+    let later =
+        pg::SessionSnapshot { transaction_start: facts.transaction_start + 182 * DAY_US + DAY_US / 7, ..facts.clone() };
     let first = QueryStatement::analyze(texts[0], catalog, declared[0], &later).ok()?;
     Some([first, QueryStatement::analyze(texts[1], catalog, declared[1], facts).ok()?])
 }

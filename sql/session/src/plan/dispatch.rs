@@ -19,7 +19,7 @@ use super::{PlanKind, PlanOptions, QueryStatement, StatementPlan, cache::Stateme
 use crate::{
     field::Field,
     keyplan::{KeyPlan, ModifyPlan, compile},
-    scalar::{Refusal, StatementInputs},
+    scalar::{CompileError, StatementInputs},
     statement::{Command, locate::locate, parse_one},
 };
 
@@ -134,8 +134,8 @@ impl StatementPlanner {
                 let needs_executor = fires(&plan, catalog) || shows_names(&plan);
                 return if needs_executor { self.analyze(sql, catalog, options, None) } else { Ok(plan) };
             }
-            Err(Refusal::Error(error)) => return self.analyze(sql, catalog, options, Some(error)),
-            Ok(_) | Err(Refusal::Unknown) => {}
+            Err(CompileError::Error(error)) => return self.analyze(sql, catalog, options, Some(error)),
+            Ok(_) | Err(CompileError::Unknown) => {}
         }
         self.analyze(sql, catalog, options, None)
     }
@@ -219,7 +219,7 @@ fn fires(plan: &StatementPlan, catalog: &CatalogSnapshot) -> bool {
 }
 
 /// Checks the query of a cursor. Fails with 0A000 if it changes rows, or locks rows in a WITH HOLD or SCROLL cursor.
-fn check_cursor(cursor: &pg::Declare, query: &StatementPlan) -> SqlResult<()> {
+fn check_cursor(cursor: &pg::DeclareCursor, query: &StatementPlan) -> SqlResult<()> {
     let refused = |message: &str| SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message);
     if query.changes_rows() {
         return Err(refused("DECLARE CURSOR must not contain data-modifying statements in WITH"));

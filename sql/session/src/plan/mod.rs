@@ -9,7 +9,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use catalog::{
     CatalogSnapshot, TableDescriptor,
     error::{SqlError, SqlResult, SqlState},
-    snapshot::Actor,
+    snapshot::SessionRoles,
     table_locks::Mode,
     types::{ColumnType, PgType},
 };
@@ -19,7 +19,7 @@ use sqlparser::ast::Statement;
 use crate::{
     field::Field,
     keyplan::{KeyPlan, ModifyPlan},
-    statement::{CopyStatement, DeclareStatement, ExplainStatement, Moment, PrepareStatement},
+    statement::{AsOfTime, CopyStatement, DeclareStatement, ExplainStatement, PrepareStatement},
 };
 
 pub use cache::CacheScope;
@@ -64,7 +64,7 @@ pub struct StatementPlan {
     /// The [`CatalogSnapshot::plan_version`] that the plan was made for; 0 if it does not depend on the catalog.
     pub version: u64,
     /// The user that the plan was made for.
-    pub actor: Actor,
+    pub actor: SessionRoles,
     /// Types of the client's parameters.
     pub param_types: Vec<PgType>,
     /// The result's columns; `None` when it has none.
@@ -76,9 +76,9 @@ pub struct StatementPlan {
     /// Whether the statement calls functions that are volatile or have side effects.
     pub volatile: bool,
     /// The time of AS OF SYSTEM TIME, if the statement reads the past.
-    pub as_of: Option<Arc<Moment>>,
+    pub as_of: Option<Arc<AsOfTime>>,
     /// The work that foreign keys and deferrable constraints require of a key plan.
-    pub linked: Linked,
+    pub linked: ConstraintChecks,
 }
 
 /// The session's inputs to the analysis of a statement.
@@ -87,7 +87,7 @@ pub struct PlanOptions<'a> {
     /// The types that the client has given to the first parameters.
     pub declared: &'a [PgType],
     /// The settings and the time by which literals are read.
-    pub facts: &'a pg::Facts,
+    pub facts: &'a pg::SessionSnapshot,
 }
 
 /// The context in which a statement's names and literals were resolved.
@@ -96,12 +96,12 @@ pub struct Analysis {
     /// The catalog, with the search path and the user.
     pub catalog: Arc<CatalogSnapshot>,
     /// The settings and the time.
-    pub facts: pg::Facts,
+    pub facts: pg::SessionSnapshot,
 }
 
 /// The work that foreign keys and deferrable constraints require of a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Linked {
+pub enum ConstraintChecks {
     /// No such constraint is affected.
     No,
     /// New rows are checked at the end of the statement, for their parent rows and for deferrable uniqueness.
@@ -110,7 +110,7 @@ pub enum Linked {
     Keys,
 }
 
-impl Linked {
+impl ConstraintChecks {
     /// Returns the work for an UPDATE of these columns.
     fn updating(table: &TableDescriptor, assigned: &[usize]) -> Self {
         // Generated columns change with the columns that they are computed from.
@@ -124,18 +124,18 @@ impl Linked {
         let shared = table.indexes.iter().filter(|index| index.is_deferrable());
         let shared = shared.flat_map(|index| &index.columns).any(|column| assigned.contains(&column.at));
         let linked = own || shared || (table.is_linked() && keys.into_iter().any(|at| assigned.contains(&at)));
-        if linked { Linked::Keys } else { Linked::No }
+        if linked { ConstraintChecks::Keys } else { ConstraintChecks::No }
     }
     fn inserting(table: &TableDescriptor) -> Self {
-        if table.checks_new_rows() { Linked::NewRows } else { Linked::No }
+        if table.checks_new_rows() { ConstraintChecks::NewRows } else { ConstraintChecks::No }
     }
     fn deleting(table: &TableDescriptor) -> Self {
-        if table.family.referrers.is_empty() { Linked::No } else { Linked::Keys }
+        if table.family.referrers.is_empty() { ConstraintChecks::No } else { ConstraintChecks::Keys }
     }
     fn of_key_plan(plan: &KeyPlan) -> Self {
         let table = &plan.target().table;
         match plan {
-            KeyPlan::Read(_) => Linked::No,
+            KeyPlan::Read(_) => ConstraintChecks::No,
             KeyPlan::Insert(_) => Self::inserting(table),
             KeyPlan::Modify(ModifyPlan { assignments: None, .. }) => Self::deleting(table),
             KeyPlan::Modify(ModifyPlan { assignments: Some(assignments), .. }) => {
@@ -147,9 +147,9 @@ impl Linked {
     /// Returns the table locks of a statement on `table`, including those that its foreign keys need.
     fn reached(self, table: u32, mode: Mode, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
         match self {
-            Linked::No => vec![(table, mode)],
-            Linked::NewRows => catalog.reached_by_insert(table),
-            Linked::Keys => catalog.reached_from(table),
+            ConstraintChecks::No => vec![(table, mode)],
+            ConstraintChecks::NewRows => catalog.reached_by_insert(table),
+            ConstraintChecks::Keys => catalog.reached_from(table),
         }
     }
 }
@@ -159,19 +159,19 @@ impl StatementPlan {
         StatementPlan {
             kind,
             version: 0,
-            actor: Actor::default(),
+            actor: SessionRoles::default(),
             param_types: Vec::new(),
             fields: None,
             tables: Vec::new(),
             writes: false,
             volatile: false,
-            linked: Linked::No,
+            linked: ConstraintChecks::No,
             as_of: None,
         }
     }
 
     fn key(plan: KeyPlan, param_types: Vec<PgType>, catalog: &CatalogSnapshot) -> Self {
-        let linked = Linked::of_key_plan(&plan);
+        let linked = ConstraintChecks::of_key_plan(&plan);
         let table = plan.target().table.id;
         let mode = match (plan.writes(), plan.locks()) {
             (true, _) => Mode::RowExclusive,
@@ -196,7 +196,7 @@ impl StatementPlan {
     /// Creates the plan of a statement that the executor runs.
     pub fn query(statement: QueryStatement, catalog: &CatalogSnapshot) -> SqlResult<Self> {
         let has_effects =
-            |query: &Arc<CachedQuery>| query.may_wait || query.statement().functions().any(pg::own::is_sessions);
+            |query: &Arc<CachedQuery>| query.may_wait || query.statement().functions().any(pg::overrides::is_sessions);
         Ok(StatementPlan {
             fields: statement.fields()?,
             tables: statement.queries.iter().flat_map(|query| &query.tables).copied().collect(),

@@ -3,17 +3,16 @@
 use std::sync::Arc;
 
 use catalog::{
-    CatalogSnapshot,
+    CatalogSnapshot, analyzer_catalog,
     error::{SqlError, SqlResult},
-    learned,
     name::quoted,
-    names,
     system::oids,
     table_locks::Mode,
     types::{ColumnType, Datum, PgType, values},
+    user_types,
 };
 use executor::plan_cache::{CachedQuery, ValidCatalog};
-use pg::{Kind, Names, Statement, Value, WriteKind};
+use pg::{AnalyzerCatalog, Kind, Statement, Value, WriteKind};
 
 use crate::field::Field;
 
@@ -37,7 +36,7 @@ pub struct QueryStatement {
     /// The table locks of all queries, except those that are only known after planning.
     pub locks: Vec<(u32, Mode)>,
     /// The text from which the analyser's catalog was chosen, and that catalog.
-    pub(super) names: (String, Arc<Names>),
+    pub(super) names: (String, Arc<AnalyzerCatalog>),
     valid_for: ValidCatalog,
 }
 
@@ -51,7 +50,7 @@ impl QueryStatement {
         sql: &str,
         catalog: &Arc<CatalogSnapshot>,
         declared: &[PgType],
-        facts: &pg::Facts,
+        facts: &pg::SessionSnapshot,
     ) -> SqlResult<Self> {
         let located = |error| SqlError::located(error, sql);
         let mut parsed = pg::parse(sql).map_err(located)?;
@@ -59,7 +58,7 @@ impl QueryStatement {
         // A client may declare a parameter with a type that the text does not name.
         let types = declared.iter().filter_map(|pg_type| catalog.object(pg::oids::object_of(pg_type.oid())?));
         let naming = types.fold(sql.to_owned(), |text, known| text + "\n" + &quoted(&known.name));
-        let names = names::of(&naming, catalog)?;
+        let names = analyzer_catalog::of(&naming, catalog)?;
         let declared =
             Vec::from_iter(declared.iter().map(|known| if *known == PgType::Unknown { 0 } else { known.oid() }));
         let mut this =
@@ -129,7 +128,7 @@ impl QueryStatement {
             || self.valid_for.check(catalog, || {
                 !self.queries.is_empty()
                     && self.queries.iter().all(|query| query.is_valid(catalog))
-                    && names::of(text, catalog).is_ok_and(|now| Arc::ptr_eq(&now, names))
+                    && analyzer_catalog::of(text, catalog).is_ok_and(|now| Arc::ptr_eq(&now, names))
             })
     }
 
@@ -158,7 +157,7 @@ impl QueryStatement {
 
 fn field(column: pg::Column, catalog: &CatalogSnapshot) -> SqlResult<Field> {
     // To a client the row type of a table or a view is `record`, and so is a composite type that contains one.
-    let is_known = pg::oids::object_of(column.oid).is_none() || learned::row(column.oid).is_some();
+    let is_known = pg::oids::object_of(column.oid).is_none() || user_types::row(column.oid).is_some();
     let record =
         || PgType::from_oid(if pg::types::is_array(column.oid) { pg::oid::RECORD_ARRAY } else { pg::oid::RECORD });
     let pg_type = PgType::from_oid(column.oid).filter(|_| is_known).or_else(record).ok_or_else(unsupported)?;

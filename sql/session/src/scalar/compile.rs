@@ -25,32 +25,32 @@ const MAX_PARAMS: usize = u16::MAX as usize;
 
 /// Why an expression was not compiled.
 #[derive(Debug)]
-pub enum Refusal {
+pub enum CompileError {
     /// This compiler does not support the expression, but the executor may.
     Unknown,
     /// The expression is invalid, with this error.
     Error(SqlError),
 }
 
-impl Refusal {
+impl CompileError {
     /// Converts to an error, for callers that have no fallback. `Unknown` becomes 0A000 and names `what`.
     pub fn into_error(self, what: impl Display) -> SqlError {
         match self {
-            Refusal::Error(error) => error,
-            Refusal::Unknown => SqlError::unsupported(what.to_string()),
+            CompileError::Error(error) => error,
+            CompileError::Unknown => SqlError::unsupported(what.to_string()),
         }
     }
 }
 
-impl From<SqlError> for Refusal {
+impl From<SqlError> for CompileError {
     fn from(error: SqlError) -> Self {
-        Refusal::Error(error)
+        CompileError::Error(error)
     }
 }
 
 /// A compiled expression and its type.
 #[derive(Clone, Debug)]
-pub struct Typed {
+pub struct TypedScalar {
     /// The expression.
     pub scalar: Scalar,
     /// The expression's type; `Unknown` for a string literal or NULL that has no type yet.
@@ -78,8 +78,8 @@ impl StatementInputs {
         self.types[at]
     }
     /// Returns the final parameter types. Refuses if one is still unknown, so that the executor reports it.
-    pub fn finish(self) -> Result<Vec<PgType>, Refusal> {
-        if self.types.contains(&PgType::Unknown) { Err(Refusal::Unknown) } else { Ok(self.types) }
+    pub fn finish(self) -> Result<Vec<PgType>, CompileError> {
+        if self.types.contains(&PgType::Unknown) { Err(CompileError::Unknown) } else { Ok(self.types) }
     }
 }
 
@@ -95,10 +95,10 @@ pub struct Compiler<'a> {
     depth: usize,
 }
 
-type Compiled = Result<Typed, Refusal>;
+type CompileResult = Result<TypedScalar, CompileError>;
 
-fn typed(scalar: Scalar, column_type: impl Into<ColumnType>) -> Typed {
-    Typed { scalar, column_type: column_type.into() }
+fn typed(scalar: Scalar, column_type: impl Into<ColumnType>) -> TypedScalar {
+    TypedScalar { scalar, column_type: column_type.into() }
 }
 
 /// Whether the value of a literal may depend on TimeZone, DateStyle, IntervalStyle or the clock. A date that begins with its year does not.
@@ -123,8 +123,8 @@ impl<'a> Compiler<'a> {
         self.draws.as_mut().map(|(_, draws)| std::mem::take(draws)).unwrap_or_default()
     }
     /// Compiles a reference to a sequence's next value for the current row.
-    pub fn draw(&mut self, sequence: u32) -> Compiled {
-        let Some((catalog, draws)) = &mut self.draws else { return Err(Refusal::Unknown) };
+    pub fn draw(&mut self, sequence: u32) -> CompileResult {
+        let Some((catalog, draws)) = &mut self.draws else { return Err(CompileError::Unknown) };
         let Some(sequence) = catalog.sequence(sequence) else {
             return Err(SqlError::undefined_table(&sequence.to_string()).into());
         };
@@ -138,16 +138,16 @@ impl<'a> Compiler<'a> {
     }
 
     /// Compiles an operand. Refuses opaque types and OID alias types, which only the executor computes with.
-    fn operand(&mut self, expr: &Expr) -> Compiled {
+    fn operand(&mut self, expr: &Expr) -> CompileResult {
         let typed = self.expr(expr)?;
         let pg_type = typed.column_type.pg_type;
-        if pg_type.is_known() && !pg_type.is_named() { Ok(typed) } else { Err(Refusal::Unknown) }
+        if pg_type.is_known() && !pg_type.is_named() { Ok(typed) } else { Err(CompileError::Unknown) }
     }
 
     /// Compiles an expression of any type.
-    pub fn expr(&mut self, expr: &Expr) -> Compiled {
+    pub fn expr(&mut self, expr: &Expr) -> CompileResult {
         if self.depth == MAX_DEPTH {
-            return Err(Refusal::Unknown);
+            return Err(CompileError::Unknown);
         }
         self.depth += 1;
         let compiled = self.any(expr);
@@ -155,14 +155,14 @@ impl<'a> Compiler<'a> {
         compiled
     }
 
-    fn any(&mut self, expr: &Expr) -> Compiled {
+    fn any(&mut self, expr: &Expr) -> CompileResult {
         match expr {
             Expr::Nested(inner) => self.expr(inner),
             Expr::Value(value) => self.value(&value.value),
             Expr::Identifier(name) => self.column(None, name),
             Expr::CompoundIdentifier(parts) => match parts.as_slice() {
                 [table, name] => self.column(Some(table), name),
-                _ => Err(Refusal::Unknown),
+                _ => Err(CompileError::Unknown),
             },
             Expr::UnaryOp { op, expr } => self.unary(op, expr),
             Expr::BinaryOp { left, op, right } => self.binary(left, op, right),
@@ -174,68 +174,72 @@ impl<'a> Compiler<'a> {
                 Ok(typed(Scalar::And(Box::new(above.scalar), Box::new(below.scalar)), PgType::Bool))
             }
             Expr::Cast { kind: CastKind::Cast | CastKind::DoubleColon, expr, data_type, format: None } => {
-                let to = type_names::column_type(data_type).map_err(|_| Refusal::Unknown)?;
+                let to = type_names::column_type(data_type).map_err(|_| CompileError::Unknown)?;
                 self.cast(expr, to)
             }
             Expr::Function(function) => self.function(function),
             // On any error, leave CASE to the executor, which knows which branches constant folding removes.
             Expr::Case { operand: None, conditions, else_result: Some(otherwise), .. } => {
-                self.case(conditions, otherwise).map_err(|_| Refusal::Unknown)
+                self.case(conditions, otherwise).map_err(|_| CompileError::Unknown)
             }
-            _ => Err(Refusal::Unknown),
+            _ => Err(CompileError::Unknown),
         }
     }
 
     /// CASE WHEN whose branches all have one type, so that no rule has to choose a common one.
-    fn case(&mut self, conditions: &[CaseWhen], otherwise: &Expr) -> Compiled {
+    fn case(&mut self, conditions: &[CaseWhen], otherwise: &Expr) -> CompileResult {
         let mut branches = Vec::with_capacity(conditions.len());
         for CaseWhen { condition, result } in conditions {
             let condition = self.operand(condition)?;
             branches.push((*self.condition(condition)?, self.operand(result)?));
         }
-        let Typed { mut scalar, column_type } = self.operand(otherwise)?;
+        let TypedScalar { mut scalar, column_type } = self.operand(otherwise)?;
         let is_uniform = branches.iter().all(|(_, result)| result.column_type == column_type);
         if !is_uniform || column_type.pg_type == PgType::Unknown || branches.len() > MAX_DEPTH - self.depth {
-            return Err(Refusal::Unknown);
+            return Err(CompileError::Unknown);
         }
         for (condition, result) in branches.into_iter().rev() {
             scalar = Scalar::Case(Box::new([condition, result.scalar, scalar]));
         }
         // PostgreSQL computes an operator over parameters at planning, and so raises its error in any branch.
         let has_constant_call = scalar.any(&mut |part| matches!(part, Scalar::Call(..)) && part.is_constant());
-        if has_constant_call || self.draws.is_some() { Err(Refusal::Unknown) } else { Ok(typed(scalar, column_type)) }
+        if has_constant_call || self.draws.is_some() {
+            Err(CompileError::Unknown)
+        } else {
+            Ok(typed(scalar, column_type))
+        }
     }
 
     /// Compiles IS NULL. Refuses an untyped parameter, because IS NULL does not determine its type.
-    fn is_null(&mut self, input: &Expr) -> Result<Scalar, Refusal> {
-        let Typed { scalar, column_type } = self.expr(input)?;
+    fn is_null(&mut self, input: &Expr) -> Result<Scalar, CompileError> {
+        let TypedScalar { scalar, column_type } = self.expr(input)?;
         let is_untyped = matches!(scalar, Scalar::Param(_)) && column_type.pg_type == PgType::Unknown;
-        if is_untyped { Err(Refusal::Unknown) } else { Ok(Scalar::IsNull(Box::new(scalar))) }
+        if is_untyped { Err(CompileError::Unknown) } else { Ok(Scalar::IsNull(Box::new(scalar))) }
     }
 
     /// Compiles an item of a select list. An untyped one becomes text.
-    pub fn result(&mut self, expr: &Expr) -> Compiled {
+    pub fn result(&mut self, expr: &Expr) -> CompileResult {
         self.expected(expr, PgType::Text)
     }
 
     /// Compiles an expression for assignment to a column of type `to`. Fails with 42804 if that needs an explicit cast.
-    pub fn assigned(&mut self, expr: &Expr, to: ColumnType, column: &str) -> Result<Scalar, Refusal> {
+    pub fn assigned(&mut self, expr: &Expr, to: ColumnType, column: &str) -> Result<Scalar, CompileError> {
         let input = self.expected(expr, to.pg_type)?;
         assignment(input, to, column)
     }
 
     /// An expression where a value of type `to` is expected: a parameter or literal without a type gets it.
-    fn expected(&mut self, expr: &Expr, to: PgType) -> Compiled {
+    fn expected(&mut self, expr: &Expr, to: PgType) -> CompileResult {
         // Only the executor knows the names of objects, and checks all constraints of domains.
         if to.is_named() || pg::types::is_domain(to.oid()) {
-            return Err(Refusal::Unknown);
+            return Err(CompileError::Unknown);
         }
         let input = self.expr(expr)?;
         self.adopt(input, to)
     }
 
     /// Gives the type `to` to an untyped parameter or literal.
-    fn adopt(&mut self, input: Typed, to: PgType) -> Compiled {
+    fn adopt(&mut self, input: TypedScalar, to: PgType) -> CompileResult {
         if input.column_type.pg_type != PgType::Unknown || to == PgType::Unknown {
             return Ok(input);
         }
@@ -262,19 +266,19 @@ impl<'a> Compiler<'a> {
                 }
                 typed(Scalar::Input(text, to), to)
             }
-            _ => return Err(Refusal::Unknown),
+            _ => return Err(CompileError::Unknown),
         })
     }
 
-    fn cast(&mut self, expr: &Expr, to: ColumnType) -> Compiled {
+    fn cast(&mut self, expr: &Expr, to: ColumnType) -> CompileResult {
         if !to.is_known() || to.pg_type.is_named() {
-            return Err(Refusal::Unknown);
+            return Err(CompileError::Unknown);
         }
         let input = self.operand(expr)?;
         cast(self.adopt(input, to.pg_type)?, to, CastContext::Explicit)
     }
 
-    fn value(&mut self, value: &Value) -> Compiled {
+    fn value(&mut self, value: &Value) -> CompileResult {
         Ok(match value {
             Value::Number(digits, _) => number(digits)?,
             Value::SingleQuotedString(text) | Value::EscapedStringLiteral(text) => {
@@ -290,20 +294,20 @@ impl<'a> Compiler<'a> {
                 let pg_type = self.params.get(at);
                 typed(Scalar::Param(at), pg_type)
             }
-            _ => return Err(Refusal::Unknown),
+            _ => return Err(CompileError::Unknown),
         })
     }
 
-    fn column(&mut self, qualifier: Option<&Ident>, name: &Ident) -> Compiled {
-        let Some((table, alias)) = &self.table else { return Err(Refusal::Unknown) };
+    fn column(&mut self, qualifier: Option<&Ident>, name: &Ident) -> CompileResult {
+        let Some((table, alias)) = &self.table else { return Err(CompileError::Unknown) };
         if qualifier.is_some_and(|qualifier| folded(qualifier) != *alias) {
-            return Err(Refusal::Unknown);
+            return Err(CompileError::Unknown);
         }
-        let at = table.position(&folded(name)).ok_or(Refusal::Unknown)?;
+        let at = table.position(&folded(name)).ok_or(CompileError::Unknown)?;
         Ok(typed(Scalar::Column(at), table.columns[at].column_type))
     }
 
-    fn unary(&mut self, op: &UnaryOperator, expr: &Expr) -> Compiled {
+    fn unary(&mut self, op: &UnaryOperator, expr: &Expr) -> CompileResult {
         // The sign belongs to the literal: -2147483648 is an integer.
         if let (UnaryOperator::Minus, Expr::Value(value)) = (op, expr)
             && let Value::Number(digits, _) = &value.value
@@ -315,25 +319,25 @@ impl<'a> Compiler<'a> {
             UnaryOperator::Not => Ok(typed(Scalar::Not(self.condition(input)?), PgType::Bool)),
             UnaryOperator::Plus if input.column_type.pg_type.is_number() => self.operator("+", vec![input]),
             UnaryOperator::Minus if input.column_type.pg_type.is_number() => self.operator("-", vec![input]),
-            _ => Err(Refusal::Unknown),
+            _ => Err(CompileError::Unknown),
         }
     }
 
-    fn condition(&mut self, input: Typed) -> Result<Box<Scalar>, Refusal> {
+    fn condition(&mut self, input: TypedScalar) -> Result<Box<Scalar>, CompileError> {
         let input = self.adopt(input, PgType::Bool)?;
-        if input.column_type.pg_type == PgType::Bool { Ok(Box::new(input.scalar)) } else { Err(Refusal::Unknown) }
+        if input.column_type.pg_type == PgType::Bool { Ok(Box::new(input.scalar)) } else { Err(CompileError::Unknown) }
     }
 
-    fn binary(&mut self, left: &Expr, op: &BinaryOperator, right: &Expr) -> Compiled {
+    fn binary(&mut self, left: &Expr, op: &BinaryOperator, right: &Expr) -> CompileResult {
         use BinaryOperator as B;
         let (left, right) = (self.operand(left)?, self.operand(right)?);
         // Constant folding may drop the other operand, and with it its errors.
-        let drops = |null: &Typed, other: &Typed| {
+        let drops = |null: &TypedScalar, other: &TypedScalar| {
             matches!(null.scalar, Scalar::Literal(Datum::Null))
                 && !matches!(other.scalar, Scalar::Literal(_) | Scalar::Column(_) | Scalar::Param(_))
         };
         if drops(&left, &right) || drops(&right, &left) {
-            return Err(Refusal::Unknown);
+            return Err(CompileError::Unknown);
         }
         let types = [left.column_type.pg_type, right.column_type.pg_type];
         let all = |test: fn(PgType) -> bool| types.iter().all(|own| *own == PgType::Unknown || test(*own));
@@ -356,28 +360,28 @@ impl<'a> Compiler<'a> {
             B::LtEq => ("<=", are_alike),
             B::Gt => (">", are_alike),
             B::GtEq => (">=", are_alike),
-            _ => return Err(Refusal::Unknown),
+            _ => return Err(CompileError::Unknown),
         };
-        if is_admitted { self.operator(name, vec![left, right]) } else { Err(Refusal::Unknown) }
+        if is_admitted { self.operator(name, vec![left, right]) } else { Err(CompileError::Unknown) }
     }
 
-    fn operator(&mut self, name: &'static str, operands: Vec<Typed>) -> Compiled {
+    fn operator(&mut self, name: &'static str, operands: Vec<TypedScalar>) -> CompileResult {
         let types = Vec::from_iter(operands.iter().map(|operand| operand.column_type.pg_type));
-        let operator = Function::operator(name, &types).ok_or(Refusal::Unknown)?;
-        let argument = |(operand, to): (Typed, &ColumnType)| {
+        let operator = Function::operator(name, &types).ok_or(CompileError::Unknown)?;
+        let argument = |(operand, to): (TypedScalar, &ColumnType)| {
             Ok(cast(self.adopt(operand, to.pg_type)?, *to, CastContext::Implicit)?.scalar)
         };
-        let arguments = operands.into_iter().zip(&operator.takes).map(argument).collect::<Result<_, Refusal>>()?;
+        let arguments = operands.into_iter().zip(&operator.takes).map(argument).collect::<Result<_, CompileError>>()?;
         call(operator, arguments)
     }
 
-    fn function(&mut self, function: &sqlparser::ast::Function) -> Compiled {
-        let [part] = function.name.0.as_slice() else { return Err(Refusal::Unknown) };
-        let name = part.as_ident().map(folded).ok_or(Refusal::Unknown)?;
+    fn function(&mut self, function: &sqlparser::ast::Function) -> CompileResult {
+        let [part] = function.name.0.as_slice() else { return Err(CompileError::Unknown) };
+        let name = part.as_ident().map(folded).ok_or(CompileError::Unknown)?;
         if let (Some((catalog, _)), Some(sequence)) = (&self.draws, next_value_of(function)) {
             let id = oids::relation(catalog, &sequence)?;
             // If the relation is not a sequence, leave the error to the executor.
-            let id = catalog.sequence(id).ok_or(Refusal::Unknown)?.id;
+            let id = catalog.sequence(id).ok_or(CompileError::Unknown)?.id;
             return self.draw(id);
         }
         let bare = match &function.args {
@@ -386,33 +390,33 @@ impl<'a> Compiler<'a> {
             FunctionArguments::Subquery(_) => false,
         };
         if !bare || function.over.is_some() || function.filter.is_some() {
-            return Err(Refusal::Unknown);
+            return Err(CompileError::Unknown);
         }
         let as_type = |to: PgType| cast(typed(Scalar::Now, PgType::TimestampTz), to.plain(), CastContext::Explicit);
         match name.as_str() {
             "now" | "current_timestamp" | "transaction_timestamp" => Ok(typed(Scalar::Now, PgType::TimestampTz)),
             "localtimestamp" => as_type(PgType::Timestamp),
             "current_date" => as_type(PgType::Date),
-            _ => Err(Refusal::Unknown),
+            _ => Err(CompileError::Unknown),
         }
     }
 }
 
 /// Converts an expression for assignment to `column`, of type `to`. Fails with 42804 if that needs an explicit cast.
-pub fn assignment(input: Typed, to: ColumnType, column: &str) -> Result<Scalar, Refusal> {
+pub fn assignment(input: TypedScalar, to: ColumnType, column: &str) -> Result<Scalar, CompileError> {
     let from = input.column_type.pg_type;
     if from != to.pg_type && (from.is_named() || !from.is_known() || !to.pg_type.is_known()) {
-        return Err(Refusal::Unknown);
+        return Err(CompileError::Unknown);
     }
     if input.column_type == to {
         return Ok(input.scalar);
     }
     let converted = cast(input, to.pg_type.plain(), CastContext::Assignment).map_err(|refusal| match refusal {
-        Refusal::Unknown => {
+        CompileError::Unknown => {
             let (to, from) = (to.pg_type.sql_name(), from.sql_name());
             let message = format!("column \"{column}\" is of type {to} but expression is of type {from}");
             let error = SqlError::new(SqlState::DATATYPE_MISMATCH, message);
-            Refusal::Error(error.with_hint("You will need to rewrite or cast the expression."))
+            CompileError::Error(error.with_hint("You will need to rewrite or cast the expression."))
         }
         error => error,
     })?;
@@ -424,7 +428,7 @@ pub fn assignment(input: Typed, to: ColumnType, column: &str) -> Result<Scalar, 
 }
 
 /// Casts an expression to `to`. Refuses if the context allows no such cast.
-fn cast(input: Typed, to: ColumnType, context: CastContext) -> Compiled {
+fn cast(input: TypedScalar, to: ColumnType, context: CastContext) -> CompileResult {
     let from = input.column_type;
     let is_varying = |own: ColumnType| matches!(own.pg_type, PgType::Text | PgType::Varchar);
     // A datum of `character(n)` is stored without its trailing blanks, which operators ignore anyway.
@@ -433,12 +437,12 @@ fn cast(input: Typed, to: ColumnType, context: CastContext) -> Compiled {
     if from == to || (is_alike && to.type_mod == NO_TYPE_MOD) {
         return Ok(typed(input.scalar, to));
     }
-    call(Function::cast(from, to, context).ok_or(Refusal::Unknown)?, vec![input.scalar])
+    call(Function::cast(from, to, context).ok_or(CompileError::Unknown)?, vec![input.scalar])
 }
 
 /// Builds a call, and folds it if it is constant. As in PostgreSQL, its error is then raised even if no row needs the
 /// value.
-fn call(function: Function, arguments: Vec<Scalar>) -> Compiled {
+fn call(function: Function, arguments: Vec<Scalar>) -> CompileResult {
     let is_constant = function.is_immutable() && arguments.iter().all(|own| matches!(own, Scalar::Literal(_)));
     let (gives, scalar) = (function.gives, Scalar::Call(Box::new(function), arguments));
     Ok(typed(if is_constant { Scalar::Literal(scalar.eval(&Env::of_row(&[]))?) } else { scalar }, gives))
@@ -446,17 +450,17 @@ fn call(function: Function, arguments: Vec<Scalar>) -> Compiled {
 
 /// Returns the zero-based index of `$n`. Fails with 42P02 for a number out of range, and refuses a placeholder that is
 /// no number.
-fn param_index(name: &str) -> Result<usize, Refusal> {
-    let number = name.strip_prefix('$').ok_or(Refusal::Unknown)?;
+fn param_index(name: &str) -> Result<usize, CompileError> {
+    let number = name.strip_prefix('$').ok_or(CompileError::Unknown)?;
     match number.parse::<usize>() {
         Ok(at) if (1..=MAX_PARAMS).contains(&at) => Ok(at - 1),
         Ok(_) => Err(SqlError::new(SqlState::UNDEFINED_PARAMETER, format!("there is no parameter {name}")).into()),
-        Err(_) => Err(Refusal::Unknown),
+        Err(_) => Err(CompileError::Unknown),
     }
 }
 
 /// A number as PostgreSQL types it: integer, bigint or numeric, whichever holds it.
-fn number(digits: &str) -> Compiled {
+fn number(digits: &str) -> CompileResult {
     if let Ok(value) = digits.parse::<i32>() {
         return Ok(typed(Scalar::Literal(Datum::Int4(value)), PgType::Int4));
     }

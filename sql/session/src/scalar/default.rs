@@ -2,13 +2,13 @@
 
 use std::sync::{Arc, LazyLock};
 
-use catalog::{Callable, ColumnDescriptor, Table, error::SqlResult};
+use catalog::{ColumnDescriptor, ReferencedRoutines, Table, error::SqlResult};
 use table::{descriptor_cache::DescriptorCache, expression::Expression};
 
 use super::{Compiler, Scalar, StatementInputs, stored};
 
 /// Compiles a column's bound DEFAULT expression. `callable` belongs to the column's table.
-pub fn compile(text: &str, column: &ColumnDescriptor, callable: &Callable) -> SqlResult<Scalar> {
+pub fn compile(text: &str, column: &ColumnDescriptor, callable: &ReferencedRoutines) -> SqlResult<Scalar> {
     let simple =
         |expr| Compiler::new(StatementInputs::default()).assigned(&expr, column.column_type, &column.name).ok();
     let general = || Ok(Scalar::General(Arc::new(Expression::default(text, column, callable)?)));

@@ -13,7 +13,7 @@ pub mod default;
 mod function;
 mod stored;
 
-pub use compile::{Compiler, Refusal, StatementInputs, Typed, assignment};
+pub use compile::{CompileError, Compiler, StatementInputs, TypedScalar, assignment};
 pub use function::Function;
 pub use stored::stored;
 

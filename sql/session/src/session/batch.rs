@@ -13,10 +13,10 @@ use catalog::error::SqlResult;
 use sqlparser::ast::Statement;
 
 use super::{
-    Active, Session, Step,
-    own::Read,
+    ActiveWork, Session, Step,
     run::{FIRST_PAUSE, MAX_PAUSE, MAX_RETRIES, guarded},
-    simple::{Parsed, Queue},
+    simple::{Queue, SimpleStatement},
+    utility::ClassifiedStatement,
 };
 use crate::statement::Command;
 
@@ -27,7 +27,7 @@ const MAX_ROWS: usize = 10_000;
 
 /// The statements of a message, and their buffered results.
 pub(super) struct Batch {
-    statements: Vec<Parsed>,
+    statements: Vec<SimpleStatement>,
     queue: Option<Box<Queue>>,
     held: VecDeque<Step>,
     rows: usize,
@@ -48,9 +48,9 @@ enum Stage {
 impl Batch {
     /// Creates a batch for two or more queries or DML statements. Otherwise returns `queue`: other statements cannot be
     /// retried here, and a single one retries by itself.
-    pub(super) fn new(queue: Box<Queue>, statements: Vec<Parsed>) -> Result<Box<Self>, Box<Queue>> {
-        let rows = |parsed: &Parsed| match &parsed.read {
-            Read::Command(Command::Sql(statement)) => matches!(
+    pub(super) fn new(queue: Box<Queue>, statements: Vec<SimpleStatement>) -> Result<Box<Self>, Box<Queue>> {
+        let rows = |parsed: &SimpleStatement| match &parsed.read {
+            ClassifiedStatement::Command(Command::Sql(statement)) => matches!(
                 **statement,
                 Statement::Query(_) | Statement::Insert(_) | Statement::Update { .. } | Statement::Delete(_)
             ),
@@ -90,7 +90,7 @@ impl Session {
             let Some(queue) = batch.queue.take() else { return Ok(None) };
             match self.next_of_queue(queue).await {
                 Ok(Some(step)) => {
-                    if let Active::Simple(queue) = std::mem::replace(&mut self.active, Active::Nothing) {
+                    if let ActiveWork::Simple(queue) = std::mem::replace(&mut self.active, ActiveWork::Nothing) {
                         batch.queue = Some(queue);
                     }
                     batch.hold(step);
@@ -115,7 +115,7 @@ impl Session {
         }
         match (batch.held.pop_front(), &mut batch.stage) {
             (Some(step), _) => {
-                self.active = Active::Batch(batch);
+                self.active = ActiveWork::Batch(batch);
                 Ok(Some(step))
             }
             (None, Stage::Over(end)) => std::mem::replace(end, Ok(())).map(|()| None),

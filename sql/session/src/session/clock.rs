@@ -28,7 +28,7 @@ impl fmt::Debug for StatementClock {
     }
 }
 
-impl pg::facts::SessionClock for StatementClock {
+impl pg::session_snapshot::SessionClock for StatementClock {
     fn now(&self) -> i64 {
         to_epoch(self.wall.wall_us() as i64)
     }

@@ -22,15 +22,15 @@ use table::write::Isolation;
 use super::{
     Session, TransactionStatus,
     evaluator::SessionEvaluator,
-    portal::{Portal, Prepared, Running, Tag, no_statement},
+    portal::{Portal, PreparedStatement, RunningStatement, Tag, no_statement},
     settings::{ROLE, SEARCH_PATH, SESSION_AUTHORIZATION, Settings, written},
     step::{RowBatch, RowShape},
     transaction::State,
 };
 use crate::{
     ddl::{
-        self, Pending, alter_table, authorize, collation, comment, constraint::DdlTransaction, database, domain,
-        drop::Request, family, foreign_key, locks, materialized, object, owner, policy, rewrite::LateLock, role,
+        self, PendingDdl, alter_table, authorize, collation, comment, constraint::DdlTransaction, database, domain,
+        drop::Request, foreign_key, locks, materialized, object, owner, partition, policy, rewrite::LateLock, role,
         sequence, stored_type::AlterStoredType, truncate,
     },
     field::Field,
@@ -85,7 +85,7 @@ const MAX_DDL_RETRIES: u32 = 50;
 impl Session {
     /// Runs a command. `single` means that it is alone in its message and outside of a transaction. The futures of rare
     /// or large commands are boxed, to keep this future small for BEGIN and COMMIT.
-    pub(super) async fn command(&mut self, statement: &Arc<Statement>, single: bool) -> SqlResult<Running> {
+    pub(super) async fn command(&mut self, statement: &Arc<Statement>, single: bool) -> SqlResult<RunningStatement> {
         if !single && matches!(**statement, Statement::Set(_) | Statement::Reset(_)) {
             // Open the implicit transaction, so that a later error in it undoes the setting.
             self.open(false)?;
@@ -107,7 +107,7 @@ impl Session {
                     Reset::SessionAuthorization => self.assign(SESSION_AUTHORIZATION, None, false)?,
                     Reset::ConfigurationParameter(name) => self.assign(&name.to_string(), None, false)?,
                 }
-                Ok(Running::done("RESET"))
+                Ok(RunningStatement::done("RESET"))
             }
             Statement::ShowVariable { variable } => self.show(variable),
             Statement::Discard { object_type } => Box::pin(self.discard(object_type)).await,
@@ -115,7 +115,7 @@ impl Session {
             Statement::NOTIFY { channel, payload } => {
                 self.open(false)?;
                 self.backend.pending.lock().notify(&folded(channel), payload.as_deref().unwrap_or_default())?;
-                Ok(Running::done("NOTIFY"))
+                Ok(RunningStatement::done("NOTIFY"))
             }
             Statement::LISTEN { channel } => self.listening("LISTEN", Change::Listen(folded(channel))),
             Statement::UNLISTEN { channel } if channel.value == "*" && channel.quote_style.is_none() => {
@@ -127,14 +127,14 @@ impl Session {
         }
     }
 
-    fn begin(&mut self, modes: &[TransactionMode]) -> SqlResult<Running> {
+    fn begin(&mut self, modes: &[TransactionMode]) -> SqlResult<RunningStatement> {
         if self.transaction.status() == TransactionStatus::InTransaction {
             let message = "there is already a transaction in progress";
             self.notices.push(SqlError::notice(Severity::Warning, SqlState::ACTIVE_SQL_TRANSACTION, message));
         }
         self.open(true)?.explicit = true;
         self.set_modes(modes)?;
-        Ok(Running::done("BEGIN"))
+        Ok(RunningStatement::done("BEGIN"))
     }
 
     /// Applies the modes of BEGIN or SET TRANSACTION. Fails with 25001 for a change of the isolation level after the
@@ -166,7 +166,7 @@ impl Session {
         Ok(())
     }
 
-    async fn end_block(&mut self, commit: bool, chain: bool) -> SqlResult<Running> {
+    async fn end_block(&mut self, commit: bool, chain: bool) -> SqlResult<RunningStatement> {
         let status = self.transaction.status();
         if status == TransactionStatus::Idle {
             if chain {
@@ -189,7 +189,7 @@ impl Session {
             self.end_portals()
         }
         self.end_transaction(commit, chain).await?;
-        Ok(Running::done(if commit { "COMMIT" } else { "ROLLBACK" }))
+        Ok(RunningStatement::done(if commit { "COMMIT" } else { "ROLLBACK" }))
     }
 
     /// Commits or rolls back. With `chain`, starts a new transaction with the same modes.
@@ -222,7 +222,7 @@ impl Session {
         self.changes.extend(changes);
     }
 
-    fn set(&mut self, set: &Set, single: bool) -> SqlResult<Running> {
+    fn set(&mut self, set: &Set, single: bool) -> SqlResult<RunningStatement> {
         match set {
             Set::SingleAssignment { scope, variable, values, .. } => {
                 let local = matches!(scope, Some(sqlparser::ast::ContextModifier::Local));
@@ -259,7 +259,7 @@ impl Session {
             }
             _ => return Err(SqlError::unsupported("this form of SET")),
         }
-        Ok(Running::done("SET"))
+        Ok(RunningStatement::done("SET"))
     }
 
     /// SET, or with `local` SET LOCAL: until the transaction ends.
@@ -289,7 +289,7 @@ impl Session {
         self.assign(name, Some(&*words.join(", ")).filter(|_| !is_default), local)
     }
 
-    fn show(&mut self, variable: &[Ident]) -> SqlResult<Running> {
+    fn show(&mut self, variable: &[Ident]) -> SqlResult<RunningStatement> {
         let name = show_name(variable);
         let runs = self.gateway.planner_runs().to_string();
         let rows: Vec<Vec<Datum>> = match name.as_str() {
@@ -309,11 +309,11 @@ impl Session {
     }
 
     /// A result of text columns.
-    fn text_rows(&self, tag: &str, rows: Vec<Vec<Datum>>) -> Running {
+    fn text_rows(&self, tag: &str, rows: Vec<Vec<Datum>>) -> RunningStatement {
         let width = rows.first().map_or(1, Vec::len);
         let types = vec![PgType::Text.plain(); width];
         let shape = Arc::new(RowShape { types, settings: self.settings.format.clone() });
-        let mut running = Running::with_tag(Tag::Fixed(tag.to_owned()));
+        let mut running = RunningStatement::with_tag(Tag::Fixed(tag.to_owned()));
         let count = rows.len();
         let datums = rows.into_iter().flatten().collect();
         running.ready = VecDeque::from([RowBatch::from_datums(Arc::clone(&shape), count, datums)]);
@@ -322,13 +322,13 @@ impl Session {
     }
 
     /// Queues a LISTEN or UNLISTEN, which takes effect at COMMIT.
-    fn listening(&mut self, tag: &str, change: Change) -> SqlResult<Running> {
+    fn listening(&mut self, tag: &str, change: Change) -> SqlResult<RunningStatement> {
         self.open(false)?;
         self.backend.pending.lock().change(change);
-        Ok(Running::done(tag))
+        Ok(RunningStatement::done(tag))
     }
 
-    async fn discard(&mut self, object: &DiscardObject) -> SqlResult<Running> {
+    async fn discard(&mut self, object: &DiscardObject) -> SqlResult<RunningStatement> {
         match object {
             DiscardObject::ALL => {
                 if self.in_block() {
@@ -345,37 +345,37 @@ impl Session {
                 self.gateway.channels().unlisten(self.backend.pid, None);
                 self.reset_all();
                 self.drop_temporary().await;
-                Ok(Running::done("DISCARD ALL"))
+                Ok(RunningStatement::done("DISCARD ALL"))
             }
             DiscardObject::PLANS => {
                 self.discard_plans();
-                Ok(Running::done("DISCARD PLANS"))
+                Ok(RunningStatement::done("DISCARD PLANS"))
             }
             DiscardObject::SEQUENCES => {
                 self.backend.sequences.forget();
-                Ok(Running::done("DISCARD SEQUENCES"))
+                Ok(RunningStatement::done("DISCARD SEQUENCES"))
             }
             DiscardObject::TEMP => {
                 self.drop_temporary().await;
-                Ok(Running::done("DISCARD TEMP"))
+                Ok(RunningStatement::done("DISCARD TEMP"))
             }
         }
     }
 
-    fn deallocate(&mut self, name: &Ident) -> SqlResult<Running> {
+    fn deallocate(&mut self, name: &Ident) -> SqlResult<RunningStatement> {
         if name.quote_style.is_none() && name.value.eq_ignore_ascii_case("all") {
             self.statements.clear();
-            return Ok(Running::done("DEALLOCATE ALL"));
+            return Ok(RunningStatement::done("DEALLOCATE ALL"));
         }
         let name = folded(name);
         match self.statements.remove(&name) {
-            Some(_) => Ok(Running::done("DEALLOCATE")),
+            Some(_) => Ok(RunningStatement::done("DEALLOCATE")),
             None => Err(no_statement(&name)),
         }
     }
 
     /// Resolves an EXECUTE to its prepared statement and parameter values.
-    pub(super) fn executed(&mut self, statement: &Statement) -> SqlResult<(Arc<Prepared>, Vec<Datum>)> {
+    pub(super) fn executed(&mut self, statement: &Statement) -> SqlResult<(Arc<PreparedStatement>, Vec<Datum>)> {
         let Statement::Execute { name: Some(name), parameters, .. } = statement else {
             return Err(unsupported(statement));
         };
@@ -405,7 +405,7 @@ impl Session {
         statement: &Statement,
         (formats, is_paged): (Vec<Format>, bool),
         single: bool,
-    ) -> SqlResult<Running> {
+    ) -> SqlResult<RunningStatement> {
         let (prepared, params) = self.executed(statement)?;
         let runs = matches!(prepared.plan.kind, PlanKind::Key(_) | PlanKind::Query(_) | PlanKind::Empty);
         if !runs {
@@ -416,17 +416,21 @@ impl Session {
     }
 
     /// PREPARE.
-    pub(super) fn prepare_named(&mut self, prepare: &PrepareStatement, text: &str) -> SqlResult<Running> {
+    pub(super) fn prepare_named(&mut self, prepare: &PrepareStatement, text: &str) -> SqlResult<RunningStatement> {
         let InnerStatement { sql, at, command } = &prepare.inner;
         let catalog = self.snapshot();
         let types = prepare.types.iter().map(|name| crate::ddl::type_name::of_parameter(name, &catalog));
         let prepared = self.prepare_command(sql.clone(), command.clone(), types.collect::<SqlResult<_>>()?);
         self.keep_statement(&prepare.name, prepared.map_err(|error| error.shifted(*at))?, Some(text))?;
-        Ok(Running::done("PREPARE"))
+        Ok(RunningStatement::done("PREPARE"))
     }
 
     /// Runs a schema change. If it is `single`, it is committed here, and retried after a conflict.
-    pub(super) async fn schema_change(&mut self, statement: SchemaStatement<'_>, single: bool) -> SqlResult<Running> {
+    pub(super) async fn schema_change(
+        &mut self,
+        statement: SchemaStatement<'_>,
+        single: bool,
+    ) -> SqlResult<RunningStatement> {
         let mut retries = 0;
         loop {
             let result = match self.change_schema(statement, single).await {
@@ -434,7 +438,7 @@ impl Session {
                 other => other,
             };
             match result {
-                Ok(tag) => return Ok(Running::done(tag)),
+                Ok(tag) => return Ok(RunningStatement::done(tag)),
                 Err(error) if single && error.is_retryable() && retries < MAX_DDL_RETRIES => {
                     retries += 1;
                     self.gateway.count_retry();
@@ -561,7 +565,7 @@ impl Session {
             late_lock,
         };
         let open = self.open(false)?;
-        let mut pending = open.pending.as_deref().cloned().unwrap_or_else(|| Pending::new(&base));
+        let mut pending = open.pending.as_deref().cloned().unwrap_or_else(|| PendingDdl::new(&base));
         let searched = self.searched(&pending.catalog, true);
         Arc::make_mut(&mut pending.catalog).search(searched);
         pending.facts = Arc::new(self.facts());
@@ -575,7 +579,7 @@ impl Session {
         // A failed statement may already have registered a changed type, so restore the old ones.
         let tag = applied.and_then(|tag| object::check_changed(&before, &pending).map(|()| tag)).inspect_err(|_| {
             if !pending.changes.put_objects.is_empty() {
-                catalog::learned::learn(&before);
+                catalog::user_types::learn(&before);
             }
         })?;
         owner::settle(&before, &mut pending)?;
@@ -596,13 +600,13 @@ impl Session {
     }
 
     /// Forgets a statement's changes, and deletes the rows and index entries that it has loaded.
-    fn discard_changes(&mut self, mut pending: Pending, before: &CatalogSnapshot) -> SqlResult<()> {
+    fn discard_changes(&mut self, mut pending: PendingDdl, before: &CatalogSnapshot) -> SqlResult<()> {
         if let Some(earlier) = &self.open(false)?.pending {
             pending.unpublished.retain(|id| !earlier.unpublished.contains(id));
             pending.unpublished_indexes.retain(|id| !earlier.unpublished_indexes.contains(id));
         }
         if !pending.changes.put_objects.is_empty() {
-            catalog::learned::learn(before);
+            catalog::user_types::learn(before);
         }
         self.gateway.collect(pending.unpublished);
         self.gateway.collect_indexes(pending.unpublished_indexes);
@@ -615,9 +619,9 @@ impl Session {
     }
 
     /// Makes a statement's schema changes the transaction's pending changes.
-    fn keep_changes(&mut self, mut pending: Pending) -> SqlResult<()> {
+    fn keep_changes(&mut self, mut pending: PendingDdl) -> SqlResult<()> {
         self.schema_changes += 1;
-        catalog::learned::learn(&pending.catalog);
+        catalog::user_types::learn(&pending.catalog);
         let open = self.open(false)?;
         open.pending.iter().for_each(|meanwhile| pending.keep_fills_of(meanwhile));
         // Replace existing pending changes even with empty ones: the statement may have undone them all.
@@ -630,7 +634,7 @@ impl Session {
     /// Makes a statement's changes in `pending`. Returns the command tag.
     async fn apply(
         &mut self,
-        pending: &mut Pending,
+        pending: &mut PendingDdl,
         statement: SchemaStatement<'_>,
         transaction: DdlTransaction<'_>,
     ) -> SqlResult<&'static str> {
@@ -650,7 +654,7 @@ impl Session {
                 let before = Arc::clone(&pending.catalog);
                 self.define(pending, sql, tag).await?;
                 let transaction = &DdlTransaction { evaluator: &SessionEvaluator::new(self), ..transaction };
-                let place = family::Place { gateway: &gateway, transaction, facts: &facts };
+                let place = partition::DdlScope { gateway: &gateway, transaction, facts: &facts };
                 return alter.follow(place, pending, &before).await.map(|()| tag);
             }
             SchemaStatement::Define(sql, tag) => return self.define(pending, sql, tag).await.map(|()| tag),
@@ -667,7 +671,7 @@ impl Session {
             }
             SchemaStatement::Domain(alter) => {
                 let transaction = &DdlTransaction { evaluator: &SessionEvaluator::new(self), ..transaction };
-                let place = family::Place { gateway: &gateway, transaction, facts: &facts };
+                let place = partition::DdlScope { gateway: &gateway, transaction, facts: &facts };
                 ("ALTER DOMAIN", Vec::from_iter(domain::alter(place, pending, alter).await?))
             }
         };
@@ -676,7 +680,7 @@ impl Session {
     }
 
     /// Runs DDL for the objects that the crate `pg` implements: views, types, functions and the like.
-    async fn define(&mut self, pending: &mut Pending, sql: &str, tag: &str) -> SqlResult<()> {
+    async fn define(&mut self, pending: &mut PendingDdl, sql: &str, tag: &str) -> SqlResult<()> {
         let schema = self.temporary_schema();
         let temporary = pg::objects::temporary_relation(sql, &schema).map_err(|error| SqlError::located(error, sql))?;
         let all: Vec<String> = pending.catalog.searched().schemas().map(str::to_owned).collect();
@@ -696,7 +700,7 @@ impl Session {
         }
         let check_bodies = self.settings.show("check_function_bodies").is_ok_and(|value| value == "on");
         let schemas = pending.catalog.searched().with_builtins(schemas);
-        let facts = pg::Facts { schemas, check_bodies, ..self.facts() };
+        let facts = pg::SessionSnapshot { schemas, check_bodies, ..self.facts() };
         let sql = temporary.as_deref().unwrap_or(sql);
         let mut defined = object::define(&self.gateway, pending, sql, &facts).await;
         let unknown = matches!(&defined, Err(error) if error.sqlstate == SqlState::UNDEFINED_TABLE);
@@ -706,7 +710,7 @@ impl Session {
             && temporary.is_none()
             && let Some((sql, notice)) = pg::objects::view_of_temporary(sql, &schema)?
             && let Ok(notices) =
-                object::define(&self.gateway, pending, &sql, &pg::Facts { schemas: all, ..facts }).await
+                object::define(&self.gateway, pending, &sql, &pg::SessionSnapshot { schemas: all, ..facts }).await
         {
             let notice = SqlError::notice(Severity::Notice, SqlState::SUCCESS, notice);
             defined = Ok(std::iter::once(notice).chain(notices).collect());
@@ -720,7 +724,7 @@ impl Session {
     async fn apply_ddl(
         &mut self,
         transaction: DdlTransaction<'_>,
-        pending: &mut Pending,
+        pending: &mut PendingDdl,
         statement: &Ddl,
     ) -> SqlResult<Vec<SqlError>> {
         let schema = match statement {
@@ -731,13 +735,13 @@ impl Session {
         self.has_temporary |= schema.is_some_and(|schema| schema == self.temporary_schema());
         let (gateway, facts) = (&Arc::clone(&self.gateway), Arc::clone(&pending.facts));
         let transaction = &DdlTransaction { evaluator: &SessionEvaluator::new(self), ..transaction };
-        let place = family::Place { gateway, transaction, facts: &facts };
+        let place = partition::DdlScope { gateway, transaction, facts: &facts };
         match statement {
-            Ddl::CreateTable(create) => Box::pin(family::create(place, pending, create)).await,
+            Ddl::CreateTable(create) => Box::pin(partition::create(place, pending, create)).await,
             Ddl::CreateSequence(create) => sequence::create(gateway, pending, create).await.map(Vec::from_iter),
             Ddl::AlterSequence(alter) => sequence::alter(gateway, pending, alter).await.map(Vec::from_iter),
             Ddl::CreateIndex(create) => {
-                family::create_index((gateway, transaction), pending, create).await.map(Vec::from_iter)
+                partition::create_index((gateway, transaction), pending, create).await.map(Vec::from_iter)
             }
             Ddl::AlterTable(alter) => Box::pin(alter_table::run(place, pending, alter)).await,
             Ddl::Truncate(statement) => truncate::truncate(gateway, pending, statement).await,

@@ -3,17 +3,16 @@
 use std::sync::Arc;
 
 use catalog::{
-    CatalogSnapshot,
+    CatalogSnapshot, analyzer_catalog,
     error::{Severity, SqlError, SqlResult, SqlState},
     name::RelationName,
-    names,
     table_locks::Mode,
 };
 use futures::FutureExt;
 use pg::ddl::SetConstraints;
-use table::constraint::{ConstraintState, EventQueue, Integrity, Step};
+use table::constraint::{ConstraintEnforcer, ConstraintState, EventQueue, Step};
 
-use super::{Session, portal::Running, run::guarded};
+use super::{Session, portal::RunningStatement, run::guarded};
 
 impl Session {
     /// Returns the state that a statement needs to enforce foreign keys and deferrable constraints.
@@ -34,7 +33,11 @@ impl Session {
 
     /// Runs SET CONSTRAINTS. Constraints that become immediate are checked now. `single` means outside of a transaction
     /// block.
-    pub(super) async fn set_constraints(&mut self, statement: &SetConstraints, single: bool) -> SqlResult<Running> {
+    pub(super) async fn set_constraints(
+        &mut self,
+        statement: &SetConstraints,
+        single: bool,
+    ) -> SqlResult<RunningStatement> {
         let ids = match &statement.names {
             None => None,
             Some(names) => {
@@ -49,7 +52,7 @@ impl Session {
         if single {
             let message = "SET CONSTRAINTS can only be used in transaction blocks";
             self.notices.push(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
-            return Ok(Running::done("SET CONSTRAINTS"));
+            return Ok(RunningStatement::done("SET CONSTRAINTS"));
         }
         {
             let mut deferred = self.open(false)?.deferred.lock();
@@ -61,7 +64,7 @@ impl Session {
         if !statement.deferred {
             self.check_deferred("SET CONSTRAINTS", false).await?;
         }
-        Ok(Running::done("SET CONSTRAINTS"))
+        Ok(RunningStatement::done("SET CONSTRAINTS"))
     }
 
     /// Runs the deferred checks that have become immediate, or all of them at COMMIT.
@@ -82,7 +85,9 @@ impl Session {
         while !queue.is_empty() {
             let state = self.links(sql)?;
             let reader = self.reader().await?.0.within(&self.transaction.fills);
-            match guarded(self, Integrity { reader: &reader, state: &state }.advance(&mut queue, &settings)).await? {
+            match guarded(self, ConstraintEnforcer { reader: &reader, state: &state }.advance(&mut queue, &settings))
+                .await?
+            {
                 Some(Step::LockTables(tables)) => self.lock_reached(&tables, sql).await?,
                 Some(Step::Trigger(event)) => self.fire_deferred(event, &mut triggers).await?,
                 Some(Step::Action(_)) => return Err(SqlError::internal("the action of a foreign key was deferred")),
@@ -122,7 +127,9 @@ fn deferrable(catalog: &CatalogSnapshot, name: &RelationName) -> SqlResult<Vec<u
         .objects()
         .filter(|object| object.kind == pg::ObjectKind::Trigger && object.name == name.name && inside(&object.schema))
     {
-        let Some(deferrable) = names::about(trigger.id, catalog)?.is_deferrable_trigger(trigger.id) else { continue };
+        let Some(deferrable) = analyzer_catalog::about(trigger.id, catalog)?.is_deferrable_trigger(trigger.id) else {
+            continue;
+        };
         known = true;
         ids.extend(deferrable.then_some(trigger.id));
     }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use catalog::{
-    CatalogSnapshot, Entered, Sequence, Table,
+    CatalogSnapshot, FenceOutcome, Sequence, Table,
     access::SequenceUse,
     acl,
     error::{SqlError, SqlResult, SqlState},
@@ -23,15 +23,15 @@ use catalog::{
 };
 use futures::future::BoxFuture;
 use table::{
-    constraint::{EventQueue, Integrity, RowChange},
+    constraint::{ConstraintEnforcer, EventQueue, RowChange},
     counters::Counter,
-    write::{BulkWriter, Certainty, Target, WriteOptions},
+    write::{BulkWriter, ConflictCheck, Target, WriteOptions},
 };
 
 use super::{
-    Active, Session, Step,
+    ActiveWork, Session, Step,
     copy_insert::CopyInsert,
-    portal::{Portal, Prepared, Progress, Running, Source, Tag},
+    portal::{Portal, PreparedStatement, Progress, RunningStatement, Source, Tag},
     staging,
     step::{CopyFormat, RowBatch},
     transaction::State,
@@ -133,9 +133,13 @@ impl CopyIn {
 
 impl Session {
     /// Starts a COPY. `single`: outside of a transaction and alone in its message.
-    pub(super) fn copy<'a>(&'a mut self, copy: &'a CopyStatement, single: bool) -> BoxFuture<'a, SqlResult<Running>> {
+    pub(super) fn copy<'a>(
+        &'a mut self,
+        copy: &'a CopyStatement,
+        single: bool,
+    ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
-            let mut running = Running::with_tag(Tag::Fixed("COPY".to_owned()));
+            let mut running = RunningStatement::with_tag(Tag::Fixed("COPY".to_owned()));
             running.source = match copy.what.from {
                 true => self.copy_from(copy, single).await?,
                 false => Source::CopyOut(Box::new(self.copy_out(copy).await?)),
@@ -164,7 +168,7 @@ impl Session {
         }
         let prepared = self.prepare_command(text, command, Vec::new()).map_err(placed)?;
         // `simple` lets the query be replanned even if its column types have changed by then.
-        let mut query = Portal::new(Arc::new(Prepared { simple: true, ..prepared }), Vec::new());
+        let mut query = Portal::new(Arc::new(PreparedStatement { simple: true, ..prepared }), Vec::new());
         if let PlanKind::Query(plan) = &query.plan.kind
             && let Some(error) = &plan.no_copy
         {
@@ -234,13 +238,13 @@ impl Session {
         let entered = fence.enter(tables, past, planned, || catalog.current_version());
         fence.check()?;
         match entered {
-            Entered::Yes => Ok(true),
-            Entered::Blocked(table, mode) => {
+            FenceOutcome::Yes => Ok(true),
+            FenceOutcome::Blocked(table, mode) => {
                 self.snapshot_before_wait().await?;
                 let ask = self.ask("COPY");
                 self.wait_for_table((table, mode), &ask).await.map(|_| false)
             }
-            Entered::Stale => {
+            FenceOutcome::Stale => {
                 self.rebase();
                 Ok(false)
             }
@@ -288,7 +292,7 @@ impl Session {
         };
         let named = table.named_types().collect::<Vec<_>>().join(" ");
         if !named.is_empty() {
-            input.names = Some((catalog::names::of(&named, &snapshot)?, self.facts()));
+            input.names = Some((catalog::analyzer_catalog::of(&named, &snapshot)?, self.facts()));
         }
         let sequence = |(at, stored): &(usize, Scalar)| {
             let id = table.columns[*at].sequence.unwrap_or(0);
@@ -348,7 +352,7 @@ impl Session {
             Err(error) => {
                 let error = self.snapshot().redacted(error);
                 // Discard the remaining statements of a Query message, and end its implicit transaction.
-                let simple = matches!(std::mem::replace(&mut self.active, Active::Nothing), Active::Simple(_));
+                let simple = matches!(std::mem::replace(&mut self.active, ActiveWork::Nothing), ActiveWork::Simple(_));
                 self.fail(copy.single);
                 if simple {
                     self.end_implicit();
@@ -433,7 +437,7 @@ impl Session {
         self.gateway.counters().add(Counter::Inserted, pg::oids::oid_of(copy.target.table.id), rows.len() as u64);
         if copy.target.table.checks_new_rows() {
             let (state, (reader, _)) = (self.links("COPY FROM STDIN")?, self.reader().await?);
-            let integrity = Integrity { reader: &reader, state: &state };
+            let integrity = ConstraintEnforcer { reader: &reader, state: &state };
             rows.iter().try_for_each(|row| {
                 integrity.queue_row(&mut copy.checks, &copy.target.table, RowChange::Insert(row))
             })?;
@@ -446,8 +450,8 @@ impl Session {
         let txn = self.txn().await?;
         let locking = self.locking("COPY FROM STDIN")?;
         // A single COPY commits right away, so it needs no row locks for its keys.
-        let certainty = if single { Certainty::Read } else { Certainty::Locked(&locking) };
-        let options = WriteOptions { certainty, settings: &self.timed_settings(), plant: self.gateway.plant() };
+        let conflict_check = if single { ConflictCheck::Read } else { ConflictCheck::Locked(&locking) };
+        let options = WriteOptions { conflict_check, settings: &self.timed_settings(), plant: self.gateway.plant() };
         self.guard().run(target.insert(&txn, rows, options)).await
     }
 
@@ -484,7 +488,9 @@ impl Session {
             return Ok(());
         }
         let (state, (reader, _)) = (self.links("COPY FROM STDIN")?, self.reader().await?);
-        self.guard().run(Integrity { reader: &reader, state: &state }.enforce(&mut copy.checks, &copy.settings)).await
+        self.guard()
+            .run(ConstraintEnforcer { reader: &reader, state: &state }.enforce(&mut copy.checks, &copy.settings))
+            .await
     }
 
     /// Handles CopyFail from the client: ends the COPY with 57014.

@@ -4,10 +4,9 @@
 use std::{borrow::Cow, sync::Arc};
 
 use catalog::{
-    CatalogSnapshot, Table,
+    CatalogSnapshot, Table, analyzer_catalog,
     error::{SqlError, SqlResult},
     name::quoted,
-    names,
     types::{Datum, values},
 };
 use executor::plan_cache::CachedQuery;
@@ -79,7 +78,7 @@ impl CopyInsert {
             .condition
             .as_ref()
             .map(|condition| format!("SELECT * FROM {} AS {name} WHERE {condition}", self.row_of(&all)));
-        let names = names::of(
+        let names = analyzer_catalog::of(
             &format!("{insert}; {}", filter.as_deref().unwrap_or_default()),
             &without_rules(&catalog, table),
         )?;

@@ -14,7 +14,7 @@ use sqlparser::ast::Statement;
 use super::{
     Session,
     command::SchemaStatement,
-    portal::{Portal, Running},
+    portal::{Portal, RunningStatement},
 };
 use crate::{
     ddl::{materialized::Change, type_name},
@@ -23,7 +23,7 @@ use crate::{
 
 /// The outcome of CREATE TABLE AS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Made {
+pub(super) enum CreateAsOutcome {
     /// The table already existed, and IF NOT EXISTS skipped the statement.
     Nothing,
     /// The table was created WITH NO DATA.
@@ -39,7 +39,7 @@ impl Session {
         create: &'a CreateTableAs,
         (types, params): (&'a [PgType], &'a [Datum]),
         single: bool,
-    ) -> BoxFuture<'a, SqlResult<Running>> {
+    ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             self.open(false)?;
             let (create, types, params) = self.resolve_execute(create, (types, params))?;
@@ -47,9 +47,9 @@ impl Session {
             if single {
                 self.commit().await?;
             }
-            Ok(Running::done(match made {
-                Made::Filled(count) => format!("SELECT {count}"),
-                Made::Nothing | Made::Empty => "CREATE TABLE AS".to_owned(),
+            Ok(RunningStatement::done(match made {
+                CreateAsOutcome::Filled(count) => format!("SELECT {count}"),
+                CreateAsOutcome::Nothing | CreateAsOutcome::Empty => "CREATE TABLE AS".to_owned(),
             }))
         })
     }
@@ -60,13 +60,13 @@ impl Session {
         create: &CreateTableAs,
         (types, params): (&[PgType], &[Datum]),
         is_view: bool,
-    ) -> SqlResult<Made> {
-        let Some(name) = self.create_result_table(create, types).await? else { return Ok(Made::Nothing) };
+    ) -> SqlResult<CreateAsOutcome> {
+        let Some(name) = self.create_result_table(create, types).await? else { return Ok(CreateAsOutcome::Nothing) };
         let made = match create.with_data {
-            true => {
-                Made::Filled(self.fill(create.insert_statement(&name.to_string())?, (types, params)).await?.inserted()?)
-            }
-            false => Made::Empty,
+            true => CreateAsOutcome::Filled(
+                self.fill(create.insert_statement(&name.to_string())?, (types, params)).await?.inserted()?,
+            ),
+            false => CreateAsOutcome::Empty,
         };
         self.finish_result_table(create, name, is_view).await.map(|()| made)
     }
@@ -153,7 +153,11 @@ impl Session {
     }
 
     /// Runs a statement that changes rows, for another statement.
-    pub(super) async fn fill(&mut self, text: String, (types, params): (&[PgType], &[Datum])) -> SqlResult<Running> {
+    pub(super) async fn fill(
+        &mut self,
+        text: String,
+        (types, params): (&[PgType], &[Datum]),
+    ) -> SqlResult<RunningStatement> {
         let prepared = self.prepare_command(text.clone(), parse_one(&text)?, types.to_vec())?;
         let mut portal = Portal::new(Arc::new(prepared), params.to_vec());
         self.start(&mut portal, false).await

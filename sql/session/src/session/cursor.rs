@@ -10,14 +10,16 @@ use catalog::{
     types::{Datum, Format, PgType},
 };
 use executor::plan_cache::CachedQuery;
-use pg::{Fetch, Motion};
+use pg::{CursorMotion, Fetch};
 use sqlparser::ast::{CloseCursor, Statement};
 
 use super::{
     RowBatch, Session, Step,
     command::command_fields,
     output::RowBuffer,
-    portal::{CursorOptions, Hold, Portal, Prepared, Progress, Running, Source, Tag, check_count},
+    portal::{
+        CursorOptions, HoldState, Portal, PreparedStatement, Progress, RunningStatement, Source, Tag, check_count,
+    },
     query::RunningQuery,
     query_portal::QueryRows,
     scroll::{CursorRows, forward_only},
@@ -51,7 +53,7 @@ impl Session {
         types: Vec<PgType>,
         params: Vec<Datum>,
         single: bool,
-    ) -> SqlResult<Running> {
+    ) -> SqlResult<RunningStatement> {
         let cursor = &declare.cursor;
         if single && !cursor.hold {
             let message = "DECLARE CURSOR can only be used in transaction blocks";
@@ -64,17 +66,17 @@ impl Session {
         let scroll = cursor.scroll.or(prepared.plan.locks_rows().then_some(false));
         let mut portal = Portal {
             cursor: Some(CursorOptions { scroll, is_binary: cursor.binary, is_pinned: false }),
-            hold: if cursor.hold { Hold::Wanted } else { Hold::No },
+            hold: if cursor.hold { HoldState::Wanted } else { HoldState::No },
             is_paged: true,
             savepoints: self.transaction.savepoint_count(),
-            ..Portal::new(Arc::new(Prepared { named: Some(self.named_now(text, true)), ..prepared }), params)
+            ..Portal::new(Arc::new(PreparedStatement { named: Some(self.named_now(text, true)), ..prepared }), params)
         };
         portal.progress = Progress::Running(Box::new(thread::block_on(self.start(&mut portal, false))??));
         self.portals.insert(cursor.name.clone(), portal);
         if single {
             thread::block_on(self.hold_cursors())??;
         }
-        Ok(Running { single, ..Running::done("DECLARE CURSOR") })
+        Ok(RunningStatement { single, ..RunningStatement::done("DECLARE CURSOR") })
     }
 
     /// Opens a cursor for PL/pgSQL's OPEN. `scroll` is an explicit SCROLL or NO SCROLL. Fails with 42P03 if the name is
@@ -85,15 +87,15 @@ impl Session {
         let query = Arc::clone(&running.query);
         let plan = Arc::new(StatementPlan::query(QueryStatement::of_cursor(Arc::clone(&query)), query.catalog())?);
         let named = Some(self.named_now(query.text(), true));
-        let prepared = Arc::new(Prepared { named, ..Prepared::new(query.text().to_string(), plan) });
+        let prepared = Arc::new(PreparedStatement { named, ..PreparedStatement::new(query.text().to_string(), plan) });
         let mut source =
             QueryRows { query, running: Some(running), rows: CursorRows::new(scroll, &self.gateway.config().spill) };
         if source.query.writes {
             self.materialize(&mut source)?;
         }
-        let running = Running {
+        let running = RunningStatement {
             source: Source::Query(Box::new(source)),
-            ..Running::new(self.shape(&prepared.plan), Tag::Select)
+            ..RunningStatement::new(self.shape(&prepared.plan), Tag::Select)
         };
         let portal = Portal {
             progress: Progress::Running(Box::new(running)),
@@ -119,7 +121,7 @@ impl Session {
     /// The cursor of a running FOR loop is pinned: it cannot be closed, and outlives a COMMIT in the loop.
     pub(super) fn pin_cursor(&mut self, name: &str, is_pinned: bool) {
         if let Some(Portal { cursor: Some(cursor), hold, .. }) = self.portals.get_mut(name) {
-            (cursor.is_pinned, *hold) = (is_pinned, if is_pinned { Hold::Wanted } else { Hold::No });
+            (cursor.is_pinned, *hold) = (is_pinned, if is_pinned { HoldState::Wanted } else { HoldState::No });
         }
     }
 
@@ -169,25 +171,28 @@ impl Session {
     }
 
     /// FETCH and MOVE of a client. The rows of FETCH are streamed.
-    pub(super) fn fetch_from(&mut self, fetch: &Fetch) -> SqlResult<Running> {
+    pub(super) fn fetch_from(&mut self, fetch: &Fetch) -> SqlResult<RunningStatement> {
         self.with_portal(&fetch.name, |session, portal| {
             let mut left = match (portal.query_rows(), fetch.motion) {
                 (Some(source), motion) if fetch.moves => {
-                    return Ok(Running::done(format!("MOVE {}", session.move_over(source, motion)?)));
+                    return Ok(RunningStatement::done(format!("MOVE {}", session.move_over(source, motion)?)));
                 }
                 (Some(source), motion) => session.seek(source, motion)?,
-                (None, Motion::By(count @ 1..)) => count,
+                (None, CursorMotion::By(count @ 1..)) => count,
                 (None, _) => return Err(forward_only()),
             };
             if !fetch.moves {
                 let source = Source::Cursor { name: fetch.name.clone(), left };
-                return Ok(Running { source, ..Running::new(session.shape(&portal.plan), Tag::Fetch) });
+                return Ok(RunningStatement {
+                    source,
+                    ..RunningStatement::new(session.shape(&portal.plan), Tag::Fetch)
+                });
             }
             let mut count = 0;
             while left > 0 {
                 count += session.read_other_portal(portal, &mut left)?.map_or(0, |batch| batch.len());
             }
-            Ok(Running::done(format!("MOVE {count}")))
+            Ok(RunningStatement::done(format!("MOVE {count}")))
         })
     }
 
@@ -200,7 +205,7 @@ impl Session {
     }
 
     /// Adds rows of a cursor to those that the running FETCH has ready.
-    pub(super) fn advance_cursor(&mut self, running: &mut Running, formats: &[Format]) -> SqlResult<()> {
+    pub(super) fn advance_cursor(&mut self, running: &mut RunningStatement, formats: &[Format]) -> SqlResult<()> {
         let Source::Cursor { name, left } = &mut running.source else { return Ok(()) };
         let batch = self.with_portal(name, |session, portal| {
             let Some(source) = portal.query_rows() else { return session.read_other_portal(portal, left) };
@@ -214,7 +219,12 @@ impl Session {
     }
 
     /// FETCH of PL/pgSQL, or MOVE without `keeps_rows`. Returns the rows and their number.
-    pub(super) fn fetch_cursor(&mut self, name: &str, motion: Motion, keeps_rows: bool) -> SqlResult<(pg::Rows, u64)> {
+    pub(super) fn fetch_cursor(
+        &mut self,
+        name: &str,
+        motion: CursorMotion,
+        keeps_rows: bool,
+    ) -> SqlResult<(pg::Rows, u64)> {
         self.with_portal(name, |session, portal| {
             let source =
                 portal.query_rows().ok_or_else(|| SqlError::unsupported("FETCH from such a portal in a function"))?;
@@ -231,13 +241,15 @@ impl Session {
     }
 
     /// CLOSE.
-    pub(super) fn close_cursor(&mut self, cursor: &CloseCursor) -> SqlResult<Running> {
+    pub(super) fn close_cursor(&mut self, cursor: &CloseCursor) -> SqlResult<RunningStatement> {
         match cursor {
             CloseCursor::All => {
                 Vec::from_iter(self.portals.keys().cloned()).iter().try_for_each(|name| self.drop_cursor(name))?;
-                Ok(Running::done("CLOSE CURSOR ALL"))
+                Ok(RunningStatement::done("CLOSE CURSOR ALL"))
             }
-            CloseCursor::Specific { name } => self.drop_cursor(&folded(name)).map(|()| Running::done("CLOSE CURSOR")),
+            CloseCursor::Specific { name } => {
+                self.drop_cursor(&folded(name)).map(|()| RunningStatement::done("CLOSE CURSOR"))
+            }
         }
     }
 
@@ -251,7 +263,7 @@ impl Session {
 
     /// Closes all portals and cursors, except the WITH HOLD cursors of earlier transactions.
     pub(super) fn end_portals(&mut self) {
-        self.portals.retain(|_, portal| portal.hold == Hold::Done);
+        self.portals.retain(|_, portal| portal.hold == HoldState::Done);
     }
 
     /// Closes the cursors at the end of a transaction. WITH HOLD cursors survive a commit, and the cursor of a
@@ -259,10 +271,10 @@ impl Session {
     pub(super) fn end_cursors(&mut self, committed: bool) {
         self.portals.retain(|_, portal| {
             let Some(cursor) = portal.cursor else { return true };
-            if portal.hold == Hold::Stored && (committed || cursor.is_pinned) {
-                portal.hold = Hold::Done;
+            if portal.hold == HoldState::Stored && (committed || cursor.is_pinned) {
+                portal.hold = HoldState::Done;
             }
-            portal.hold == Hold::Done
+            portal.hold == HoldState::Done
         });
     }
 
@@ -293,8 +305,8 @@ impl Session {
     /// The transaction is about to commit: stores the rest of each held cursor, and ends the other portals. After an error the
     /// transaction has been rolled back.
     pub(super) async fn hold_cursors(&mut self) -> SqlResult<()> {
-        if self.transaction.check().is_ok() && self.portals.values().any(|portal| portal.hold == Hold::Wanted) {
-            if let Err(error) = Box::pin(self.materialize_where(|portal| portal.hold == Hold::Wanted)).await {
+        if self.transaction.check().is_ok() && self.portals.values().any(|portal| portal.hold == HoldState::Wanted) {
+            if let Err(error) = Box::pin(self.materialize_where(|portal| portal.hold == HoldState::Wanted)).await {
                 self.end_portals();
                 self.rollback();
                 return Err(error);
@@ -302,10 +314,10 @@ impl Session {
             let held = self
                 .portals
                 .values_mut()
-                .filter(|portal| portal.hold == Hold::Wanted && !matches!(portal.progress, Progress::Failed));
-            held.for_each(|portal| (portal.hold, portal.savepoints) = (Hold::Stored, 0));
+                .filter(|portal| portal.hold == HoldState::Wanted && !matches!(portal.progress, Progress::Failed));
+            held.for_each(|portal| (portal.hold, portal.savepoints) = (HoldState::Stored, 0));
         }
-        self.portals.retain(|_, portal| matches!(portal.hold, Hold::Stored | Hold::Done));
+        self.portals.retain(|_, portal| matches!(portal.hold, HoldState::Stored | HoldState::Done));
         Ok(())
     }
 }

@@ -24,7 +24,7 @@ use sqlparser::ast::Statement;
 use super::{
     Session, Step,
     host::HostScope,
-    portal::{CursorOptions, Portal, Progress, Running, Tag},
+    portal::{CursorOptions, Portal, Progress, RunningStatement, Tag},
     query::QueryOptions,
     step::RowShape,
 };
@@ -52,7 +52,7 @@ impl Session {
         explain: &'a ExplainStatement,
         outer: &'a mut Portal,
         single: bool,
-    ) -> BoxFuture<'a, SqlResult<Running>> {
+    ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             let rows = self.explain_rows(explain, (&outer.plan.param_types, &outer.params)).await?;
             if single {
@@ -120,7 +120,7 @@ impl Session {
     /// INSERT that fills it.
     async fn explain_create_as(
         &mut self,
-        parsed: &pg::Parsed,
+        parsed: &pg::ParsedStatement,
         explain: &ExplainStatement,
         parameters: Parameters<'_>,
     ) -> SqlResult<Vec<ExplainQuery>> {

@@ -4,16 +4,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use catalog::{
-    CatalogSnapshot,
+    CatalogSnapshot, analyzer_catalog,
     error::{SqlError, SqlResult, SqlState},
-    names,
     types::{Datum, Format, PgType, binary, text, values},
 };
 
 use super::{
-    Active, Session, StatementDescription, Step, TransactionStatus,
-    own::{self, Read},
-    portal::{Portal, Prepared, Progress, Source, Tag, check_count, no_portal},
+    ActiveWork, Session, StatementDescription, Step, TransactionStatus,
+    portal::{Portal, PreparedStatement, Progress, Source, Tag, check_count, no_portal},
+    utility::{self, ClassifiedStatement},
 };
 use crate::{
     field::Field,
@@ -30,7 +29,12 @@ impl Session {
     }
 
     /// Stores a prepared statement under its name. `said` is the text of the SQL PREPARE, if it came from one.
-    pub(super) fn keep_statement(&mut self, name: &str, prepared: Prepared, said: Option<&str>) -> SqlResult<()> {
+    pub(super) fn keep_statement(
+        &mut self,
+        name: &str,
+        prepared: PreparedStatement,
+        said: Option<&str>,
+    ) -> SqlResult<()> {
         if !name.is_empty() {
             if self.statements.contains_key(name) {
                 let message = format!("prepared statement \"{name}\" already exists");
@@ -39,7 +43,7 @@ impl Session {
             check_count(self.statements.len(), "prepared statements")?;
         }
         let named = (!name.is_empty()).then(|| self.named_now(said.unwrap_or(&prepared.sql), said.is_some()));
-        self.statements.insert(name.to_owned(), Arc::new(Prepared { named, ..prepared }));
+        self.statements.insert(name.to_owned(), Arc::new(PreparedStatement { named, ..prepared }));
         Ok(())
     }
 
@@ -57,7 +61,7 @@ impl Session {
         result
     }
 
-    fn prepare(&mut self, sql: &str, param_oids: &[u32]) -> SqlResult<Prepared> {
+    fn prepare(&mut self, sql: &str, param_oids: &[u32]) -> SqlResult<PreparedStatement> {
         let known = |oid: &u32| {
             PgType::from_oid(*oid)
                 .ok_or_else(|| SqlError::new(SqlState::UNDEFINED_OBJECT, format!("type with OID {oid} does not exist")))
@@ -69,13 +73,18 @@ impl Session {
                 self.gateway.planner().find_text(sql, &declared, self.cache_scope(&catalog))
         {
             let declared = if plan.param_types.is_empty() { declared } else { plan.param_types.clone() };
-            return Ok(Prepared { command, declared, analysis: Some(analysis), ..Prepared::new(sql.to_owned(), plan) });
+            return Ok(PreparedStatement {
+                command,
+                declared,
+                analysis: Some(analysis),
+                ..PreparedStatement::new(sql.to_owned(), plan)
+            });
         }
         if crate::statement::split(sql).len() > 1 {
             return Err(SqlError::syntax("cannot insert multiple commands into a prepared statement"));
         }
         let prepared =
-            self.prepare_read(sql.to_owned(), own::read(sql, &self.backend.database.name)?, declared.clone())?;
+            self.prepare_read(sql.to_owned(), utility::read(sql, &self.backend.database.name)?, declared.clone())?;
         if let Some(analysis) = &prepared.analysis {
             let scope = self.cache_scope(&analysis.catalog);
             self.gateway.planner().offer_text((sql, &prepared.command), &declared, &prepared.plan, analysis, scope);
@@ -89,15 +98,20 @@ impl Session {
     }
 
     /// Prepares a parsed statement. A utility statement that the session runs directly gets no plan.
-    pub(super) fn prepare_read(&mut self, sql: String, read: Read, declared: Vec<PgType>) -> SqlResult<Prepared> {
+    pub(super) fn prepare_read(
+        &mut self,
+        sql: String,
+        read: ClassifiedStatement,
+        declared: Vec<PgType>,
+    ) -> SqlResult<PreparedStatement> {
         self.rebase();
         let own = match read {
-            Read::Command(command) => return self.prepare_command(sql, command, declared),
-            Read::Own(own) => own,
+            ClassifiedStatement::Command(command) => return self.prepare_command(sql, command, declared),
+            ClassifiedStatement::Own(own) => own,
         };
         self.transaction.check()?;
         let plan = Arc::new(StatementPlan::plain(PlanKind::Utility));
-        Ok(Prepared { declared, utility: Some(own), ..Prepared::new(sql, plan) })
+        Ok(PreparedStatement { declared, utility: Some(own), ..PreparedStatement::new(sql, plan) })
     }
 
     pub(super) fn prepare_command(
@@ -105,7 +119,7 @@ impl Session {
         sql: String,
         command: Command,
         declared: Vec<PgType>,
-    ) -> SqlResult<Prepared> {
+    ) -> SqlResult<PreparedStatement> {
         let catalog = self.snapshot();
         let facts = self.facts_in(Arc::clone(&catalog));
         let plan =
@@ -121,7 +135,7 @@ impl Session {
         // Fix the inferred parameter types, so that replanning finds the same ones.
         let declared = if plan.param_types.is_empty() { declared } else { plan.param_types.clone() };
         let (plan, analysis) = (Arc::new(plan), Some(Arc::new(Analysis { catalog, facts })));
-        Ok(Prepared { command, declared, analysis, ..Prepared::new(sql, plan) })
+        Ok(PreparedStatement { command, declared, analysis, ..PreparedStatement::new(sql, plan) })
     }
 
     /// Describe of a prepared statement.
@@ -239,7 +253,7 @@ impl Session {
 
     /// A value of `regclass` or its kin from an object's name.
     fn named(&self, text: &str, pg_type: PgType) -> SqlResult<Datum> {
-        let names = names::of(pg_type.sql_name(), &self.snapshot())?;
+        let names = analyzer_catalog::of(pg_type.sql_name(), &self.snapshot())?;
         values::datum(names.input(pg_type.oid(), text, &self.facts())?, pg_type.plain())
     }
 
@@ -286,7 +300,7 @@ impl Session {
         let runnable = self.transaction.check().and_then(|()| taken.check_runnable(portal));
         self.portals.insert(portal.to_owned(), taken);
         self.noting_failure(runnable)?;
-        self.active = Active::Portal(portal.to_owned(), (max_rows > 0).then_some(u64::from(max_rows)));
+        self.active = ActiveWork::Portal(portal.to_owned(), (max_rows > 0).then_some(u64::from(max_rows)));
         Ok(())
     }
 
@@ -294,7 +308,7 @@ impl Session {
         if let Some(copy) = &mut self.copy_in
             && let Some(step) = copy.announce()
         {
-            self.active = Active::Portal(name, left);
+            self.active = ActiveWork::Portal(name, left);
             return Ok(Some(step));
         }
         let Some(mut portal) = self.portals.remove(&name) else { return Ok(None) };
@@ -305,7 +319,7 @@ impl Session {
         step.iter_mut().for_each(|step| portal.count_resumed(step));
         self.portals.insert(name.clone(), portal);
         if !matches!(step, Some(Step::Done(_) | Step::Suspended | Step::Empty) | None) {
-            self.active = Active::Portal(name, left);
+            self.active = ActiveWork::Portal(name, left);
         }
         Ok(step)
     }
@@ -321,9 +335,9 @@ impl Session {
     /// Ends a COPY FROM that has stored all its rows, so that the next step is its command tag.
     pub(super) fn end_copy(&mut self, tag: String) {
         let portal = match &mut self.active {
-            Active::Portal(name, _) => self.portals.get_mut(name),
-            Active::Simple(queue) => queue.running_portal(),
-            Active::Nothing | Active::Batch(_) => None,
+            ActiveWork::Portal(name, _) => self.portals.get_mut(name),
+            ActiveWork::Simple(queue) => queue.running_portal(),
+            ActiveWork::Nothing | ActiveWork::Batch(_) => None,
         };
         if let Some(portal) = portal
             && let Progress::Running(running) = &mut portal.progress
@@ -345,7 +359,7 @@ impl Session {
 
     /// Sync: ends an implicit transaction (commits it, or rolls it back after an error). An error is reported before ReadyForQuery.
     pub async fn sync(&mut self) -> SqlResult<()> {
-        self.active = Active::Nothing;
+        self.active = ActiveWork::Nothing;
         self.copy_in = None;
         if self.in_block() {
             return Ok(());

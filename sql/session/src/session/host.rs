@@ -4,20 +4,20 @@ use std::{cell::RefCell, pin::Pin, sync::Arc, time::Duration};
 
 use catalog::{error::SqlResult, system::table::SystemTable};
 use executor::{backend::Backend, plan_cache::CachedQuery};
-use pg::{CallScope, Names, Runtime};
+use pg::{AnalyzerCatalog, CallScope, Runtime};
 use planner::plan::{SystemRelation, SystemScan};
 use table::reader::Reader;
 
 use super::Session;
-use crate::cancel::Guard;
+use crate::cancel::StatementGuard;
 
 /// Gives a running statement access to its session. A nested statement borrows the session from here and creates its
 /// own host.
 pub(super) struct SessionHost<'a> {
     pub session: RefCell<&'a mut Session>,
-    pub guard: Guard,
+    pub guard: StatementGuard,
     pub scope: HostScope<'a>,
-    pub calls: super::calls::HostState,
+    pub calls: super::function_host::HostState,
     pub inserts: super::write_host::NestedInserts,
 }
 
@@ -44,7 +44,7 @@ impl Session {
     /// Runs `work`, which may compute any expression over `names`. The caller is on the session's thread.
     pub(super) fn with_runtime<T>(
         &mut self,
-        names: &Arc<Names>,
+        names: &Arc<AnalyzerCatalog>,
         scope: HostScope<'_>,
         work: impl FnOnce(&SessionHost<'_>, &Runtime<'_>) -> SqlResult<T>,
     ) -> SqlResult<T> {

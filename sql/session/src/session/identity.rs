@@ -14,7 +14,7 @@ use catalog::{
 
 use super::{
     Session,
-    idle_settings::switch,
+    ignored_settings::switch,
     settings::{Identity, ROLE, SEARCH_PATH, SESSION_AUTHORIZATION, default_of_ignored, needs_superuser},
     start_options,
 };

@@ -21,26 +21,25 @@
 //! | `run` | queries and DML, with their retries |
 //! | `command` | everything else: SET, DDL, PREPARE … |
 //! | `identity` | the roles that the session acts as |
-//! | `own` | utility statements that run without a plan, one file each |
+//! | `utility` | utility statements that run without a plan, one file each |
 //! | `constraints` | what is checked at COMMIT |
 //! | `access_mode` | READ ONLY |
 //! | `integrity` | `flaredb.check_table` |
 //! | `copy` | COPY |
 //! | `staging` | bulk loads of COPY and INSERT … SELECT |
-//! | `past` | AS OF SYSTEM TIME |
+//! | `as_of` | AS OF SYSTEM TIME |
 //! | `table_locks` | LOCK TABLE, and waiting for tables |
 //! | `tables_in_use` | DDL under the transaction's own cursors and deferred checks |
 //! | `extended` | the messages of the extended protocol |
-//! | `called` | built-in functions that need the session |
+//! | `session_functions` | built-in functions that need the session |
 //! | `sizes` | `pg_table_size` and related functions |
 //! | `tables` | system tables about the session |
 //! | `temporary` | dropping temporary tables |
 //! | `triggers` | triggers of TRUNCATE, deferred triggers |
 
 mod access_mode;
+mod as_of;
 mod batch;
-mod called;
-mod calls;
 mod clock;
 mod command;
 mod connect;
@@ -48,22 +47,21 @@ mod constraints;
 mod copy;
 mod copy_insert;
 mod create_as;
-mod cumulative;
+mod cumulative_statistics;
 mod cursor;
 mod evaluator;
 mod explain;
 mod extended;
+mod function_host;
 mod host;
 mod identity;
-mod idle_settings;
+mod ignored_settings;
 mod integrity;
 mod local;
 pub(crate) mod log_settings;
 mod nested;
 mod old_snapshot;
 mod output;
-mod own;
-mod past;
 mod portal;
 mod query;
 mod query_portal;
@@ -74,6 +72,7 @@ mod savepoint;
 mod scroll;
 mod search_path;
 mod serializable;
+mod session_functions;
 pub mod settings;
 mod simple;
 mod sizes;
@@ -86,11 +85,12 @@ mod table_locks;
 mod tables;
 mod tables_in_use;
 mod temporary;
+mod time_zone;
 mod transaction;
 mod triggers;
+mod utility;
 mod write_host;
 mod xid;
-mod zone;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -106,7 +106,7 @@ use proto::wire::SessionState;
 use self::{
     batch::Batch,
     copy::CopyIn,
-    portal::{Portal, Prepared},
+    portal::{Portal, PreparedStatement},
     settings::Settings,
     simple::Queue,
     transaction::{State, Transaction},
@@ -144,7 +144,7 @@ pub struct StatementDescription {
 }
 
 /// The work that [`Session::next`] continues.
-enum Active {
+enum ActiveWork {
     Nothing,
     /// A portal of the extended protocol, and the remaining row limit of its Execute.
     Portal(String, Option<u64>),
@@ -163,9 +163,9 @@ pub struct Session {
     backend: Arc<Backend>,
     settings: Settings,
     transaction: Transaction,
-    statements: BTreeMap<String, Arc<Prepared>>,
+    statements: BTreeMap<String, Arc<PreparedStatement>>,
     portals: BTreeMap<String, Portal>,
-    active: Active,
+    active: ActiveWork,
     copy_in: Option<Box<CopyIn>>,
     notices: Vec<SqlError>,
     changes: Vec<(String, String)>,
@@ -213,7 +213,7 @@ impl Session {
             transaction,
             statements: BTreeMap::new(),
             portals: BTreeMap::new(),
-            active: Active::Nothing,
+            active: ActiveWork::Nothing,
             copy_in: None,
             notices: Vec::new(),
             deadline: None,
@@ -230,11 +230,13 @@ impl Session {
 
     /// The next step of what `execute` or `simple` started; `None` at its end.
     pub async fn next(&mut self) -> SqlResult<Option<Step>> {
-        match std::mem::replace(&mut self.active, Active::Nothing) {
-            Active::Nothing => Ok(None),
-            Active::Portal(name, left) => self.next_of_portal(name, left).await.inspect_err(|_| self.copy_in = None),
-            Active::Batch(batch) => self.next_of_batch(batch).boxed().await.inspect_err(|_| self.end_implicit()),
-            Active::Simple(queue) => self.next_of_queue(queue).boxed().await.inspect_err(|_| {
+        match std::mem::replace(&mut self.active, ActiveWork::Nothing) {
+            ActiveWork::Nothing => Ok(None),
+            ActiveWork::Portal(name, left) => {
+                self.next_of_portal(name, left).await.inspect_err(|_| self.copy_in = None)
+            }
+            ActiveWork::Batch(batch) => self.next_of_batch(batch).boxed().await.inspect_err(|_| self.end_implicit()),
+            ActiveWork::Simple(queue) => self.next_of_queue(queue).boxed().await.inspect_err(|_| {
                 self.copy_in = None;
                 self.end_implicit();
             }),
@@ -246,7 +248,7 @@ impl Session {
     /// The statement may have stopped anywhere, so the whole transaction is rolled back, with its savepoints.
     pub fn recover_from_panic(&mut self) -> SqlError {
         let explicit = self.in_block();
-        (self.active, self.copy_in) = (Active::Nothing, None);
+        (self.active, self.copy_in) = (ActiveWork::Nothing, None);
         (self.transaction.active_queries, self.transaction.fills) = Default::default();
         self.leave_frames(0);
         self.end_portals();
@@ -310,7 +312,7 @@ impl Session {
     /// Ends the session: rolls back what is open, and drops its temporary objects. Dropping the session only rolls back.
     pub fn close(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            (self.active, self.copy_in) = (Active::Nothing, None);
+            (self.active, self.copy_in) = (ActiveWork::Nothing, None);
             self.portals.clear();
             self.rollback();
             self.backend.cancel.begin_closing();

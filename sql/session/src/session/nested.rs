@@ -3,13 +3,12 @@
 use std::sync::Arc;
 
 use catalog::{
-    CatalogSnapshot,
+    CatalogSnapshot, analyzer_catalog,
     error::{SqlError, SqlResult, SqlState, outside},
-    names,
 };
 use executor::{execution::Demand, plan_cache::CachedQuery};
 use pg::{
-    CallScope, Motion, Names, Rows, Value,
+    AnalyzerCatalog, CallScope, CursorMotion, Rows, Value,
     call_scope::SnapshotChoice,
     host::{NestedStatement, StatementHost, SuspendedQuery, invalid_termination},
 };
@@ -66,8 +65,8 @@ impl SessionHost<'_> {
 }
 
 impl StatementHost for SessionHost<'_> {
-    fn routine_names(&self, callers: &Names, texts: &[String]) -> pg::Result<Arc<Names>> {
-        names::for_routines(callers, texts, &self.function_catalog()).map_err(outside)
+    fn routine_names(&self, callers: &AnalyzerCatalog, texts: &[String]) -> pg::Result<Arc<AnalyzerCatalog>> {
+        analyzer_catalog::for_routines(callers, texts, &self.function_catalog()).map_err(outside)
     }
 
     fn lock_dynamic(&self, text: &str) -> pg::Result<Vec<String>> {
@@ -75,8 +74,9 @@ impl StatementHost for SessionHost<'_> {
             loop {
                 session.open(false)?;
                 let catalog = session.snapshot();
-                if thread::block_on(session.try_enter(&names::table_locks(text, &catalog), &catalog, text))?? {
-                    return Ok(names::needed_by(text, &catalog));
+                if thread::block_on(session.try_enter(&analyzer_catalog::table_locks(text, &catalog), &catalog, text))??
+                {
+                    return Ok(analyzer_catalog::needed_by(text, &catalog));
                 }
             }
         })
@@ -211,7 +211,7 @@ impl StatementHost for SessionHost<'_> {
         self.session.borrow().cursor_query(name).map(|query| query.statement().columns()).map_err(outside)
     }
 
-    fn fetch_cursor(&self, name: &str, motion: Motion, keep_rows: bool) -> pg::Result<(Rows, u64)> {
+    fn fetch_cursor(&self, name: &str, motion: CursorMotion, keep_rows: bool) -> pg::Result<(Rows, u64)> {
         self.request(|session| session.fetch_cursor(name, motion, keep_rows))
     }
 

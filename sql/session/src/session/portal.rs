@@ -13,10 +13,10 @@ use catalog::{
 
 use super::{
     copy::CopyOut,
-    own::OwnStatement,
     query_portal::QueryRows,
     step::{RowBatch, RowShape, Step},
-    tables::Named,
+    tables::PreparedSource,
+    utility::UtilityStatement,
 };
 use crate::{
     field::Field,
@@ -30,7 +30,7 @@ pub(super) const MAX_NAMED: usize = 10_000;
 
 /// A prepared statement.
 #[derive(Clone, Debug)]
-pub(super) struct Prepared {
+pub(super) struct PreparedStatement {
     pub sql: String,
     pub command: Command,
     /// The parameter types, as declared by the client or inferred at the first planning.
@@ -44,16 +44,16 @@ pub(super) struct Prepared {
     /// its columns.
     pub simple: bool,
     /// The data for `pg_prepared_statements` or `pg_cursors`, if it has a name.
-    pub named: Option<Named>,
+    pub named: Option<PreparedSource>,
     /// The statement to run for [`crate::plan::PlanKind::Utility`].
-    pub utility: Option<Arc<dyn OwnStatement>>,
+    pub utility: Option<Arc<dyn UtilityStatement>>,
 }
 
-impl Prepared {
+impl PreparedStatement {
     /// Creates an unnamed prepared statement without a parse tree.
     pub(super) fn new(sql: String, plan: Arc<StatementPlan>) -> Self {
         let (command, declared) = (Command::Empty, Vec::new());
-        Prepared {
+        PreparedStatement {
             sql,
             command,
             declared,
@@ -79,14 +79,14 @@ pub(super) struct CursorOptions {
 
 /// A statement with its parameters.
 pub(super) struct Portal {
-    pub prepared: Arc<Prepared>,
+    pub prepared: Arc<PreparedStatement>,
     pub plan: Arc<StatementPlan>,
     pub params: Vec<Datum>,
     pub formats: Vec<Format>,
     /// The cursor's options; `None` for a portal of the protocol.
     pub cursor: Option<CursorOptions>,
     pub progress: Progress,
-    pub hold: Hold,
+    pub hold: HoldState,
     /// Whether the rows are fetched in parts, so that none may be computed ahead.
     pub is_paged: bool,
     /// Whether the portal starts at Bind, before its first Execute. A key plan would already read, lock and fail then,
@@ -105,7 +105,7 @@ pub(super) struct Portal {
 
 /// The WITH HOLD state of a cursor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Hold {
+pub(super) enum HoldState {
     /// Not held: the cursor ends with its transaction.
     No,
     /// Declared WITH HOLD, in a transaction that is still open.
@@ -118,7 +118,7 @@ pub(super) enum Hold {
 
 pub(super) enum Progress {
     New,
-    Running(Box<Running>),
+    Running(Box<RunningStatement>),
     /// The statement has completed. Another Execute repeats this command tag.
     Done(String),
     /// The statement has failed.
@@ -127,7 +127,7 @@ pub(super) enum Progress {
 
 impl Portal {
     /// Creates a portal that has not started, with results in text format.
-    pub(super) fn new(prepared: Arc<Prepared>, params: Vec<Datum>) -> Self {
+    pub(super) fn new(prepared: Arc<PreparedStatement>, params: Vec<Datum>) -> Self {
         Portal {
             plan: Arc::clone(&prepared.plan),
             prepared,
@@ -136,7 +136,7 @@ impl Portal {
             cursor: None,
             progress: Progress::New,
 
-            hold: Hold::No,
+            hold: HoldState::No,
             is_paged: false,
             starts_at_bind: false,
             is_streaming: false,
@@ -226,7 +226,7 @@ pub(super) enum Tag {
 }
 
 /// A statement that has started.
-pub struct Running {
+pub struct RunningStatement {
     pub(super) shape: Arc<RowShape>,
     pub(super) ready: VecDeque<RowBatch>,
     pub(super) source: Source,
@@ -238,7 +238,7 @@ pub struct Running {
     pub(super) single: bool,
 }
 
-impl Running {
+impl RunningStatement {
     /// Creates a completed statement without rows, with this command tag.
     pub(super) fn done(tag: impl Into<String>) -> Self {
         Self::with_tag(Tag::Fixed(tag.into()))
@@ -246,11 +246,11 @@ impl Running {
     pub(super) fn with_tag(tag: Tag) -> Self {
         static NO_COLUMNS: LazyLock<Arc<RowShape>> =
             LazyLock::new(|| Arc::new(RowShape { types: Vec::new(), settings: Default::default() }));
-        Running::new(Arc::clone(&NO_COLUMNS), tag)
+        RunningStatement::new(Arc::clone(&NO_COLUMNS), tag)
     }
 
     pub(super) fn new(shape: Arc<RowShape>, tag: Tag) -> Self {
-        Running {
+        RunningStatement {
             shape,
             ready: VecDeque::new(),
             source: Source::Nothing,

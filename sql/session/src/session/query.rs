@@ -7,7 +7,7 @@
 use std::{borrow::Cow, cell::RefCell, sync::Arc};
 
 use catalog::{
-    Entered, Table,
+    FenceOutcome, Table,
     error::{SqlError, SqlResult},
     table_locks::Mode,
 };
@@ -150,7 +150,7 @@ impl Session {
             if !query.is_valid(&catalog) {
                 return Ok(false);
             }
-            if self.enter_fence(locks, &catalog, self.is_past())? == Entered::Yes
+            if self.enter_fence(locks, &catalog, self.is_past())? == FenceOutcome::Yes
                 || thread::block_on(self.try_enter(locks, &catalog, query.text()))??
             {
                 return Ok(true);

@@ -10,13 +10,13 @@ use executor::{
     execution::Demand,
     plan_cache::{CachedPlan, CachedQuery},
 };
-use pg::{Motion, Value, WriteKind};
+use pg::{CursorMotion, Value, WriteKind};
 
 use super::{
     RowShape, Session,
     host::HostScope,
     output::RowBuffer,
-    portal::{Portal, Running, Source, Tag},
+    portal::{Portal, RunningStatement, Source, Tag},
     query::{QueryOptions, RunningQuery},
     scroll::{CursorRows, forward_only},
 };
@@ -81,8 +81,8 @@ impl Session {
         portal: &mut Portal,
         bound: BoundPlan,
         (single, again): (bool, bool),
-    ) -> SqlResult<Running> {
-        let mut result = Running::new(self.shape(&portal.plan), Tag::Select);
+    ) -> SqlResult<RunningStatement> {
+        let mut result = RunningStatement::new(self.shape(&portal.plan), Tag::Select);
         let mut rows =
             CursorRows::new(portal.cursor.map_or(Some(false), |cursor| cursor.scroll), &self.gateway.config().spill);
         let BoundPlan { mut parameters, mut plan } = bound;
@@ -131,7 +131,7 @@ impl Session {
     /// Adds up to `most` rows of a query to the batches that are ready for the client.
     pub(super) fn fetch_batch(
         &mut self,
-        running: &mut Running,
+        running: &mut RunningStatement,
         most: Option<u64>,
         formats: &[Format],
     ) -> SqlResult<()> {
@@ -203,26 +203,28 @@ impl Session {
 
     /// Positions the cursor next to the first row that FETCH returns. Returns the signed number of rows to read from
     /// there (manual, FETCH).
-    pub(super) fn seek(&mut self, source: &mut QueryRows, motion: Motion) -> SqlResult<i64> {
+    pub(super) fn seek(&mut self, source: &mut QueryRows, motion: CursorMotion) -> SqlResult<i64> {
         let position = source.rows.position();
         let offset = match motion {
-            Motion::By(0) | Motion::ToRelative(0) if !(1..=source.rows.count()).contains(&position) => return Ok(0),
-            Motion::By(0) | Motion::ToRelative(0) => return source.rows.move_to(position - 1).map(|()| 1),
-            Motion::By(count) => return Ok(count),
-            Motion::ToRelative(offset) => offset,
-            Motion::To(0) => return source.rows.move_to(0).map(|()| 0),
-            Motion::To(row @ 1..) if row as u64 <= position.max(source.rows.count()) => {
+            CursorMotion::By(0) | CursorMotion::ToRelative(0) if !(1..=source.rows.count()).contains(&position) => {
+                return Ok(0);
+            }
+            CursorMotion::By(0) | CursorMotion::ToRelative(0) => return source.rows.move_to(position - 1).map(|()| 1),
+            CursorMotion::By(count) => return Ok(count),
+            CursorMotion::ToRelative(offset) => offset,
+            CursorMotion::To(0) => return source.rows.move_to(0).map(|()| 0),
+            CursorMotion::To(row @ 1..) if row as u64 <= position.max(source.rows.count()) => {
                 return source.rows.move_to(row as u64 - 1).map(|()| 1);
             }
-            Motion::To(row @ 1..) => row - position as i64,
-            Motion::To(from_end) => self.skip_rows(source, i64::MAX).map(|_| from_end)?,
+            CursorMotion::To(row @ 1..) => row - position as i64,
+            CursorMotion::To(from_end) => self.skip_rows(source, i64::MAX).map(|_| from_end)?,
         };
         self.skip_rows(source, offset - offset.signum()).map(|_| offset.signum())
     }
 
     /// Runs MOVE. Returns the number of rows that FETCH would have returned.
-    pub(super) fn move_over(&mut self, source: &mut QueryRows, motion: Motion) -> SqlResult<u64> {
-        if matches!(motion, Motion::By(0) | Motion::ToRelative(0)) {
+    pub(super) fn move_over(&mut self, source: &mut QueryRows, motion: CursorMotion) -> SqlResult<u64> {
+        if matches!(motion, CursorMotion::By(0) | CursorMotion::ToRelative(0)) {
             return Ok((1..=source.rows.count()).contains(&source.rows.position()).into());
         }
         let left = self.seek(source, motion)?;

@@ -11,20 +11,20 @@ use catalog::{
 use pg::ddl::{CreateTable, Ddl};
 use sqlparser::ast::ObjectName;
 
-use super::{Session, command::SchemaStatement, portal::Running, run::guarded};
+use super::{Session, command::SchemaStatement, portal::RunningStatement, run::guarded};
 use crate::{
-    ddl::{borders, create_table},
+    ddl::{create_table, split_keys},
     gateway::split::split_at,
     scalar::Env,
     statement::{
-        borders::{SplitStatement, Target},
         identifier::relation_name,
+        split_points::{SplitStatement, Target},
     },
 };
 
 impl Session {
     /// Runs a statement with a SPLIT clause. `single`: outside of a transaction and alone in its message.
-    pub(super) async fn split_regions(&mut self, split: &SplitStatement, single: bool) -> SqlResult<Running> {
+    pub(super) async fn split_regions(&mut self, split: &SplitStatement, single: bool) -> SqlResult<RunningStatement> {
         let (tag, what) = match &split.target {
             Target::Table { .. } => ("ALTER TABLE", "ALTER TABLE … SPLIT"),
             Target::Index { .. } => ("ALTER INDEX", "ALTER INDEX … SPLIT"),
@@ -44,14 +44,14 @@ impl Session {
             let keys = self.borders(&table, split)?;
             self.cut(keys).await?;
         }
-        Ok(Running::done(tag))
+        Ok(RunningStatement::done(tag))
     }
 
     /// Runs CREATE TABLE … SPLIT. The table is committed before the split, so a failed split is only a warning.
-    async fn create_split(&mut self, create: &CreateTable, split: &SplitStatement) -> SqlResult<Running> {
+    async fn create_split(&mut self, create: &CreateTable, split: &SplitStatement) -> SqlResult<RunningStatement> {
         // Validate the SPLIT clause before creating anything.
         let described = create_table::described(create, &self.snapshot())?;
-        self.env_and(|env| borders::keys(&described, None, &split.borders, env))?;
+        self.env_and(|env| split_keys::keys(&described, None, &split.borders, env))?;
         let is_there = |session: &Session| {
             let known = session.snapshot().table(&described.schema, &described.name).cloned();
             known.map(|table: Table| table.id)
@@ -113,7 +113,7 @@ impl Session {
             Target::Index { name, .. } => Some(relation_name(name)?.name),
             Target::Table { .. } | Target::Create(_) => None,
         };
-        let found = self.env_and(|env| borders::keys(table, index.as_deref(), &split.borders, env))?;
+        let found = self.env_and(|env| split_keys::keys(table, index.as_deref(), &split.borders, env))?;
         if let Some(remark) = found.remark {
             self.notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, remark));
         }

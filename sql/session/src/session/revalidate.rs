@@ -9,12 +9,12 @@ use std::sync::Arc;
 use catalog::{
     CatalogSnapshot,
     error::{SqlError, SqlResult, SqlState},
-    snapshot::Searched,
+    snapshot::SearchPathAndRole,
 };
 
 use super::{
     Session,
-    portal::{Portal, Prepared, no_statement},
+    portal::{Portal, PreparedStatement, no_statement},
 };
 use crate::{
     keyplan::KeyPlan,
@@ -26,7 +26,7 @@ use crate::{
 fn portal_catalog(portal: &Portal, catalog: &Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
     match portal.prepared.analysis.as_ref().map(|analysis| analysis.catalog.searched()) {
         Some(own) if !own.has_same_path(catalog.searched()) => {
-            Arc::new(catalog.seen_from(Searched { actor: catalog.searched().actor, ..own.clone() }))
+            Arc::new(catalog.seen_from(SearchPathAndRole { actor: catalog.searched().actor, ..own.clone() }))
         }
         _ => Arc::clone(catalog),
     }
@@ -34,7 +34,7 @@ fn portal_catalog(portal: &Portal, catalog: &Arc<CatalogSnapshot>) -> Arc<Catalo
 
 /// Returns a statement's text with the current names of its enum labels. `None` if none was renamed, or if the
 /// statement must be reanalysed anyway.
-fn with_renamed_labels(prepared: &Prepared, now: &CatalogSnapshot) -> Option<String> {
+fn with_renamed_labels(prepared: &PreparedStatement, now: &CatalogSnapshot) -> Option<String> {
     let Analysis { catalog: before, facts } = &**prepared.analysis.as_ref()?;
     if before.of_kind(pg::ObjectKind::Type).all(|known| now.object(known.id) == Some(known))
         || now.invalidates_beside_labels(before, prepared.plan.dependencies())
@@ -43,13 +43,13 @@ fn with_renamed_labels(prepared: &Prepared, now: &CatalogSnapshot) -> Option<Str
     }
     let original = QueryStatement::analyze(&prepared.sql, before, &prepared.declared, facts).ok()?;
     let statements = Vec::from_iter(original.queries.iter().map(|query| query.statement()));
-    let names = catalog::names::of(&prepared.sql, now).ok()?;
+    let names = catalog::analyzer_catalog::of(&prepared.sql, now).ok()?;
     pg::Statement::with_renamed_labels(&statements, &prepared.sql, &names, facts).ok()?
 }
 
 impl Session {
     /// The prepared statement of this name, resolved by the session's present search path. 26000 if there is none.
-    pub(super) fn statement(&mut self, name: &str) -> SqlResult<Arc<Prepared>> {
+    pub(super) fn statement(&mut self, name: &str) -> SqlResult<Arc<PreparedStatement>> {
         let prepared = Arc::clone(self.statements.get(name).ok_or_else(|| no_statement(name))?);
         if !matches!(prepared.plan.kind, PlanKind::Key(_) | PlanKind::Query(_)) {
             return Ok(prepared);
@@ -131,7 +131,11 @@ impl Session {
     }
 
     /// Plans a statement again, and keeps the result under the statement's name. 0A000 when its columns or parameters have changed.
-    fn replan(&mut self, prepared: &Arc<Prepared>, snapshot: Arc<CatalogSnapshot>) -> SqlResult<Arc<Prepared>> {
+    fn replan(
+        &mut self,
+        prepared: &Arc<PreparedStatement>,
+        snapshot: Arc<CatalogSnapshot>,
+    ) -> SqlResult<Arc<PreparedStatement>> {
         let (used, now) = (prepared.plan.dependencies(), self.facts_in(Arc::clone(&snapshot)));
         let renamed = with_renamed_labels(prepared, &snapshot);
         let is_valid = |analysis: &Arc<Analysis>| renamed.is_some() || !snapshot.invalidates(&analysis.catalog, &used);
@@ -140,7 +144,7 @@ impl Session {
             valid.unwrap_or_else(|| Arc::new(Analysis { catalog: Arc::clone(&snapshot), facts: now.clone() }));
         let version = snapshot.plan_version();
         let catalog = snapshot.without_later_namesakes(&analysis.catalog, &used).map_or(snapshot, Arc::new);
-        let facts = pg::Facts { user: now.user, ..analysis.facts.clone() };
+        let facts = pg::SessionSnapshot { user: now.user, ..analysis.facts.clone() };
         let options = PlanOptions { declared: &prepared.declared, facts: &facts };
         let plan = match &renamed {
             Some(sql) => self.gateway.planner().analyze(sql, &catalog, options, None)?,
@@ -150,7 +154,8 @@ impl Session {
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "cached plan must not change result type"));
         }
         let plan = Arc::new(StatementPlan { version, ..plan });
-        let replanned = Arc::new(Prepared { plan, analysis: Some(analysis), ..Prepared::clone(prepared) });
+        let replanned =
+            Arc::new(PreparedStatement { plan, analysis: Some(analysis), ..PreparedStatement::clone(prepared) });
         if let Some(kept) = self.statements.values_mut().find(|kept| Arc::ptr_eq(kept, prepared)) {
             *kept = Arc::clone(&replanned);
         }

@@ -8,7 +8,7 @@ use std::{
 };
 
 use catalog::{
-    CatalogSnapshot, Entered,
+    CatalogSnapshot, FenceOutcome,
     error::{SqlError, SqlResult, SqlState},
     planted::Planted,
     table_locks::Mode,
@@ -23,17 +23,17 @@ use table::{
 use super::{
     Session, Step,
     command::SchemaStatement,
-    portal::{Portal, Prepared, Progress, Running, Source, Tag},
+    portal::{Portal, PreparedStatement, Progress, RunningStatement, Source, Tag},
     query_portal::BoundPlan,
     step::{RowBatch, RowShape},
     transaction::State,
 };
 use crate::{
-    cancel::Guard,
+    cancel::StatementGuard,
+    execution_state::ExecutionState,
     keyplan::{KeyPlan, run as keyrun},
-    plan::{Linked, PlanKind, StatementPlan},
+    plan::{ConstraintChecks, PlanKind, StatementPlan},
     statement_statistics, thread,
-    work::Work,
 };
 
 /// Maximum retries of a single statement after conflicts, before the error goes to the client.
@@ -59,9 +59,9 @@ where
 
 impl Session {
     /// Returns the guard that interrupts the running statement.
-    pub(super) fn guard(&self) -> Guard {
+    pub(super) fn guard(&self) -> StatementGuard {
         let (cancel, clock) = (self.backend.cancel.clone(), Arc::clone(&self.gateway.config().clock));
-        Guard { cancel, clock, deadline: self.deadline }
+        StatementGuard { cancel, clock, deadline: self.deadline }
     }
 
     /// Returns the row locking options of the running statement.
@@ -103,7 +103,7 @@ impl Session {
     }
 
     /// Starts a portal's statement. With `last`, a statement outside of a transaction is a transaction of its own.
-    pub(super) async fn start(&mut self, portal: &mut Portal, last: bool) -> SqlResult<Running> {
+    pub(super) async fn start(&mut self, portal: &mut Portal, last: bool) -> SqlResult<RunningStatement> {
         if !portal.plan.ends_transaction() {
             self.transaction.check()?;
         }
@@ -130,14 +130,14 @@ impl Session {
         &'a mut self,
         portal: &'a mut Portal,
         single: bool,
-    ) -> BoxFuture<'a, SqlResult<Running>> {
+    ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             if !matches!(portal.plan.kind, PlanKind::Empty | PlanKind::Command(_) | PlanKind::Prepare(_)) {
                 thread::enter().await?;
             }
             let sql = &portal.prepared.sql;
             match portal.plan.kind.clone() {
-                PlanKind::Empty => Ok(Running::with_tag(Tag::Empty)),
+                PlanKind::Empty => Ok(RunningStatement::with_tag(Tag::Empty)),
                 PlanKind::Utility => match &portal.prepared.utility {
                     Some(statement) => statement.run(self, single).await,
                     None => Err(SqlError::internal("a utility statement without its parse tree")),
@@ -178,7 +178,7 @@ impl Session {
     /// Runs a utility statement of a function. Returns the row count of its command tag.
     pub(super) async fn run_utility(&mut self, text: &str) -> SqlResult<u64> {
         let prepared =
-            self.prepare_read(text.to_owned(), super::own::read(text, &self.backend.database.name)?, Vec::new())?;
+            self.prepare_read(text.to_owned(), super::utility::read(text, &self.backend.database.name)?, Vec::new())?;
         if let count @ 1.. = prepared.plan.param_types.len() {
             return Err(SqlError::new(SqlState::UNDEFINED_PARAMETER, format!("there is no parameter ${count}")));
         }
@@ -192,7 +192,7 @@ impl Session {
     }
 
     /// Runs a query or DML statement. If it is a transaction of its own, it is retried after a conflict.
-    async fn rows(&mut self, portal: &mut Portal, last: bool) -> SqlResult<Running> {
+    async fn rows(&mut self, portal: &mut Portal, last: bool) -> SqlResult<RunningStatement> {
         let single = last && matches!(self.transaction.state, State::Idle);
         let (mut retries, mut pause) = (0, FIRST_PAUSE);
         loop {
@@ -224,7 +224,7 @@ impl Session {
 
     /// Runs a query or DML statement once. `again` marks a retry after a conflict, which locks the rows that it
     /// changes.
-    async fn attempt(&mut self, portal: &mut Portal, single: bool, again: bool) -> SqlResult<Running> {
+    async fn attempt(&mut self, portal: &mut Portal, single: bool, again: bool) -> SqlResult<RunningStatement> {
         self.transaction.is_speculative = false;
         self.open(false)?;
         if !self.catalog.holds() {
@@ -263,7 +263,12 @@ impl Session {
     }
 
     /// Has the executor run a read that a key plan has refused.
-    fn start_without_key_plan(&mut self, portal: &mut Portal, refusal: SqlError, single: bool) -> SqlResult<Running> {
+    fn start_without_key_plan(
+        &mut self,
+        portal: &mut Portal,
+        refusal: SqlError,
+        single: bool,
+    ) -> SqlResult<RunningStatement> {
         self.replace_key_plan(portal, &self.snapshot(), Some(refusal))?;
         portal.plan.check_privileges()?;
         let plan = Arc::clone(&portal.plan);
@@ -279,7 +284,7 @@ impl Session {
         plan: &StatementPlan,
         portal: &mut Portal,
         (single, again): (bool, bool),
-    ) -> SqlResult<Running> {
+    ) -> SqlResult<RunningStatement> {
         self.admit_plan(plan)?;
         let newest = single && plan.as_of.is_none() && !self.open(false)?.near;
         if newest && let Some(running) = self.read_latest(plan, &portal.params).await? {
@@ -292,17 +297,17 @@ impl Session {
         let locking = match &plan.kind {
             // Lock and read the row in one request, which costs no more than the read alone.
             PlanKind::Key(key_plan) if key_plan.reads_for_write() => Some(self.locking(&portal.prepared.sql)?),
-            _ if !single || again || plan.linked == Linked::Keys => Some(self.locking(&portal.prepared.sql)?),
+            _ if !single || again || plan.linked == ConstraintChecks::Keys => Some(self.locking(&portal.prepared.sql)?),
             _ => None,
         };
-        let links = if plan.linked == Linked::No { None } else { Some(self.links(&portal.prepared.sql)?) };
+        let links = if plan.linked == ConstraintChecks::No { None } else { Some(self.links(&portal.prepared.sql)?) };
         self.run_plan(plan, &portal.params, (single, is_blind), (locking, links)).await
     }
 
     /// Whether the statement reads nothing but the rows that it locks.
     fn is_blind_write(&mut self, plan: &StatementPlan) -> SqlResult<bool> {
         let is_by_key = matches!(&plan.kind, PlanKind::Key(key_plan) if key_plan.writes_without_snapshot());
-        Ok(is_by_key && plan.linked == Linked::No && !self.open(false)?.isolation.keeps_snapshot())
+        Ok(is_by_key && plan.linked == ConstraintChecks::No && !self.open(false)?.isolation.keeps_snapshot())
     }
 
     /// Begins the transaction with a spare timestamp, which saves a round trip. A blind write and a READ COMMITTED
@@ -328,7 +333,7 @@ impl Session {
         let mut bound = BoundPlan::default();
         loop {
             let (catalog, mut entered) = self.enter(portal)?;
-            if entered == Entered::Yes
+            if entered == FenceOutcome::Yes
                 && let PlanKind::Query(statement) = portal.plan.kind.clone()
             {
                 thread::enter().await?;
@@ -338,17 +343,17 @@ impl Session {
                 }
             }
             let wanted = match entered {
-                Entered::Yes => {
+                FenceOutcome::Yes => {
                     if self.isolation()?.keeps_snapshot() {
                         self.transaction.snapshot_catalog.get_or_insert(catalog);
                     }
                     break;
                 }
-                Entered::Stale => {
+                FenceOutcome::Stale => {
                     self.rebase();
                     continue;
                 }
-                Entered::Blocked(table, mode) => (table, mode),
+                FenceOutcome::Blocked(table, mode) => (table, mode),
             };
             if !single {
                 Box::pin(self.snapshot_before_wait()).await?;
@@ -375,7 +380,7 @@ impl Session {
     }
 
     /// Takes the transaction's snapshot, if its isolation level keeps one, and locks the tables that a statement names.
-    pub(super) async fn lock_named_tables(&mut self, prepared: &Prepared) -> SqlResult<()> {
+    pub(super) async fn lock_named_tables(&mut self, prepared: &PreparedStatement) -> SqlResult<()> {
         let (named, mut tables) = (prepared.plan.dependencies(), prepared.plan.tables.to_vec());
         tables.retain(|(id, _)| named.contains(&pg::oids::oid_of(*id)));
         let mut catalog = self.snapshot();
@@ -390,7 +395,7 @@ impl Session {
 
     /// Revalidates the portal's plan against the current catalog, and tries to lock its tables. Returns that catalog
     /// and the outcome.
-    fn enter(&mut self, portal: &mut Portal) -> SqlResult<(Arc<CatalogSnapshot>, Entered)> {
+    fn enter(&mut self, portal: &mut Portal) -> SqlResult<(Arc<CatalogSnapshot>, FenceOutcome)> {
         let catalog = self.snapshot();
         self.revalidate(portal, &catalog)?;
         self.fit_key_plan_to_snapshot(portal, &catalog)?;
@@ -411,12 +416,12 @@ impl Session {
         sql: &str,
     ) -> SqlResult<bool> {
         match self.enter_fence(tables, catalog, self.is_past())? {
-            Entered::Yes => return Ok(true),
-            Entered::Blocked(table, mode) => {
+            FenceOutcome::Yes => return Ok(true),
+            FenceOutcome::Blocked(table, mode) => {
                 let ask = self.ask(sql);
                 Box::pin(self.wait_for_table((table, mode), &ask)).await?;
             }
-            Entered::Stale => {}
+            FenceOutcome::Stale => {}
         }
         self.rebase();
         Ok(false)
@@ -428,7 +433,7 @@ impl Session {
         tables: &[(u32, Mode)],
         snapshot: &CatalogSnapshot,
         past: bool,
-    ) -> SqlResult<Entered> {
+    ) -> SqlResult<FenceOutcome> {
         let planned = match &self.transaction.state {
             State::Open(open) => open.pending.as_ref().map_or(snapshot.version, |pending| pending.base_version),
             _ => snapshot.version,
@@ -446,7 +451,7 @@ impl Session {
 
     /// Fast path for a single statement that reads one key: reads the newest version without a snapshot. `None` if the
     /// plan does not qualify.
-    async fn read_latest(&mut self, plan: &StatementPlan, params: &[Datum]) -> SqlResult<Option<Running>> {
+    async fn read_latest(&mut self, plan: &StatementPlan, params: &[Datum]) -> SqlResult<Option<RunningStatement>> {
         let PlanKind::Key(key_plan) = &plan.kind else { return Ok(None) };
         let KeyPlan::Read(read) = &**key_plan else { return Ok(None) };
         if read.lock.is_some() {
@@ -485,14 +490,14 @@ impl Session {
         params: &'a [Datum],
         (single, may_speculate): (bool, bool),
         (locking, links): (Option<RowLocking>, Option<table::constraint::ConstraintState>),
-    ) -> BoxFuture<'a, SqlResult<Running>> {
+    ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             let (mut reader, filling) = self.reader().await?;
             self.usable(&statement.tables, &mut reader).await?;
             let now_us = self.open(false)?.now_us;
             let settings = self.settings_at(now_us);
             let (gateway, backend) = (Arc::clone(&self.gateway), Arc::clone(&self.backend));
-            let work = Work {
+            let work = ExecutionState {
                 reader,
                 params,
                 now_us,
@@ -644,7 +649,7 @@ impl Session {
     }
 }
 
-impl Running {
+impl RunningStatement {
     /// Queues the source's next batch; `None` marks the end of the source.
     fn take(&mut self, rows: Option<RowBatch>) {
         match rows {
@@ -660,8 +665,8 @@ fn may_come_from_stale_row(error: &SqlError) -> bool {
     !["08", "40003", "53", "57"].iter().any(|class| error.sqlstate.0.starts_with(class))
 }
 
-pub(super) fn few(shape: Arc<RowShape>, rows: keyrun::Rows, tag: Tag) -> Running {
-    let mut running = Running::new(Arc::clone(&shape), tag);
+pub(super) fn few(shape: Arc<RowShape>, rows: keyrun::Rows, tag: Tag) -> RunningStatement {
+    let mut running = RunningStatement::new(Arc::clone(&shape), tag);
     let count = match (shape.types.len(), &running.tag) {
         // A SELECT without columns still returns its rows.
         (0, Tag::Select) => rows.count,
@@ -674,8 +679,8 @@ pub(super) fn few(shape: Arc<RowShape>, rows: keyrun::Rows, tag: Tag) -> Running
     running
 }
 
-fn stream(shape: Arc<RowShape>, source: Source) -> Running {
-    Running { source, ..Running::new(shape, Tag::Select) }
+fn stream(shape: Arc<RowShape>, source: Source) -> RunningStatement {
+    RunningStatement { source, ..RunningStatement::new(shape, Tag::Select) }
 }
 
 fn key_tag(plan: &KeyPlan, count: usize) -> String {

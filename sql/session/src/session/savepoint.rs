@@ -1,7 +1,7 @@
 //! SAVEPOINT, ROLLBACK TO and RELEASE, for a transaction's writes, locks, settings and schema changes.
 //!
 //! A statement that fails after a savepoint releases the locks taken since, but keeps the transaction so that ROLLBACK
-//! TO can resume it. [`crate::ddl::restore`] describes how schema changes are rolled back.
+//! TO can resume it. [`crate::ddl::savepoint`] describes how schema changes are rolled back.
 
 use std::sync::Arc;
 
@@ -9,13 +9,13 @@ use catalog::error::{SqlError, SqlResult, SqlState};
 
 use super::{
     Session, TransactionStatus,
-    portal::Running,
+    portal::RunningStatement,
     run::guarded,
-    transaction::{ChangedSettings, Open, Savepoint, State},
+    transaction::{ChangedSettings, OpenTransaction, Savepoint, State},
 };
 use crate::ddl::{
-    Pending,
-    restore::{Kept, Move},
+    PendingDdl,
+    savepoint::{DdlSavepoint, StorageMove},
 };
 
 /// Maximum number of savepoints that a transaction holds at a time. Each may keep a few kilobytes of settings.
@@ -26,7 +26,7 @@ fn unknown(name: &str) -> SqlError {
     SqlError::new(SqlState("3B001"), format!("savepoint \"{name}\" does not exist"))
 }
 
-fn position(open: &Open, name: &str) -> SqlResult<usize> {
+fn position(open: &OpenTransaction, name: &str) -> SqlResult<usize> {
     open.savepoints.iter().rposition(|savepoint| savepoint.name == name).ok_or_else(|| unknown(name))
 }
 
@@ -41,10 +41,10 @@ impl Session {
     }
 
     /// SAVEPOINT.
-    pub(super) async fn savepoint(&mut self, name: String) -> SqlResult<Running> {
+    pub(super) async fn savepoint(&mut self, name: String) -> SqlResult<RunningStatement> {
         self.in_block_for("SAVEPOINT")?;
         self.place_savepoint(name).await?;
-        Ok(Running::done("SAVEPOINT"))
+        Ok(RunningStatement::done("SAVEPOINT"))
     }
 
     /// Sets a savepoint, also in an implicit transaction.
@@ -61,7 +61,7 @@ impl Session {
             return Err(SqlError::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
         }
         let last = open.savepoints.last().map(|savepoint| &savepoint.schema);
-        let schema = Kept::now(&gateway, open.pending.as_ref(), last).await?;
+        let schema = DdlSavepoint::now(&gateway, open.pending.as_ref(), last).await?;
         let settings = (values, open.settings.clone());
         let deferred = open.deferred.lock().place();
         let (place, read_only) = (txn.savepoint(), open.read_only);
@@ -83,10 +83,10 @@ impl Session {
     }
 
     /// Runs RELEASE, which removes the savepoint and all later ones.
-    pub(super) fn release(&mut self, name: &str) -> SqlResult<Running> {
+    pub(super) fn release(&mut self, name: &str) -> SqlResult<RunningStatement> {
         self.in_block_for("RELEASE SAVEPOINT")?;
         self.forget_savepoint(name)?;
-        Ok(Running::done("RELEASE"))
+        Ok(RunningStatement::done("RELEASE"))
     }
 
     /// Removes a savepoint and all later ones, and keeps the changes made since.
@@ -102,10 +102,10 @@ impl Session {
     }
 
     /// Runs ROLLBACK TO, which also recovers a failed transaction.
-    pub(super) async fn roll_back_to(&mut self, name: &str) -> SqlResult<Running> {
+    pub(super) async fn roll_back_to(&mut self, name: &str) -> SqlResult<RunningStatement> {
         self.in_block_for("ROLLBACK TO SAVEPOINT")?;
         self.return_to_savepoint(name).await?;
-        Ok(Running::done("ROLLBACK"))
+        Ok(RunningStatement::done("ROLLBACK"))
     }
 
     /// Undoes everything that the transaction has done since the named savepoint.
@@ -163,7 +163,11 @@ impl Session {
     }
 
     /// Resets the pending schema changes to those of the savepoint `at`, and deletes the storage created since.
-    async fn restore_schema(&mut self, at: usize, (restored, moves): (Option<Pending>, Vec<Move>)) -> SqlResult<()> {
+    async fn restore_schema(
+        &mut self,
+        at: usize,
+        (restored, moves): (Option<PendingDdl>, Vec<StorageMove>),
+    ) -> SqlResult<()> {
         let gateway = Arc::clone(&self.gateway);
         let open = self.open(false)?;
         if let Some(now) = &open.pending {
@@ -174,11 +178,11 @@ impl Session {
         open.pending = restored.map(Arc::new);
         if !moves.is_empty() {
             // Tables have new storage ids, so update the savepoint for a further ROLLBACK TO.
-            let schema = Kept::now(&gateway, open.pending.as_ref(), None).await;
+            let schema = DdlSavepoint::now(&gateway, open.pending.as_ref(), None).await;
             open.savepoints[at].schema = schema?;
         }
         self.rebase();
-        catalog::learned::learn(&self.snapshot());
+        catalog::user_types::learn(&self.snapshot());
         Ok(())
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use catalog::{
     CatalogSnapshot, acl,
     descriptor::TEMPORARY,
-    snapshot::{Actor, Searched},
+    snapshot::{SearchPathAndRole, SessionRoles},
     system::PG_CATALOG,
     types::{FormatSettings, values},
 };
@@ -19,17 +19,17 @@ const MAX_SEEN: usize = 4;
 
 /// The session's cached views of the current catalog, the most recently used first.
 #[derive(Default)]
-pub(super) struct View(Mutex<Vec<Seen>>);
+pub(super) struct View(Mutex<Vec<CachedView>>);
 
-struct Seen {
+struct CachedView {
     catalog: Arc<CatalogSnapshot>,
     path: Arc<[String]>,
-    session: (Actor, bool, Option<u64>),
+    session: (SessionRoles, bool, Option<u64>),
     seen: Arc<CatalogSnapshot>,
     /// The schemas of `path` that exist and that the user may use.
     schemas: Arc<[String]>,
-    /// The cached `pg::Facts` for this view, with the generation of the settings that they were built from.
-    facts: Option<(u64, Arc<pg::Facts>)>,
+    /// The cached `pg::SessionSnapshot` for this view, with the generation of the settings that they were built from.
+    facts: Option<(u64, Arc<pg::SessionSnapshot>)>,
 }
 
 impl Session {
@@ -40,7 +40,7 @@ impl Session {
 
     /// Returns the session's effective search path and user. With `creating`, it includes the temporary schema even if
     /// that is still empty.
-    pub(super) fn searched(&self, catalog: &CatalogSnapshot, creating: bool) -> Searched {
+    pub(super) fn searched(&self, catalog: &CatalogSnapshot, creating: bool) -> SearchPathAndRole {
         let temporary = if creating || self.has_temporary { self.temporary_schema().into() } else { "".into() };
         let actor = self.settings.actor();
         let user = catalog.roles().name_of(actor.user);
@@ -61,7 +61,7 @@ impl Session {
             let pending = catalog.tables().filter_map(|table| table.family.detach_pending);
             pending.filter(|id| !older.is_detach_pending(*id)).collect()
         });
-        Searched {
+        SearchPathAndRole {
             database,
             path: path.into(),
             temporary,
@@ -87,22 +87,22 @@ impl Session {
     }
 
     /// Returns the session state that the crate `pg` needs: user, search path, settings and time.
-    pub(super) fn facts(&self) -> pg::Facts {
+    pub(super) fn facts(&self) -> pg::SessionSnapshot {
         self.facts_in(self.snapshot())
     }
 
     /// [`Self::facts`] with the search path and the user of `catalog`.
-    pub(super) fn facts_in(&self, catalog: Arc<CatalogSnapshot>) -> pg::Facts {
+    pub(super) fn facts_in(&self, catalog: Arc<CatalogSnapshot>) -> pg::SessionSnapshot {
         let (schemas, user) = (pg::authority::Authority::schemas(&*catalog), pg::User::of(catalog));
         let (database, pid) = (self.backend.database.name.clone(), self.backend.pid as i32);
-        pg::Facts { schemas, user, database, pid, ..values::facts(&self.settings.format, self.now_us()) }
+        pg::SessionSnapshot { schemas, user, database, pid, ..values::facts(&self.settings.format, self.now_us()) }
     }
 
     /// [`Self::facts`], made again only after a change of the catalog or of a setting.
-    pub(super) fn shared_facts(&self) -> Arc<pg::Facts> {
+    pub(super) fn shared_facts(&self) -> Arc<pg::SessionSnapshot> {
         let (catalog, generation, start) = (self.snapshot(), self.settings.generation, values::to_epoch(self.now_us()));
         let mut view = self.view.0.lock();
-        let Some(Seen { facts, .. }) = view.first_mut() else { return Arc::new(self.facts_in(catalog)) };
+        let Some(CachedView { facts, .. }) = view.first_mut() else { return Arc::new(self.facts_in(catalog)) };
         facts.take_if(|(known, _)| *known != generation);
         let (_, facts) = facts.get_or_insert_with(|| (generation, Arc::new(self.facts_in(catalog))));
         if facts.transaction_start != start {
@@ -117,7 +117,7 @@ impl Session {
         let mut view = self.view.0.lock();
         view.retain(|known| Arc::ptr_eq(&known.catalog, &catalog));
         let is_same =
-            |known: &Seen| known.session == session && (Arc::ptr_eq(&known.path, path) || known.path == *path);
+            |known: &CachedView| known.session == session && (Arc::ptr_eq(&known.path, path) || known.path == *path);
         if let Some(at) = view.iter().position(is_same) {
             view[..=at].rotate_right(1);
             return Arc::clone(&view[0].seen);
@@ -127,7 +127,7 @@ impl Session {
         let schemas = pg::authority::Authority::schemas(&*seen).into();
         view.insert(
             0,
-            Seen { facts: None, schemas, catalog, path: Arc::clone(path), session, seen: Arc::clone(&seen) },
+            CachedView { facts: None, schemas, catalog, path: Arc::clone(path), session, seen: Arc::clone(&seen) },
         );
         seen
     }

@@ -12,7 +12,7 @@ use pg::settings::{ModeScope, TransactionModes};
 use proto::wire::SessionStatus;
 use table::write::Isolation;
 
-use super::{Session, own::OwnStatement, portal::Running, transaction::Open};
+use super::{Session, portal::RunningStatement, transaction::OpenTransaction, utility::UtilityStatement};
 use crate::session::log_settings::LogClass;
 use crate::statement::parse::transaction_control;
 
@@ -21,7 +21,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(2);
 /// The longest pause between these polls.
 const MAX_PAUSE: Duration = Duration::from_millis(200);
 
-impl Open {
+impl OpenTransaction {
     /// Returns whether the transaction is SERIALIZABLE READ ONLY DEFERRABLE and has no snapshot yet.
     pub(super) fn needs_safe_snapshot(&self) -> bool {
         self.deferrable
@@ -44,11 +44,11 @@ pub(super) async fn read_enum_definitions(txn: &Txn, ids: &BTreeSet<u32>) -> Sql
 }
 
 /// Runs a statement with `[NOT] DEFERRABLE`, which sqlparser's tree cannot represent.
-impl OwnStatement for TransactionModes {
+impl UtilityStatement for TransactionModes {
     fn log_class(&self) -> LogClass {
         LogClass::All
     }
-    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<Running>> {
+    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             let running = session.command(&Arc::new(transaction_control(self)), single).await?;
             match (self.deferrable, self.scope) {

@@ -10,7 +10,7 @@ use catalog::{
     Roles,
     error::{Severity, SqlError, SqlResult, SqlState},
     role::POSTGRES_OID,
-    snapshot::Actor,
+    snapshot::SessionRoles,
     system::oids,
     types::FormatSettings,
 };
@@ -20,13 +20,13 @@ use planner::plan::ColumnarMode;
 use table::write::Isolation;
 
 use super::{
-    idle_settings::{self, Idle},
+    ignored_settings::{self, IgnoredSetting},
     log_settings::{self, LogSettings, TRACE_SAMPLE_RATE},
-    zone,
+    time_zone,
 };
 use crate::statement::encoding::encoding;
 
-pub use pg::facts::SERVER_VERSION;
+pub use pg::session_snapshot::SERVER_VERSION;
 /// Maximum number of custom settings, such as `app.user`, in a session.
 const MAX_OWN: usize = 1000;
 
@@ -91,7 +91,7 @@ const ROWS: &[Row] = &[
     row(IS_SUPERUSER, "on", Kind::Fixed, true),
     row("server_encoding", "UTF8", Kind::Fixed, true),
     row("server_version", SERVER_VERSION, Kind::Fixed, true),
-    row("server_version_num", pg::facts::SERVER_VERSION_NUM, Kind::Fixed, false),
+    row("server_version_num", pg::session_snapshot::SERVER_VERSION_NUM, Kind::Fixed, false),
     row(SESSION_AUTHORIZATION, "postgres", Kind::Fixed, true),
     row(ROLE, "none", Kind::Fixed, false),
     row("standard_conforming_strings", "on", Kind::OneOf(&["on"]), true),
@@ -174,9 +174,9 @@ const IGNORED: [&str; 7] = [
 /// Returns the default of a setting that FlareDB accepts and ignores; `None` for any other name.
 pub(super) fn default_of_ignored(name: &str) -> Option<&'static str> {
     match place(name).ok()? {
-        Place::Row(at) => IGNORED.contains(&ROWS[at].name).then_some(ROWS[at].default),
-        Place::Idle(idle) => Some(idle.default),
-        Place::Own(_) => None,
+        SettingSlot::Row(at) => IGNORED.contains(&ROWS[at].name).then_some(ROWS[at].default),
+        SettingSlot::Idle(idle) => Some(idle.default),
+        SettingSlot::Own(_) => None,
     }
 }
 
@@ -209,14 +209,14 @@ const LEVELS: &[&str] = &["read uncommitted", "read committed", "repeatable read
 /// A session's settings.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    values: Arc<Held>,
-    start: Arc<Held>,
+    values: Arc<StoredValues>,
+    start: Arc<StoredValues>,
     /// The settings for the input and output formats of values.
     pub format: FormatSettings,
     /// The parsed search path.
     path: Arc<[String]>,
     /// The parsed values of the settings that statements read often.
-    pub(super) typed: Typed,
+    pub(super) typed: ParsedSettings,
     /// One frame per running function with its own SET clause or user, the innermost last.
     frames: Vec<Frame>,
     /// The values of the settings that affect analysis. Sessions with equal keys can share analysed statements.
@@ -229,7 +229,7 @@ pub struct Settings {
 
 /// Settings that are parsed when they change.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Typed {
+pub(super) struct ParsedSettings {
     pub statement_timeout: Option<Duration>,
     pub lock_timeout: Option<Duration>,
     pub idle_in_transaction_timeout: Option<Duration>,
@@ -263,13 +263,13 @@ struct Frame {
 
 /// The values of the built-in settings by their index in [`ROWS`], and those of custom settings such as `app.user`.
 #[derive(Clone, Debug)]
-struct Held {
+struct StoredValues {
     rows: Vec<String>,
     own: BTreeMap<String, String>,
     identity: Identity,
 }
 
-impl Held {
+impl StoredValues {
     fn analysis_key(&self) -> Arc<str> {
         ANALYSIS_SETTINGS.map(|name| &*self.rows[PLACES[name]]).join("\0").into()
     }
@@ -277,7 +277,7 @@ impl Held {
 
 /// The values of all settings at one time.
 #[derive(Clone, Debug)]
-pub struct Values(Arc<Held>);
+pub struct Values(Arc<StoredValues>);
 
 impl Values {
     /// RESET ALL: the values with which the session of `settings` began. The user and the role stay.
@@ -286,7 +286,7 @@ impl Values {
         let new = Arc::make_mut(&mut self.0);
         new.identity = old.identity;
         for name in [SESSION_AUTHORIZATION, ROLE, IS_SUPERUSER] {
-            if let Ok(Place::Row(at)) = place(name) {
+            if let Ok(SettingSlot::Row(at)) = place(name) {
                 new.rows[at].clone_from(&old.rows[at]);
             }
         }
@@ -303,12 +303,12 @@ impl Values {
         }
         let held = Arc::make_mut(&mut self.0);
         match place(name) {
-            Ok(Place::Row(at)) => held.rows[at].clone_from(&settings.values.rows[at]),
-            Ok(Place::Own(name)) => {
+            Ok(SettingSlot::Row(at)) => held.rows[at].clone_from(&settings.values.rows[at]),
+            Ok(SettingSlot::Own(name)) => {
                 let value = settings.values.own.get(&name).cloned().unwrap_or_default();
                 held.own.insert(name, value);
             }
-            Ok(Place::Idle(idle)) => {
+            Ok(SettingSlot::Idle(idle)) => {
                 let value = settings.values.own.get(idle.name).map_or(idle.default, String::as_str);
                 held.own.insert(idle.name.to_owned(), value.to_owned());
             }
@@ -318,13 +318,13 @@ impl Values {
 }
 
 /// Where a setting's value is stored.
-enum Place {
+enum SettingSlot {
     /// A built-in setting, with its index in [`ROWS`].
     Row(usize),
     /// A custom setting, with its dotted name in lower case.
     Own(String),
     /// A PostgreSQL setting without effect, stored among the custom ones.
-    Idle(&'static Idle),
+    Idle(&'static IgnoredSetting),
 }
 
 static PLACES: LazyLock<HashMap<&'static str, usize>> =
@@ -333,22 +333,22 @@ static PLACES: LazyLock<HashMap<&'static str, usize>> =
 /// Returns a setting's name as SHOW's column header spells it: `DateStyle` for `datestyle`.
 pub(super) fn written(name: &str) -> &str {
     match place(name) {
-        Ok(Place::Row(at)) => ROWS[at].name,
-        Ok(Place::Idle(idle)) => idle.name,
+        Ok(SettingSlot::Row(at)) => ROWS[at].name,
+        Ok(SettingSlot::Idle(idle)) => idle.name,
         _ => name,
     }
 }
 
-fn place(name: &str) -> SqlResult<Place> {
+fn place(name: &str) -> SqlResult<SettingSlot> {
     // SET TIME ZONE and old clients' spelling.
     let name = if name.eq_ignore_ascii_case("timezone") { "TimeZone" } else { name };
     // Try the exact spelling first: internal callers use it on every statement.
     let at = PLACES.get(name).copied();
     if let Some(at) = at.or_else(|| ROWS.iter().position(|row| row.name.eq_ignore_ascii_case(name))) {
-        return Ok(Place::Row(at));
+        return Ok(SettingSlot::Row(at));
     }
-    if let Some(idle) = idle_settings::find(name) {
-        return Ok(Place::Idle(idle));
+    if let Some(idle) = ignored_settings::find(name) {
+        return Ok(SettingSlot::Idle(idle));
     }
     let is_word = |part: &str| {
         part.starts_with(|c: char| c.is_alphabetic() || c == '_')
@@ -356,7 +356,7 @@ fn place(name: &str) -> SqlResult<Place> {
     };
     let lower = name.to_lowercase();
     if lower.contains('.') && !lower.starts_with("flaredb.") && lower.split('.').all(is_word) {
-        return Ok(Place::Own(lower));
+        return Ok(SettingSlot::Own(lower));
     }
     Err(unrecognized(name))
 }
@@ -369,14 +369,14 @@ impl Default for Settings {
     fn default() -> Self {
         let first_value = |row: &Row| if log_settings::NAMES.contains(&row.name) { "" } else { row.default };
         let rows = ROWS.iter().map(|row| first_value(row).to_owned()).collect();
-        let values = Arc::new(Held {
+        let values = Arc::new(StoredValues {
             rows,
             own: BTreeMap::new(),
             identity: Identity { session_user: POSTGRES_OID, role: None },
         });
         let path = Arc::new(["$user".to_owned(), "public".to_owned()]);
         let (start, format) = (Arc::clone(&values), FormatSettings::default());
-        let typed = Typed {
+        let typed = ParsedSettings {
             statement_timeout: None,
             lock_timeout: None,
             idle_in_transaction_timeout: None,
@@ -420,10 +420,10 @@ impl Settings {
     pub(super) fn definer(&self) -> Option<&(u32, String)> {
         self.frames.iter().rev().find_map(|frame| frame.user.as_ref())
     }
-    pub(super) fn actor(&self) -> Actor {
+    pub(super) fn actor(&self) -> SessionRoles {
         let Identity { session_user, role } = self.identity();
         let user = self.definer().map(|(oid, _)| *oid).or(role).unwrap_or(session_user);
-        Actor { user, session_user, row_security: self.typed.row_security, replica: self.typed.replica }
+        SessionRoles { user, session_user, row_security: self.typed.row_security, replica: self.typed.replica }
     }
     /// Switches to an identity that the caller has checked. Returns the changes to report to the client.
     pub(super) fn assume(&mut self, identity: Identity, roles: &Roles) -> Vec<(String, String)> {
@@ -471,20 +471,21 @@ impl Settings {
     /// SHOW: the setting's value. 42704 for an unknown one.
     pub fn show(&self, name: &str) -> SqlResult<&str> {
         match place(name)? {
-            Place::Row(at) => Ok(self.value(at)),
-            Place::Own(own) => {
+            SettingSlot::Row(at) => Ok(self.value(at)),
+            SettingSlot::Own(own) => {
                 let said = self.values.own.get(&own).map(String::as_str);
                 said.or_else(|| pg::extensions::default_setting(&own)).ok_or_else(|| unrecognized(name))
             }
-            Place::Idle(idle) => Ok(self.values.own.get(idle.name).map_or(idle.default, String::as_str)),
+            SettingSlot::Idle(idle) => Ok(self.values.own.get(idle.name).map_or(idle.default, String::as_str)),
         }
     }
     /// Returns the settings for SHOW ALL. As in PostgreSQL, custom settings are omitted.
     pub fn all(&self) -> impl Iterator<Item = (&'static str, &str)> {
         let rows = ROWS.iter().enumerate().map(|(at, row)| (row.name, self.value(at)));
-        let idle =
-            |idle: &'static Idle| (idle.name, self.values.own.get(idle.name).map_or(idle.default, String::as_str));
-        let mut all: Vec<_> = rows.chain(idle_settings::all().iter().map(idle)).collect();
+        let idle = |idle: &'static IgnoredSetting| {
+            (idle.name, self.values.own.get(idle.name).map_or(idle.default, String::as_str))
+        };
+        let mut all: Vec<_> = rows.chain(ignored_settings::all().iter().map(idle)).collect();
         // PostgreSQL takes this setting from old dumps, and does not list it.
         all.retain(|(name, _)| *name != "default_with_oids");
         all.sort_by_key(|(name, _)| name.to_lowercase());
@@ -493,11 +494,11 @@ impl Settings {
     /// Runs SET. Returns the change if ParameterStatus reports this setting. Fails with 42704, 22023 or 55P02.
     pub fn set(&mut self, name: &str, value: &str) -> SqlResult<Option<(String, String)>> {
         match place(name)? {
-            Place::Row(at) => {
+            SettingSlot::Row(at) => {
                 let value = self.checked(&ROWS[at], value)?;
                 Ok(self.store(at, value))
             }
-            Place::Own(name) => {
+            SettingSlot::Own(name) => {
                 if self.values.own.len() >= MAX_OWN && !self.values.own.contains_key(&name) {
                     let message = format!("a session has at most {MAX_OWN} settings of its own");
                     return Err(SqlError::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
@@ -512,43 +513,43 @@ impl Settings {
                 self.tell_extensions();
                 Ok(None)
             }
-            Place::Idle(idle) => {
+            SettingSlot::Idle(idle) => {
                 let value = idle.checked(value).ok_or_else(|| invalid(idle.name, value))?;
                 Arc::make_mut(&mut self.values).own.insert(idle.name.to_owned(), value);
                 Ok(None)
             }
         }
     }
-    /// Overwrites a value without checks. [`super::called`] uses it to show the transaction's modes in a copy of the
-    /// settings.
+    /// Overwrites a value without checks. [`super::session_functions`] uses it to show the transaction's modes in a
+    /// copy of the settings.
     pub(super) fn put(&mut self, name: &str, value: String) {
-        if let Ok(Place::Row(at)) = place(name) {
+        if let Ok(SettingSlot::Row(at)) = place(name) {
             Arc::make_mut(&mut self.values).rows[at] = value;
         }
     }
     /// Validates the name of an isolation level and returns it in lower case. Fails with 22023 for an unknown one.
     pub fn checked_level(&self, value: &str) -> SqlResult<String> {
         match place("transaction_isolation")? {
-            Place::Row(at) => self.checked(&ROWS[at], value),
-            Place::Own(_) | Place::Idle(_) => Err(SqlError::internal("isolation levels are no setting")),
+            SettingSlot::Row(at) => self.checked(&ROWS[at], value),
+            SettingSlot::Own(_) | SettingSlot::Idle(_) => Err(SqlError::internal("isolation levels are no setting")),
         }
     }
     /// Runs RESET, which restores the session's initial value. Returns the change to report, if any.
     pub fn reset(&mut self, name: &str) -> SqlResult<Option<(String, String)>> {
         match place(name)? {
-            Place::Row(at) if ROWS[at].kind == Kind::Fixed => Ok(None),
-            Place::Row(at) => {
+            SettingSlot::Row(at) if ROWS[at].kind == Kind::Fixed => Ok(None),
+            SettingSlot::Row(at) => {
                 let value = self.start.rows[at].clone();
                 Ok(self.store(at, value))
             }
-            Place::Own(name) => {
+            SettingSlot::Own(name) => {
                 let value = self.start.own.get(&name).cloned();
                 let value = value.or_else(|| pg::extensions::default_setting(&name).map(str::to_owned));
                 Arc::make_mut(&mut self.values).own.insert(name, value.unwrap_or_default());
                 self.tell_extensions();
                 Ok(None)
             }
-            Place::Idle(idle) => {
+            SettingSlot::Idle(idle) => {
                 let value = self.start.own.get(idle.name).map_or(idle.default, String::as_str).to_owned();
                 Arc::make_mut(&mut self.values).own.insert(idle.name.to_owned(), value);
                 Ok(None)
@@ -574,7 +575,7 @@ impl Settings {
         let held = Arc::make_mut(&mut self.values);
         held.identity = values.0.identity;
         for (name, value) in &mut held.own {
-            let default = idle_settings::find(name).map(|idle| idle.default);
+            let default = ignored_settings::find(name).map(|idle| idle.default);
             let default = default.or_else(|| pg::extensions::default_setting(name)).unwrap_or_default();
             *value = values.0.own.get(name).map_or(default, String::as_str).to_owned();
         }
@@ -690,8 +691,8 @@ impl Settings {
             }
             Kind::Free => value.to_owned(),
             Kind::DefaultOnly => {
-                let is_same = |on| idle_settings::switch(row.default) == Some(on);
-                if !value.eq_ignore_ascii_case(row.default) && !idle_settings::switch(value).is_some_and(is_same) {
+                let is_same = |on| ignored_settings::switch(row.default) == Some(on);
+                if !value.eq_ignore_ascii_case(row.default) && !ignored_settings::switch(value).is_some_and(is_same) {
                     return Err(SqlError::unsupported(format!("{} = {value}", row.name)));
                 }
                 row.default.to_owned()
@@ -724,7 +725,7 @@ impl Settings {
             Kind::Duration | Kind::DurationOrOff => shown_duration(duration(value).ok_or_else(invalid)?),
             Kind::BytesOrUnlimited => log_settings::shown_bytes(log_settings::byte_count(value).ok_or_else(invalid)?),
             Kind::Fraction => check_threshold(row.name, value).map(|()| value.trim().to_owned())?,
-            Kind::TimeZone => zone::kept(value)?,
+            Kind::TimeZone => time_zone::kept(value)?,
             Kind::Encoding => encoding(value)
                 .ok_or_else(|| invalid().with_hint("Text is sent and received in UTF8; clients convert it."))?,
             Kind::SearchPath if oids::is_list(value) => value.to_owned(),

@@ -5,11 +5,11 @@ use std::{collections::VecDeque, sync::Arc};
 use catalog::error::{SqlError, SqlResult};
 
 use super::{
-    Active, Session, Step,
+    ActiveWork, Session, Step,
     batch::Batch,
-    own::{self, Read},
-    portal::{Portal, Prepared, Progress},
+    portal::{Portal, PreparedStatement, Progress},
     transaction::State,
+    utility::{self, ClassifiedStatement},
 };
 use crate::{
     statement::{Command, check_no_parameters, split},
@@ -23,7 +23,7 @@ const STATEMENTS_AT_ONCE: usize = 64;
 /// The execution state of a Query message.
 pub(super) struct Queue {
     /// Statements that have not started.
-    rest: VecDeque<Parsed>,
+    rest: VecDeque<SimpleStatement>,
     /// Whether the message has only one statement. Outside of a transaction, that is a transaction of its own.
     single: bool,
     running: Option<Portal>,
@@ -37,17 +37,17 @@ pub(super) struct Queue {
 
 /// One statement of a Query message.
 #[derive(Clone)]
-pub(super) struct Parsed {
+pub(super) struct SimpleStatement {
     sql: String,
-    pub(super) read: Read,
+    pub(super) read: ClassifiedStatement,
     /// The number of characters before the statement in its message, for error positions.
     before: u32,
 }
 
 impl Queue {
     /// Creates a queue that starts at the first of these statements.
-    pub(super) fn of(statements: impl IntoIterator<Item = Parsed>) -> Self {
-        let rest: VecDeque<Parsed> = statements.into_iter().collect();
+    pub(super) fn of(statements: impl IntoIterator<Item = SimpleStatement>) -> Self {
+        let rest: VecDeque<SimpleStatement> = statements.into_iter().collect();
         let single = rest.len() == 1;
         Queue { rest, single, running: None, described: false, begun: 0, failure: None }
     }
@@ -77,7 +77,7 @@ impl Session {
                 begun: 0,
                 failure: None,
             };
-            self.active = Active::Simple(Box::new(queue));
+            self.active = ActiveWork::Simple(Box::new(queue));
             return Ok(());
         }
         let queue = self.parsed(sql);
@@ -89,8 +89,8 @@ impl Session {
         let idle = matches!(self.transaction.state, State::Idle);
         let statements = if idle && !queue.single { queue.rest.iter().cloned().collect() } else { Vec::new() };
         self.active = match Batch::new(queue, statements) {
-            Ok(batch) => Active::Batch(batch),
-            Err(queue) => Active::Simple(queue),
+            Ok(batch) => ActiveWork::Batch(batch),
+            Err(queue) => ActiveWork::Simple(queue),
         };
         Ok(())
     }
@@ -106,7 +106,11 @@ impl Session {
             plan.param_types.is_empty().then_some((plan, Vec::new()))
         })?;
         Some(Portal::new(
-            Arc::new(Prepared { unparsed: true, simple: true, ..Prepared::new(sql.to_owned(), plan) }),
+            Arc::new(PreparedStatement {
+                unparsed: true,
+                simple: true,
+                ..PreparedStatement::new(sql.to_owned(), plan)
+            }),
             params,
         ))
     }
@@ -121,15 +125,19 @@ impl Session {
             characters += sql[at..begin].chars().count();
             at = begin;
             let before = u32::try_from(characters).unwrap_or(0);
-            let read = own::read(text, &self.backend.database.name).map_err(|error| {
+            let read = utility::read(text, &self.backend.database.name).map_err(|error| {
                 let ended = sql[begin + text.len()..].starts_with(';');
                 let error = if ended { error.before_semicolon(text) } else { error };
                 error.shifted(before)
             })?;
-            rest.push_back(Parsed { sql: (*text).to_owned(), read, before });
+            rest.push_back(SimpleStatement { sql: (*text).to_owned(), read, before });
         }
         if rest.is_empty() {
-            rest.push_back(Parsed { sql: String::new(), read: Read::Command(Command::Empty), before: 0 });
+            rest.push_back(SimpleStatement {
+                sql: String::new(),
+                read: ClassifiedStatement::Command(Command::Empty),
+                before: 0,
+            });
         }
         Ok(Queue::of(rest))
     }
@@ -140,7 +148,7 @@ impl Session {
             if let Some(copy) = &mut self.copy_in
                 && let Some(step) = copy.announce()
             {
-                self.active = Active::Simple(queue);
+                self.active = ActiveWork::Simple(queue);
                 return Ok(Some(step));
             }
             let Some(mut portal) = queue.running.take() else {
@@ -157,7 +165,7 @@ impl Session {
                             && let Some(fields) = portal.fields() =>
                     {
                         queue.failure = Some(error);
-                        self.active = Active::Simple(queue);
+                        self.active = ActiveWork::Simple(queue);
                         return Ok(Some(Step::Fields(fields)));
                     }
                     started => started?,
@@ -171,7 +179,7 @@ impl Session {
                 queue.described = true;
                 if let Some(fields) = portal.fields() {
                     queue.running = Some(portal);
-                    self.active = Active::Simple(queue);
+                    self.active = ActiveWork::Simple(queue);
                     return Ok(Some(Step::Fields(fields)));
                 }
             }
@@ -180,14 +188,14 @@ impl Session {
                 Some(Step::Done(_) | Step::Empty) => {}
                 _ => queue.running = Some(portal),
             }
-            self.active = Active::Simple(queue);
+            self.active = ActiveWork::Simple(queue);
             return Ok(step);
         }
     }
 
     /// Plans the next statement; `false` when there is none, and the implicit transaction has been committed.
     async fn next_statement(&mut self, queue: &mut Queue) -> SqlResult<bool> {
-        let Some(Parsed { sql, read, before }) = queue.rest.pop_front() else {
+        let Some(SimpleStatement { sql, read, before }) = queue.rest.pop_front() else {
             if !self.in_block() {
                 self.hold_cursors().await?;
                 self.commit().await?;
@@ -199,11 +207,11 @@ impl Session {
             yield_now().await;
         }
         // PREPARE and function definitions may contain `$n`, which get their values later.
-        let has_own = matches!(read, Read::Command(Command::Prepare(_) | Command::Define(_)));
+        let has_own = matches!(read, ClassifiedStatement::Command(Command::Prepare(_) | Command::Define(_)));
         let checked = if has_own { Ok(()) } else { check_no_parameters(&sql) };
         let planned = checked.and_then(|()| self.prepare_read(sql, read, Vec::new()));
         let prepared = match planned {
-            Ok(prepared) => Arc::new(Prepared { simple: true, ..prepared }),
+            Ok(prepared) => Arc::new(PreparedStatement { simple: true, ..prepared }),
             Err(error) => {
                 self.fail(queue.single);
                 return Err(error.shifted(before));

@@ -5,7 +5,7 @@
 use catalog::error::{SqlError, SqlResult, SqlState};
 use proto::Timestamp;
 
-use super::{Session, portal::Running};
+use super::{Session, portal::RunningStatement};
 use table::write::Isolation;
 
 fn parse(identifier: &str) -> Option<(u32, Timestamp)> {
@@ -31,7 +31,7 @@ impl Session {
     }
 
     /// SET TRANSACTION SNAPSHOT. 22023 unless the exporting transaction is still open, in the same database.
-    pub(super) async fn import_snapshot(&mut self, identifier: &str) -> SqlResult<Running> {
+    pub(super) async fn import_snapshot(&mut self, identifier: &str) -> SqlResult<RunningStatement> {
         let open = self.open(false)?;
         if open.txn.is_some() || open.pending.is_some() || !open.savepoints.is_empty() {
             let message = "SET TRANSACTION SNAPSHOT must be called before any query";
@@ -61,6 +61,6 @@ impl Session {
             ));
         }
         self.begin_with(&txn)?.unread = false;
-        Ok(Running::done("SET"))
+        Ok(RunningStatement::done("SET"))
     }
 }

@@ -24,25 +24,25 @@ use proto::keyspace::{SQL_KEYSPACE, index_range};
 
 use super::Session;
 use crate::{
-    ddl::{Pending, foreign_key},
+    ddl::{PendingDdl, foreign_key},
     gateway::Gateway,
-    table_locks::Ask,
+    table_locks::TableLockRequest,
 };
-use table::write::{BulkWriter, Certainty, Target, WriteOptions};
+use table::write::{BulkWriter, ConflictCheck, Target, WriteOptions};
 
 /// The row count from which a bulk load saves more time than its catalog change costs.
 pub(super) const LEAST_ROWS: usize = 10_000;
 
 /// A table, and its successor with the staging storage id. Dropping this deletes the staged rows, unless the
 /// transaction has adopted them.
-pub(super) struct Staged {
+pub(super) struct StagedTable {
     gateway: Arc<Gateway>,
     table: Table,
     successor: Table,
     is_taken: bool,
 }
 
-impl Drop for Staged {
+impl Drop for StagedTable {
     fn drop(&mut self) {
         if !self.is_taken {
             self.gateway.collect(vec![self.successor.storage_id]);
@@ -83,7 +83,7 @@ impl Session {
     }
 
     /// Begins to stage rows for `table`. `None` unless the table is blank.
-    async fn stage(&mut self, table: &Table) -> SqlResult<Option<Staged>> {
+    async fn stage(&mut self, table: &Table) -> SqlResult<Option<StagedTable>> {
         let gateway = Arc::clone(&self.gateway);
         if !is_blank(&gateway, table).await? {
             return Ok(None);
@@ -91,18 +91,18 @@ impl Session {
         let mut successor = foreign_key::next(table);
         successor.reset_storage(gateway.new_ids(1).await?);
         gateway.note_garbage(garbage::Garbage::Storage(successor.storage_id)).await?;
-        Ok(Some(Staged { gateway, table: Arc::clone(table), successor: Arc::new(successor), is_taken: false }))
+        Ok(Some(StagedTable { gateway, table: Arc::clone(table), successor: Arc::new(successor), is_taken: false }))
     }
 
     /// Makes the staged rows part of the open transaction.
-    async fn adopt(&mut self, mut staged: Staged) -> SqlResult<()> {
+    async fn adopt(&mut self, mut staged: StagedTable) -> SqlResult<()> {
         let (gateway, table) = (Arc::clone(&self.gateway), Arc::clone(&staged.table));
         // Check before locking too, so that a table in use is not locked needlessly.
         if is_blank(&gateway, &table).await? && self.lock_at_once(&table).await? {
             let catalog = self.catalog.of(self.backend.database.id);
             let is_unchanged = catalog.by_id(table.id).is_some_and(|now| now.version == table.version);
             if is_unchanged && is_blank(&gateway, &table).await? {
-                let mut pending = Pending::new(&catalog);
+                let mut pending = PendingDdl::new(&catalog);
                 pending.replace_storage(table.storage_id, Arc::clone(&staged.successor));
                 self.open(false)?.pending = Some(Arc::new(pending));
                 self.schema_changes += 1;
@@ -123,7 +123,7 @@ impl Session {
                     to.insert(
                         &txn,
                         &rows,
-                        WriteOptions { certainty: Certainty::Read, settings, plant: gateway.plant() },
+                        WriteOptions { conflict_check: ConflictCheck::Read, settings, plant: gateway.plant() },
                     )
                     .await?;
                 }
@@ -133,7 +133,7 @@ impl Session {
     }
 
     async fn lock_at_once(&mut self, table: &Table) -> SqlResult<bool> {
-        let ask = Ask { wait: false, ..self.ask("the end of a bulk load") };
+        let ask = TableLockRequest { wait: false, ..self.ask("the end of a bulk load") };
         match self.lock_id((table.id, &table.name), Mode::AccessExclusive, &ask).await {
             Err(error) if error.sqlstate == SqlState::LOCK_NOT_AVAILABLE => Ok(false),
             locked => locked.map(|()| true),

@@ -11,7 +11,7 @@ use sqlparser::ast::Statement;
 use super::{
     Session,
     log_settings::LogClass,
-    portal::{Portal, Prepared},
+    portal::{Portal, PreparedStatement},
 };
 use crate::{plan::PlanKind, statement::identifier::relation_name};
 
@@ -92,7 +92,7 @@ impl Session {
     }
 
     /// Classifies a statement as PostgreSQL's `GetCommandLogLevel` does.
-    fn log_class(&self, prepared: &Prepared) -> LogClass {
+    fn log_class(&self, prepared: &PreparedStatement) -> LogClass {
         let of_rows = |changes_rows| if changes_rows { LogClass::Mod } else { LogClass::All };
         match &prepared.plan.kind {
             PlanKind::Key(_) | PlanKind::Query(_) => of_rows(prepared.plan.changes_rows()),

@@ -3,20 +3,20 @@
 use std::sync::Arc;
 
 use catalog::{
-    CatalogSnapshot, Entered,
+    CatalogSnapshot, FenceOutcome,
     access::Class,
-    acl,
+    acl, analyzer_catalog,
     error::{SqlError, SqlResult, SqlState},
     name::RelationName,
-    names, store,
+    store,
     table_locks::Mode,
 };
 use pg::ddl::Lock;
 
-use super::{Session, portal::Running, run::guarded};
+use super::{Session, portal::RunningStatement, run::guarded};
 use crate::{
-    ddl::Pending,
-    table_locks::{Ask, Wanted, not_available},
+    ddl::PendingDdl,
+    table_locks::{TableLockRequest, WeakLockRequest, not_available},
 };
 use table::write::locking;
 
@@ -47,7 +47,7 @@ fn lock_targets(
     };
     catalog.check(&found, any)?;
     let mut targets = vec![(view.id, view.name.clone())];
-    for (oid, through) in names::about(view.id, catalog)?.relations_of_view(&view.schema, &view.name)? {
+    for (oid, through) in analyzer_catalog::about(view.id, catalog)?.relations_of_view(&view.schema, &view.name)? {
         let Some(relation) = catalog.securable(oid) else { continue };
         match (view_of(oid), pg::oids::id_of(oid).and_then(|id| catalog.by_id(id))) {
             (Some(inner), _) => targets.push((inner.id, inner.name.clone())),
@@ -63,12 +63,12 @@ fn lock_targets(
 
 impl Session {
     /// Returns the options with which the statement `sql` requests table locks.
-    pub(super) fn ask(&self, sql: &str) -> Ask {
-        Ask { wait: true, timeout: self.lock_timeout(), label: locking::label(sql) }
+    pub(super) fn ask(&self, sql: &str) -> TableLockRequest {
+        TableLockRequest { wait: true, timeout: self.lock_timeout(), label: locking::label(sql) }
     }
 
     /// LOCK TABLE. 25P01 for a `single` statement, whose lock would end at once. 55P03 with NOWAIT.
-    pub(super) async fn lock_tables(&mut self, lock: &Lock, sql: &str, single: bool) -> SqlResult<Running> {
+    pub(super) async fn lock_tables(&mut self, lock: &Lock, sql: &str, single: bool) -> SqlResult<RunningStatement> {
         if single && !self.in_block() {
             let message = "LOCK TABLE can only be used in transaction blocks";
             return Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
@@ -77,7 +77,7 @@ impl Session {
             return Err(SqlError::unsupported("LOCK TABLE in a transaction AS OF SYSTEM TIME"));
         }
         let mode = Mode::ALL[lock.mode];
-        let ask = Ask { wait: !lock.nowait, ..self.ask(sql) };
+        let ask = TableLockRequest { wait: !lock.nowait, ..self.ask(sql) };
         for target in &lock.tables {
             let held = self.catalog.held();
             guarded(self, held).await?;
@@ -96,7 +96,7 @@ impl Session {
                 locked = wanted;
             }
         }
-        Ok(Running::done("LOCK TABLE"))
+        Ok(RunningStatement::done("LOCK TABLE"))
     }
 
     /// Locks the tables that `wanted` returns. It is called again after each round of locking, because names may
@@ -132,7 +132,7 @@ impl Session {
     /// Locks the records of the owners and privileges that a statement has changed in `pending`, until the transaction ends.
     /// Returns `false` if another transaction has changed one of them first. This gateway's catalog then includes that
     /// change.
-    pub(super) async fn lock_protections(&mut self, pending: &Pending, tag: &str) -> SqlResult<bool> {
+    pub(super) async fn lock_protections(&mut self, pending: &PendingDdl, tag: &str) -> SqlResult<bool> {
         let earlier = self.open(false)?.pending.clone();
         let mut changes = Vec::from_iter(&pending.changes.protections);
         changes.retain(|(key, _)| {
@@ -157,7 +157,12 @@ impl Session {
     }
 
     /// Locks a table by its id.
-    pub(super) async fn lock_id(&mut self, (table, name): (u32, &str), mode: Mode, ask: &Ask) -> SqlResult<()> {
+    pub(super) async fn lock_id(
+        &mut self,
+        (table, name): (u32, &str),
+        mode: Mode,
+        ask: &TableLockRequest,
+    ) -> SqlResult<()> {
         let (fence, tables) = (Arc::clone(&self.transaction.fence), Arc::clone(&self.transaction.tables));
         fence.check()?;
         if !mode.is_strong() {
@@ -177,9 +182,9 @@ impl Session {
         if taken? { Ok(()) } else { Err(not_available(name)) }
     }
 
-    async fn use_table(&mut self, (table, name): (u32, &str), mode: Mode, ask: &Ask) -> SqlResult<()> {
+    async fn use_table(&mut self, (table, name): (u32, &str), mode: Mode, ask: &TableLockRequest) -> SqlResult<()> {
         // Lock by id, without checking the catalog version.
-        while let Entered::Blocked(table, mode) = self.transaction.fence.enter(&[(table, mode)], false, 0, || 0) {
+        while let FenceOutcome::Blocked(table, mode) = self.transaction.fence.enter(&[(table, mode)], false, 0, || 0) {
             if !self.wait_for_table((table, mode), ask).await? {
                 return Err(not_available(name));
             }
@@ -189,10 +194,14 @@ impl Session {
 
     /// Waits until no other session's lock conflicts with a weak lock on a table. With NOWAIT, returns `false` on a
     /// conflict instead.
-    pub(super) async fn wait_for_table(&mut self, (table, mode): (u32, Mode), ask: &Ask) -> SqlResult<bool> {
+    pub(super) async fn wait_for_table(
+        &mut self,
+        (table, mode): (u32, Mode),
+        ask: &TableLockRequest,
+    ) -> SqlResult<bool> {
         let (fence, tables) = (Arc::clone(&self.transaction.fence), Arc::clone(&self.transaction.tables));
         let txn = self.begun().await?;
-        let wanted = Wanted { table, mode, held: fence.held(table) };
+        let wanted = WeakLockRequest { table, mode, held: fence.held(table) };
         fence.wants(Some((table, mode)));
         let waited = guarded(self, tables.wait(&txn, wanted, ask)).await;
         fence.wants(None);

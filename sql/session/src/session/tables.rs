@@ -18,7 +18,7 @@ use catalog::{
 };
 use pg::Value;
 
-use super::{Session, portal::Hold, settings::Settings};
+use super::{Session, portal::HoldState, settings::Settings};
 use crate::login::{
     self,
     rules::{ClientCert, Method, Rule, Word},
@@ -26,7 +26,7 @@ use crate::login::{
 
 /// The origin of a named statement or cursor, for `pg_prepared_statements` and `pg_cursors`.
 #[derive(Clone, Debug)]
-pub(super) struct Named {
+pub(super) struct PreparedSource {
     /// The text of the PREPARE, the DECLARE or the Parse message.
     pub statement: String,
     /// The creation time, in microseconds since 1970.
@@ -38,7 +38,7 @@ pub(super) struct Named {
 }
 
 /// PostgreSQL's description of a setting in `pg_settings`.
-struct Described {
+struct SettingDescription {
     unit: &'static str,
     vartype: &'static str,
     /// The other columns of `pg_settings` as (name, value): context, category, bounds, enum values and two
@@ -46,13 +46,13 @@ struct Described {
     rest: [(&'static str, &'static str); 7],
 }
 
-static DESCRIBED: LazyLock<HashMap<String, Described>> = LazyLock::new(|| {
+static DESCRIBED: LazyLock<HashMap<String, SettingDescription>> = LazyLock::new(|| {
     let line = |line: &'static str| {
         let mut fields = line.split('|');
         let (name, unit, vartype) = (fields.next()?, fields.next()?, fields.next()?);
         let columns = ["context", "category", "min_val", "max_val", "enumvals", "short_desc", "extra_desc"];
         let rest = columns.map(|column| (column, fields.next().unwrap_or_default()));
-        Some((name.to_lowercase(), Described { unit, vartype, rest }))
+        Some((name.to_lowercase(), SettingDescription { unit, vartype, rest }))
     };
     include_str!("settings.txt").lines().filter(|line| !line.starts_with('#')).filter_map(line).collect()
 });
@@ -132,8 +132,13 @@ fn pg_settings(now: &Settings) -> SystemTable {
 
 impl Session {
     /// Returns the origin record for a statement or cursor that is created now.
-    pub(super) fn named_now(&self, statement: &str, by_sql: bool) -> Named {
-        Named { statement: statement.to_owned(), at_us: self.gateway.now_us(), by_sql, plan_counts: Arc::default() }
+    pub(super) fn named_now(&self, statement: &str, by_sql: bool) -> PreparedSource {
+        PreparedSource {
+            statement: statement.to_owned(),
+            at_us: self.gateway.now_us(),
+            by_sql,
+            plan_counts: Arc::default(),
+        }
     }
 
     /// The rows of a table about this session; `None` for another table.
@@ -175,7 +180,7 @@ impl Session {
             rows.push(&[
                 ("name", text(name)),
                 ("statement", text(&named.statement)),
-                ("is_holdable", truth(cursor.hold != Hold::No)),
+                ("is_holdable", truth(cursor.hold != HoldState::No)),
                 ("is_binary", truth(cursor.cursor.is_some_and(|options| options.is_binary))),
                 ("is_scrollable", truth(cursor.cursor.is_some_and(|options| options.scroll != Some(false)))),
                 ("creation_time", Datum::TimestampTz(named.at_us as i64)),

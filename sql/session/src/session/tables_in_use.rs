@@ -8,9 +8,9 @@ use pg::ddl::{AlterAction, Ddl};
 
 use super::{
     Session,
-    portal::{Hold, Portal, Progress},
+    portal::{HoldState, Portal, Progress},
 };
-use crate::ddl::Pending;
+use crate::ddl::PendingDdl;
 use table::constraint::unique::has_duplicate;
 
 impl Session {
@@ -18,7 +18,7 @@ impl Session {
     pub(super) async fn check_tables_not_in_use(
         &mut self,
         statement: Option<&Ddl>,
-        (before, after): (&CatalogSnapshot, &Pending),
+        (before, after): (&CatalogSnapshot, &PendingDdl),
         tag: &str,
     ) -> SqlResult<()> {
         let named = statement.map_or_else(Vec::new, |statement| named_tables(statement, before));
@@ -39,7 +39,7 @@ impl Session {
             }
         }
         let is_open = |name: &str, portal: &Portal| match portal.cursor {
-            Some(_) => portal.hold != Hold::Done,
+            Some(_) => portal.hold != HoldState::Done,
             // PostgreSQL has closed the unnamed portal by now, and has run a write to its end.
             None => !name.is_empty() && matches!(portal.progress, Progress::Running(_)) && !portal.plan.changes_rows(),
         };

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use catalog::{
-    Address, Table, descriptor::TEMPORARY, error::SqlResult, family::OnCommit, name::RelationName, role::POSTGRES_OID,
-    system::oids,
+    Address, Table, descriptor::TEMPORARY, error::SqlResult, name::RelationName, relationships::OnCommit,
+    role::POSTGRES_OID, system::oids,
 };
 use pg::ddl::{Ddl, TableTarget, Truncate};
 use proto::wire::StoreState;

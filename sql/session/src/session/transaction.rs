@@ -3,14 +3,14 @@
 use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
 use catalog::{
-    CatalogSnapshot, Fence,
+    CatalogSnapshot, SchemaFence,
     error::{Severity, SqlError, SqlResult, SqlState},
     garbage,
     journal::Version,
-    learned,
     planted::Planted,
     store,
     system::oids,
+    user_types,
 };
 use executor::plan_cache::CachedQuery;
 use futures::{
@@ -21,7 +21,7 @@ use kv::{CommitOptions, CommitTsFloor, DetachedRows, LockRelease, Txn};
 use parking_lot::Mutex;
 use proto::Timestamp;
 use table::{
-    constraint::{Deferred, Place},
+    constraint::{DeferredEvents, DeferredSavepoint},
     counters::Counter,
     old_snapshot::OldSnapshot,
     reader::{OpenFills, Reader},
@@ -30,7 +30,7 @@ use table::{
 
 use super::{Session, TransactionStatus, settings::Values};
 use crate::{
-    ddl::{Pending, restore},
+    ddl::{PendingDdl, savepoint},
     notify,
     sequence::LockOwner,
     table_locks::TableLocks,
@@ -41,7 +41,7 @@ use crate::{
 const RELEASE_PATIENCE: Duration = Duration::from_secs(1);
 
 /// An open transaction.
-pub(super) struct Open {
+pub(super) struct OpenTransaction {
     /// Whether the transaction began with BEGIN. Otherwise it ends with its statement, or at Sync.
     pub explicit: bool,
     /// The KV transaction, begun by the first statement that reads, writes or locks.
@@ -51,7 +51,7 @@ pub(super) struct Open {
     /// now(), in microseconds since 1970 UTC.
     pub now_us: i64,
     /// The transaction's uncommitted schema changes.
-    pub pending: Option<Arc<Pending>>,
+    pub pending: Option<Arc<PendingDdl>>,
     /// Whether the transaction is READ ONLY.
     pub read_only: bool,
     /// Whether the transaction is DEFERRABLE: if also serializable and read-only, it waits for a safe snapshot.
@@ -65,14 +65,14 @@ pub(super) struct Open {
     /// The savepoints, oldest first. Of several with the same name, the latest is used.
     pub savepoints: Vec<Savepoint>,
     /// The staging storage of a blank table, while this transaction's only statement bulk-loads it.
-    pub staged: Option<super::staging::Staged>,
+    pub staged: Option<super::staging::StagedTable>,
     /// The settings to restore at the transaction's end; `None` if no SET has run in it.
     pub settings: Option<ChangedSettings>,
     /// Constraints that are checked at COMMIT.
-    pub deferred: Arc<Mutex<Deferred>>,
+    pub deferred: Arc<Mutex<DeferredEvents>>,
 }
 
-impl Open {
+impl OpenTransaction {
     /// The snapshot of the next statement, if it has been taken already.
     pub(super) fn fixed_snapshot(&self) -> Option<Timestamp> {
         self.txn.as_ref().filter(|_| self.isolation.keeps_snapshot() && !self.unread)?.read_ts_taken()
@@ -106,29 +106,29 @@ pub(super) struct Savepoint {
     /// The positions in the transaction's weak and strong table locks.
     pub tables: (usize, usize),
     /// The schema changes at the savepoint.
-    pub schema: restore::Kept,
+    pub schema: savepoint::DdlSavepoint,
     /// The position in the pending NOTIFY and LISTEN actions.
-    pub said: crate::notification::Place,
+    pub said: crate::notification::NotificationSavepoint,
     /// The settings at the savepoint.
     pub settings: (Values, Option<ChangedSettings>),
     /// The position in the deferred constraint checks.
-    pub deferred: Place,
+    pub deferred: DeferredSavepoint,
 }
 
 pub(super) enum State {
     Idle,
-    Open(Box<Open>),
+    Open(Box<OpenTransaction>),
     /// A statement has failed, and the client must send ROLLBACK (or Sync, in an implicit transaction). The transaction
     /// is already rolled back, unless it has savepoints: then it is `kept` for ROLLBACK TO.
     Failed {
         explicit: bool,
-        kept: Option<Box<Open>>,
+        kept: Option<Box<OpenTransaction>>,
     },
 }
 
 pub(super) struct Transaction {
     pub state: State,
-    pub fence: Arc<Fence>,
+    pub fence: Arc<SchemaFence>,
     /// The transaction's strong table locks.
     pub tables: Arc<TableLocks>,
     /// The arrival time of the current message, until a transaction takes it as its start time. This makes the literal
@@ -153,7 +153,7 @@ pub(super) struct Transaction {
     /// Counts the requests of the running statement, for EXPLAIN ANALYZE.
     pub round_trips: Option<kv::RoundTrips>,
     /// The cumulative statistics, once the running statement has asked for them.
-    pub cumulative: Option<Arc<super::cumulative::Cumulative>>,
+    pub cumulative: Option<Arc<super::cumulative_statistics::CumulativeStatistics>>,
     /// The release of row locks that the last abort has started.
     pub lock_release: Option<LockRelease>,
 }
@@ -174,7 +174,7 @@ impl Transaction {
             _ => TransactionStatus::Idle,
         }
     }
-    pub(super) fn open(&mut self) -> Option<&mut Open> {
+    pub(super) fn open(&mut self) -> Option<&mut OpenTransaction> {
         match &mut self.state {
             State::Open(open) => Some(open),
             _ => None,
@@ -215,16 +215,16 @@ impl Session {
             && pending.base_version != current.version
         {
             Arc::make_mut(pending).rebase(&current);
-            learned::learn(&pending.catalog);
+            user_types::learn(&pending.catalog);
         }
     }
 
     /// Opens a transaction if none is open. 25P02 in a failed one.
-    pub(super) fn open(&mut self, explicit: bool) -> SqlResult<&mut Open> {
+    pub(super) fn open(&mut self, explicit: bool) -> SqlResult<&mut OpenTransaction> {
         self.transaction.check()?;
         if matches!(self.transaction.state, State::Idle) {
             let isolation = self.settings.typed.default_isolation;
-            let open = Open {
+            let open = OpenTransaction {
                 explicit,
                 txn: None,
                 unread: false,
@@ -293,7 +293,7 @@ impl Session {
     }
 
     /// Installs a newly begun KV transaction in the open transaction.
-    pub(super) fn begin_with(&mut self, txn: &Txn) -> SqlResult<&mut Open> {
+    pub(super) fn begin_with(&mut self, txn: &Txn) -> SqlResult<&mut OpenTransaction> {
         let open = self.open(false)?;
         (open.txn, open.unread) = (Some(txn.clone()), true);
         self.transaction.fence.begins(txn.start_ts().0);
@@ -468,7 +468,12 @@ impl Session {
         }
     }
 
-    async fn commit_txn(&mut self, txn: &Txn, pending: Option<&Pending>, explicit: bool) -> SqlResult<Option<Version>> {
+    async fn commit_txn(
+        &mut self,
+        txn: &Txn,
+        pending: Option<&PendingDdl>,
+        explicit: bool,
+    ) -> SqlResult<Option<Version>> {
         // A ROLLBACK TO may still be releasing table locks.
         self.transaction.tables.left().await;
         // A transaction that fails before its commit still has its row locks.
@@ -509,7 +514,7 @@ impl Session {
 
     /// Publishes a committed schema change to all gateways, and schedules its garbage. Returns `false` if not every
     /// gateway has confirmed it.
-    async fn published(&mut self, version: Version, pending: Pending) -> bool {
+    async fn published(&mut self, version: Version, pending: PendingDdl) -> bool {
         let published = self.gateway.publish(version).await;
         match &published {
             Ok(()) => {
@@ -589,7 +594,7 @@ impl Session {
 
     /// Releases the locks taken since the last savepoint. An error aborts the innermost subtransaction at once, without
     /// waiting for ROLLBACK TO.
-    fn unlock_since_savepoint(&mut self, open: &mut Open) {
+    fn unlock_since_savepoint(&mut self, open: &mut OpenTransaction) {
         let (Some(txn), Some(savepoint)) = (open.txn.clone(), open.savepoints.last_mut()) else { return };
         let (rows, (used, locked)) = (savepoint.rows, savepoint.tables);
         let unlocking = async move { txn.restore_locks(rows).await }.boxed().shared();
@@ -601,10 +606,10 @@ impl Session {
         self.transaction.tables.end_since(locked);
     }
 
-    fn abandon(&mut self, pending: Option<Pending>, queues: Option<DetachedRows>) {
+    fn abandon(&mut self, pending: Option<PendingDdl>, queues: Option<DetachedRows>) {
         if let Some(pending) = pending {
             // Restore the committed type definitions, which the transaction may have altered.
-            learned::learn(&self.catalog.of(self.backend.database.id));
+            user_types::learn(&self.catalog.of(self.backend.database.id));
             self.gateway.collect([pending.unpublished, pending.discarded].concat());
             self.gateway.collect_indexes([pending.unpublished_indexes, pending.discarded_indexes].concat());
         }
@@ -634,7 +639,7 @@ impl Session {
         self.backend.sequences.set_lock_owner(None);
         self.transaction.fence.end();
         self.end_cursors(committed);
-        learned::end_transaction();
+        user_types::end_transaction();
         self.backend.ends();
         self.backend.cancel.memory().end_transaction();
         self.backend.advisory.ends();

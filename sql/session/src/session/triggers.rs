@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 
-use catalog::{error::SqlResult, names};
+use catalog::{analyzer_catalog, error::SqlResult};
 use executor::trigger::fire_for_statement;
-use pg::{Event, Names, Operation, Timing, Trigger, ddl::Truncate, oids::oid_of};
+use pg::{AnalyzerCatalog, Event, Operation, Timing, Trigger, ddl::Truncate, oids::oid_of};
 use table::constraint::{self, EventKind, TriggerEvent};
 
-use super::{Session, command::SchemaStatement, host::HostScope, portal::Running};
+use super::{Session, command::SchemaStatement, host::HostScope, portal::RunningStatement};
 use crate::{ddl::truncate, thread};
 
 /// The AFTER ROW triggers of one table and operation, looked up once for many deferred events.
 pub(super) struct DeferredTriggers {
     event: (u32, Operation),
-    names: Arc<Names>,
+    names: Arc<AnalyzerCatalog>,
     triggers: Vec<Trigger>,
 }
 
@@ -24,7 +24,7 @@ impl Session {
         change: SchemaStatement<'_>,
         said: &Truncate,
         single: bool,
-    ) -> SqlResult<Running> {
+    ) -> SqlResult<RunningStatement> {
         let with_triggers = |session: &Session| {
             let catalog = session.snapshot();
             let tables = truncate::tables(&catalog, said).map(|(tables, _)| tables).unwrap_or_default();
@@ -48,7 +48,7 @@ impl Session {
         for id in tables {
             let (catalog, is_replica) = (self.snapshot(), self.settings.actor().replica);
             let Some(table) = catalog.by_id(*id) else { continue };
-            let names = names::around(table, &catalog)?;
+            let names = analyzer_catalog::around(table, &catalog)?;
             let triggers = names.triggers(
                 &Event { relation: oid_of(*id), operation: Operation::Truncate, updated: Vec::new() },
                 timing,
@@ -75,7 +75,7 @@ impl Session {
         };
         let at = known.iter().take_while(|known| known.event != (table.id, operation)).count();
         if at == known.len() {
-            let (names, updated) = (names::around(table, &catalog)?, (0..table.columns.len()).collect());
+            let (names, updated) = (analyzer_catalog::around(table, &catalog)?, (0..table.columns.len()).collect());
             let triggers =
                 names.triggers(&Event { relation: oid_of(table.id), operation, updated }, Timing::AfterRow)?;
             known.push(DeferredTriggers { event: (table.id, operation), names, triggers });

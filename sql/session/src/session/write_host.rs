@@ -7,9 +7,8 @@ use std::{
 };
 
 use catalog::{
-    Entered, Table,
+    FenceOutcome, Table, analyzer_catalog,
     error::{SqlError, SqlResult},
-    names,
     table_locks::Mode,
     types::{FormatSettings, values},
 };
@@ -71,7 +70,7 @@ impl SessionHost<'_> {
 impl WriteBackend for SessionHost<'_> {
     fn lock_tables(&self, tables: &[(u32, Mode)]) -> SqlResult<ConstraintState> {
         let (mut session, sql) = (self.session.borrow_mut(), self.scope.query.map_or("", |query| query.text()));
-        if !tables.is_empty() && session.enter_fence(tables, &session.snapshot(), false)? != Entered::Yes {
+        if !tables.is_empty() && session.enter_fence(tables, &session.snapshot(), false)? != FenceOutcome::Yes {
             thread::block_on(Box::pin(session.lock_reached(tables, sql)))??;
         }
         session.links(sql)
@@ -135,9 +134,10 @@ impl Session {
                 types.iter().flat_map(|oid| catalog.parts_of_type(*oid)).filter_map(|id| catalog.object(id));
             let schemas =
                 own_types.filter(|object| object.extension.is_some()).map(|object| object.schema.clone()).collect();
-            let facts = pg::Facts { user: pg::User::default(), schemas, ..self.facts() };
+            let facts = pg::SessionSnapshot { user: pg::User::default(), schemas, ..self.facts() };
             let parsed = pg::parse(&action.text)?.pop().ok_or_else(|| SqlError::internal("an empty action"))?;
-            let statement = pg::Statement::new(&parsed, names::of(&action.text, &catalog)?, &types, false, &facts)?;
+            let statement =
+                pg::Statement::new(&parsed, analyzer_catalog::of(&action.text, &catalog)?, &types, false, &facts)?;
             let query = CachedQuery::new(statement, Arc::clone(&action.text), &catalog)?;
             ACTIONS.with_borrow_mut(|actions| {
                 actions.retain(|known| !is_it(known));

@@ -24,7 +24,7 @@ use super::parse::characters;
 
 /// The time of an AS OF SYSTEM TIME clause, as written.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Moment {
+pub enum AsOfTime {
     /// A quoted string: an interval, a time, or a cluster timestamp.
     Text(String),
     /// INTERVAL '…'.
@@ -36,7 +36,7 @@ pub enum Moment {
 }
 
 /// The time of a clause, and the clause's span in the text.
-pub type Clause = (Moment, Span);
+pub type Clause = (AsOfTime, Span);
 
 /// A cheap test whether `sql` may contain the clause.
 pub fn may_look_back(sql: &str) -> bool {
@@ -100,22 +100,22 @@ fn clause(tokens: &[TokenWithSpan], at: usize) -> Option<usize> {
     ["AS", "OF", "SYSTEM", "TIME"].iter().try_fold(at, |at, wanted| word(tokens, at, wanted))
 }
 
-fn parse_moment(tokens: &[TokenWithSpan], at: usize) -> SqlResult<(Moment, usize)> {
+fn parse_moment(tokens: &[TokenWithSpan], at: usize) -> SqlResult<(AsOfTime, usize)> {
     let quoted = |at: usize| match solid(tokens, at) {
         Some((at, Token::SingleQuotedString(text))) => Some((text.clone(), at + 1)),
         _ => None,
     };
     if let Some((text, end)) = quoted(at) {
-        return Ok((Moment::Text(text), end));
+        return Ok((AsOfTime::Text(text), end));
     }
     if let Some((text, end)) = word(tokens, at, "INTERVAL").and_then(quoted) {
-        return Ok((Moment::Interval(text), end));
+        return Ok((AsOfTime::Interval(text), end));
     }
     if let Some(end) = nearby(tokens, at) {
-        return Ok((Moment::Nearby, end));
+        return Ok((AsOfTime::Nearby, end));
     }
     match solid(tokens, at) {
-        Some((at, Token::Number(text, _))) => Ok((Moment::Number(text.clone()), at + 1)),
+        Some((at, Token::Number(text, _))) => Ok((AsOfTime::Number(text.clone()), at + 1)),
         Some((_, Token::Placeholder(_))) => Err(SqlError::unsupported("a parameter behind AS OF SYSTEM TIME")),
         _ => {
             Err(SqlError::syntax("AS OF SYSTEM TIME needs a time in quotes, an INTERVAL or a timestamp of the cluster"))
@@ -135,7 +135,7 @@ fn bad(text: &str) -> SqlError {
         .with_hint("Say how long ago ('-10s'), when ('2026-01-31 12:00:00+00'), or a timestamp of the cluster.")
 }
 
-impl Moment {
+impl AsOfTime {
     /// Resolves to a timestamp, given PD's current time `now`. Fails with 22023 for a future or invalid time.
     pub fn resolve(&self, now: Timestamp, settings: &FormatSettings) -> SqlResult<Timestamp> {
         let ago = |micros: i64| -> Option<Timestamp> {
@@ -143,13 +143,15 @@ impl Moment {
             Some(Timestamp::new(now.physical_ms().checked_sub(ms)?, 0))
         };
         let (text, at) = match self {
-            Moment::Interval(text) => (text, interval_micros(text).and_then(ago)),
-            Moment::Number(text) => (text, cluster_timestamp(text)),
-            Moment::Nearby => return ago(-(NEARBY.as_micros() as i64)).ok_or_else(|| bad("follower_read_timestamp()")),
-            Moment::Text(text) if text.trim_start().starts_with(['-', '+']) => {
+            AsOfTime::Interval(text) => (text, interval_micros(text).and_then(ago)),
+            AsOfTime::Number(text) => (text, cluster_timestamp(text)),
+            AsOfTime::Nearby => {
+                return ago(-(NEARBY.as_micros() as i64)).ok_or_else(|| bad("follower_read_timestamp()"));
+            }
+            AsOfTime::Text(text) if text.trim_start().starts_with(['-', '+']) => {
                 (text, interval_micros(text).and_then(ago))
             }
-            Moment::Text(text) => match cluster_timestamp(text.trim()) {
+            AsOfTime::Text(text) => match cluster_timestamp(text.trim()) {
                 Some(at) => (text, Some(at)),
                 None => {
                     let at = text::parse_plain(&Text::from(&**text), PgType::TimestampTz, settings)?;
@@ -219,7 +221,7 @@ mod tests {
 
     use super::*;
 
-    fn moment(sql: &str) -> Moment {
+    fn moment(sql: &str) -> AsOfTime {
         match parse_one(sql) {
             Ok(Command::AsOf(moment, ..)) => (*moment).clone(),
             other => panic!("{sql}: {other:?}"),
@@ -228,19 +230,19 @@ mod tests {
 
     fn resolved(text: &str) -> SqlResult<Timestamp> {
         let now = Timestamp::new(1_767_225_600_000, 5);
-        Moment::Text(text.into()).resolve(now, &FormatSettings::default())
+        AsOfTime::Text(text.into()).resolve(now, &FormatSettings::default())
     }
 
     #[test]
     fn the_clause_is_taken_out_wherever_it_may_stand() {
-        assert_eq!(moment("SELECT * FROM t AS OF SYSTEM TIME '-10s' WHERE a = 1"), Moment::Text("-10s".into()));
-        assert_eq!(moment("begin as of system time interval '-1 h'"), Moment::Interval("-1 h".into()));
+        assert_eq!(moment("SELECT * FROM t AS OF SYSTEM TIME '-10s' WHERE a = 1"), AsOfTime::Text("-10s".into()));
+        assert_eq!(moment("begin as of system time interval '-1 h'"), AsOfTime::Interval("-1 h".into()));
         assert_eq!(
             moment("SET TRANSACTION AS OF SYSTEM TIME 1767225600000.7"),
-            Moment::Number("1767225600000.7".into())
+            AsOfTime::Number("1767225600000.7".into())
         );
         assert!(matches!(parse_one("SELECT system AS of FROM t"), Ok(Command::Sql(_))));
-        assert_eq!(moment("SELECT 1 AS OF SYSTEM TIME follower_read_timestamp ( )"), Moment::Nearby);
+        assert_eq!(moment("SELECT 1 AS OF SYSTEM TIME follower_read_timestamp ( )"), AsOfTime::Nearby);
         for wrong in [
             "SELECT 1 AS OF SYSTEM TIME follower_read_timestamp",
             "SELECT 1 AS OF SYSTEM TIME",
@@ -259,7 +261,7 @@ mod tests {
         let ms = |text| resolved(text).unwrap().physical_ms();
         assert_eq!(ms("-10s"), 1_767_225_590_000);
         let (now, settings) = (Timestamp::new(1_767_225_600_000, 5), FormatSettings::default());
-        assert_eq!(Moment::Nearby.resolve(now, &settings).unwrap().physical_ms(), 1_767_225_597_000);
+        assert_eq!(AsOfTime::Nearby.resolve(now, &settings).unwrap().physical_ms(), 1_767_225_597_000);
         assert_eq!(ms("-1h30m"), 1_767_225_600_000 - 5_400_000);
         assert_eq!(ms("-1 day 2 hours"), 1_767_225_600_000 - 93_600_000);
         assert_eq!(ms("-1500us"), 1_767_225_599_998);

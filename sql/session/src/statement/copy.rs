@@ -1,7 +1,7 @@
 //! COPY and what its options mean, by the rules of PostgreSQL 15. PURE.
 
 use catalog::error::{SqlError, SqlResult, SqlState};
-use pg::copy::{Said, SaidOption};
+use pg::copy::{CopyOptionValue, RawCopyOption};
 
 use crate::statement::encoding::encoding;
 
@@ -81,7 +81,7 @@ pub fn parse(sql: &str) -> SqlResult<CopyStatement> {
         return Err(SqlError::unsupported("COPY with a file or program of the server")
             .with_hint("COPY … FROM STDIN and TO STDOUT, and \\copy of psql, use files of the client."));
     }
-    let mut given = Given::default();
+    let mut given = RawCopyOptions::default();
     for option in &what.options {
         given.take(option, what.from).map_err(|error| placed(error, option, sql))?;
     }
@@ -90,7 +90,7 @@ pub fn parse(sql: &str) -> SqlResult<CopyStatement> {
 }
 
 /// Adds the option's position to those errors for which PostgreSQL reports one.
-fn placed(error: SqlError, option: &SaidOption, sql: &str) -> SqlError {
+fn placed(error: SqlError, option: &RawCopyOption, sql: &str) -> SqlError {
     let has_place = ["conflicting", "option \"", "argument to option", "COPY format"];
     let before =
         option.at.and_then(|at| sql.get(..at)).filter(|_| has_place.iter().any(|said| error.message.starts_with(said)));
@@ -102,7 +102,7 @@ fn placed(error: SqlError, option: &SaidOption, sql: &str) -> SqlError {
 
 /// The options as written, before defaults and checks.
 #[derive(Default)]
-struct Given {
+struct RawCopyOptions {
     kind: Option<Kind>,
     freeze: Option<bool>,
     delimiter: Option<String>,
@@ -116,8 +116,8 @@ struct Given {
     encoding: Option<()>,
 }
 
-impl Given {
-    fn take(&mut self, option: &SaidOption, from: bool) -> SqlResult<()> {
+impl RawCopyOptions {
+    fn take(&mut self, option: &RawCopyOption, from: bool) -> SqlResult<()> {
         match option.name.as_str() {
             "format" => once(&mut self.kind, kind(option)?),
             // FREEZE is accepted and ignored: the rows of a new table already have the visibility that it promises.
@@ -223,16 +223,16 @@ fn invalid(message: impl Into<String>) -> SqlError {
     SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
 }
 
-pub(super) fn word(option: &SaidOption) -> SqlResult<String> {
+pub(super) fn word(option: &RawCopyOption) -> SqlResult<String> {
     match &option.said {
-        Said::Nothing => Err(SqlError::syntax(format!("{} requires a parameter", option.name))),
-        Said::Text(text) => Ok(text.clone()),
-        Said::All => Ok("*".to_owned()),
-        Said::Names(names) => Ok(names.join(".")),
+        CopyOptionValue::Nothing => Err(SqlError::syntax(format!("{} requires a parameter", option.name))),
+        CopyOptionValue::Text(text) => Ok(text.clone()),
+        CopyOptionValue::All => Ok("*".to_owned()),
+        CopyOptionValue::Names(names) => Ok(names.join(".")),
     }
 }
 
-fn kind(option: &SaidOption) -> SqlResult<Kind> {
+fn kind(option: &RawCopyOption) -> SqlResult<Kind> {
     match word(option)?.as_str() {
         "text" => Ok(Kind::Text),
         "csv" => Ok(Kind::Csv),
@@ -242,8 +242,8 @@ fn kind(option: &SaidOption) -> SqlResult<Kind> {
 }
 
 /// Parses an option's value as a boolean; `None` if it is not one.
-fn truth(option: &SaidOption) -> SqlResult<Option<bool>> {
-    if option.said == Said::Nothing {
+fn truth(option: &RawCopyOption) -> SqlResult<Option<bool>> {
+    if option.said == CopyOptionValue::Nothing {
         return Ok(Some(true));
     }
     Ok(match word(option)?.to_ascii_lowercase().as_str() {
@@ -253,11 +253,11 @@ fn truth(option: &SaidOption) -> SqlResult<Option<bool>> {
     })
 }
 
-pub(super) fn boolean(option: &SaidOption) -> SqlResult<bool> {
+pub(super) fn boolean(option: &RawCopyOption) -> SqlResult<bool> {
     truth(option)?.ok_or_else(|| SqlError::syntax(format!("{} requires a Boolean value", option.name)))
 }
 
-fn header(option: &SaidOption, from: bool) -> SqlResult<Header> {
+fn header(option: &RawCopyOption, from: bool) -> SqlResult<Header> {
     match truth(option)? {
         Some(true) => Ok(Header::Yes),
         Some(false) => Ok(Header::No),
@@ -271,10 +271,10 @@ fn header(option: &SaidOption, from: bool) -> SqlResult<Header> {
     }
 }
 
-fn columns(option: &SaidOption, may_be_all: bool) -> SqlResult<Columns> {
+fn columns(option: &RawCopyOption, may_be_all: bool) -> SqlResult<Columns> {
     match &option.said {
-        Said::All if may_be_all => Ok(Columns::All),
-        Said::Names(names) => Ok(Columns::Named(names.clone())),
+        CopyOptionValue::All if may_be_all => Ok(Columns::All),
+        CopyOptionValue::Names(names) => Ok(Columns::Named(names.clone())),
         _ => Err(invalid(format!("argument to option \"{}\" must be a list of column names", option.name))),
     }
 }
@@ -284,7 +284,7 @@ const ENCODINGS: &str = "big5 eucCN eucJIS2004 eucJP eucKR eucTW gb18030 gbk iso
     latin1 latin2 latin3 latin4 latin5 latin6 latin7 latin8 latin9 latin10 muleinternal sjis shiftjis2004 uhc \
     win1250 win1251 win1252 win1253 win1254 win1255 win1256 win1257 win1258 win866 win874 iso88591 iso88592 abc alt tcvn vscii win";
 
-fn check_encoding(option: &SaidOption) -> SqlResult<()> {
+fn check_encoding(option: &RawCopyOption) -> SqlResult<()> {
     let name = word(option)?;
     if encoding(&name).is_some() {
         return Ok(());

@@ -8,14 +8,14 @@ use super::{Command, parse_one};
 #[derive(Clone, Debug)]
 pub struct DeclareStatement {
     /// The cursor's name, options and query text.
-    pub cursor: pg::Declare,
+    pub cursor: pg::DeclareCursor,
     /// The parsed query.
     pub query: Command,
 }
 
 /// Parses a DECLARE.
 pub fn declare(sql: &str) -> SqlResult<DeclareStatement> {
-    let cursor = pg::Declare::parse(sql).map_err(|error| SqlError::located(error, sql))?;
+    let cursor = pg::DeclareCursor::parse(sql).map_err(|error| SqlError::located(error, sql))?;
     let query = parse_one(&cursor.query).map_err(|error| error.shifted(cursor.query_at as u32))?;
     match query {
         Command::Sql(_) | Command::Rows => Ok(DeclareStatement { cursor, query }),

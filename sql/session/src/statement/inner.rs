@@ -4,7 +4,7 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::PgType,
 };
-use pg::{Inner, copy::SaidOption};
+use pg::{Inner, copy::RawCopyOption};
 use planner::explain::{Format, Options};
 
 use super::{Command, copy, parse_one};
@@ -77,7 +77,7 @@ pub fn explain(sql: &str) -> SqlResult<ExplainStatement> {
     Ok(ExplainStatement { inner: InnerStatement::parse(explain.statement)?, options })
 }
 
-fn format(option: &SaidOption) -> SqlResult<Format> {
+fn format(option: &RawCopyOption) -> SqlResult<Format> {
     match &*copy::word(option)? {
         "text" => Ok(Format::Text),
         "json" => Ok(Format::Json),
@@ -91,7 +91,7 @@ fn format(option: &SaidOption) -> SqlResult<Format> {
 }
 
 /// SETTINGS, BUFFERS and WAL are accepted and add nothing.
-fn check_option(option: &SaidOption, analyze: bool) -> SqlResult<()> {
+fn check_option(option: &RawCopyOption, analyze: bool) -> SqlResult<()> {
     match option.name.as_str() {
         "wal" | "timing" if copy::boolean(option)? && !analyze => {
             let message = format!("EXPLAIN option {} requires ANALYZE", option.name.to_uppercase());

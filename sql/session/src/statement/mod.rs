@@ -1,8 +1,6 @@
 //! Splits and parses a client's text into statements. PURE.
 
 pub mod as_of;
-pub mod borders;
-pub mod chains;
 pub mod copy;
 pub mod cursor;
 pub mod encoding;
@@ -11,10 +9,12 @@ pub mod inner;
 pub mod locate;
 pub mod namespace_grant;
 pub mod normalise;
+pub mod operator_chains;
 pub mod parse;
-pub mod regrouped;
+pub mod precedence;
 pub mod row_lock;
 pub mod split;
+pub mod split_points;
 pub mod type_names;
 
 use std::sync::Arc;
@@ -22,13 +22,13 @@ use std::sync::Arc;
 use catalog::error::{SqlError, SqlResult, SqlState};
 use sqlparser::ast;
 
-pub use as_of::{Moment, NEARBY};
-pub use borders::SplitStatement;
+pub use as_of::{AsOfTime, NEARBY};
 pub use copy::CopyStatement;
 pub use cursor::DeclareStatement;
 pub use inner::{ExplainStatement, InnerStatement, PrepareStatement};
 pub use parse::parse_one;
 pub use split::split;
+pub use split_points::SplitStatement;
 
 /// Fails with 42P02 if the text has a parameter, for contexts that supply no parameter values.
 pub fn check_no_parameters(sql: &str) -> SqlResult<()> {
@@ -53,12 +53,12 @@ pub enum Command {
     /// CREATE TABLE AS, SELECT INTO.
     CreateAs(Arc<pg::ddl::CreateTableAs>),
     /// DDL or another utility statement, parsed by PostgreSQL's grammar. The session dispatches on its node.
-    Utility(Arc<pg::Parsed>),
+    Utility(Arc<pg::ParsedStatement>),
     /// A statement parsed by sqlparser.
     Sql(Arc<ast::Statement>),
     /// A query, BEGIN or SET TRANSACTION with AS OF SYSTEM TIME: the time, the statement, and its text without the
     /// clause.
-    AsOf(Arc<Moment>, Arc<ast::Statement>, Arc<str>),
+    AsOf(Arc<AsOfTime>, Arc<ast::Statement>, Arc<str>),
     /// EXPLAIN.
     Explain(Arc<ExplainStatement>),
     /// PREPARE.

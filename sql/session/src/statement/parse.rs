@@ -11,7 +11,7 @@ use sqlparser::{
     tokenizer::Tokenizer,
 };
 
-use super::{Command, as_of, chains, copy, cursor, inner, regrouped, row_lock, split::skip_blank};
+use super::{Command, as_of, copy, cursor, inner, operator_chains, precedence, row_lock, split::skip_blank};
 
 /// The stack size for threads that run sessions. Parser, planner and expressions recurse as deep as a statement is
 /// nested, and the limits below are chosen to fit this stack in a debug build.
@@ -48,7 +48,7 @@ pub fn parse_one(sql: &str) -> SqlResult<Command> {
     let word_len = body.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(body.len());
     match body[..word_len].to_ascii_uppercase().as_str() {
         "CREATE" | "ALTER" | "DROP" | "COMMENT" | "TRUNCATE" | "LOCK" | "REFRESH" | "GRANT" | "REVOKE" | "REASSIGN" => {
-            return chains::check_text(sql, DEFINITION_CHAIN_FACTOR).and_then(|()| by_grammar(sql));
+            return operator_chains::check_text(sql, DEFINITION_CHAIN_FACTOR).and_then(|()| by_grammar(sql));
         }
         "COPY" => return copy::parse(sql).map(|copy| Command::Copy(Arc::new(copy))),
         "ABORT" => return statement(&format!("ROLLBACK{}", &body[word_len..]), sql),
@@ -70,9 +70,9 @@ pub fn parse_one(sql: &str) -> SqlResult<Command> {
 fn statement(parsed: &str, sql: &str) -> SqlResult<Command> {
     let dialect = PostgreSqlDialect {};
     let Ok(mut tokens) = Tokenizer::new(&dialect, parsed).tokenize_with_location() else { return by_grammar(sql) };
-    tokens = regrouped::plainly_called(regrouped::spelled_out(tokens));
-    if let Err(error) = chains::check(&tokens) {
-        chains::check_for_grammar(&tokens)?;
+    tokens = precedence::plainly_called(precedence::spelled_out(tokens));
+    if let Err(error) = operator_chains::check(&tokens) {
+        operator_chains::check_for_grammar(&tokens)?;
         return if as_of::take(tokens)?.1.is_some() { Err(error) } else { by_grammar(sql) };
     }
     let mut moment = None;
@@ -103,7 +103,7 @@ fn statement(parsed: &str, sql: &str) -> SqlResult<Command> {
         (Some(one), None) => one,
         (Some(_), Some(_)) => return Err(several_commands()),
     };
-    regrouped::regroup(&mut one)?;
+    precedence::regroup(&mut one)?;
     if let ast::Statement::Update(update) = &mut one {
         update.assignments = single_assignments(std::mem::take(&mut update.assignments));
     }

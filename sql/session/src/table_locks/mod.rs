@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   weak modes     ACCESS SHARE, ROW SHARE and ROW EXCLUSIVE, which queries and DML take. A gateway's catalog lease
-//!                  grants them for all tables, without a message. A session records its uses in its `Fence`.
+//!                  grants them for all tables, without a message. A session records its uses in its `SchemaFence`.
 //!   strong modes   1  queue: take a row lock on the table's queue key                       in a leader's memory
 //!                  2  join the table's holder record, once it has no live conflict          replicated
 //!                  3  call back: each gateway raises a barrier that blocks new conflicting
@@ -49,7 +49,7 @@ use std::{collections::BTreeSet, fmt, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use catalog::{
-    CatalogSnapshot, Fence, LeasedCatalog,
+    CatalogSnapshot, LeasedCatalog, SchemaFence,
     error::{SqlError, SqlResult, SqlState},
     table_locks::{self, Mode, Modes, SessionId, record::Holder},
 };
@@ -59,7 +59,7 @@ use parking_lot::Mutex;
 
 use crate::config::GatewayConfig;
 
-pub(crate) use self::weak::Wanted;
+pub(crate) use self::weak::WeakLockRequest;
 
 /// Maximum number of strong locks per transaction. Each takes a row lock in some leader's memory, and a record.
 const MAX_LOCKS: usize = 10_000;
@@ -91,7 +91,7 @@ struct State {
 
 /// The options of a table lock request.
 #[derive(Clone, Debug)]
-pub(crate) struct Ask {
+pub(crate) struct TableLockRequest {
     /// Whether to wait for a conflicting lock. If false, the request fails at once (NOWAIT, 55P03).
     pub wait: bool,
     /// `lock_timeout`; `None` means no limit.
@@ -100,7 +100,7 @@ pub(crate) struct Ask {
     pub label: Bytes,
 }
 
-impl Ask {
+impl TableLockRequest {
     pub(crate) fn until(&self, clock: &dyn kv::Clock) -> Option<Instant> {
         self.timeout.map(|limit| clock.now() + limit)
     }

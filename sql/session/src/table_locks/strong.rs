@@ -24,16 +24,16 @@ use proto::{
     wire::{CallBackRequest, GatewayResponse, HandBackRequest, TableUse},
 };
 
-use super::{Ask, FIRST_LOOK, FIRST_PAUSE, Fence, LOOK, MAX_LOCKS, MAX_PAUSE, TableLocks, write};
+use super::{FIRST_LOOK, FIRST_PAUSE, LOOK, MAX_LOCKS, MAX_PAUSE, SchemaFence, TableLockRequest, TableLocks, write};
 
 /// Guard for an acquisition in progress. Dropping it before the lock is granted undoes the acquisition.
-struct Taking<'a> {
+struct AcquireGuard<'a> {
     locks: &'a Arc<TableLocks>,
     table: u32,
     taken: bool,
 }
 
-impl Drop for Taking<'_> {
+impl Drop for AcquireGuard<'_> {
     fn drop(&mut self) {
         if !self.taken {
             self.locks.give_back([self.table], None);
@@ -42,7 +42,7 @@ impl Drop for Taking<'_> {
 }
 
 /// The result of one round of callbacks to all gateways.
-struct Round {
+struct PollResult {
     /// Whether every gateway that may be alive has acknowledged.
     done: bool,
     /// The start timestamps of the transactions with conflicting uses.
@@ -70,9 +70,9 @@ impl TableLocks {
     pub(crate) async fn take(
         self: &Arc<Self>,
         (txn, mut entering): (&Txn, Txn),
-        fence: &Fence,
+        fence: &SchemaFence,
         (table, mode): (u32, Mode),
-        ask: &Ask,
+        ask: &TableLockRequest,
     ) -> SqlResult<bool> {
         self.left().await;
         {
@@ -110,13 +110,13 @@ impl TableLocks {
     async fn attempt(
         self: &Arc<Self>,
         (txn, entering): (&Txn, Txn),
-        fence: &Fence,
+        fence: &SchemaFence,
         (table, mode): (u32, Mode),
-        (ask, until): (&Ask, Option<Instant>),
+        (ask, until): (&TableLockRequest, Option<Instant>),
     ) -> SqlResult<Attempt> {
         let lapses = self.catalog.lapses();
         let row_mode = if mode == Mode::Share { RowLockMode::Share } else { RowLockMode::Update };
-        let mut taking = Taking { locks: self, table, taken: false };
+        let mut taking = AcquireGuard { locks: self, table, taken: false };
         let (queued, early) =
             join(txn.lock_rows(&[record::queue_key(table)], &ask.row_lock(row_mode)), self.read_in(entering, table))
                 .await;
@@ -153,7 +153,7 @@ impl TableLocks {
         (table, mut early): (u32, Option<(Txn, Vec<Holder>)>),
         me: Holder,
         mode: Mode,
-        (ask, until): (&Ask, Option<Instant>),
+        (ask, until): (&TableLockRequest, Option<Instant>),
     ) -> SqlResult<bool> {
         let mut pause = FIRST_PAUSE;
         loop {
@@ -234,7 +234,7 @@ impl TableLocks {
         txn: &Txn,
         (table, me): (u32, Holder),
         mode: Mode,
-        (ask, until): (&Ask, Option<Instant>),
+        (ask, until): (&TableLockRequest, Option<Instant>),
     ) -> SqlResult<Attempt> {
         let clock = &self.config.clock;
         let mut acknowledged = BTreeSet::new();
@@ -262,10 +262,10 @@ impl TableLocks {
     /// `in_the_way`.
     async fn unless_ended(
         &self,
-        round: impl Future<Output = SqlResult<Round>>,
+        round: impl Future<Output = SqlResult<PollResult>>,
         (txn, table, in_the_way): (&Txn, u32, &[Timestamp]),
-        (ask, until): (&Ask, Option<Instant>),
-    ) -> Result<SqlResult<Round>, kv::Error> {
+        (ask, until): (&TableLockRequest, Option<Instant>),
+    ) -> Result<SqlResult<PollResult>, kv::Error> {
         let (clock, key) = (&self.config.clock, record::queue_key(table));
         let behind = async {
             match in_the_way.is_empty() {
@@ -292,7 +292,7 @@ impl TableLocks {
         (table, me, mode): (u32, Holder, Mode),
         look: std::time::Duration,
         acknowledged: &mut BTreeSet<u64>,
-    ) -> SqlResult<Round> {
+    ) -> SqlResult<PollResult> {
         let request = CallBackRequest {
             table,
             gateway_id: self.me.gateway,
@@ -317,7 +317,7 @@ impl TableLocks {
             in_the_way
                 .extend(against.iter().filter(|used| used.transaction != 0).map(|used| Timestamp(used.transaction)));
         }
-        Ok(Round { done: live?.iter().all(|gateway| acknowledged.contains(gateway)), in_the_way })
+        Ok(PollResult { done: live?.iter().all(|gateway| acknowledged.contains(gateway)), in_the_way })
     }
 
     /// Detaches the queue row locks from the ending transaction, so that [`TableLocks::end`] releases them later.

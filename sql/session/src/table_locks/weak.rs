@@ -12,7 +12,7 @@ use catalog::{
 use futures::future::{Either, select};
 use kv::{RowLockMode, Txn};
 
-use super::{Ask, MAX_PAUSE, TableLocks};
+use super::{MAX_PAUSE, TableLockRequest, TableLocks};
 
 /// One in this many polls of the record also asks all nodes whether its holders are alive.
 const LOOKS_FOR_DEAD: u32 = 10;
@@ -21,7 +21,7 @@ const IDLE_PAUSE: Duration = Duration::from_secs(1);
 
 /// A weak lock request that is blocked by a barrier.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Wanted {
+pub(crate) struct WeakLockRequest {
     pub table: u32,
     pub mode: Mode,
     /// The modes in which the transaction already holds the table.
@@ -30,7 +30,7 @@ pub(crate) struct Wanted {
 
 impl TableLocks {
     /// Waits until no barrier blocks the request of transaction `txn`. With NOWAIT, returns `false` if one does.
-    pub(crate) async fn wait(&self, txn: &Txn, wanted: Wanted, ask: &Ask) -> SqlResult<bool> {
+    pub(crate) async fn wait(&self, txn: &Txn, wanted: WeakLockRequest, ask: &TableLockRequest) -> SqlResult<bool> {
         if !ask.wait {
             self.look(wanted, false).await?;
             return Ok(!self.is_stopped(wanted));
@@ -52,12 +52,12 @@ impl TableLocks {
         waited.map(|()| true)
     }
 
-    fn is_stopped(&self, Wanted { table, mode, held }: Wanted) -> bool {
+    fn is_stopped(&self, WeakLockRequest { table, mode, held }: WeakLockRequest) -> bool {
         self.catalog.barriers().stop(table, mode, held, self.me)
     }
 
     /// Waits until no barrier blocks the request. Polls the record to remove barriers that have no holder.
-    async fn lowered(&self, wanted: Wanted, ask: &Ask) -> SqlResult<()> {
+    async fn lowered(&self, wanted: WeakLockRequest, ask: &TableLockRequest) -> SqlResult<()> {
         let until = ask.until(&*self.config.clock);
         let (clock, barriers) = (&self.config.clock, self.catalog.barriers());
         let mut pause = MAX_PAUSE;
@@ -81,7 +81,7 @@ impl TableLocks {
     }
 
     /// Lowers the barriers whose holder is no longer in the record; with `thorough` also those of dead sessions.
-    async fn look(&self, wanted: Wanted, thorough: bool) -> SqlResult<()> {
+    async fn look(&self, wanted: WeakLockRequest, thorough: bool) -> SqlResult<()> {
         // List the barriers before reading the record, so that the barrier of a newer holder is never taken for stale.
         let seen = self.catalog.barriers().on(wanted.table);
         let against = seen.iter().filter(|holder| holder.session != self.me);

@@ -33,7 +33,7 @@ use worker::Worker;
 
 /// The handshake by which a future asks the task that polls it for a thread.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Offer {
+enum ThreadHandoff {
     /// No [`SessionThread`] polls the future.
     Absent,
     Open,
@@ -43,7 +43,7 @@ enum Offer {
 }
 
 thread_local! {
-    static OFFER: Cell<Offer> = const { Cell::new(Offer::Absent) };
+    static OFFER: Cell<ThreadHandoff> = const { Cell::new(ThreadHandoff::Absent) };
 }
 
 /// Polls the futures of one session, and starts a thread for them when they need one.
@@ -90,12 +90,12 @@ impl SessionThread {
         let (sender, output) = oneshot::channel();
         let mut job = AssertUnwindSafe(future).catch_unwind().map(|result| drop(sender.send(result))).boxed();
         async move {
-            let (mut offer, mut ended_threads) = (Offer::Open, 0_u32);
+            let (mut offer, mut ended_threads) = (ThreadHandoff::Open, 0_u32);
             loop {
                 let needs_thread = poll_fn(|context| {
-                    let outer = OFFER.replace(std::mem::replace(&mut offer, Offer::Open));
+                    let outer = OFFER.replace(std::mem::replace(&mut offer, ThreadHandoff::Open));
                     match (job.poll_unpin(context), OFFER.replace(outer)) {
-                        (Poll::Pending, Offer::Accepted) => Poll::Ready(true),
+                        (Poll::Pending, ThreadHandoff::Accepted) => Poll::Ready(true),
                         (polled, _) => polled.map(|()| false),
                     }
                 });
@@ -103,7 +103,7 @@ impl SessionThread {
                     break;
                 }
                 let Some(worker) = self.take_worker(ended_threads).await else {
-                    offer = Offer::Failed;
+                    offer = ThreadHandoff::Failed;
                     continue;
                 };
                 let Some(returned) = worker.run(job).await else {
@@ -134,10 +134,12 @@ pub(crate) async fn enter() -> SqlResult<()> {
 fn move_to_thread() -> impl Future<Output = SqlResult<()>> {
     poll_fn(|context| match OFFER.get() {
         _ if waiter::retain_thread() => Poll::Ready(Ok(())),
-        Offer::Absent => Poll::Ready(Err(SqlError::internal("a session runs outside of a SessionThread"))),
-        Offer::Failed => Poll::Ready(Err(SqlError::new(SqlState("53000"), "could not start a thread for the session"))),
-        Offer::Open | Offer::Accepted => {
-            OFFER.set(Offer::Accepted);
+        ThreadHandoff::Absent => Poll::Ready(Err(SqlError::internal("a session runs outside of a SessionThread"))),
+        ThreadHandoff::Failed => {
+            Poll::Ready(Err(SqlError::new(SqlState("53000"), "could not start a thread for the session")))
+        }
+        ThreadHandoff::Open | ThreadHandoff::Accepted => {
+            OFFER.set(ThreadHandoff::Accepted);
             // Some combinators poll only the futures that were woken.
             context.waker().wake_by_ref();
             Poll::Pending

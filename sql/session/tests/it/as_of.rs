@@ -50,7 +50,7 @@ async fn too_old(session: &mut LocalSession, sql: &str) {
 #[tokio::test]
 async fn the_past_is_read_by_every_kind_of_plan() {
     let local = local();
-    let gateway = planted_gateway(&local, session::planted::Plant::default()).await;
+    let gateway = planted_gateway(&local, session::planted::PlantedSlot::default()).await;
     let mut s = connect(&gateway);
     run(
         &mut s,

@@ -248,15 +248,15 @@ async fn a_cancel_ends_the_running_statement() {
 }
 
 /// A clock that shortens every sleep of more than 20 seconds to 100 ms.
-struct Hasty(Arc<dyn kv::Clock>);
+struct FastClock(Arc<dyn kv::Clock>);
 
-impl kv::MonotonicClock for Hasty {
+impl kv::MonotonicClock for FastClock {
     fn now(&self) -> kv::Instant {
         self.0.now()
     }
 }
 
-impl kv::Clock for Hasty {
+impl kv::Clock for FastClock {
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
         self.0.sleep(if duration > Duration::from_secs(20) { Duration::from_millis(100) } else { duration })
     }
@@ -270,7 +270,7 @@ impl kv::Clock for Hasty {
 #[tokio::test]
 async fn what_a_savepoint_takes_back_is_deleted() {
     let mut local = local();
-    local.clock = Arc::new(Hasty(local.clock.clone()));
+    local.clock = Arc::new(FastClock(local.clock.clone()));
     let gateway = gateway(&local).await;
     let mut session = connect(&gateway);
     let statements = [

@@ -3,7 +3,7 @@
 
 use super::support::{
     connect, gateway, local,
-    random::{SESSIONS, Said, play, run, search},
+    random::{SESSIONS, SessionStatement, play, run, search},
 };
 use proptest::prelude::*;
 
@@ -32,7 +32,7 @@ const ORPHANS: [&str; 6] = [
 ];
 
 /// Generates a random statement for a random session.
-fn statement() -> impl Strategy<Value = Said> {
+fn statement() -> impl Strategy<Value = SessionStatement> {
     let child = prop::sample::select(CHILDREN.to_vec());
     let text = (0u8..13, child, 0i32..14, 0i32..8, 0i32..8).prop_map(|(kind, child, id, a, b)| {
         let p = if a == 0 { "NULL".to_owned() } else { a.to_string() };
@@ -75,7 +75,7 @@ fn statement() -> impl Strategy<Value = Said> {
 }
 
 /// Runs the statements, and describes any internal error or orphaned rows.
-async fn orphans_after(statements: Vec<Said>) -> Option<String> {
+async fn orphans_after(statements: Vec<SessionStatement>) -> Option<String> {
     let local = local();
     let gateway = gateway(&local).await;
     let before = TABLES.into_iter().chain(["INSERT INTO p VALUES (0, 0, 0), (1, 1, 0), (2, 2, 0), (3, 3, 0)"]);

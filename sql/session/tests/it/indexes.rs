@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use super::support::{
     connect, gateway, local, planted_gateway,
-    random::{SESSIONS, Said, play, run, search},
+    random::{SESSIONS, SessionStatement, play, run, search},
 };
 use bytes::Bytes;
 use kv::ScanOptions;
@@ -82,7 +82,7 @@ fn shared(index: &IndexCodec, entries: &BTreeMap<Bytes, Bytes>) -> Option<String
 }
 
 /// Generates a random statement on the table with deferrable constraints, for a random session.
-fn late_statement() -> impl Strategy<Value = Said> {
+fn late_statement() -> impl Strategy<Value = SessionStatement> {
     let text = (0u8..12, 0i32..12, 0i32..12, 0i32..5).prop_map(|(kind, k, a, b)| {
         let a = if a == 0 { "NULL".to_owned() } else { a.to_string() };
         match kind {
@@ -119,7 +119,7 @@ fn late_statement() -> impl Strategy<Value = Said> {
 }
 
 /// Generates a random statement on the table `r`, for a random session.
-fn statement() -> impl Strategy<Value = Said> {
+fn statement() -> impl Strategy<Value = SessionStatement> {
     let text = (0u8..9, 0i32..12, 0i32..12, 0i32..6, 0u8..5).prop_map(|(kind, k, a, b, c)| {
         let c = if c == 0 { "NULL".to_owned() } else { format!("'{}'", "x".repeat(c.into())) };
         let a = if a == 0 { "NULL".to_owned() } else { a.to_string() };
@@ -153,7 +153,7 @@ fn statement() -> impl Strategy<Value = Said> {
     (0..SESSIONS, any)
 }
 
-async fn agrees_after(statements: &[Said], plant: session::planted::Plant) -> Option<String> {
+async fn agrees_after(statements: &[SessionStatement], plant: session::planted::PlantedSlot) -> Option<String> {
     let local = local();
     let gateway = planted_gateway(&local, plant).await;
     match play(&gateway, [TABLE, LATE].into_iter().chain(INDEXES), statements).await {
@@ -163,24 +163,27 @@ async fn agrees_after(statements: &[Said], plant: session::planted::Plant) -> Op
 }
 
 /// Runs random statements on a gateway with the given planted bug. The error describes the fault that they found.
-fn searched(plant: session::planted::Plant, statement: impl Strategy<Value = Said>) -> Result<(), String> {
+fn searched(
+    plant: session::planted::PlantedSlot,
+    statement: impl Strategy<Value = SessionStatement>,
+) -> Result<(), String> {
     search(RUNS, statement, async |statements| agrees_after(&statements, plant).await)
 }
 
 #[test]
 fn indexes_agree_with_their_tables() {
-    searched(session::planted::Plant::default(), statement()).expect("they agree");
+    searched(session::planted::PlantedSlot::default(), statement()).expect("they agree");
 }
 
 #[test]
 fn values_are_not_shared_in_the_end() {
-    searched(session::planted::Plant::default(), late_statement()).expect("they are not");
+    searched(session::planted::PlantedSlot::default(), late_statement()).expect("they are not");
 }
 
 #[cfg(feature = "planted-bugs")]
 #[test]
 fn a_forgotten_entry_is_found() {
-    let plant = session::planted::Plant::of(session::planted::Planted::ForgetEntry);
+    let plant = session::planted::PlantedSlot::of(session::planted::Planted::ForgetEntry);
     searched(plant, statement()).expect_err("it is found");
 }
 
@@ -312,7 +315,7 @@ async fn the_next_holder_of_a_table_lock_knows_a_change_that_was_never_published
     let catalog = store::load(&txn).await.expect("the catalog");
     let mut table = session::catalog::TableDescriptor::clone(catalog.tables().next().expect("the table"));
     (table.columns[0].name, table.version) = ("renamed".to_owned(), table.version + 1);
-    let changes = session::catalog::changes::Changes { put: vec![table.into()], ..Default::default() };
+    let changes = session::catalog::changes::CatalogChanges { put: vec![table.into()], ..Default::default() };
     store::write((&local.client, &txn), 0, &catalog, &changes, None).await.expect("the change fits");
     store::commit(&txn).await.expect("the change is committed");
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use kv::{Txn, local::LocalKv};
 use session::{
     LocalSession, SqlState,
-    catalog::{TableDescriptor, changes::Changes, store},
+    catalog::{TableDescriptor, changes::CatalogChanges, store},
     types::Datum,
 };
 use table::{codec::Entry, write::Target};
@@ -67,7 +67,7 @@ impl Database {
         table.indexes.iter_mut().for_each(|index| (index.public, index.only_pruned) = (false, true));
         table.special_indexes.iter_mut().for_each(|index| (index.public, index.only_pruned) = (false, true));
         table.version += 1;
-        let changes = Changes { put: vec![table.into()], ..Default::default() };
+        let changes = CatalogChanges { put: vec![table.into()], ..Default::default() };
         store::write((&self.local.client, &txn), 0, &catalog, &changes, None).await.expect("the change fits");
         store::commit(&txn).await.expect("the change is committed");
         self.run("BEGIN; LOCK t; COMMIT").await;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use kv::{Pd, local::LocalKv};
 use session::{
     Gateway, SqlState,
-    catalog::{CatalogSnapshot, ObjectDescriptor, TableDescriptor, changes::Changes, store},
+    catalog::{CatalogSnapshot, ObjectDescriptor, TableDescriptor, changes::CatalogChanges, store},
 };
 
 use super::support::{connect, gateway, local, rows};
@@ -30,7 +30,7 @@ async fn write_old_catalog(local: &LocalKv, gateway: &Arc<Gateway>) {
     for statement in table.into_iter().chain(OBJECTS.map(|(_, text)| text)) {
         rows(&mut session, statement).await.expect(statement);
     }
-    let (catalog, mut changes) = (load(local).await, Changes::default());
+    let (catalog, mut changes) = (load(local).await, CatalogChanges::default());
     let mut table = TableDescriptor::clone(catalog.table("app", "t").expect("the table"));
     (table.family.is_unbound, table.version) = (true, table.version + 1);
     (table.columns[1].default, table.checks[0].expr) = (Some("label(1)".into()), "s = label(n)".into());

@@ -72,7 +72,7 @@ pub async fn create_types(session: &mut LocalSession) {
 /// A way of writing rows. In its statements, `$V` is the last row's value as a literal, `$FIRST` the value of row 1,
 /// `$T` their type, and `$N` the last id.
 #[derive(Clone, Copy)]
-struct Way {
+struct WritePath {
     /// The `write_path` that the statements take.
     path: &'static str,
     /// The table's row count before and after the statements. COPY receives the additional rows.
@@ -93,7 +93,7 @@ fn good_value(type_name: &str, id: usize) -> String {
     }
 }
 
-impl Way {
+impl WritePath {
     /// Runs the statements, and ends their transaction.
     async fn write(self, session: &mut LocalSession, type_name: &str, value: Option<&str>) -> SqlResult<()> {
         let (before, last) = self.rows;
@@ -224,7 +224,7 @@ macro_rules! ways {
     ($($name:ident: $path:literal, $rows:expr, $statements:literal;)*) => {$(
         #[tokio::test]
         async fn $name() {
-            Box::pin(Way { path: $path, rows: $rows, statements: $statements }.test()).await;
+            Box::pin(WritePath { path: $path, rows: $rows, statements: $statements }.test()).await;
         }
     )*};
 }

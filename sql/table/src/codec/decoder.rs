@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 use super::{
     IndexCodec, Shards,
     key::{self, KeyColumn},
-    row::{self, Fields, Payload, Stored},
+    row::{self, Fields, Payload, StoredValue},
     table::{is_in_key, value_of},
 };
 
@@ -135,7 +135,7 @@ impl RowDecoder {
         if self.fields.is_empty() {
             return Ok(());
         }
-        let mut fields = Fields::new(Stored::Lent(value))?;
+        let mut fields = Fields::new(StoredValue::Lent(value))?;
         let mut field = fields.next_field()?;
         for target in &self.fields {
             while field.is_some_and(|(id, _)| id < target.id) {
@@ -160,7 +160,7 @@ impl RowDecoder {
             if target.column_type.pg_type.row().category != 'E' {
                 continue;
             }
-            let mut fields = Fields::new(Stored::Lent(value))?;
+            let mut fields = Fields::new(StoredValue::Lent(value))?;
             while let Some(field) = fields.next_field()? {
                 if let (id, Payload::Bytes(bytes)) = field
                     && id == target.id
@@ -203,7 +203,7 @@ impl FieldTarget {
             {
                 Value::Numeric(Numeric::from_decimal(number.mantissa(), number.scale().into()))
             }
-            _ => values::value(&Stored::Lent(&[]).datum(payload, self.column_type)?, self.column_type)?,
+            _ => values::value(&StoredValue::Lent(&[]).datum(payload, self.column_type)?, self.column_type)?,
         };
         Ok(())
     }

@@ -25,7 +25,7 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes, BytesMut};
 use catalog::{
     TableDescriptor,
-    descriptor::{Entries, IndexColumn, IndexDescriptor, KeyOrder, PRIMARY_INDEX, PUBLIC_SCHEMA, SpecialIndex},
+    descriptor::{IndexColumn, IndexDescriptor, IndexEntryKind, KeyOrder, PRIMARY_INDEX, PUBLIC_SCHEMA, SpecialIndex},
     error::{SqlError, SqlResult, SqlState},
     foreign_key::Deferral,
     name::quoted,
@@ -136,7 +136,7 @@ pub struct IndexCodec {
     /// The hash shards of the table's rows, and the hashed column. Entries store row keys without the shard byte.
     row_shards: Option<(Shards, KeyColumn)>,
     /// The compiled expressions of a special index, or the error if they no longer compile.
-    computed: Option<Arc<SqlResult<Computed>>>,
+    computed: Option<Arc<SqlResult<IndexExpressions>>>,
 }
 
 /// The definition of a special index, which the planner matches against a query's conditions. In its expressions, a
@@ -163,10 +163,10 @@ pub enum TermKind {
 }
 
 impl TermKind {
-    fn of(entries: Entries, type_oid: u32) -> Option<Self> {
+    fn of(entries: IndexEntryKind, type_oid: u32) -> Option<Self> {
         match entries {
-            Entries::SpatialTerms if pg::spatial_terms::has(type_oid) => Some(TermKind::Spatial),
-            Entries::Terms | Entries::SpatialTerms if pg::terms::has(type_oid) => Some(TermKind::Parts),
+            IndexEntryKind::SpatialTerms if pg::spatial_terms::has(type_oid) => Some(TermKind::Spatial),
+            IndexEntryKind::Terms | IndexEntryKind::SpatialTerms if pg::terms::has(type_oid) => Some(TermKind::Parts),
             _ => None,
         }
     }
@@ -174,7 +174,7 @@ impl TermKind {
 
 /// The compiled expressions of a special index.
 #[derive(Debug)]
-struct Computed {
+struct IndexExpressions {
     keys: Vec<Expression>,
     /// For each key that is stored as a sort key, the oid of its base type (with all domains resolved).
     sort_types: Vec<Option<u32>>,
@@ -194,12 +194,12 @@ fn sort_type(of: ColumnType, order: KeyOrder) -> Option<u32> {
     Some(base.oid()).filter(|oid| !base.is_text() && pg::eval::has_stored_sort_key(*oid))
 }
 
-impl Computed {
+impl IndexExpressions {
     fn new(table: &TableDescriptor, index: &SpecialIndex) -> SqlResult<Self> {
         let keys =
             index.keys.iter().map(|key| Expression::computed(&key.expr, table)).collect::<SqlResult<Vec<_>>>()?;
         let predicate = index.predicate.as_ref().map(|text| Expression::check(text, table)).transpose()?;
-        let inverted = matches!(index.entries, Entries::Terms | Entries::SpatialTerms);
+        let inverted = matches!(index.entries, IndexEntryKind::Terms | IndexEntryKind::SpatialTerms);
         let terms = Vec::from_iter(keys.iter().map(|key| TermKind::of(index.entries, key.gives().pg_type.oid())));
         let definition = keys.iter().chain(&predicate).all(Expression::is_immutable).then(|| IndexDefinition {
             keys: keys.iter().map(|key| key.folded(pg::fold::expression)).collect(),
@@ -210,7 +210,7 @@ impl Computed {
         let labels = index.keys.iter().map(|key| label(&key.expr, table)).collect();
         let sort_types =
             keys.iter().zip(&index.keys).map(|(key, stored)| sort_type(key.gives(), stored.order)).collect();
-        Ok(Computed { keys, sort_types, predicate, labels, inverted, terms, definition })
+        Ok(IndexExpressions { keys, sort_types, predicate, labels, inverted, terms, definition })
     }
 
     fn expressions(&self) -> impl Iterator<Item = &Expression> {
@@ -283,7 +283,7 @@ impl IndexCodec {
 
     /// Creates the codec of a special index, and compiles its expressions.
     pub fn special(table: &TableDescriptor, index: &SpecialIndex) -> Self {
-        let computed = Computed::new(table, index);
+        let computed = IndexExpressions::new(table, index);
         let types: Vec<PgType> = match &computed {
             Ok(computed) if computed.inverted => vec![PgType::Int2, PgType::Bytea],
             // Use the current types: ALTER COLUMN TYPE may have changed them since the index was created.
@@ -294,7 +294,7 @@ impl IndexCodec {
             Err(_) => index.keys.iter().map(|key| key.column_type.key_type()).collect(),
         };
         let column = |(at, pg_type): (usize, PgType)| {
-            let key = index.keys.get(at).filter(|_| index.entries == Entries::Values);
+            let key = index.keys.get(at).filter(|_| index.entries == IndexEntryKind::Values);
             let KeyOrder { descending, nulls_first, has_key_prefix, .. } = key.map(|key| key.order).unwrap_or_default();
             (at, KeyColumn { pg_type, nullable: true, descending, nulls_first, is_legacy: !has_key_prefix })
         };
@@ -324,7 +324,7 @@ impl IndexCodec {
         self.compiled().map(|computed| computed.labels.as_slice())
     }
 
-    fn compiled(&self) -> Option<&Computed> {
+    fn compiled(&self) -> Option<&IndexExpressions> {
         self.computed.as_deref()?.as_ref().ok()
     }
 

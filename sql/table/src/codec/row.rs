@@ -118,25 +118,25 @@ pub enum Payload<'a> {
 
 /// A row's value, to be decoded.
 #[derive(Clone, Copy)]
-pub enum Stored<'a> {
+pub enum StoredValue<'a> {
     /// Variable-length fields share the value's buffer.
     Shared(&'a Bytes),
     /// Variable-length fields are copied when they are decoded.
     Lent(&'a [u8]),
 }
 
-impl<'a> Stored<'a> {
+impl<'a> StoredValue<'a> {
     fn bytes(self) -> &'a [u8] {
         match self {
-            Stored::Shared(buffer) => buffer,
-            Stored::Lent(value) => value,
+            StoredValue::Shared(buffer) => buffer,
+            StoredValue::Lent(value) => value,
         }
     }
 
     fn keep(self, field: &[u8]) -> Bytes {
         match self {
-            Stored::Shared(buffer) => buffer.slice_ref(field),
-            Stored::Lent(_) => Bytes::copy_from_slice(field),
+            StoredValue::Shared(buffer) => buffer.slice_ref(field),
+            StoredValue::Lent(_) => Bytes::copy_from_slice(field),
         }
     }
 
@@ -177,7 +177,7 @@ pub struct Fields<'a> {
 
 impl<'a> Fields<'a> {
     /// Starts reading a value. Fails with XX001 if it is empty or has an unknown format version.
-    pub fn new(stored: Stored<'a>) -> SqlResult<Self> {
+    pub fn new(stored: StoredValue<'a>) -> SqlResult<Self> {
         match stored.bytes().split_first() {
             Some((&VERSION, rest)) => Ok(Fields { rest }),
             Some((other, _)) => Err(corrupt(&format!("its format is {other}, this build knows {VERSION}"))),
@@ -262,12 +262,12 @@ mod tests {
         row.iter().for_each(|(id, _, datum)| push(*id, datum, &mut out));
         push(901, &Datum::Null, &mut out);
         let value = out.freeze();
-        let mut fields = Fields::new(Stored::Shared(&value)).unwrap();
+        let mut fields = Fields::new(StoredValue::Shared(&value)).unwrap();
         for (id, pg_type, datum) in row {
             let (column_id, payload) = fields.next_field().unwrap().unwrap();
             // A numeric without a precision would be opaque.
             let column_type = ColumnType { pg_type, type_mod: (38 << 16) + 4 };
-            assert_eq!((column_id, Stored::Shared(&value).datum(payload, column_type).unwrap()), (id, datum));
+            assert_eq!((column_id, StoredValue::Shared(&value).datum(payload, column_type).unwrap()), (id, datum));
         }
         assert!(fields.next_field().unwrap().is_none());
     }
@@ -277,10 +277,10 @@ mod tests {
         fn random_bytes_never_panic(mut bytes: Vec<u8>, kind in 0usize..20) {
             bytes.insert(0, VERSION);
             let value = Bytes::from(bytes);
-            let mut fields = Fields::new(Stored::Shared(&value)).unwrap();
+            let mut fields = Fields::new(StoredValue::Shared(&value)).unwrap();
             while let Ok(Some((_, payload))) = fields.next_field() {
                 let column_type = ColumnType { pg_type: catalog::types::TYPES[kind].pg_type, type_mod: (38 << 16) + 4 };
-                if Stored::Shared(&value).datum(payload, column_type).is_err() {
+                if StoredValue::Shared(&value).datum(payload, column_type).is_err() {
                     break;
                 }
             }

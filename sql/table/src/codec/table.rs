@@ -12,7 +12,7 @@ use proto::keyspace::{PREFIX_LEN, SQL_KEYSPACE};
 use super::{
     Shards,
     key::{self, KeyColumn},
-    row::{self, Payload, Stored},
+    row::{self, Payload, StoredValue},
 };
 
 /// Converts an unsharded key of these columns to its stored form. Fails with 54000 if it is too long.
@@ -132,7 +132,7 @@ impl TableCodec {
     /// Decodes all columns of a row.
     pub fn decode(&self, key: &[u8], value: &Bytes) -> SqlResult<Vec<Datum>> {
         let mut row = vec![Datum::Null; self.columns.len()];
-        self.decode_into(key, Stored::Shared(value), None, &mut row)?;
+        self.decode_into(key, StoredValue::Shared(value), None, &mut row)?;
         Ok(row)
     }
 
@@ -141,7 +141,7 @@ impl TableCodec {
     pub fn decode_into(
         &self,
         key: &[u8],
-        value: Stored<'_>,
+        value: StoredValue<'_>,
         wanted: Option<&[bool]>,
         row: &mut [Datum],
     ) -> SqlResult<()> {
@@ -164,7 +164,7 @@ impl TableCodec {
     pub fn cells<'a>(
         &self,
         key: &[u8],
-        value: Stored<'a>,
+        value: StoredValue<'a>,
         is_wanted: impl Fn(usize) -> bool,
         mut put: impl FnMut(usize, Cell<'a>) -> SqlResult<()>,
     ) -> SqlResult<()> {
@@ -255,8 +255,8 @@ pub fn alone(column: &ColumnDescriptor, value: &Datum) -> Bytes {
 
 /// The reverse of [`alone`].
 pub(super) fn value_of(row: &Bytes, column_type: ColumnType) -> SqlResult<Datum> {
-    let field = row::Fields::new(Stored::Shared(row))?.next_field()?;
-    field.map_or(Ok(Datum::Null), |(_, payload)| Stored::Shared(row).datum(payload, column_type))
+    let field = row::Fields::new(StoredValue::Shared(row))?.next_field()?;
+    field.map_or(Ok(Datum::Null), |(_, payload)| StoredValue::Shared(row).datum(payload, column_type))
 }
 
 /// Returns the key, or fails with 54000 if it is too long.

@@ -16,16 +16,16 @@ use crate::spill::{RecordStore, SpillSpace};
 
 /// The deferred events of one transaction.
 #[derive(Default)]
-pub struct Deferred {
+pub struct DeferredEvents {
     log: Option<RecordStore>,
     /// The ranges of the log that ROLLBACK TO has undone, in ascending order.
     undone: Vec<Range<usize>>,
-    now: Place,
+    now: DeferredSavepoint,
 }
 
 /// The state of the deferred events at a savepoint, which ROLLBACK TO restores.
 #[derive(Clone, Debug, Default)]
-pub struct Place {
+pub struct DeferredSavepoint {
     /// The length of the log.
     end: usize,
     /// The pending events, by constraint id and table id.
@@ -54,13 +54,13 @@ enum Source {
 /// Values of unique constraints, by the ids of table and index. `None` stands for all values.
 type UniqueValues = BTreeMap<(u32, u32), Option<Vec<Vec<Datum>>>>;
 
-impl Place {
+impl DeferredSavepoint {
     fn defers(&self, constraint: u32, deferral: Deferral) -> bool {
         self.named.get(&constraint).copied().or(self.all).unwrap_or(deferral == Deferral::Deferred)
     }
 }
 
-impl Deferred {
+impl DeferredEvents {
     /// Logs the event if its constraint is currently deferred. Returns false if the event must run now instead.
     pub(super) fn defer(&mut self, event: &Event, spill: &SpillSpace) -> SqlResult<bool> {
         if !self.now.defers(event.constraint, event.deferral) {
@@ -161,17 +161,17 @@ impl Deferred {
     }
 
     /// Returns the current state, for a later ROLLBACK TO.
-    pub fn place(&self) -> Place {
+    pub fn place(&self) -> DeferredSavepoint {
         self.now.clone()
     }
 
     /// Restores a savepoint's state. Events that have fired since the savepoint become pending again.
-    pub fn roll_back_to(&mut self, place: &Place) {
+    pub fn roll_back_to(&mut self, place: &DeferredSavepoint) {
         let end = self.now.end;
         if end > place.end {
             self.undone.truncate(self.undone.partition_point(|range| range.start < place.end));
             self.undone.push(place.end..end);
         }
-        self.now = Place { end, ..place.clone() };
+        self.now = DeferredSavepoint { end, ..place.clone() };
     }
 }

@@ -17,8 +17,8 @@ pub mod unique;
 
 use std::sync::Arc;
 
-use catalog::{CatalogSnapshot, planted::Plant};
-pub use deferred::{Deferred, Place};
+use catalog::{CatalogSnapshot, planted::PlantedSlot};
+pub use deferred::{DeferredEvents, DeferredSavepoint};
 pub use event::{Event, EventKind, TriggerEvent};
 use parking_lot::Mutex;
 pub use queue::{EventQueue, RowChange, Step};
@@ -33,17 +33,17 @@ pub struct ConstraintState {
     /// How rows are locked.
     pub locking: RowLocking,
     /// The transaction's deferred events.
-    pub deferred: Arc<Mutex<Deferred>>,
+    pub deferred: Arc<Mutex<DeferredEvents>>,
     /// `session_replication_role` is `replica`: foreign keys and ordinary triggers are off.
     pub replica: bool,
     /// Memory and files for events.
     pub spill: SpillSpace,
     /// The gateway's bug, if a test has planted one.
-    pub plant: Plant,
+    pub plant: PlantedSlot,
 }
 
 /// Enforces foreign keys and deferrable unique constraints, for one statement or at COMMIT.
-pub struct Integrity<'a> {
+pub struct ConstraintEnforcer<'a> {
     /// Reads the tables with the transaction's newest writes.
     pub reader: &'a Reader,
     /// The session's catalog, lock settings and deferred events.

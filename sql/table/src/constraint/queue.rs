@@ -16,7 +16,7 @@ use catalog::{
 };
 
 use super::{
-    Event, EventKind, Integrity,
+    ConstraintEnforcer, Event, EventKind,
     event::REFERENCE,
     foreign::{self, Statement},
     unique,
@@ -46,7 +46,7 @@ pub enum RowChange<'a> {
     Move(&'a [Datum], &'a [Datum]),
 }
 
-/// Work that [`Integrity::advance`] hands to its caller.
+/// Work that [`ConstraintEnforcer::advance`] hands to its caller.
 pub enum Step {
     /// Lock these tables, by id, and continue with the catalog as of after the locks.
     LockTables(Vec<(u32, Mode)>),
@@ -104,7 +104,7 @@ impl EventQueue {
     }
 }
 
-impl Integrity<'_> {
+impl ConstraintEnforcer<'_> {
     /// Queues the checks and actions for a row that was just written, in the order in which PostgreSQL fires its
     /// internal triggers (by name).
     pub fn queue_row(&self, queue: &mut EventQueue, table: &Table, change: RowChange<'_>) -> SqlResult<()> {

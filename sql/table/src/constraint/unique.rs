@@ -28,7 +28,7 @@ use catalog::{
 use kv::{OnLocked, RowLock, RowLockMode, ScanOptions, SpanOptions, Txn};
 use proto::KeyRange;
 
-use super::{Event, EventKind, Integrity};
+use super::{ConstraintEnforcer, Event, EventKind};
 use crate::{
     codec::{IndexCodec, KeyForm},
     read::bounds::prefix_end,
@@ -43,7 +43,7 @@ use crate::{
 const LOOKS_AT_ONCE: usize = 1024;
 
 /// The key and value of an index entry.
-type Found = (Bytes, Bytes);
+type IndexEntry = (Bytes, Bytes);
 
 /// Returns a written row's values in a unique index, if they need a check: they have changed, and no NULL exempts them.
 pub(super) fn new_values(index: &IndexCodec, old: Option<&[Datum]>, new: &[Datum]) -> SqlResult<Option<Vec<Datum>>> {
@@ -115,11 +115,11 @@ pub async fn has_duplicate(
 }
 
 /// Finds the first of these values that has more than one entry, and returns its first two entries.
-async fn several(txn: &Txn, values: &[Bytes]) -> SqlResult<Option<[Found; 2]>> {
+async fn several(txn: &Txn, values: &[Bytes]) -> SqlResult<Option<[IndexEntry; 2]>> {
     for some in values.chunks(LOOKS_AT_ONCE) {
         let mut open = Vec::from_iter(some.iter().map(|value| (KeyRange::new(value.clone(), prefix_end(value)), None)));
         while !open.is_empty() {
-            let (spans, firsts): (Vec<KeyRange>, Vec<Option<Found>>) = open.drain(..).unzip();
+            let (spans, firsts): (Vec<KeyRange>, Vec<Option<IndexEntry>>) = open.drain(..).unzip();
             for (page, first) in
                 txn.scan_spans(&spans, SpanOptions { limit: 2, reverse: false }).await?.into_iter().zip(firsts)
             {
@@ -134,7 +134,7 @@ async fn several(txn: &Txn, values: &[Bytes]) -> SqlResult<Option<[Found; 2]>> {
     Ok(None)
 }
 
-impl Integrity<'_> {
+impl ConstraintEnforcer<'_> {
     /// Checks a group of unique events. Fails with 23505 if several rows have one of their values.
     pub(super) async fn check_unique(&self, table: &Table, index: &IndexDescriptor, events: &[Event]) -> SqlResult<()> {
         let (codec, txn, mut keys) =

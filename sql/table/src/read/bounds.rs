@@ -21,7 +21,7 @@ pub enum Spans {
 
 /// A bound converted to a column's type, whose range it may exceed.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Fitted {
+pub enum FittedValue {
     /// A value of the column's type.
     Value(Datum),
     /// Above all values of the type.
@@ -36,8 +36,8 @@ pub enum Fitted {
 /// empty. Each bound's flag says whether it is inclusive. Any bound excludes NULLs.
 pub fn range(
     prefix: &Bytes,
-    lower: &Option<(Fitted, bool)>,
-    upper: &Option<(Fitted, bool)>,
+    lower: &Option<(FittedValue, bool)>,
+    upper: &Option<(FittedValue, bool)>,
     column: KeyColumn,
 ) -> Option<KeyRange> {
     let with = |datum: &Datum| {
@@ -49,22 +49,22 @@ pub fn range(
     let values = if column.nullable && bounded { column.values_behind(prefix) } else { prefix.clone() };
     // In a descending column, the upper bound comes first in key order.
     let (first, last) = if column.descending { (upper, lower) } else { (lower, upper) };
-    let open = |fitted: &Fitted, at_start: bool| match fitted {
-        Fitted::Below => at_start != column.descending,
-        Fitted::Above => at_start == column.descending,
+    let open = |fitted: &FittedValue, at_start: bool| match fitted {
+        FittedValue::Below => at_start != column.descending,
+        FittedValue::Above => at_start == column.descending,
         _ => false,
     };
     let start = match first {
         None => values.clone(),
-        Some((Fitted::Value(value), true)) => with(value),
-        Some((Fitted::Value(value), false)) => prefix_end(&with(value)),
+        Some((FittedValue::Value(value), true)) => with(value),
+        Some((FittedValue::Value(value), false)) => prefix_end(&with(value)),
         Some((other, _)) if open(other, true) => values.clone(),
         Some(_) => return None,
     };
     let end = match last {
         None => prefix_end(&values),
-        Some((Fitted::Value(value), true)) => prefix_end(&with(value)),
-        Some((Fitted::Value(value), false)) => with(value),
+        Some((FittedValue::Value(value), true)) => prefix_end(&with(value)),
+        Some((FittedValue::Value(value), false)) => with(value),
         Some((other, _)) if open(other, false) => prefix_end(&values),
         Some(_) => return None,
     };
@@ -99,7 +99,7 @@ mod tests {
     #[test]
     fn integers_beyond_the_columns_type_bound_nothing_or_everything() {
         let prefix = Bytes::from_static(b"p");
-        let above = Some((Fitted::Above, true));
+        let above = Some((FittedValue::Above, true));
         let column = KeyColumn::primary(PgType::Int4);
         assert_eq!(range(&prefix, &above, &None, column), None);
         let whole = KeyRange::new(prefix.clone(), prefix_end(&prefix));
@@ -120,8 +120,8 @@ mod tests {
         for flags in 0..4 {
             let (descending, nulls_first) = (flags & 1 == 1, flags & 2 == 2);
             let column = KeyColumn { pg_type: PgType::Int4, nullable: true, descending, nulls_first, is_legacy: false };
-            let bound = |value: i32, inclusive: bool| Some((Fitted::Value(Datum::Int4(value)), inclusive));
-            let holds = |lower: &Option<(Fitted, bool)>, upper: &Option<(Fitted, bool)>| {
+            let bound = |value: i32, inclusive: bool| Some((FittedValue::Value(Datum::Int4(value)), inclusive));
+            let holds = |lower: &Option<(FittedValue, bool)>, upper: &Option<(FittedValue, bool)>| {
                 let range = range(&prefix, lower, upper, column).unwrap();
                 let inside: Vec<i32> =
                     (0..6).filter(|value| range.contains(&key(&Datum::Int4(*value), column))).collect();

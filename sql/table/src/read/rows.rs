@@ -17,7 +17,7 @@ use catalog::{
 
 use crate::codec::{
     TableCodec,
-    row::{self, Payload, Stored},
+    row::{self, Payload, StoredValue},
     table::Cell,
 };
 
@@ -79,7 +79,7 @@ pub struct RowBuilder {
 
 impl RowBuilder {
     /// Decodes a row and appends it. Fails with XX001 if the row is corrupt.
-    pub fn push(&mut self, key: &[u8], value: Stored<'_>) -> SqlResult<()> {
+    pub fn push(&mut self, key: &[u8], value: StoredValue<'_>) -> SqlResult<()> {
         self.rows += 1;
         if self.builders.is_empty() {
             return Ok(());

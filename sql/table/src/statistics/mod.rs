@@ -42,7 +42,7 @@ use tokio::{runtime::Handle, sync::Notify};
 
 pub use self::sample::{ColumnSummary, Summary};
 use crate::{
-    codec::{TableCodec, row::Stored},
+    codec::{TableCodec, row::StoredValue},
     counters::{Counter, Counters},
     read::scan_spec::ScanSpec,
 };
@@ -119,7 +119,7 @@ impl TableStatistics {
         let (codec, mut row) = (TableCodec::new(table), vec![Datum::Null; table.columns.len()]);
         let wanted = Vec::from_iter((0..row.len()).map(|position| position == at));
         let column = self.sample.rows().map(|(key, value)| {
-            codec.decode_into(key, Stored::Lent(value), Some(&wanted), &mut row).ok()?;
+            codec.decode_into(key, StoredValue::Lent(value), Some(&wanted), &mut row).ok()?;
             values::value(&std::mem::take(&mut row[at]), column_type).ok()
         });
         let column = column.collect::<Option<SampleColumn>>()?;
@@ -148,7 +148,7 @@ impl TableStatistics {
 }
 
 /// The statistics of a statement's tables, by storage id.
-pub type Known = BTreeMap<u32, Arc<TableStatistics>>;
+pub type StatementStatistics = BTreeMap<u32, Arc<TableStatistics>>;
 
 struct CacheEntry {
     read_at: Instant,

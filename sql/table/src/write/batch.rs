@@ -3,12 +3,12 @@
 
 use catalog::{
     error::SqlResult,
-    planted::Plant,
+    planted::PlantedSlot,
     types::{Datum, FormatSettings},
 };
 use kv::{RowLockMode, Txn};
 
-use super::{Certainty, PendingKeys, RowWriter, Target, sequential_order, target::Change};
+use super::{ConflictCheck, PendingKeys, RowWriter, Target, sequential_order, target::Change};
 
 /// After this many rows, their keys are verified and the transaction may spill.
 const FLUSH_ROWS: usize = 1024;
@@ -20,15 +20,15 @@ const FLUSH_BYTES: usize = 4 << 20;
 #[derive(Clone, Copy)]
 pub struct WriteOptions<'a> {
     /// How unique keys are checked.
-    pub certainty: Certainty<'a>,
+    pub conflict_check: ConflictCheck<'a>,
     /// The session's settings and time, for checks and index keys.
     pub settings: &'a FormatSettings,
     /// The gateway's bug, if a test has planted one.
-    pub plant: Plant,
+    pub plant: PlantedSlot,
 }
 
 impl Target {
-    /// Inserts rows. A duplicate key fails with 23505: immediately, or at commit with `Certainty::AtCommit`.
+    /// Inserts rows. A duplicate key fails with 23505: immediately, or at commit with `ConflictCheck::AtCommit`.
     pub async fn insert(&self, txn: &Txn, rows: &[Vec<Datum>], options: WriteOptions<'_>) -> SqlResult<()> {
         let insert = |writer: &mut RowWriter<'_>, at: usize| {
             self.check_row(&rows[at], options.settings)?;
@@ -39,7 +39,7 @@ impl Target {
 
     /// Updates rows, which may take over each other's keys. Returns their [`sequential_order`].
     pub async fn update(&self, txn: &Txn, changes: &[Change], options: WriteOptions<'_>) -> SqlResult<Vec<usize>> {
-        if let Certainty::Locked(locking) = options.certainty {
+        if let ConflictCheck::Locked(locking) = options.conflict_check {
             let is_weak =
                 |change: &&Change| self.changes_key(change) && !txn.holds_row(&change.old_key, RowLockMode::KeyWrite);
             let keys = Vec::from_iter(changes.iter().filter(is_weak).map(|change| change.old_key.clone()));
@@ -83,10 +83,10 @@ impl Target {
         &self,
         txn: &Txn,
         steps: usize,
-        WriteOptions { certainty, settings, plant }: WriteOptions<'_>,
+        WriteOptions { conflict_check, settings, plant }: WriteOptions<'_>,
         mut write: impl FnMut(&mut RowWriter<'_>, usize) -> SqlResult<usize>,
     ) -> SqlResult<()> {
-        let (mut pending, mut bytes) = (PendingKeys::new(matches!(certainty, Certainty::Read)), 0);
+        let (mut pending, mut bytes) = (PendingKeys::new(matches!(conflict_check, ConflictCheck::Read)), 0);
         for step in 1..=steps {
             let written = write(
                 &mut RowWriter { target: self, txn, pending: &mut pending, evaluator: settings, plant },
@@ -95,7 +95,7 @@ impl Target {
             bytes += written.as_ref().unwrap_or(&FLUSH_BYTES);
             if step == steps || step.is_multiple_of(FLUSH_ROWS) || bytes >= FLUSH_BYTES || pending.is_full() {
                 // A duplicate among the earlier rows is reported before the error of this row.
-                pending.verify(self, txn, certainty).await?;
+                pending.verify(self, txn, conflict_check).await?;
                 written?;
                 self.make_room(txn).await?;
                 bytes = 0;

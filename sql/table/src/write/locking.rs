@@ -83,7 +83,7 @@ pub struct RowLocking {
 
 /// How a statement detects duplicate keys and write conflicts.
 #[derive(Clone, Copy, Debug)]
-pub enum Certainty<'a> {
+pub enum ConflictCheck<'a> {
     /// The commit, which follows immediately, checks whether the keys exist or have changed.
     AtCommit,
     /// The keys are read without locks, because no other transaction writes to the table.

@@ -23,7 +23,7 @@ pub mod target;
 
 pub use batch::WriteOptions;
 pub use bulk::BulkWriter;
-pub use locking::{Certainty, Isolation, RowLocking};
+pub use locking::{ConflictCheck, Isolation, RowLocking};
 pub use pending_keys::PendingKeys;
 pub use row_ids::RowIds;
 pub use row_writer::{NewVersion, RowWriter, sequential_order};

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use catalog::error::{SqlError, SqlResult};
 use kv::{OnLocked, RowLock, RowLockMode, Txn};
 
-use super::{Certainty, RowLocking, Target, locking::check_duplicate, row_writer::duplicate_of};
+use super::{ConflictCheck, RowLocking, Target, locking::check_duplicate, row_writer::duplicate_of};
 
 /// After this many index entries, the transaction must get a chance to spill. An inverted index can have thousands for
 /// one row.
@@ -18,16 +18,16 @@ pub struct PendingKeys {
     new: Vec<(Bytes, Bytes)>,
     /// Index entries that only need a lock.
     locks: Vec<Bytes>,
-    /// Whether the keys will be verified by [`Certainty::Read`].
+    /// Whether the keys will be verified by [`ConflictCheck::Read`].
     is_read: bool,
-    /// For `Certainty::Read`, a view of the transaction before it wrote the first key of `new`.
+    /// For `ConflictCheck::Read`, a view of the transaction before it wrote the first key of `new`.
     before: Option<Txn>,
     /// The number of index entries written or removed, including those that need no check.
     pub(super) entries: usize,
 }
 
 impl PendingKeys {
-    /// Creates an empty list. `is_read` must be true if [`PendingKeys::verify`] will get [`Certainty::Read`].
+    /// Creates an empty list. `is_read` must be true if [`PendingKeys::verify`] will get [`ConflictCheck::Read`].
     pub fn new(is_read: bool) -> Self {
         PendingKeys { is_read, ..PendingKeys::default() }
     }
@@ -42,7 +42,7 @@ impl PendingKeys {
         self.entries >= MAX_ENTRIES
     }
 
-    /// Takes over the keys of a later statement. Both lists are for [`Certainty::Locked`].
+    /// Takes over the keys of a later statement. Both lists are for [`ConflictCheck::Locked`].
     pub fn append(&mut self, later: PendingKeys) {
         self.new.extend(later.new);
         self.locks.extend(later.locks);
@@ -66,19 +66,19 @@ impl PendingKeys {
 
     /// Locks or reads the pending keys, and clears the list. Fails with 23505 for the first new key that already
     /// exists, and with 40001 as [`check_duplicate`] does.
-    pub async fn verify(&mut self, target: &Target, txn: &Txn, certainty: Certainty<'_>) -> SqlResult<()> {
+    pub async fn verify(&mut self, target: &Target, txn: &Txn, conflict_check: ConflictCheck<'_>) -> SqlResult<()> {
         self.entries = 0;
         if self.is_empty() {
             return Ok(());
         }
         let PendingKeys { new, locks, before, .. } = std::mem::replace(self, PendingKeys::new(self.is_read));
         let keys = || Vec::from_iter(new.iter().map(|(key, _)| key.clone()));
-        let duplicate = match (certainty, before) {
-            (Certainty::AtCommit, _) | (Certainty::Read, None) => None,
-            (Certainty::Read, Some(before)) => {
+        let duplicate = match (conflict_check, before) {
+            (ConflictCheck::AtCommit, _) | (ConflictCheck::Read, None) => None,
+            (ConflictCheck::Read, Some(before)) => {
                 Box::pin(before.get_many(&keys())).await?.iter().position(Option::is_some)
             }
-            (Certainty::Locked(locking), _) => Box::pin(lock(target, txn, locking, keys(), locks)).await?,
+            (ConflictCheck::Locked(locking), _) => Box::pin(lock(target, txn, locking, keys(), locks)).await?,
         };
         duplicate.map_or(Ok(()), |at| Err(duplicate_error(target, txn, &new[at])))
     }

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use catalog::{
     error::{SqlError, SqlResult},
-    planted::{Plant, Planted},
+    planted::{Planted, PlantedSlot},
     types::Datum,
 };
 use kv::Txn;
@@ -35,7 +35,7 @@ pub struct RowWriter<'a> {
     /// Computes the keys of indexes over expressions.
     pub evaluator: &'a dyn Evaluator,
     /// The gateway's bug, if a test has planted one.
-    pub plant: Plant,
+    pub plant: PlantedSlot,
 }
 
 /// The second half of an update: the keys to write after the old ones have been removed.

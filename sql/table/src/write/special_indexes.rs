@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, LazyLock};
 
-use catalog::{Table, descriptor::Entries};
+use catalog::{Table, descriptor::IndexEntryKind};
 
 use crate::{codec::IndexCodec, descriptor_cache::DescriptorCache};
 
@@ -12,6 +12,6 @@ pub fn of(table: &Table) -> Vec<Arc<IndexCodec>> {
     if table.special_indexes.is_empty() {
         return Vec::new();
     }
-    let stored = table.special_indexes.iter().filter(|index| index.entries != Entries::None);
+    let stored = table.special_indexes.iter().filter(|index| index.entries != IndexEntryKind::None);
     COMPILED.get(table, || stored.map(|index| Arc::new(IndexCodec::special(table, index))).collect()).to_vec()
 }

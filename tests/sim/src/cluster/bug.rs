@@ -53,11 +53,11 @@ impl Bug {
         }
     }
     #[cfg(feature = "sql")]
-    pub(crate) fn of_sql(self) -> session::planted::Plant {
+    pub(crate) fn of_sql(self) -> session::planted::PlantedSlot {
         match self {
             #[cfg(feature = "planted-bugs")]
-            Bug::Sql(bug) => session::planted::Plant::of(bug),
-            _ => session::planted::Plant::default(),
+            Bug::Sql(bug) => session::planted::PlantedSlot::of(bug),
+            _ => session::planted::PlantedSlot::default(),
         }
     }
 }

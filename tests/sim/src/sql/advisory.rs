@@ -1,7 +1,7 @@
 //! The advisory lock workload, with sessions on all nodes. A holder must exclude all conflicting holders until it
 //! unlocks, its session ends, or it can know that it has lost the lock.
 //!
-//! The workload calls the session's `Advisory` directly instead of through the SQL functions.
+//! The workload calls the session's `SessionAdvisoryLocks` directly instead of through the SQL functions.
 
 use std::{
     sync::{Arc, Weak},
@@ -15,7 +15,7 @@ use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 use session::{
     SqlError, SqlState,
-    advisory::{Advisory, Ask, Name, Scope},
+    advisory::{AdvisoryRequest, Name, Scope, SessionAdvisoryLocks},
 };
 
 use super::{Connection, Deeds, SqlClient};
@@ -43,7 +43,7 @@ pub struct AdvisoryLocks {
 struct Inside {
     name: i64,
     shared: bool,
-    locks: Arc<Advisory>,
+    locks: Arc<SessionAdvisoryLocks>,
     /// A liveness token that is dropped with the session's task when its node crashes.
     life: Weak<()>,
 }
@@ -57,7 +57,14 @@ impl Inside {
 
 impl AdvisoryLocks {
     /// Records that a session has acquired a lock. Fails the run if another believes it holds a conflicting one.
-    fn enter(&self, world: &World, life: &Arc<()>, ask: &Ask, name: i64, locks: &Arc<Advisory>) {
+    fn enter(
+        &self,
+        world: &World,
+        life: &Arc<()>,
+        ask: &AdvisoryRequest,
+        name: i64,
+        locks: &Arc<SessionAdvisoryLocks>,
+    ) {
         let mut inside = self.inside.lock();
         inside.retain(|other| other.life.strong_count() > 0);
         let against = |other: &&Inside| other.name == name && !(other.shared && ask.shared);
@@ -79,7 +86,7 @@ impl AdvisoryLocks {
         locks.set_timeout(Some(PATIENCE));
         let name = seat.rng.random_range(0..NAMES);
         let (shared, wait) = (seat.rng.random_bool(0.3), seat.rng.random_bool(0.7));
-        let ask = Ask { name: Name::One(name), shared, scope: Scope::Session, wait, label: Bytes::new() };
+        let ask = AdvisoryRequest { name: Name::One(name), shared, scope: Scope::Session, wait, label: Bytes::new() };
         if !locks.take(ask.clone()).await? {
             return Ok("advisory locks of somebody else");
         }
@@ -140,7 +147,7 @@ impl Deeds for AdvisoryLocks {
         // Whatever happened to its holders, every lock must be available again.
         for name in 0..NAMES {
             let (name, scope) = (Name::One(name), Scope::Session);
-            locks.take(Ask { name, shared: false, scope, wait: true, label: Bytes::new() }).await?;
+            locks.take(AdvisoryRequest { name, shared: false, scope, wait: true, label: Bytes::new() }).await?;
         }
         locks.unlock_all().await;
         let records = keyspace::index_range(keyspace::SQL_KEYSPACE, session::advisory::name::TABLE, 0);

@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use catalog::{changes::Changes, store};
+use catalog::{changes::CatalogChanges, store};
 use parking_lot::Mutex;
 use proto::{
     KeyRange,
@@ -150,7 +150,7 @@ async fn commit_unpublished(client: &mut SqlClient, policy: Policy) -> Result<()
     let mut roles = (**catalog.roles()).clone();
     roles.version += 1;
     roles.placement = policy.parameters().into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
-    let changes = Changes { roles: Some(Arc::new(roles)), ..Changes::default() };
+    let changes = CatalogChanges { roles: Some(Arc::new(roles)), ..CatalogChanges::default() };
     store::write((client.kv(), &txn), client.gateway().id(), &catalog, &changes, None).await?;
     txn.commit(kv::CommitOptions::default()).await?;
     Ok(())

@@ -75,7 +75,7 @@ const PURE: &[&str] = &[
     "sql/table/src/codec",
     "sql/table/src/read/key_filter.rs",
     "sql/session/src/statement/",
-    "sql/session/src/ddl/borders.rs",
+    "sql/session/src/ddl/split_keys.rs",
     "sql/session/src/ddl/check.rs",
     "sql/session/src/ddl/locks.rs",
     "sql/catalog/src/table_locks/mode.rs",

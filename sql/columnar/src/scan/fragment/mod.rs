@@ -11,8 +11,8 @@
 //!
 //! A fragment has only expressions that Arrow computes (`expr`). Functions of `pg` stay on the gateway.
 
-mod cut;
 mod expr;
+mod extract;
 mod groups;
 #[cfg(test)]
 mod tests;
@@ -32,13 +32,13 @@ use datafusion::{
 };
 use prost::Message;
 
-pub use self::{
-    cut::push_down,
-    groups::{aggregated, has_states},
-};
 use self::{
     expr::{Decoder, Node},
     groups::{Grouping, GroupingSpec, Groups},
+};
+pub use self::{
+    extract::push_down,
+    groups::{aggregated, has_states},
 };
 
 /// The wire format of a fragment.

@@ -10,7 +10,7 @@ use pg::{Operation, RowCheck, Trigger, Value, WriteKind};
 use planner::plan::{OldRow, ResultTable, RowColumn, RowConditions, RowRegisters, WriteCommand};
 use table::{constraint::RowChange, write::target::failing_row};
 
-use super::Modify;
+use super::ModifyTableCall;
 use crate::trigger::{self, TriggerRows};
 
 /// The name prefix of PostgreSQL's foreign key triggers. Triggers fire in name order, so it orders constraint checks
@@ -53,7 +53,7 @@ fn trigger_rows(table: &TableDescriptor, rows: [Option<&[Datum]>; 2]) -> SqlResu
     Ok([old?, new?])
 }
 
-impl<'a> Modify<'a, '_> {
+impl<'a> ModifyTableCall<'a, '_> {
     /// Fires the BEFORE ROW triggers, which may change `new`. `false` if one has skipped the row.
     pub(super) fn fire_before(
         &self,

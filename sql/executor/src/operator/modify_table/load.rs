@@ -7,7 +7,7 @@ use catalog::{error::SqlResult, types::Datum};
 use planner::plan::{ModifyTable, NodeKind, ResultTable};
 use table::{counters::Counter, write::BulkWriter};
 
-use super::{Modify, is_plain_insert, row::row_bytes};
+use super::{ModifyTableCall, is_plain_insert, row::row_bytes};
 use crate::operator::row_buffer::BATCH_ROWS;
 
 /// The number of rows from which a bulk load is worthwhile.
@@ -42,7 +42,7 @@ pub(super) fn is_possible(node: &ModifyTable) -> bool {
             .is_some_and(|table| table.family.partitioned_by.is_none() && !table.checks_new_rows())
 }
 
-impl Modify<'_, '_> {
+impl ModifyTableCall<'_, '_> {
     pub(super) fn load(&mut self, table: &ResultTable, row: Vec<Datum>) -> SqlResult<()> {
         let Some(load) = &mut self.state.load else { return Ok(()) };
         load.bytes += row_bytes(&row);

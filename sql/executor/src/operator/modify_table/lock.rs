@@ -12,7 +12,7 @@ use table::{
     write::locking::{RowVersion, concurrent_change, known_version},
 };
 
-use super::{Modify, UNBATCHED_ROWS};
+use super::{ModifyTableCall, UNBATCHED_ROWS};
 use crate::{
     execution::LockingRead,
     operator::row_buffer::{BATCH_ROWS, row_address},
@@ -79,7 +79,7 @@ pub(super) fn locking_read(node: &ModifyTable, plan: &Plan) -> LockingRead {
     }
 }
 
-impl Modify<'_, '_> {
+impl ModifyTableCall<'_, '_> {
     /// Loads the next input row. First reads ahead and locks a batch of rows, if no function could observe that.
     pub(super) fn next_row(&mut self) -> SqlResult<bool> {
         let node = self.node;

@@ -14,8 +14,8 @@ mod upsert;
 use std::{collections::BTreeMap, sync::Arc};
 
 use catalog::{
+    analyzer_catalog,
     error::{SqlError, SqlResult, SqlState},
-    names,
     table_locks::Mode,
 };
 use pg::{Operation, PartitionRouter, WriteKind};
@@ -56,7 +56,7 @@ pub(super) struct ModifyTableState {
 }
 
 /// A ModifyTable node with its state and execution context, borrowed for one call.
-struct Modify<'a, 'e> {
+struct ModifyTableCall<'a, 'e> {
     node: &'a ModifyTable,
     state: &'a mut ModifyTableState,
     session: &'a WriteSession,
@@ -102,7 +102,7 @@ impl Operator for ModifyTableState {
 
     fn next(&mut self, node: NodeRef<ModifyTable>, execution: &mut Execution) -> SqlResult<bool> {
         let (session, is_root) = (execution.write_session()?, node.header.id == execution.plan.root.id);
-        let mut modify = Modify { node: node.fields, state: self, session: &session, execution };
+        let mut modify = ModifyTableCall { node: node.fields, state: self, session: &session, execution };
         modify.run(is_root).map_err(|error| modify.earliest_error(error))
     }
 }
@@ -128,7 +128,7 @@ fn is_plain_insert(node: &ModifyTable) -> bool {
         && !node.effects.is_observed
 }
 
-impl Modify<'_, '_> {
+impl ModifyTableCall<'_, '_> {
     /// Writes rows until RETURNING yields one (`true`) or the input ends (`false`).
     fn run(&mut self, is_root: bool) -> SqlResult<bool> {
         while self.next_row()? {
@@ -241,7 +241,7 @@ impl Modify<'_, '_> {
                 SqlError::serialization("A partition was detached while the statement waited for it.")
             })?;
             if now.version != planned.version || catalog.version != before.version {
-                table = Arc::new(relation.prepare(now, &names::around(now, catalog)?)?);
+                table = Arc::new(relation.prepare(now, &analyzer_catalog::around(now, catalog)?)?);
             }
         }
         self.state.tables.insert(oid, (Arc::clone(&table), [0; 3]));

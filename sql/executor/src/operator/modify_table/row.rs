@@ -27,7 +27,7 @@ use table::{
 };
 
 use super::{
-    Modify,
+    ModifyTableCall,
     clause::{Row, named_values, put_visible},
     lock::mode_by_columns,
 };
@@ -64,7 +64,7 @@ pub(super) fn row_bytes(row: &[Datum]) -> usize {
     size_of_val(row) + row.iter().map(Datum::heap_bytes).sum::<usize>()
 }
 
-impl<'a> Modify<'a, '_> {
+impl<'a> ModifyTableCall<'a, '_> {
     pub(super) fn choose_action(&mut self, is_matched: bool) -> SqlResult<Option<&'a WriteAction>> {
         for action in self.node.actions.iter().filter(|action| action.is_matched == is_matched) {
             if self.execution.passes(action.condition.as_slice())? {

@@ -16,13 +16,13 @@ use table::write::{
 };
 
 use super::{
-    Modify,
+    ModifyTableCall,
     clause::Row,
     lock::{LockState, mode_by_columns},
     row::Outcome,
 };
 
-impl<'a> Modify<'a, '_> {
+impl<'a> ModifyTableCall<'a, '_> {
     fn search(&self, table: &ResultTable) -> ConflictSearch<'a> {
         let updates = matches!(self.node.on_conflict, Some(OnConflict::Update { .. }));
         ConflictSearch {

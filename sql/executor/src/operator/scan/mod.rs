@@ -31,7 +31,7 @@ use crate::execution::{Demand, Execution, LockingRead, NodeRef, Operator};
 const MAX_ANNOUNCEMENTS: usize = 2048;
 
 /// A future run of the scan, announced through `prefetch`.
-struct Announcement {
+struct PrefetchHint {
     /// The outer registers, serialized.
     outer: SmallVec<[u8; 24]>,
     /// The error from computing the run's spans. It is raised only if the run takes place.
@@ -41,7 +41,7 @@ struct Announcement {
 #[derive(Default)]
 pub(super) struct ScanState {
     cursor: IndexCursor,
-    announcements: VecDeque<Announcement>,
+    announcements: VecDeque<PrefetchHint>,
     /// The cursor of each announced run, parallel to `announcements`.
     queue: VecDeque<IndexCursor>,
     /// Whether a run has started on the queue, so that the next announcement begins a new batch.
@@ -145,7 +145,7 @@ impl Operator for ScanState {
         };
         self.outer.clear();
         execution.serialize(&node.header.outer_columns, &mut self.outer);
-        self.announcements.push_back(Announcement { outer: SmallVec::from_slice(&self.outer), error });
+        self.announcements.push_back(PrefetchHint { outer: SmallVec::from_slice(&self.outer), error });
         self.queue.push_back(cursor);
     }
 }

@@ -8,7 +8,7 @@ use super::{
     range_table::{ColumnName, Origin},
     references::ColumnUse,
     rewrite::{RenameMode, Rewriter, full_name, relation_oid},
-    sites::Sites,
+    sites::NameLocations,
 };
 use crate::{
     Address,
@@ -69,7 +69,7 @@ impl<'a> Rewriter<'a> {
     }
 
     /// Rewrites the dotted name at a location: a column, `*`, a whole row, a parameter, or a call in the form `t.f`.
-    pub(super) fn column_ref(&mut self, location: i32, sites: &Sites) -> Option<()> {
+    pub(super) fn column_ref(&mut self, location: i32, sites: &NameLocations) -> Option<()> {
         let (source, first, place) = (&self.source, self.source.at(location)?, usize::try_from(location).ok()?);
         let (last, uses) = (source.name_end(first), &self.references.columns);
         if let Some((_, function)) = self.references.functions.iter().find(|(own, _)| *own == place && last > first) {
@@ -160,7 +160,7 @@ impl<'a> Rewriter<'a> {
 
     /// Rewrites a renamed field of a row value. Fields have no location: they follow a bracket, a parameter or an
     /// assigned column.
-    pub(super) fn field(&mut self, origin: Origin, sites: &Sites) -> Option<()> {
+    pub(super) fn field(&mut self, origin: Origin, sites: &NameLocations) -> Option<()> {
         let new = quoted(self.new_column_name(origin)?);
         let (source, old) = (&self.source, self.old.relation(origin.0)?.column(origin.1)?.name.clone());
         let brackets = (0..source.count()).filter(|at| source.is(*at, ")") || source.is(*at, "]"));

@@ -11,14 +11,14 @@ use rupg_types::oid;
 use super::{
     references::{Collector, References, assigned, type_name},
     rewrite::{Rewriter, full_name},
-    sites::Sites,
+    sites::NameLocations,
     source::{Source, first_target, parse_tree},
 };
 use crate::{
-    Address, Facts, Names,
+    Address, AnalyzerCatalog, SessionSnapshot,
     analyze::dependencies::{PG_CLASS, PG_TYPE},
     catalog::aliases,
-    functions::own,
+    functions::overrides,
     oids::oid_of,
     parse::parsed::{name_of, not_yet, qualified, quoted},
     runtime::Runtime,
@@ -72,7 +72,7 @@ impl TextKind {
 
     /// Returns the names of the columns that a text of this kind reads. Empty if the text does not parse.
     pub fn columns(self, text: &str) -> BTreeSet<String> {
-        let sites = Sites::of(&self.parse(text).unwrap_or_default().1);
+        let sites = NameLocations::of(&self.parse(text).unwrap_or_default().1);
         sites.columns.iter().map(|column| name_of(&column.fields).1).collect()
     }
 }
@@ -101,7 +101,7 @@ pub fn same_expression(one: &str, other: &str) -> bool {
 
 /// Returns true if the expression contains a subquery.
 pub fn has_subquery(expression: &str) -> bool {
-    Sites::of(&TextKind::Expression.parse(expression).unwrap_or_default().1).has_subquery
+    NameLocations::of(&TextKind::Expression.parse(expression).unwrap_or_default().1).has_subquery
 }
 
 /// Returns true if a bound expression uses a sequence, the catalog, or session state beyond the user, the time and the
@@ -111,17 +111,17 @@ pub fn needs_session(expression: &str) -> bool {
     const FACTS: [&str; 5] =
         ["current_schema", "current_schemas", "current_catalog", "current_database", "pg_backend_pid"];
     let (statement, expressions) = TextKind::Expression.parse(expression).unwrap_or_default();
-    let (sites, Ok(source)) = (Sites::of(&expressions), Source::new(&statement)) else { return false };
+    let (sites, Ok(source)) = (NameLocations::of(&expressions), Source::new(&statement)) else { return false };
     let calls = sites.calls.iter().chain(&sites.keywords).filter_map(|location| source.at(*location));
     let mut names = calls.map(|first| source.word(source.name_end(first)));
-    names.any(|name| SEQUENCES.contains(&name) || FACTS.contains(&name) || own::is_sessions(name))
+    names.any(|name| SEQUENCES.contains(&name) || FACTS.contains(&name) || overrides::is_sessions(name))
 }
 
 /// Returns the expression with references to the column `old` renamed to `new`.
 pub fn rename_column(expression: &str, old: &str, new: &str) -> Result<String> {
     let (statement, expressions) = TextKind::Expression.parse(expression)?;
     let mut source = Source::new(&statement)?;
-    for column in Sites::of(&expressions).columns {
+    for column in NameLocations::of(&expressions).columns {
         if let Some(at) = source.at(column.location).filter(|at| source.word(*at) == old) {
             source.replace(at, at, &quoted(new));
         }
@@ -129,9 +129,9 @@ pub fn rename_column(expression: &str, old: &str, new: &str) -> Result<String> {
     Ok(source.finish().split_off(TextKind::Expression.prefix().len()))
 }
 
-impl Names {
+impl AnalyzerCatalog {
     /// Returns this catalog extended with the alias schemas that `text` uses.
-    pub(crate) fn with_aliases(&self, text: &str) -> Result<Cow<'_, Names>> {
+    pub(crate) fn with_aliases(&self, text: &str) -> Result<Cow<'_, AnalyzerCatalog>> {
         let mut names = Cow::Borrowed(self);
         if !aliases::ids(text).is_empty() {
             names.to_mut().add_aliases(text)?;
@@ -151,12 +151,12 @@ impl Names {
         &self,
         table: Option<u32>,
         (kind, text): (TextKind, &str),
-        facts: &Facts,
-        new: &Names,
+        facts: &SessionSnapshot,
+        new: &AnalyzerCatalog,
     ) -> Result<Rewrite> {
         let (names, facts) = (self.with_aliases(text)?, facts.clone().with_markers(text));
         let ((statement, mut expressions), catalog) = (kind.parse(text)?, names.catalog());
-        let sites = Sites::of(&expressions);
+        let sites = NameLocations::of(&expressions);
         let table = table.and_then(|id| catalog.relation(oid_of(id)));
         let table = table.and_then(|table| full_name(catalog, table.namespace, &table.name));
         let mut from = table.map_or_else(String::new, |table| format!("FROM ONLY {table}"));
@@ -184,12 +184,12 @@ impl Names {
         &self,
         table: Option<u32>,
         (kind, text): (TextKind, &str),
-        facts: &Facts,
-        new: &Names,
+        facts: &SessionSnapshot,
+        new: &AnalyzerCatalog,
     ) -> Result<String> {
         let rewrite = self.rewrite_text(table, (kind, text), facts, new)?;
         let verified = |bound: String| {
-            let again = new.rewrite_text(table, (kind, &bound), &Facts::without_path(), new).ok()?;
+            let again = new.rewrite_text(table, (kind, &bound), &SessionSnapshot::without_path(), new).ok()?;
             (again.references.fingerprint == rewrite.references.fingerprint).then_some(again.text)
         };
         // Fall back to the deparser: the rewriter confuses same-named fields of two types, and does not expand
@@ -210,9 +210,10 @@ impl Names {
     ///
     /// String literals are left alone if `to` is also a string type.
     pub fn with_literal_types(&self, table: u32, (kind, text): (TextKind, &str), to: u32) -> Result<String> {
-        let references = self.rewrite_text(Some(table), (kind, text), &Facts::without_path(), self)?.references;
+        let references =
+            self.rewrite_text(Some(table), (kind, text), &SessionSnapshot::without_path(), self)?.references;
         let (statement, expressions) = kind.parse(text)?;
-        let (mut source, sites, catalog) = (Source::new(&statement)?, Sites::of(&expressions), self.catalog());
+        let (mut source, sites, catalog) = (Source::new(&statement)?, NameLocations::of(&expressions), self.catalog());
         let typed = Vec::from_iter(sites.casts.iter().filter_map(|(_, constant)| source.at((*constant)?)));
         for (location, type_oid) in references.literal_types {
             let own = catalog.type_by_oid(type_oid).and_then(|row| full_name(catalog, row.namespace, &row.name));
@@ -230,7 +231,7 @@ impl Names {
     /// Returns the functions, operators, types and relations, including built-in ones, that a table's bound text
     /// references.
     pub fn references(&self, table: u32, text: (TextKind, &str)) -> Result<Vec<Address>> {
-        let all = self.rewrite_text(Some(table), text, &Facts::without_path(), self)?.references.addresses;
+        let all = self.rewrite_text(Some(table), text, &SessionSnapshot::without_path(), self)?.references.addresses;
         Ok(all.into_iter().filter(|address| address.class != PG_CLASS || address.oid != oid_of(table)).collect())
     }
 }

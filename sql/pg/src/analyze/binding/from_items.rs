@@ -8,7 +8,7 @@ use rupg_sql::nodes::RangeVar;
 use super::{
     range_table::{RangeItem, Slot},
     rewrite::{RenameMode, Rewriter, relation_oid},
-    sites::Sites,
+    sites::NameLocations,
 };
 use crate::{ddl::policy::words, parse::parsed::quoted};
 
@@ -22,7 +22,7 @@ fn column_names(item: &RangeItem) -> impl Iterator<Item = String> {
 
 impl Rewriter<'_> {
     /// Rewrites the aliases of all tables, functions and joins in FROM.
-    pub(super) fn range_items(&mut self, sites: &Sites) {
+    pub(super) fn range_items(&mut self, sites: &NameLocations) {
         let joins = std::mem::take(&mut self.references.joins);
         let functions = std::mem::take(&mut self.references.range_functions);
         // A new column must neither capture a name of the text nor take part in a NATURAL JOIN.

@@ -10,11 +10,11 @@ use rupg_sql::nodes::{AlterTableType, ConstrType, DefElem, Node, ObjectType};
 use super::{
     references::{Collector, Fingerprint, References, assigned, type_name},
     rewrite::{RenameMode, Rewriter, full_name, relation_oid, type_oid},
-    sites::Sites,
+    sites::NameLocations,
     source::{Source, parse_tree},
 };
 use crate::{
-    Address, Facts, Names, Object, ObjectKind,
+    Address, AnalyzerCatalog, Object, ObjectKind, SessionSnapshot,
     catalog::aliases,
     compat::view_writes::with_writable_views,
     oids,
@@ -47,7 +47,7 @@ pub fn standard_body(statement: &str) -> Option<&str> {
 /// Rewrites each `TABLE t` to `SELECT * FROM t`, because the columns of the former have no source location.
 fn without_table_commands(text: &str) -> Result<String> {
     let mut source = Source::new(text)?;
-    for table in Sites::of([&parse_tree(text)?]).from_tables {
+    for table in NameLocations::of([&parse_tree(text)?]).from_tables {
         let name = source.at(table.location).unwrap_or(0);
         let before = (0..name).rfind(|at| !source.is(*at, "only") && !source.is(*at, "("));
         if let Some(keyword) = before.filter(|at| source.is(*at, "table")) {
@@ -57,11 +57,12 @@ fn without_table_commands(text: &str) -> Result<String> {
     Ok(source.finish())
 }
 
-impl Names {
+impl AnalyzerCatalog {
     /// Returns the oids of a view and of all relations that it reads, each with the view whose owner's privileges apply
     /// (`None` for the current user).
     pub fn relations_of_view(&self, schema: &str, name: &str) -> Result<Vec<(u32, Option<u32>)>> {
-        let (statement, facts) = (parse_tree(&format!("TABLE {}", qualified(schema, name)))?, Facts::default());
+        let (statement, facts) =
+            (parse_tree(&format!("TABLE {}", qualified(schema, name)))?, SessionSnapshot::default());
         let query = rupg_analyze::analyze(&statement, &Runtime::naming(&facts, self), &Params::default())?;
         Ok(query.perms.iter().map(|perm| (perm.relid, crate::analyze::privileges::through(perm))).collect())
     }
@@ -73,8 +74,8 @@ impl Names {
     pub fn bind_object(
         &self,
         id: u32,
-        statements: &[(&str, &Facts)],
-        new: &Names,
+        statements: &[(&str, &SessionSnapshot)],
+        new: &AnalyzerCatalog,
         mode: RenameMode,
     ) -> Result<BoundObject> {
         let mut object = new.object(id).ok_or_else(|| Error::internal(format!("object {id} has gone")))?;
@@ -83,7 +84,7 @@ impl Names {
             texts = new.operators_of(id)?;
         }
         for (text, facts) in statements.iter().filter(|_| object.kind != ObjectKind::Operator) {
-            let (old, facts) = (self.with_aliases(text)?, Facts::clone(facts).with_markers(text));
+            let (old, facts) = (self.with_aliases(text)?, SessionSnapshot::clone(facts).with_markers(text));
             let parsed = parse(text)?.pop().map(|parsed| parsed.corrected(&[], || Runtime::naming(&facts, &old)));
             let corrected = parsed.transpose()?.flatten();
             let text = &without_table_commands(corrected.as_ref().map_or(*text, |(corrected, _)| corrected.text()))?;
@@ -112,9 +113,9 @@ impl Names {
 struct Binder<'a> {
     id: u32,
     object: &'a Object,
-    old: &'a Names,
-    new: &'a Names,
-    facts: &'a Facts,
+    old: &'a AnalyzerCatalog,
+    new: &'a AnalyzerCatalog,
+    facts: &'a SessionSnapshot,
     text: &'a str,
     tree: Node,
 }
@@ -170,7 +171,7 @@ impl Binder<'_> {
                 self.option(&mut rewriter, option);
             }
         }
-        rewriter.finish(&Sites::of([&self.tree]))
+        rewriter.finish(&NameLocations::of([&self.tree]))
     }
 
     /// Returns the object's qualified name. For ALTER FUNCTION it includes the argument types, since overloads may be

@@ -19,10 +19,10 @@ use super::{
 };
 use crate::{
     Address,
-    compat::fifteen,
+    compat::pg15,
     extensions::base_type,
     oids::object_of,
-    parse::{json_subscripts, lists, walk::clauses},
+    parse::{in_lists, json_subscripts, walk::clauses},
     runtime::Runtime,
 };
 
@@ -186,12 +186,12 @@ impl<'a> Collector<'a> {
             let target = |val| Some(Node::ResTarget(Box::new(ResTarget { val: Some(val), ..ResTarget::default() })));
             select.targetList = expressions.into_iter().map(target).collect();
         }
-        lists::spell_out(&mut statement);
+        in_lists::spell_out(&mut statement);
         let query = loop {
             let query = rupg_analyze::analyze(&statement, &*self, &Params::default());
             match query.as_ref().err().and_then(json_subscripts::refused) {
                 Some(place) if json_subscripts::spell_out(&mut statement, place) => {}
-                _ => break query.map_err(fifteen::worded)?,
+                _ => break query.map_err(pg15::worded)?,
             }
         };
         query.targets.iter().for_each(|target| self.expression(&target.expr, &[&query]));

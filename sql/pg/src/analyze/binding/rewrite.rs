@@ -9,9 +9,9 @@ use rupg_pgcatalog::builtin;
 use rupg_sql::nodes::{Node, RangeVar, TypeName};
 use rupg_types::{Value, oid};
 
-use super::{references::References, sites::Sites, source::Source};
+use super::{references::References, sites::NameLocations, source::Source};
 use crate::{
-    Address, Facts, Names,
+    Address, AnalyzerCatalog, SessionSnapshot,
     catalog::aliases,
     oids::{INFORMATION_SCHEMA, PG_CATALOG, PUBLIC, object_of, table_of},
     parse::parsed::{qualified, quoted},
@@ -80,7 +80,7 @@ pub(super) struct Rewriter<'a> {
     pub runtime: &'a Runtime<'a>,
     pub old: &'a Catalog,
     /// The catalog that supplies the names to write.
-    pub new: &'a Names,
+    pub new: &'a AnalyzerCatalog,
     /// The text is an expression of one table, whose columns need no qualifier.
     pub is_of_table: bool,
     /// The text is a rule. When it fires, rupg finds the columns of NEW and OLD only by their qualifier.
@@ -97,7 +97,7 @@ impl<'a> Rewriter<'a> {
         source: Source<'a>,
         references: References,
         runtime: &'a Runtime<'a>,
-        names: [&'a Names; 2],
+        names: [&'a AnalyzerCatalog; 2],
     ) -> Self {
         let (old, new) = (&**names[0].catalog(), names[1]);
         Rewriter {
@@ -115,7 +115,7 @@ impl<'a> Rewriter<'a> {
     }
 
     /// Applies all rewrites and returns the bound text. Leaves the new catalog's types active on this thread.
-    pub(super) fn finish(mut self, sites: &Sites) -> Result<(String, References)> {
+    pub(super) fn finish(mut self, sites: &NameLocations) -> Result<(String, References)> {
         sites.relations.iter().for_each(|name| _ = self.relation(name));
         sites.types.iter().for_each(|name| _ = self.type_name(name));
         sites.calls.iter().for_each(|location| _ = self.call(*location));
@@ -207,7 +207,7 @@ impl<'a> Rewriter<'a> {
 
     /// Pins operators: `OPERATOR(schema.name)` gets the alias schema. Any other operator gets a marker comment instead,
     /// because the `OPERATOR` form would change its precedence.
-    fn operators(&mut self, sites: &Sites) {
+    fn operators(&mut self, sites: &NameLocations) {
         let source = &mut self.source;
         let uses =
             self.references.operators.iter().map(|(location, id)| (location.and_then(|own| source.at(own)), *id));
@@ -247,7 +247,7 @@ impl<'a> Rewriter<'a> {
     }
 
     fn literals(&mut self) -> Result<()> {
-        let (facts, mut texts) = (Facts::without_path(), BTreeMap::<usize, BTreeSet<String>>::new());
+        let (facts, mut texts) = (SessionSnapshot::without_path(), BTreeMap::<usize, BTreeSet<String>>::new());
         let runtime = Runtime::naming(&facts, self.new);
         for literal in &self.references.literals {
             // Skip the literals of referenced views, which the analyser also reports.

@@ -14,7 +14,8 @@ use rupg_sql::nodes::Node;
 
 use super::references::Collector;
 use crate::{
-    Facts, Names, catalog::aliases, functions::c_collation, oids::object_of, parse::parsed::not_yet, runtime::Runtime,
+    AnalyzerCatalog, SessionSnapshot, catalog::aliases, functions::c_collation, oids::object_of,
+    parse::parsed::not_yet, runtime::Runtime,
 };
 
 /// The minimum source location of a rule's text. The locations in the texts of views and policies stay below it.
@@ -25,9 +26,9 @@ pub(crate) struct BoundRules<'a> {
     statement: &'a str,
     /// The analyser catalog, with the rule texts shifted to start at `offset`, so that a location identifies its
     /// source.
-    pub(super) names: Names,
+    pub(super) names: AnalyzerCatalog,
     pub(super) offset: usize,
-    pub(super) facts: Facts,
+    pub(super) facts: SessionSnapshot,
     /// The relation of each rule, by the location at which the rule's text begins.
     pub(super) relations: BTreeMap<usize, u32>,
     /// The texts of all rules.
@@ -35,7 +36,7 @@ pub(crate) struct BoundRules<'a> {
 }
 
 impl<'a> BoundRules<'a> {
-    pub(crate) fn new(statement: &'a str, names: &Names, facts: &Facts) -> Result<Self> {
+    pub(crate) fn new(statement: &'a str, names: &AnalyzerCatalog, facts: &SessionSnapshot) -> Result<Self> {
         let (catalog, offset) = (names.catalog(), statement.len().max(MIN_OFFSET));
         let (mut names, mut texts) = (names.clone(), String::new());
         let mut relations = BTreeMap::new();

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use rupg_sql::nodes::{ColumnRef, List, Node, RangeVar, SelectStmt, TypeName, WindowDef, WithClause};
 
-use crate::parse::lists::children;
+use crate::parse::in_lists::children;
 
 /// The places in a statement or expression that name something. The integers are byte offsets into the text.
 #[derive(Default)]
-pub(super) struct Sites {
+pub(super) struct NameLocations {
     /// The referenced relations, excluding WITH queries.
     pub relations: Vec<RangeVar>,
     /// The subset of `relations` that appears in a FROM clause.
@@ -37,9 +37,9 @@ pub(super) struct Sites {
     target: Option<Box<RangeVar>>,
 }
 
-impl Sites {
-    pub(super) fn of<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Sites {
-        let mut sites = Sites::default();
+impl NameLocations {
+    pub(super) fn of<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> NameLocations {
+        let mut sites = NameLocations::default();
         nodes.into_iter().for_each(|node| sites.node(&mut node.clone()));
         sites
     }

@@ -7,7 +7,7 @@ use rupg_analyze::{Env, Expr, ExprKind, MergeCommand, Params, Query, Write, Writ
 use rupg_sql::nodes::Node;
 
 use crate::{
-    Names,
+    AnalyzerCatalog,
     analyze::{binding::full_name, privileges},
     parse::{
         parsed::parse,
@@ -29,7 +29,7 @@ fn writes(query: &Query) -> impl Iterator<Item = (&Query, &Write)> {
 /// If a statement would be refused, stops requiring INSERT on the trailing columns that only receive their defaults.
 ///
 /// An explicit DEFAULT does need the privilege, and is visible only in the parse tree `source`.
-pub(crate) fn omit_defaults(query: &mut Query, source: Option<&Node>, names: &Names, runtime: &Runtime<'_>) {
+pub(crate) fn omit_defaults(query: &mut Query, source: Option<&Node>, names: &AnalyzerCatalog, runtime: &Runtime<'_>) {
     if query.perms.iter().all(|perm| perm.inserted.len() < 2)
         || runtime.authority().is_none_or(|authority| privileges::check(query, names, &*authority).is_ok())
         || source.is_some_and(has_default_keyword)
@@ -52,7 +52,7 @@ fn has_default_keyword(statement: &Node) -> bool {
 }
 
 /// Returns the number of the last column of `table` that is assigned something other than its default.
-fn given_columns(query: &Query, table: u32, names: &Names, runtime: &Runtime<'_>) -> Option<usize> {
+fn given_columns(query: &Query, table: u32, names: &AnalyzerCatalog, runtime: &Runtime<'_>) -> Option<usize> {
     let relation = names.catalog().relation(table)?;
     let name = full_name(names.catalog(), relation.namespace, &relation.name)?;
     let parsed = parse(&format!("INSERT INTO {name} DEFAULT VALUES")).ok()?.pop()?;

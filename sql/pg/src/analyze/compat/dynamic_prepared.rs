@@ -12,7 +12,7 @@ use rupg_types::Value;
 use super::utility_parameters::{Argument, numbered, substitute};
 use crate::{
     Prepare, Rows,
-    parse::parsed::{Parsed, parse},
+    parse::parsed::{ParsedStatement, parse},
     runtime::Runtime,
 };
 
@@ -23,7 +23,7 @@ use crate::{
 pub(crate) fn expand<'a>(
     text: &mut String,
     cover: impl Fn(&str) -> Result<&'a Runtime<'a>>,
-    read: impl Fn(&Parsed) -> Result<Rows>,
+    read: impl Fn(&ParsedStatement) -> Result<Rows>,
     compute: impl Fn(&Query) -> Result<Rows>,
 ) -> Result<()> {
     let one =

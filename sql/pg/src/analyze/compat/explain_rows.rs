@@ -16,7 +16,7 @@ use rupg_types::{Array, Value, oid};
 use super::utility_parameters::{Argument, numbered, resolve, substitute};
 use crate::{
     Explain,
-    functions::own,
+    functions::overrides,
     parse::{
         parsed::{Kind, not_yet, parse, table_name},
         walk::each_node,
@@ -90,7 +90,7 @@ pub(crate) fn result(marker: &Query, rows: &[String]) -> Query {
     let target = |column: &Target| {
         let rows = Array::one(rows.iter().map(|row| Some(Value::Text(row.clone()))).collect());
         let rows = Expr::new(ExprKind::Const(Value::Array(Box::new(rows))), oid::TEXT_ARRAY);
-        let call = Func { retset: true, ..own::plain_call(own::UNNEST, vec![rows]) };
+        let call = Func { retset: true, ..overrides::plain_call(overrides::UNNEST, vec![rows]) };
         // No cast is needed, because `json` and `xml` values are represented as text.
         Target { expr: Expr::new(ExprKind::Func(call), column.expr.ty), ..column.clone() }
     };

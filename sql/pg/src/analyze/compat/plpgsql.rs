@@ -20,7 +20,7 @@ use crate::{
         text_casts,
     },
     parse::{
-        later_keywords,
+        newer_keywords,
         tokens::{Edits, Tokens},
     },
 };
@@ -55,7 +55,7 @@ struct Fragment {
 
 /// The corrected body; `None` if it needs no correction. `trigger_row` is the type of NEW and OLD.
 pub(crate) fn body(function: &Function, trigger_row: Option<u32>, env: &dyn Env) -> Option<String> {
-    let mut edits = later_keywords::quotes(&function.src);
+    let mut edits = newer_keywords::quotes(&function.src);
     text_casts::mark(&function.src, env, &mut edits);
     let mut hasher = DefaultHasher::new();
     (&function.src, function.oid).hash(&mut hasher);

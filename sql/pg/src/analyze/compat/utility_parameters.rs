@@ -17,7 +17,7 @@ use rupg_sql::nodes::{Node, ObjectType};
 use rupg_types::Value;
 
 use crate::{
-    Facts,
+    SessionSnapshot,
     analyze::compat::plpgsql::BEFORE_STATEMENT,
     catalog::types,
     compat::source::scope::{is_star, strings},
@@ -51,7 +51,7 @@ impl Argument {
     /// Formats the value as an SQL constant. The default output formats are lossless, and parse the same under all
     /// settings.
     fn constant(&self, runtime: &Runtime<'_>) -> Result<String> {
-        let text = runtime.shared_names()?.output(self.oid, &self.value, &Facts::without_path())?;
+        let text = runtime.shared_names()?.output(self.oid, &self.value, &SessionSnapshot::without_path())?;
         let literal = text.map_or_else(|| "NULL".to_owned(), |text| format!("'{}'", text.replace('\'', "''")));
         Ok(format!("(CAST({literal} AS {}))", types::shown_with(self.oid, self.type_mod, runtime)))
     }

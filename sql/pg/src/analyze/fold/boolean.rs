@@ -5,7 +5,7 @@ use rupg_pgcatalog::builtin::{self, OperatorRow};
 use rupg_types::{Value, oid::BOOL};
 
 use super::{is_null, take};
-use crate::functions::own;
+use crate::functions::overrides;
 
 /// `pg_proc.oid` of `booleq` and `boolne`.
 const EQUAL: u32 = 60;
@@ -45,7 +45,7 @@ pub(super) fn connect(op: BoolOp, operands: Vec<Expr>) -> Expr {
 /// Returns the negator of an operator implemented by `function`. `None` if FlareDB has replaced either implementation.
 fn negator(operator: &OperatorRow, function: u32) -> Option<&'static OperatorRow> {
     builtin::operator_by_oid(operator.negator)
-        .filter(|row| operator.code == function && row.code != 0 && !own::is_replaced(row.code))
+        .filter(|row| operator.code == function && row.code != 0 && !overrides::is_replaced(row.code))
 }
 
 /// NOT of a folded expression, pushed down as far as possible (`negate_clause`).

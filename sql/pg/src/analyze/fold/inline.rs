@@ -10,7 +10,7 @@ use rupg_catalog::Function;
 use rupg_common::Result;
 use rupg_types::oid;
 
-use super::{Folder, function_volatility, substitute, volatility};
+use super::{ConstantFolder, function_volatility, substitute, volatility};
 use crate::{
     analyze::sql_body::SqlBody, functions::c_collation, oids::SQL, parse::walk::visit, runtime::Runtime, tree,
     tree::Volatility,
@@ -117,7 +117,7 @@ fn put_arguments(expr: &mut Expr, depth: usize, arguments: &[Expr]) {
     });
 }
 
-impl Folder<'_> {
+impl ConstantFolder<'_> {
     /// Inlines a call whose arguments are folded.
     pub(super) fn inline(&mut self, expr: &mut Expr) -> Result<()> {
         let ExprKind::Func(call) = &mut expr.kind else { return Ok(()) };

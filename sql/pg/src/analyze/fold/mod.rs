@@ -26,7 +26,7 @@ use crate::{
 /// Folds an expression, treating `parameters` as constants if given. Returns the error of a constant subexpression that
 /// fails, such as 22012.
 pub fn expression(mut expr: Expr, parameters: Option<&[Value]>, runtime: &Runtime<'_>) -> Result<Expr> {
-    Folder::new(parameters, runtime).fold(&mut expr).map(|()| expr)
+    ConstantFolder::new(parameters, runtime).fold(&mut expr).map(|()| expr)
 }
 
 /// Folds a condition, where NULL counts as false. Factors out the terms common to all arms of an OR
@@ -37,10 +37,10 @@ pub fn condition(expr: Expr, parameters: Option<&[Value]>, runtime: &Runtime<'_>
 
 /// Folds the expressions of a query and of its subqueries.
 pub fn query(query: &mut Query, parameters: Option<&[Value]>, runtime: &Runtime<'_>) -> Result<()> {
-    Folder::new(parameters, runtime).query(query)
+    ConstantFolder::new(parameters, runtime).query(query)
 }
 
-struct Folder<'a> {
+struct ConstantFolder<'a> {
     parameters: Option<&'a [Value]>,
     runtime: &'a Runtime<'a>,
     /// The operand of the enclosing CASE, if it is a constant.
@@ -93,10 +93,10 @@ fn volatility(expr: &Expr) -> Volatility {
     expr.children().into_iter().map(volatility).fold(node_volatility(expr), Ord::max)
 }
 
-impl<'a> Folder<'a> {
+impl<'a> ConstantFolder<'a> {
     fn new(parameters: Option<&'a [Value]>, runtime: &'a Runtime<'a>) -> Self {
         runtime.activate();
-        Folder { parameters, runtime, case_operand: None, inlining: Vec::new() }
+        ConstantFolder { parameters, runtime, case_operand: None, inlining: Vec::new() }
     }
 
     fn query(&mut self, query: &mut Query) -> Result<()> {

@@ -13,25 +13,25 @@ use rupg_sql::nodes::{CommonTableExpr, List, Node, RangeVar, ResTarget, SelectSt
 use self::scope::{RowVariable, Scope, is_star, strings};
 use super::{conflict_defaults, function_alias, row_expansion, row_lists, set_values, text_casts};
 use crate::{
-    Parsed, Result,
+    ParsedStatement, Result,
     parse::{
-        later_keywords,
-        lists::children,
+        in_lists::children,
+        newer_keywords,
         parsed::parse,
         tokens::{Edits, Tokens},
         walk::each_node,
     },
 };
 
-impl Parsed {
+impl ParsedStatement {
     /// Applies the text-level workarounds, and returns the reparsed statement with the edits. `None` if it needs none.
     pub(crate) fn corrected<E: Env>(
         &self,
         parameters: &[u32],
         env: impl FnOnce() -> E,
-    ) -> Result<Option<(Parsed, Edits)>> {
+    ) -> Result<Option<(ParsedStatement, Edits)>> {
         if let Some(quotes) = &self.quotes {
-            return Ok(Some((Parsed { quotes: None, ..self.clone() }, Edits::clone(quotes))));
+            return Ok(Some((ParsedStatement { quotes: None, ..self.clone() }, Edits::clone(quotes))));
         }
         let mut node = self.node.clone();
         if self.is_corrected || !has_candidates(&mut node) {
@@ -41,7 +41,7 @@ impl Parsed {
         let edits = edits(text, node, Scope::new(&env(), parameters));
         let Some(text) = edits.apply(text) else { return Ok(None) };
         let corrected = parse(&text).map_err(|error| edits.locate(error))?.pop();
-        Ok(corrected.map(|corrected| (Parsed { is_corrected: true, ..corrected }, edits)))
+        Ok(corrected.map(|corrected| (ParsedStatement { is_corrected: true, ..corrected }, edits)))
     }
 }
 
@@ -101,7 +101,7 @@ pub(crate) fn edits(text: &str, mut statement: Node, mut scope: Scope<'_>) -> Ed
 
 /// Returns the text edits for all statements of `text`. Syntax errors are left to the code that runs the text.
 pub(crate) fn script_edits(text: &str, scope: &Scope<'_>) -> Edits {
-    let mut all = later_keywords::quotes(text);
+    let mut all = newer_keywords::quotes(text);
     text_casts::mark(text, scope.env, &mut all);
     row_lists::spell_out(&Tokens::new(text), &mut all);
     for statement in rupg_sql::parse(text).into_iter().flat_map(|(list, _)| list) {

@@ -17,7 +17,7 @@ use super::{
     COMPARISONS, LIKES, MATCHES, each_child, each_operation, element, exactly, operator_name, replace, within,
 };
 use crate::parse::{
-    lists::children,
+    in_lists::children,
     walk::{clauses_mut, visit_mut},
 };
 

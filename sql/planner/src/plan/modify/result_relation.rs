@@ -9,7 +9,7 @@ use catalog::{
     Table,
     error::{SqlError, SqlResult},
 };
-use pg::{Event, Names, Operation, Timing, Trigger};
+use pg::{AnalyzerCatalog, Event, Operation, Timing, Trigger};
 use table::{
     expression::Expression,
     write::{Target, conflict::Arbiters, locking::unique_columns},
@@ -35,7 +35,7 @@ pub struct ResultRelation {
     /// The visible columns that SET names, from 0.
     pub(crate) updated: Vec<usize>,
     /// The analyser's catalog for the statement.
-    pub names: Arc<Names>,
+    pub names: Arc<AnalyzerCatalog>,
     /// The tables that store the rows, by OID. Each is prepared on first use, as most statements write few partitions.
     pub(crate) members: BTreeMap<u32, (Table, OnceLock<Arc<ResultTable>>)>,
 }
@@ -84,7 +84,7 @@ pub struct ResultTable {
 }
 
 impl StatementTriggers {
-    pub(crate) fn new(names: &Arc<Names>, event: &Event) -> SqlResult<Self> {
+    pub(crate) fn new(names: &Arc<AnalyzerCatalog>, event: &Event) -> SqlResult<Self> {
         let (after, of_rows) =
             (names.triggers(event, Timing::AfterStatement)?, names.triggers(event, Timing::AfterRow)?);
         Ok(StatementTriggers {
@@ -119,7 +119,7 @@ impl ResultRelation {
 
     /// Prepares one of the relation's tables for writing. `names` must contain the triggers of this version of the
     /// table.
-    pub fn prepare(&self, table: &Table, names: &Arc<Names>) -> SqlResult<ResultTable> {
+    pub fn prepare(&self, table: &Table, names: &Arc<AnalyzerCatalog>) -> SqlResult<ResultTable> {
         let (named, oid) = (self.table.as_ref().unwrap_or(table), pg::oids::oid_of(table.id));
         let positions =
             named.visible().map(|(_, column)| table.place_of(&column.name)).collect::<SqlResult<Vec<_>>>()?;

@@ -93,14 +93,14 @@ pub enum Spans {
 }
 
 /// One end of a range: before or after all keys that continue with `suffix` after the equality columns.
-struct Cut {
+struct SpanBoundary {
     is_start: bool,
     is_inclusive: bool,
     suffix: BytesMut,
 }
 
 type Keys = SmallVec<[BytesMut; 1]>;
-type Cuts = SmallVec<[Cut; 4]>;
+type SpanBoundaries = SmallVec<[SpanBoundary; 4]>;
 
 impl KeyValues {
     /// Returns whether there is exactly one value.
@@ -143,7 +143,12 @@ impl KeyValues {
 
 impl KeyBound {
     /// Appends this bound's range ends to `cuts`. Returns `false` if no key can satisfy it.
-    fn cut(&self, columns: &[KeyType], environment: &mut dyn Environment, cuts: &mut Cuts) -> SqlResult<bool> {
+    fn cut(
+        &self,
+        columns: &[KeyType],
+        environment: &mut dyn Environment,
+        cuts: &mut SpanBoundaries,
+    ) -> SqlResult<bool> {
         match self {
             KeyBound::Compare(strategy, values) => {
                 let values = values.iter().map(|value| value.eval(environment));
@@ -156,7 +161,7 @@ impl KeyBound {
                 value => compare(*strategy, smallvec![value?], columns, cuts),
             },
             KeyBound::CompareAny(strategy, values) => {
-                let mut all = Cuts::new();
+                let mut all = SpanBoundaries::new();
                 for value in values {
                     let known = all.len();
                     if compare(*strategy, smallvec![value.eval(environment)?], columns, &mut all)? && all.len() == known
@@ -164,10 +169,11 @@ impl KeyBound {
                         return Ok(true);
                     }
                 }
-                let wider =
-                    |one: Cut, other: Cut| if (one.suffix < other.suffix) == one.is_start { one } else { other };
+                let wider = |one: SpanBoundary, other: SpanBoundary| {
+                    if (one.suffix < other.suffix) == one.is_start { one } else { other }
+                };
                 let Some(widest) = all.into_iter().reduce(wider) else { return Ok(false) };
-                cuts.push(Cut { is_inclusive: true, ..widest });
+                cuts.push(SpanBoundary { is_inclusive: true, ..widest });
                 Ok(true)
             }
             KeyBound::Prefix(kind, pattern) => {
@@ -200,9 +206,14 @@ fn label_keys(column: &KeyType) -> SqlResult<Vec<(usize, BytesMut)>> {
 
 /// Returns the range ends around each enum label of the first column that can satisfy `bounds`. Without bounds, NULL is
 /// included.
-fn label_cuts(bounds: &[KeyBound], columns: &[KeyType], environment: &mut dyn Environment) -> SqlResult<Vec<Cuts>> {
+fn label_cuts(
+    bounds: &[KeyBound],
+    columns: &[KeyType],
+    environment: &mut dyn Environment,
+) -> SqlResult<Vec<SpanBoundaries>> {
     let (column, labels) = (&columns[0], label_keys(&columns[0])?);
-    let mut labels = Vec::from_iter(labels.iter().map(|(position, key)| (*position, Cuts::from_iter(around(key)))));
+    let mut labels =
+        Vec::from_iter(labels.iter().map(|(position, key)| (*position, SpanBoundaries::from_iter(around(key)))));
     for bound in bounds {
         let KeyBound::Compare(strategy, values) = bound else { continue };
         let values: SmallVec<[Value; 2]> =
@@ -218,16 +229,21 @@ fn label_cuts(bounds: &[KeyBound], columns: &[KeyType], environment: &mut dyn En
     if bounds.is_empty() && column.encoding.nullable {
         let mut null = BytesMut::new();
         key::encode(&Datum::Null, column.encoding, &mut null);
-        all.insert(if column.encoding.nulls_first { 0 } else { all.len() }, Cuts::from_iter(around(&null)));
+        all.insert(if column.encoding.nulls_first { 0 } else { all.len() }, SpanBoundaries::from_iter(around(&null)));
     }
     Ok(all)
 }
 
-fn around(suffix: &[u8]) -> [Cut; 2] {
-    [true, false].map(|is_start| Cut { is_start, is_inclusive: true, suffix: suffix.into() })
+fn around(suffix: &[u8]) -> [SpanBoundary; 2] {
+    [true, false].map(|is_start| SpanBoundary { is_start, is_inclusive: true, suffix: suffix.into() })
 }
 
-fn compare(strategy: Strategy, values: SmallVec<[Value; 2]>, columns: &[KeyType], cuts: &mut Cuts) -> SqlResult<bool> {
+fn compare(
+    strategy: Strategy,
+    values: SmallVec<[Value; 2]>,
+    columns: &[KeyType],
+    cuts: &mut SpanBoundaries,
+) -> SqlResult<bool> {
     let (is_lower, mut is_inclusive) = (strategy.is_lower_bound(), strategy.is_inclusive());
     let mut suffix = BytesMut::with_capacity(KEY_CAPACITY);
     for (value, column) in values.into_iter().zip(columns) {
@@ -244,7 +260,7 @@ fn compare(strategy: Strategy, values: SmallVec<[Value; 2]>, columns: &[KeyType]
     if suffix.is_empty() {
         return Ok(is_inclusive);
     }
-    cuts.push(Cut { is_start: is_lower != columns[0].encoding.descending, is_inclusive, suffix });
+    cuts.push(SpanBoundary { is_start: is_lower != columns[0].encoding.descending, is_inclusive, suffix });
     Ok(true)
 }
 
@@ -255,8 +271,8 @@ fn concatenate(first: &[u8], second: &[u8]) -> BytesMut {
     key
 }
 
-fn range_of(prefix: BytesMut, cuts: &[Cut]) -> Option<KeyRange> {
-    let place = |cut: &Cut| {
+fn range_of(prefix: BytesMut, cuts: &[SpanBoundary]) -> Option<KeyRange> {
+    let place = |cut: &SpanBoundary| {
         let mut key = concatenate(&prefix, &cut.suffix);
         // No stored key is longer than this, so further bytes make no difference.
         key.truncate(MAX_KEY_BYTES + 1);
@@ -326,7 +342,7 @@ impl IndexBounds {
         if is_complete && self.is_whole_key {
             return Ok(Spans::Keys(keys.into_iter().map(BytesMut::freeze).collect()));
         }
-        let (columns, mut cuts) = (&self.columns[self.equal.len()..], Cuts::new());
+        let (columns, mut cuts) = (&self.columns[self.equal.len()..], SpanBoundaries::new());
         if is_complete && self.is_by_label {
             let labels = label_cuts(&self.range, columns, environment)?;
             let ranges = keys.iter().flat_map(|key| labels.iter().filter_map(|cuts| range_of(key.clone(), cuts)));

@@ -14,7 +14,7 @@ use pg::{
     Value,
     eval::{Environment, Scalar},
     spatial_terms,
-    terms::{self, Search},
+    terms::{self, TermQuery},
     tree::Expr,
 };
 use proto::KeyRange;
@@ -130,14 +130,14 @@ impl KeySet {
 }
 
 impl TermSearch {
-    fn terms(&self, operand: &Value) -> Option<Search> {
+    fn terms(&self, operand: &Value) -> Option<TermQuery> {
         match self.kind {
             TermKind::Parts => terms::search(self.key_type, self.operator, operand),
             TermKind::Spatial => spatial_terms::search(self.operator, operand),
         }
     }
 
-    fn spans(&self, search: &Search) -> Option<KeySpans> {
+    fn spans(&self, search: &TermQuery) -> Option<KeySpans> {
         let between = |first: &[u8], last: &[u8]| {
             let [first, last] =
                 [first, last].map(|term| self.index.form().key_of(&IndexCodec::term(self.key, term)).ok());
@@ -145,12 +145,12 @@ impl TermSearch {
             Some(KeySpans::Index(Some(Arc::clone(&self.index)), Spans::Ranges(vec![range])))
         };
         match search {
-            Search::Term(term) => between(term, term),
-            Search::Between(first, last) => between(first, last),
+            TermQuery::Term(term) => between(term, term),
+            TermQuery::Between(first, last) => between(first, last),
             // The byte 0xFF never occurs in UTF-8, so it sorts after every continuation of the prefix.
-            Search::Prefix(prefix) => between(prefix, &[prefix, &[u8::MAX][..]].concat()),
-            Search::All(parts) => intersection(parts.iter().take(MAX_TERMS).map(|part| self.spans(part)).collect()),
-            Search::Any(parts) => union(parts.iter().map(|part| self.spans(part)).collect()),
+            TermQuery::Prefix(prefix) => between(prefix, &[prefix, &[u8::MAX][..]].concat()),
+            TermQuery::All(parts) => intersection(parts.iter().take(MAX_TERMS).map(|part| self.spans(part)).collect()),
+            TermQuery::Any(parts) => union(parts.iter().map(|part| self.spans(part)).collect()),
         }
     }
 }

@@ -39,7 +39,7 @@ pub enum PruningStep {
 }
 
 /// Gives the value of an expression, or `None` where that is not known yet.
-type Evaluate<'a> = dyn FnMut(&Scalar) -> pg::Result<Option<Value>> + 'a;
+type ExprEvaluator<'a> = dyn FnMut(&Scalar) -> pg::Result<Option<Value>> + 'a;
 
 impl PruningStep {
     fn scalars(&self) -> Vec<&Scalar> {
@@ -74,7 +74,7 @@ impl Pruning {
         &self,
         steps: &[PruningStep],
         mut tests: Vec<KeyTest>,
-        evaluate: &mut Evaluate,
+        evaluate: &mut ExprEvaluator,
     ) -> SqlResult<Vec<bool>> {
         let none = || vec![false; self.bounds.partitions.len()];
         for step in steps {

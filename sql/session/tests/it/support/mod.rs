@@ -30,11 +30,11 @@ fn local_with(config: kv::ClientConfig) -> kv::local::LocalKv {
 
 /// Creates and starts a gateway.
 pub async fn gateway(local: &kv::local::LocalKv) -> Arc<Gateway> {
-    planted_gateway(local, session::planted::Plant::default()).await
+    planted_gateway(local, session::planted::PlantedSlot::default()).await
 }
 
 /// Creates and starts a gateway with a planted bug.
-pub async fn planted_gateway(local: &kv::local::LocalKv, plant: session::planted::Plant) -> Arc<Gateway> {
+pub async fn planted_gateway(local: &kv::local::LocalKv, plant: session::planted::PlantedSlot) -> Arc<Gateway> {
     start(Gateway::with_plant(config(local), plant)).await
 }
 

@@ -18,7 +18,7 @@ const STATEMENTS: usize = 120;
 const SHRINKS_MAX: u32 = 60;
 
 /// The number of a session, and a statement for it to run.
-pub type Said = (usize, String);
+pub type SessionStatement = (usize, String);
 
 /// Runs a statement and returns the integer in its first row and column, if there is one.
 pub async fn run(session: &mut LocalSession, sql: &str) -> SqlResult<Option<i64>> {
@@ -39,7 +39,7 @@ pub async fn run(session: &mut LocalSession, sql: &str) -> SqlResult<Option<i64>
 pub async fn play(
     gateway: &Arc<Gateway>,
     before: impl IntoIterator<Item = &str>,
-    statements: &[Said],
+    statements: &[SessionStatement],
 ) -> Option<String> {
     let mut sessions: Vec<LocalSession> = (0..SESSIONS).map(|_| connect(gateway)).collect();
     for sql in before {
@@ -66,8 +66,8 @@ pub async fn play(
 /// description for the shrunk sequence.
 pub fn search(
     runs: u32,
-    statement: impl Strategy<Value = Said>,
-    wrong: impl AsyncFn(Vec<Said>) -> Option<String>,
+    statement: impl Strategy<Value = SessionStatement>,
+    wrong: impl AsyncFn(Vec<SessionStatement>) -> Option<String>,
 ) -> Result<(), String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let config =

@@ -9,10 +9,10 @@ use bytes::Bytes;
 use catalog::{
     ForeignKeyDescriptor, Table,
     access::Securable,
+    analyzer_catalog,
     error::{SqlError, SqlResult},
     foreign_key::Action,
     name::quoted,
-    names,
     types::{ColumnType, Datum, FormatSettings, PgType, values},
 };
 use kv::RowLockMode;
@@ -20,9 +20,9 @@ use pg::WriteKind;
 
 use super::{at, exactly, name_of, removed_keys, types_of};
 use crate::{
-    constraint::{Event, EventKind, EventQueue, Integrity, RowChange},
+    constraint::{ConstraintEnforcer, Event, EventKind, EventQueue, RowChange},
     counters::Counter,
-    write::{Certainty, Isolation, WriteOptions, target::Change},
+    write::{ConflictCheck, Isolation, WriteOptions, target::Change},
 };
 
 /// The SQL statement that applies a referential action to the children of one key. It bypasses privileges and row
@@ -81,7 +81,7 @@ impl KeyAction<'_> {
     }
 }
 
-impl Integrity<'_> {
+impl ConstraintEnforcer<'_> {
     /// Runs the action of a group of [`EventKind::Removal`], or queues its statements.
     pub(in crate::constraint) async fn run_action(
         &self,
@@ -138,7 +138,8 @@ impl Integrity<'_> {
 
     fn fires_on_delete(&self, table: &Table) -> SqlResult<bool> {
         let catalog = &self.state.catalog;
-        Ok(catalog.has_triggers(table.id) && names::around(table, catalog)?.fires(table.id, WriteKind::Delete, &[]))
+        Ok(catalog.has_triggers(table.id)
+            && analyzer_catalog::around(table, catalog)?.fires(table.id, WriteKind::Delete, &[]))
     }
 
     /// Whether the action must run as SQL, because triggers, defaults, domains, generated columns or user-defined
@@ -180,14 +181,14 @@ impl Integrity<'_> {
         let KeyAction { child, key, .. } = action;
         let mut children = self.children_of_removed(child, key, events)?;
         let (target, txn) = (Arc::clone(&children.target), children.view.reading_newest());
-        let certainty = match self.reader.is_unpublished(child.storage_id) {
-            true => Certainty::Read,
-            false => Certainty::Locked(&self.state.locking),
+        let conflict_check = match self.reader.is_unpublished(child.storage_id) {
+            true => ConflictCheck::Read,
+            false => ConflictCheck::Locked(&self.state.locking),
         };
         if !child.family.referrers.is_empty() {
             txn.guard_spills();
         }
-        let options = WriteOptions { certainty, settings, plant: self.state.plant };
+        let options = WriteOptions { conflict_check, settings, plant: self.state.plant };
         let new_keys = self.new_keys(action, events)?;
         while let Some(mut changes) = children.next_locked(&self.state.locking, action.lock_mode()).await? {
             if action.deletes() {

@@ -13,11 +13,11 @@ use catalog::{
 use super::{at, name_of, needs_parent, parent_values, removed_keys, types_of};
 use crate::{
     codec::TableCodec,
-    constraint::{Event, EventKind, Integrity},
+    constraint::{ConstraintEnforcer, Event, EventKind},
     write::target::shown,
 };
 
-impl Integrity<'_> {
+impl ConstraintEnforcer<'_> {
     /// Checks a group of [`EventKind::Reference`], and locks the parents.
     pub(in crate::constraint) async fn check_references(
         &self,

@@ -17,7 +17,7 @@ use proto::KeyRange;
 use super::{at, name_of, parents::changed, removed_keys, types_of};
 use crate::{
     codec::KeyForm,
-    constraint::{Event, Integrity},
+    constraint::{ConstraintEnforcer, Event},
     read::bounds::prefix_end,
     write::{Isolation, RowLocking, Target, locking::RowVersion, target::Change},
 };
@@ -164,7 +164,7 @@ impl ChildScan<'_> {
     }
 }
 
-impl Integrity<'_> {
+impl ConstraintEnforcer<'_> {
     /// Starts a scan for the children of the old keys of [`crate::constraint::EventKind::Removal`] events.
     pub(super) fn children_of_removed<'k>(
         &self,

@@ -28,15 +28,15 @@ use catalog::{
     types::{ColumnType, Datum, FormatSettings, PgType, text},
 };
 pub use checks::{orphan, referenced};
-pub use parents::{Parents, orphans};
+pub use parents::{ParentLookup, orphans};
 
-use super::{Event, EventKind, Integrity, RowChange};
+use super::{ConstraintEnforcer, Event, EventKind, RowChange};
 use crate::{
     codec::{index::is_identical, key},
     expression::DEFAULT_SETTINGS,
 };
 
-impl Integrity<'_> {
+impl ConstraintEnforcer<'_> {
     /// Looks up a table and one of its foreign keys by their ids. Returns `None` if either was dropped.
     pub(super) fn foreign_key(&self, child: u32, key: u32) -> Option<(&Table, &ForeignKeyDescriptor)> {
         let child = self.state.catalog.by_id(child)?;

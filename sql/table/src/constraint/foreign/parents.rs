@@ -14,12 +14,12 @@ use kv::{LockedRow, OnLocked, RowLock, RowLockMode, RowStatus, Txn};
 use super::{at, child_values, name_of, parent_values, types_of};
 use crate::{
     codec::{IndexCodec, KeyForm, TableCodec},
-    constraint::{Event, EventKind, Integrity},
+    constraint::{ConstraintEnforcer, Event, EventKind},
     write::locking::{MAX_ROUNDS, moved_away, restless},
 };
 
 /// Looks up the parent rows of one foreign key.
-pub struct Parents {
+pub struct ParentLookup {
     form: KeyForm,
     /// The referenced unique index, or `None` for the primary key.
     index: Option<IndexCodec>,
@@ -27,7 +27,7 @@ pub struct Parents {
     order: Vec<usize>,
 }
 
-impl Parents {
+impl ParentLookup {
     /// Prepares the lookup. Fails with XX000 if the referenced index is missing, which the catalog should prevent.
     pub fn new(parent: &TableDescriptor, key: &ForeignKeyDescriptor) -> SqlResult<Self> {
         let gone = || SqlError::internal(format!("constraint {} has lost its index", key.name));
@@ -41,7 +41,7 @@ impl Parents {
         };
         let place = |(at, _): &(usize, _)| key.referenced.iter().position(|known| known == at).ok_or_else(gone);
         let order = form.columns().iter().map(place).collect::<SqlResult<Vec<usize>>>()?;
-        Ok(Parents { form, index, order })
+        Ok(ParentLookup { form, index, order })
     }
 
     /// Returns for each key whether the parent table has it, as `txn` sees it.
@@ -77,13 +77,13 @@ pub async fn orphans<'t>(
     }
     for (holder, key) in catalog.holders(key)? {
         let wanted = Vec::from_iter(open.iter().filter_map(|(wanted, _)| wanted.clone()));
-        let mut found = Parents::new(holder, &key)?.present(txn(holder.storage_id), &wanted).await?.into_iter();
+        let mut found = ParentLookup::new(holder, &key)?.present(txn(holder.storage_id), &wanted).await?.into_iter();
         open.retain(|(wanted, _)| wanted.is_none() || found.next() != Some(true));
     }
     Ok(open.into_iter().map(|(_, values)| values).collect())
 }
 
-impl Integrity<'_> {
+impl ConstraintEnforcer<'_> {
     /// Returns for each key whether it has no parent row. Locks the parents that exist, so that they keep their keys
     /// until this transaction ends.
     pub(super) async fn missing(&self, key: &ForeignKeyDescriptor, keys: &[Vec<Datum>]) -> SqlResult<Vec<bool>> {
@@ -110,7 +110,7 @@ impl Integrity<'_> {
         key: &ForeignKeyDescriptor,
         keys: &[Vec<Datum>],
     ) -> SqlResult<Vec<bool>> {
-        let parents = Parents::new(parent, key)?;
+        let parents = ParentLookup::new(parent, key)?;
         let mut missing = vec![true; keys.len()];
         let (mut places, mut asked) = (Vec::new(), Vec::new());
         for (place, values) in keys.iter().enumerate() {
@@ -150,7 +150,7 @@ impl Integrity<'_> {
         key: &ForeignKeyDescriptor,
         keys: &[Vec<Datum>],
     ) -> SqlResult<Vec<bool>> {
-        Parents::new(parent, key)?.present(self.reader.at_fresh_snapshot().txn(parent.storage_id), keys).await
+        ParentLookup::new(parent, key)?.present(self.reader.at_fresh_snapshot().txn(parent.storage_id), keys).await
     }
 
     fn key_share(&self, on_locked: OnLocked) -> RowLock {
@@ -178,7 +178,9 @@ impl Integrity<'_> {
                 && let Some(values) = parent_values((child, parent), key, values)?
             {
                 keys.extend(
-                    Parents::new(parent, key)?.key_of(&values)?.filter(|key| self.is_known_missing(txn, key).is_none()),
+                    ParentLookup::new(parent, key)?
+                        .key_of(&values)?
+                        .filter(|key| self.is_known_missing(txn, key).is_none()),
                 );
             }
         }

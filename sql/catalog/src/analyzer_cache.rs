@@ -1,0 +1,85 @@
+//! A cache of analyser catalogs (`AnalyzerCatalog`), keyed by the descriptors that they were built from. Building one
+//! takes longer than planning a small statement.
+//!
+//! A catalog change invalidates only the entries that contain a changed descriptor.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    hash::{Hash, Hasher},
+    num::NonZeroUsize,
+    sync::{Arc, LazyLock},
+};
+
+use lru::LruCache;
+use parking_lot::Mutex;
+use pg::AnalyzerCatalog;
+
+use crate::{Object, Sequence, Table, error::SqlResult};
+
+/// The capacity of the main cache. One entry takes about 100 KiB.
+const MAX_KEPT: NonZeroUsize = NonZeroUsize::new(1024).expect("not zero");
+/// The capacity of the cache for entries that list all relations. It is small, because such entries grow with the
+/// catalog and every catalog change makes them stale.
+const MAX_WIDE: NonZeroUsize = NonZeroUsize::new(32).expect("not zero");
+
+/// The cache key: everything that a `AnalyzerCatalog` is built from. Shared descriptors are compared by pointer first.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Sources {
+    /// Each table, and whether its full definition is needed rather than only its columns.
+    pub tables: Vec<(Table, bool)>,
+    /// The ids of the tables that are treated as having no parents.
+    pub detached: Vec<u32>,
+    pub objects: Vec<Object>,
+    pub sequences: Vec<Sequence>,
+    pub system: BTreeSet<(&'static str, String)>,
+    pub constraints: bool,
+    /// All relations of the catalog, if a `regclass` value may refer to any of them.
+    pub relations: Option<(Vec<Table>, Vec<Sequence>, Vec<Object>)>,
+}
+
+impl Hash for Sources {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.tables.iter().for_each(|(table, _)| (table.id, table.version).hash(state));
+        self.objects.iter().for_each(|object| (object.id, object.version).hash(state));
+        self.sequences.iter().for_each(|sequence| sequence.id.hash(state));
+        self.system.hash(state);
+    }
+}
+
+/// A cache entry: an analyser catalog, and the system table rows that were derived from it.
+pub struct CachedAnalyzerCatalog {
+    /// The analyser catalog.
+    pub names: Arc<AnalyzerCatalog>,
+    rows: Mutex<BTreeMap<String, Arc<pg::Rows>>>,
+}
+
+impl CachedAnalyzerCatalog {
+    /// Returns the cached rows of a system table, calling `read` on a miss.
+    pub fn rows(&self, table: &str, read: impl FnOnce() -> SqlResult<pg::Rows>) -> SqlResult<Arc<pg::Rows>> {
+        if let Some(known) = self.rows.lock().get(table) {
+            return Ok(Arc::clone(known));
+        }
+        let rows = Arc::new(read()?);
+        self.rows.lock().insert(table.to_owned(), Arc::clone(&rows));
+        Ok(rows)
+    }
+}
+
+type Cache = LazyLock<Mutex<LruCache<Sources, Arc<CachedAnalyzerCatalog>>>>;
+static KEPT: Cache = LazyLock::new(|| Mutex::new(LruCache::new(MAX_KEPT)));
+static WIDE: Cache = LazyLock::new(|| Mutex::new(LruCache::new(MAX_WIDE)));
+
+/// Returns the cache entry for `sources`, calling `make` on a miss.
+pub(super) fn of(
+    sources: Sources,
+    make: impl FnOnce() -> SqlResult<AnalyzerCatalog>,
+) -> SqlResult<Arc<CachedAnalyzerCatalog>> {
+    let cache = if sources.relations.is_some() { &WIDE } else { &KEPT };
+    if let Some(known) = cache.lock().get(&sources) {
+        return Ok(Arc::clone(known));
+    }
+    let kept = Arc::new(CachedAnalyzerCatalog { names: Arc::new(make()?), rows: Mutex::default() });
+    // The displaced entry is freed outside of the lock.
+    let _displaced = cache.lock().push(sources, Arc::clone(&kept));
+    Ok(kept)
+}

@@ -1,0 +1,743 @@
+//! Builds the analyser's catalog (`pg::AnalyzerCatalog`) from the tables, sequences and objects that a statement can
+//! reference.
+//!
+//! The selection is transitive: a view or function also brings in everything that its definition references.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use pg::{
+    AnalyzerCatalog, NewColumn, ObjectKind, UniqueKey,
+    definitions::{is_comment, without_body},
+    lexemes::computes_sequence,
+    oids::object_of,
+};
+
+use crate::{
+    CatalogSnapshot, ColumnDescriptor, Identity, Object, Table, TableDescriptor, analyzer_cache,
+    analyzer_cache::{CachedAnalyzerCatalog, Sources},
+    cluster,
+    cluster::View,
+    descriptor::{IndexDescriptor, SpecialIndex, TEMPORARY},
+    directory::words,
+    error::SqlResult,
+    name::{INFORMATION_SCHEMA, PG_CATALOG, quoted},
+    oids,
+    sequence::Owner,
+    table_locks::Mode,
+    types::ColumnType,
+    usage::tables_using,
+};
+
+/// Returns the kind of object that a word such as `regtype` or `to_regtype` can refer to without naming it.
+fn spoken_kind(word: &str) -> Option<ObjectKind> {
+    match word.strip_prefix("to_").unwrap_or(word) {
+        "regtype" | "regclass" | "format_type" => Some(ObjectKind::Type),
+        "regproc" | "regprocedure" | "typsend" | "typoutput" | "aggtransfn" | "aggfinalfn" | "oprcode" => {
+            Some(ObjectKind::Function)
+        }
+        "regoper" | "regoperator" => Some(ObjectKind::Operator),
+        "regnamespace" => Some(ObjectKind::Schema),
+        _ => None,
+    }
+}
+
+/// Collects the parts of a catalog snapshot that a statement needs.
+struct RequestedObjects<'a> {
+    snapshot: &'a CatalogSnapshot,
+    tables: BTreeMap<u32, &'a Table>,
+    /// The tables that are referenced directly. For their partitions and children, only the columns are needed.
+    named: BTreeSet<u32>,
+    objects: BTreeMap<u32, &'a Object>,
+    sequences: BTreeSet<u32>,
+    /// The schema and name of each possible system table that the crate `pg` does not know.
+    system: BTreeSet<(&'static str, String)>,
+    /// Texts whose words are still to be looked up.
+    texts: Vec<String>,
+    /// The statement may modify rows, so triggers and rules are needed.
+    writes: bool,
+    /// The statement may refer to any relation without naming it, for example through `regclass`.
+    speaks: bool,
+    /// The statement creates or alters objects, so checks and indexes that call functions are needed.
+    constraints: bool,
+    /// The statement will be executed, so function bodies are needed.
+    runs: bool,
+    /// A PL/pgSQL EXECUTE is assumed to reference all tables.
+    dynamic: bool,
+}
+
+/// Returns the analyser catalog for a statement.
+pub fn of(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
+    let mut wanted = RequestedObjects::new(sql, snapshot);
+    wanted.follow();
+    wanted.names()
+}
+
+/// Returns the locks that a dynamic statement takes before analysis: on the views and tables that it may reference.
+pub fn table_locks(sql: &str, snapshot: &CatalogSnapshot) -> Vec<(u32, Mode)> {
+    let mut wanted = RequestedObjects { dynamic: false, ..RequestedObjects::new("", snapshot) };
+    wanted.text(sql);
+    let mode = if wanted.writes { Mode::RowExclusive } else { Mode::AccessShare };
+    let views = wanted.objects.values().filter(|object| object.kind == ObjectKind::View);
+    let tables =
+        wanted.named.iter().filter(|id| !snapshot.upwards(**id).any(|table| snapshot.omits_partition(table.id)));
+    views.map(|view| (view.id, Mode::AccessShare)).chain(tables.map(|id| (*id, mode))).collect()
+}
+
+/// Returns the analyser catalog for the bodies of the functions in `callers`, and for `texts`. `callers` may come from
+/// an older catalog version.
+pub fn for_routines(
+    callers: &AnalyzerCatalog,
+    texts: &[String],
+    snapshot: &CatalogSnapshot,
+) -> SqlResult<Arc<AnalyzerCatalog>> {
+    let mut wanted = RequestedObjects { texts: texts.to_vec(), ..RequestedObjects::new("", snapshot) };
+    callers.object_ids().into_iter().for_each(|id| wanted.by_id(id));
+    // Arguments and the rows of triggers may have the row types of the caller's tables.
+    callers.tables().filter_map(|oid| snapshot.by_id(pg::oids::id_of(oid)?)).for_each(|table| wanted.one(table));
+    wanted.follow();
+    wanted.names()
+}
+
+/// Returns words that, added to a statement's text, select all objects except tables that the statement `dynamic`
+/// needs. The order is deterministic.
+pub fn needed_by(dynamic: &str, snapshot: &CatalogSnapshot) -> Vec<String> {
+    let mut wanted = RequestedObjects::new(dynamic, snapshot);
+    wanted.follow();
+    let in_quotes = |name: &str| format!("\"{}\"", name.replace('"', "\"\""));
+    let objects = wanted.objects.values().map(|object| match object.kind {
+        ObjectKind::Trigger | ObjectKind::Rule => "\"insert\"".to_owned(),
+        _ => in_quotes(&object.name),
+    });
+    let sequences = wanted.sequences.iter().filter_map(|id| snapshot.sequence(*id)).filter(|own| own.owner.is_none());
+    let system = wanted
+        .system
+        .iter()
+        .filter(|(schema, name)| pg::relations::named(schema, name).is_some() || *schema == cluster::FLAREDB);
+    let system = system.map(|(schema, name)| format!("{schema}.{}", in_quotes(name)));
+    let speaks = wanted.speaks.then(|| "::regclass".to_owned());
+    objects.chain(sequences.map(|own| in_quotes(&own.name))).chain(system).chain(speaks).collect()
+}
+
+/// Returns an analyser catalog with the object `id` and everything that it references.
+pub fn about(id: u32, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
+    group(vec![id], snapshot).map(|group| Arc::clone(&group.kept.names))
+}
+
+/// A batch of objects, or of tables reduced to their columns, with one analyser catalog that contains them.
+pub struct Group {
+    /// The ids of the members.
+    pub ids: Vec<u32>,
+    /// The analyser catalog, which also contains the members' dependencies.
+    pub kept: Arc<CachedAnalyzerCatalog>,
+}
+
+/// The width of one group's id range. The time to build an analyser catalog grows at least quadratically with its size.
+const GROUP_IDS: u32 = 32;
+
+/// Splits ascending object or table ids into groups by id range, so that a new object changes only one group. Operators
+/// stay together, because they reference each other.
+///
+/// Fails if an object cannot be built. Skipping it would let a dump succeed without it.
+pub fn groups(ids: impl Iterator<Item = u32>, snapshot: &CatalogSnapshot) -> SqlResult<Vec<Group>> {
+    let place = |id: u32| match snapshot.object(id) {
+        Some(object) if object.kind == ObjectKind::Operator => 0,
+        Some(_) => id / GROUP_IDS,
+        None => id / (GROUP_IDS * GROUP_IDS),
+    };
+    let with_hint = |error: crate::error::SqlError, ids: &[u32]| {
+        let mut unbound =
+            ids.iter().filter_map(|id| snapshot.object(*id)).filter(|object| object.is_bindable() && !object.is_bound);
+        match unbound.find(|object| about(object.id, snapshot).is_err()) {
+            Some(object) => error.with_hint(format!("Drop {}.{}, and create it again.", object.schema, object.name)),
+            None => error,
+        }
+    };
+    let make = |ids: &[u32]| group(ids.to_vec(), snapshot).map_err(|error| with_hint(error, ids));
+    Vec::from_iter(ids).chunk_by(|a, b| place(*a) == place(*b)).map(make).collect()
+}
+
+fn group(ids: Vec<u32>, snapshot: &CatalogSnapshot) -> SqlResult<Group> {
+    let mut wanted = RequestedObjects { runs: false, ..RequestedObjects::new("", snapshot) };
+    for id in &ids {
+        wanted.by_id(*id);
+        snapshot.by_id(*id).into_iter().for_each(|table| wanted.one(table));
+        // `pg_type` names the input and output functions of an extension's type.
+        if let Some(base) =
+            snapshot.object(*id).filter(|base| base.kind == ObjectKind::Type && base.extension.is_some())
+        {
+            let is_own = |user: &&Object| user.extension == base.extension && user.name.starts_with(&base.name);
+            let functions = snapshot.users_of(*id).filter(|user| user.kind == ObjectKind::Function);
+            functions.filter(is_own).for_each(|function| wanted.object(function));
+        }
+    }
+    wanted.follow();
+    let schemas =
+        wanted.tables.values().map(|table| &table.schema).chain(wanted.objects.values().map(|object| &object.schema));
+    let schemas = Vec::from_iter(schemas.filter_map(|name| snapshot.schema(name)).map(|schema| (schema.id, schema)));
+    wanted.objects.extend(schemas);
+    Ok(Group { ids, kept: wanted.kept()? })
+}
+
+/// Returns an analyser catalog with a table and the objects that depend on it or on its partitioned ancestors.
+pub fn around(table: &TableDescriptor, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
+    let mut wanted = RequestedObjects::defining("", snapshot);
+    snapshot.by_id(table.id).into_iter().for_each(|table| wanted.table(table));
+    wanted.users();
+    wanted.names()
+}
+
+/// Returns an analyser catalog with a table or sequence, its dependent objects, and the tables whose expressions
+/// reference it.
+pub fn with_dependents(id: u32, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
+    let mut wanted = RequestedObjects::defining("", snapshot);
+    wanted.named_by_alias(id);
+    snapshot.users_of(id).for_each(|user| wanted.object(user));
+    tables_using(snapshot, id).for_each(|table| wanted.table(table));
+    wanted.follow();
+    wanted.names()
+}
+
+/// Returns the analyser catalog for a new expression of the table or domain `owner`.
+pub fn for_expression(text: &str, owner: u32, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
+    let mut wanted = RequestedObjects { runs: false, ..RequestedObjects::new(text, snapshot) };
+    snapshot.by_id(owner).into_iter().for_each(|table| wanted.one(table));
+    wanted.by_id(owner);
+    wanted.follow();
+    wanted.names()
+}
+
+/// Returns `ids` and the ids of all objects that depend on them, directly or indirectly.
+pub fn with_users(ids: impl IntoIterator<Item = u32>, snapshot: &CatalogSnapshot) -> BTreeSet<u32> {
+    closure(ids, |id| snapshot.users_of(id).map(|user| user.id))
+}
+
+/// Returns the analyser catalog for a DDL statement that [needs no dependent
+/// objects](pg::ParsedStatement::stands_alone).
+pub fn for_definition(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
+    // The string of a COMMENT statement references no objects, so cut it off.
+    let text = sql.split_once('\'').filter(|(head, _)| is_comment(sql) && head.matches('"').count() % 2 == 0);
+    let mut wanted = RequestedObjects::defining(text.map_or(sql, |(head, _)| head), snapshot);
+    wanted.follow();
+    wanted.names()
+}
+
+/// Returns the analyser catalog for DDL that changes objects: those that it names, and all their dependents.
+pub fn for_change(statement: &pg::ParsedStatement, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
+    let (text, mut wanted) = (statement.text(), RequestedObjects::defining(statement.text(), snapshot));
+    let words = words(text);
+    let named = snapshot.candidates_in(&words).into_iter().filter_map(|id| snapshot.object(id));
+    let named = named.filter(|object| object.kind != ObjectKind::Schema && names_object(text, &words, object));
+    let changed = with_users(named.map(|object| object.id), snapshot);
+    changed.iter().for_each(|id| wanted.by_id(*id));
+    wanted.sequences.extend(changed.iter().filter(|id| snapshot.sequence(**id).is_some()));
+    changed.iter().flat_map(|id| tables_using(snapshot, *id)).for_each(|table| wanted.table(table));
+    wanted.follow();
+    wanted.names()
+}
+
+/// Returns true if `text`, split into `words`, contains `name`. A quoted name need not be a single word.
+fn has_name(text: &str, words: &BTreeSet<String>, name: &str) -> bool {
+    words.contains(name) || text.contains(&format!("\"{}\"", name.replace('"', "\"\"")))
+}
+
+fn names_object(text: &str, words: &BTreeSet<String>, object: &Object) -> bool {
+    let mut names = std::iter::once(&object.name).chain(&object.others);
+    match object.kind {
+        ObjectKind::Note | ObjectKind::Extension | ObjectKind::Query | ObjectKind::Condition | ObjectKind::Database => {
+            false
+        }
+        ObjectKind::Operator => names.any(|name| text.contains(name) || words.contains(name)),
+        _ => names.any(|name| has_name(text, words, name)),
+    }
+}
+
+/// Returns the ids in `first` and all ids that are transitively reachable from them through `step`.
+fn closure<I: Iterator<Item = u32>>(first: impl IntoIterator<Item = u32>, step: impl Fn(u32) -> I) -> BTreeSet<u32> {
+    let (mut next, mut reached) = (Vec::from_iter(first), BTreeSet::new());
+    while let Some(id) = next.pop() {
+        if reached.insert(id) {
+            next.extend(step(id));
+        }
+    }
+    reached
+}
+
+/// Returns the analyser catalog for the expressions of a table.
+pub fn of_table(table: &TableDescriptor, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
+    let mut wanted = RequestedObjects { runs: false, ..RequestedObjects::new("", snapshot) };
+    snapshot.by_id(table.id).into_iter().for_each(|table| wanted.table(table));
+    wanted.follow();
+    wanted.names()
+}
+
+impl<'a> RequestedObjects<'a> {
+    fn new(sql: &str, snapshot: &'a CatalogSnapshot) -> Self {
+        RequestedObjects {
+            snapshot,
+            tables: BTreeMap::new(),
+            named: BTreeSet::new(),
+            objects: BTreeMap::new(),
+            sequences: BTreeSet::new(),
+            system: BTreeSet::new(),
+            texts: vec![sql.to_owned()],
+            writes: false,
+            speaks: false,
+            constraints: false,
+            runs: true,
+            dynamic: true,
+        }
+    }
+
+    /// Starts a collection for a statement that creates or alters objects. It includes all schemas.
+    fn defining(sql: &str, snapshot: &'a CatalogSnapshot) -> Self {
+        let schemas = snapshot.of_kind(ObjectKind::Schema).map(|schema| (schema.id, schema));
+        RequestedObjects {
+            constraints: true,
+            runs: false,
+            objects: schemas.collect(),
+            ..RequestedObjects::new(sql, snapshot)
+        }
+    }
+
+    /// Adds the objects that depend on the collected tables.
+    fn users(&mut self) {
+        let users = self.tables.keys().flat_map(|id| self.snapshot.users_of(*id));
+        Vec::from_iter(users).into_iter().for_each(|object| self.object(object));
+        self.follow();
+    }
+
+    /// Adds a table, its descendants (for their rows) and its partitioned ancestors (for their triggers).
+    fn table(&mut self, table: &'a Table) {
+        if !self.named.insert(table.id) {
+            return;
+        }
+        let snapshot = self.snapshot;
+        self.one(table);
+        snapshot.policies_of(table.id).iter().flat_map(|policy| policy.conditions()).for_each(|id| self.by_id(id));
+        if !table.family.children.is_empty() {
+            snapshot.descendants(table.id).into_iter().for_each(|member| self.one(member));
+        }
+        std::iter::successors(Some(table), |table| snapshot.partitioned(table.id)).for_each(|above| self.one(above));
+    }
+
+    fn one(&mut self, table: &'a Table) {
+        if self.tables.insert(table.id, table).is_some() {
+            return;
+        }
+        self.sequences.extend(table.columns.iter().filter_map(|column| column.sequence));
+        for id in table.columns.iter().filter_map(|column| object_of(column.column_type.pg_type.oid())) {
+            self.by_id(id);
+        }
+        // The default of a serial column references only its sequence, so its text need not be scanned.
+        let is_drawn = |text: &str| {
+            table.columns.iter().any(|column| column.sequence.is_some() && column.default.as_deref() == Some(text))
+        };
+        self.texts
+            .extend(table.expressions().filter(|text| !is_drawn(text)).chain(table.named_types()).map(str::to_owned));
+    }
+
+    /// Adds the table, sequence or object with this id.
+    fn named_by_alias(&mut self, id: u32) {
+        let snapshot = self.snapshot;
+        self.by_id(id);
+        self.sequences.extend(snapshot.sequence(id).map(|sequence| sequence.id));
+        snapshot.by_id(id).into_iter().for_each(|table| self.table(table));
+    }
+
+    fn by_id(&mut self, id: u32) {
+        if let Some(object) = self.snapshot.object(id) {
+            self.object(object);
+        }
+    }
+
+    fn object(&mut self, object: &'a Object) {
+        let is_off = object.kind == ObjectKind::Rule && self.runs && self.snapshot.searched().actor.replica;
+        if is_off || object.kind == ObjectKind::Note || self.objects.insert(object.id, object).is_some() {
+            return;
+        }
+        let is_unread = object.kind == ObjectKind::Function && !self.runs;
+        let statements = object.statements.iter().filter(|text| !is_comment(text));
+        self.texts.extend(statements.map(|text| if is_unread { without_body(text) } else { text.clone() }));
+        object.objects.iter().for_each(|id| self.by_id(*id));
+        for table in object.tables.iter().filter_map(|id| self.snapshot.by_id(*id)) {
+            self.table(table);
+        }
+    }
+
+    fn follow(&mut self) {
+        while !self.texts.is_empty() {
+            while let Some(text) = self.texts.pop() {
+                self.text(&text);
+            }
+            if self.writes {
+                self.triggers();
+            }
+        }
+    }
+
+    /// Adds everything that `text` may reference.
+    fn text(&mut self, text: &str) {
+        let (words, snapshot) = (words(text), self.snapshot);
+        let is_named = |name: &str| has_name(text, &words, name);
+        pg::aliases::ids(text).into_iter().for_each(|id| self.named_by_alias(id));
+        self.writes |= ["insert", "update", "delete", "merge"].iter().any(|word| words.contains(*word));
+        self.speaks |= words.iter().any(|word| word.ends_with("regclass") || spoken_kind(word).is_some());
+        // `pg_relation_size` and similar functions take a `regclass` argument without an explicit cast.
+        self.speaks |= words.iter().any(|word| word.starts_with("pg_") && word.ends_with("_size"));
+        self.speaks |= words.iter().any(|word| word.starts_with("pg_partition_"));
+        if words.contains(cluster::FLAREDB) {
+            let views = words
+                .iter()
+                .filter(|word| View::named(cluster::FLAREDB, word).is_some() || *word == pg::check_table::NAME);
+            self.speaks |= words.contains(pg::check_table::NAME);
+            self.system.extend(views.map(|word| (cluster::FLAREDB, word.clone())));
+        }
+        if ["nextval", "currval", "setval"].iter().any(|word| words.contains(*word)) && computes_sequence(text) {
+            self.sequences.extend(snapshot.sequences().map(|sequence| sequence.id));
+        }
+        if words.contains("pg_show_all_settings") {
+            self.texts.push("pg_settings".to_owned());
+        }
+        let standard = words.contains(INFORMATION_SCHEMA);
+        for word in &words {
+            let system = [(PG_CATALOG, word.starts_with("pg_")), (INFORMATION_SCHEMA, standard)];
+            let named = system.iter().filter(|(_, may_be)| *may_be && !pg::relations::is_known(word));
+            self.system.extend(named.map(|(schema, _)| (*schema, word.clone())));
+        }
+        // The statement of a PL/pgSQL EXECUTE is unknown until run time, so it may use any table.
+        if self.runs
+            && self.dynamic
+            && words.contains("execute")
+            && (words.contains("language") || words.contains("do"))
+        {
+            snapshot.tables().for_each(|table| self.table(table));
+        }
+        // Many tables may have a trigger with the same name. Take only the triggers of the tables that the text names.
+        let is_near = |object: &Object| {
+            object.rule_of.and_then(|id| snapshot.by_id(id)).is_none_or(|table| is_named(&table.name))
+        };
+        let named = |object: &&Object| names_object(text, &words, object) && is_near(object);
+        for id in snapshot.candidates_in(&words) {
+            snapshot.by_id(id).into_iter().filter(|table| is_named(&table.name)).for_each(|table| self.table(table));
+            snapshot.object(id).into_iter().filter(named).for_each(|object| self.object(object));
+            self.sequences.extend(snapshot.sequence(id).filter(|known| is_named(&known.name)).map(|known| known.id));
+        }
+        let spoken = words.iter().filter_map(|word| spoken_kind(word)).flat_map(|kind| snapshot.of_kind(kind));
+        spoken.for_each(|object| self.object(object));
+    }
+
+    /// Adds the triggers and rules of the collected tables and views.
+    fn triggers(&mut self) {
+        let snapshot = self.snapshot;
+        let views = self.objects.values().filter(|object| object.kind == ObjectKind::View).map(|view| view.id);
+        for id in Vec::from_iter(self.tables.keys().copied().chain(views)) {
+            let fires = |object: &&Object| match object.kind {
+                ObjectKind::Trigger => true,
+                ObjectKind::Rule => object.rule_of == Some(id) || object.objects.contains(&id),
+                _ => false,
+            };
+            snapshot.users_of(id).filter(fires).for_each(|trigger| self.object(trigger));
+        }
+    }
+
+    /// Returns true if execution must not treat the table as a child: it is another session's temporary table.
+    fn is_detached(&self, table: &TableDescriptor) -> bool {
+        self.runs && !table.family.parents.is_empty() && self.snapshot.is_other_temporary(table)
+    }
+
+    /// Returns the ids of the partitions that execution skips because their detach is pending.
+    fn omitted_partitions(&self) -> Vec<u32> {
+        let pending = self.tables.values().filter_map(|table| table.family.detach_pending);
+        pending.filter(|id| self.runs && self.tables.contains_key(id) && self.snapshot.omits_partition(*id)).collect()
+    }
+
+    fn names(&self) -> SqlResult<Arc<AnalyzerCatalog>> {
+        self.kept().map(|kept| Arc::clone(&kept.names))
+    }
+
+    fn kept(&self) -> SqlResult<Arc<CachedAnalyzerCatalog>> {
+        let snapshot = self.snapshot;
+        let sources = || Sources {
+            tables: self.tables.values().map(|table| (Table::clone(table), self.named.contains(&table.id))).collect(),
+            detached: self
+                .tables
+                .values()
+                .filter(|table| self.is_detached(table))
+                .map(|table| table.id)
+                .chain(self.omitted_partitions())
+                .collect(),
+            objects: self.objects.values().copied().cloned().collect(),
+            sequences: self.sequences.iter().filter_map(|id| snapshot.sequence(*id)).cloned().collect(),
+            system: self.system.clone(),
+            constraints: self.constraints,
+            relations: None,
+        };
+        let own = analyzer_cache::of(sources(), || self.make())?;
+        if !self.speaks {
+            return Ok(own);
+        }
+        let views = snapshot.of_kind(ObjectKind::View).cloned().collect();
+        let relations = Some((snapshot.tables().cloned().collect(), snapshot.sequences().cloned().collect(), views));
+        analyzer_cache::of(Sources { relations, ..sources() }, || {
+            with_relations(AnalyzerCatalog::clone(&own.names), snapshot)
+        })
+    }
+
+    fn make(&self) -> SqlResult<AnalyzerCatalog> {
+        let mut making = AnalyzerCatalogBuilder { names: AnalyzerCatalog::new(), done: BTreeSet::new(), wanted: self };
+        for schema in self.objects.values().filter(|object| object.kind == ObjectKind::Schema) {
+            making.object(schema)?;
+        }
+        for sequence in self.sequences.iter().filter_map(|id| self.snapshot.sequence(*id)) {
+            making.names.add_sequence(sequence.id, &sequence.schema, &sequence.name)?;
+        }
+        for (schema, name) in &self.system {
+            if *schema == cluster::FLAREDB {
+                making.names.add_own_schema(schema)?;
+            }
+            let Some(view) = View::named(schema, name).filter(|_| *schema == cluster::FLAREDB) else {
+                making.names.add_relation(schema, name)?;
+                continue;
+            };
+            let columns: Vec<(&str, u32)> =
+                view.columns().iter().map(|(name, pg_type)| (*name, pg_type.oid())).collect();
+            making.names.add_view(schema, name, &columns)?;
+        }
+        // Each object added between tables costs a copy of the analyser catalog, so add the column types first.
+        let is_plain_type = |object: &&&Object| object.kind == ObjectKind::Type && object.tables.is_empty();
+        self.objects.values().filter(is_plain_type).try_for_each(|object| making.object(object))?;
+        self.tables.values().try_for_each(|table| making.table(table))?;
+        self.objects.values().try_for_each(|object| making.object(object))?;
+        self.omitted_partitions().into_iter().try_for_each(|id| making.names.detach(id))?;
+        Ok(making.names.finish()?)
+    }
+}
+
+/// Adds the collected items to an analyser catalog in dependency order.
+struct AnalyzerCatalogBuilder<'a> {
+    names: AnalyzerCatalog,
+    done: BTreeSet<u32>,
+    wanted: &'a RequestedObjects<'a>,
+}
+
+/// Adds the names of all relations that are not there yet.
+fn with_relations(mut names: AnalyzerCatalog, snapshot: &CatalogSnapshot) -> SqlResult<AnalyzerCatalog> {
+    for table in snapshot.tables() {
+        names.add_name(oids::of(table.id), &table.schema, &table.name)?;
+        oids::indexes(table).try_for_each(|(oid, name)| names.add_name(oid, &table.schema, name))?;
+    }
+    for sequence in snapshot.sequences() {
+        names.add_name(oids::of(sequence.id), &sequence.schema, &sequence.name)?;
+    }
+    for view in snapshot.of_kind(ObjectKind::View) {
+        names.add_name(oids::view(view.id), &view.schema, &view.name)?;
+    }
+    Ok(names)
+}
+
+impl AnalyzerCatalogBuilder<'_> {
+    fn table(&mut self, table: &TableDescriptor) -> SqlResult<()> {
+        if !self.done.insert(table.id) {
+            return Ok(());
+        }
+        for id in table.columns.iter().filter_map(|column| object_of(column.column_type.pg_type.oid())) {
+            if let Some(object) = self.wanted.objects.get(&id) {
+                self.object(object)?;
+            }
+        }
+        // First add the functions that the table's expressions call, and the types that they cast to.
+        let texts: Vec<&str> = table.expressions().collect();
+        let named = table.family.callable.named();
+        let called = self.wanted.objects.values().filter(|object| {
+            let is_type = object.kind == ObjectKind::Type && !object.tables.contains(&table.id);
+            named.contains(&object.id) || (is_type && texts.iter().any(|text| text.contains(&quoted(&object.name))))
+        });
+        called.into_iter().try_for_each(|function| self.object(function))?;
+        let wanted = self.wanted;
+        named.iter().filter_map(|id| wanted.tables.get(id)).try_for_each(|other| self.table(other))?;
+        let parents = table.family.parents.iter().filter_map(|id| self.wanted.tables.get(id));
+        let parents: Vec<&Table> = parents.copied().filter(|_| !self.wanted.is_detached(table)).collect();
+        parents.iter().try_for_each(|parent| self.table(parent))?;
+        match self.wanted.named.contains(&table.id) || table.family.partitioned_by.is_some() {
+            true => add(&mut self.names, table, self.wanted.snapshot)?,
+            false => add_rows(&mut self.names, table)?,
+        }
+        // Checks and indexes are needed only if they may depend on a function.
+        if self.wanted.constraints && !table.family.callable.is_empty() {
+            for check in &table.checks {
+                self.names.add_constraint(
+                    (&table.schema, &table.name),
+                    (&check.name, &check.expr),
+                    oids::of(check.id),
+                )?;
+            }
+            let btree = |index: &&SpecialIndex| !index.unique && index.definition.contains(" USING btree ");
+            for index in table.special_indexes.iter().filter(btree) {
+                self.names.add_index(oids::of(index.id), &index.statement(table))?;
+            }
+        }
+        link(&mut self.names, table, &parents)
+    }
+
+    fn object(&mut self, object: &Object) -> SqlResult<()> {
+        if !self.done.insert(object.id) {
+            return Ok(());
+        }
+        for needed in object.objects.iter().filter_map(|id| self.wanted.objects.get(id)) {
+            self.object(needed)?;
+        }
+        for needed in object.tables.iter().filter_map(|id| self.wanted.tables.get(id)) {
+            self.table(needed)?;
+        }
+        if matches!(object.kind, ObjectKind::Extension | ObjectKind::Database) {
+            return Ok(());
+        }
+        if object.is_gone() {
+            return Ok(self.names.drop_public()?);
+        }
+        for temporary in object.path.iter().chain([&object.schema]).filter(|schema| schema.starts_with(TEMPORARY)) {
+            self.names.add_schema(temporary)?;
+        }
+        let parts = closure([object.id], |id| {
+            self.wanted.objects.get(&id).into_iter().flat_map(|part| part.objects.iter().copied())
+        });
+        self.names.add_object_of(object.id, &object.statements, object.statement_path(), &parts)?;
+        Ok(self.names.set_body_path(object.id, &object.path)?)
+    }
+}
+
+/// Adds a table with only its column names and types.
+fn add_rows(names: &mut AnalyzerCatalog, table: &TableDescriptor) -> SqlResult<()> {
+    let columns: Vec<NewColumn> = table.visible().map(|(_, column)| new_column(column)).collect();
+    Ok(names.add_table(table.id, (&table.schema, &table.name), &columns, &[])?)
+}
+
+/// Returns an analyser catalog with a partitioned table, its descendants and its ancestors. The table `apart` is left
+/// unattached.
+pub fn tree(snapshot: &CatalogSnapshot, table: u32, apart: Option<u32>) -> SqlResult<AnalyzerCatalog> {
+    let above: Vec<&Table> =
+        std::iter::successors(snapshot.partitioned(table), |table| snapshot.partitioned(table.id)).collect();
+    let all = Vec::from_iter(above.into_iter().rev().chain(snapshot.descendants(table)));
+    let mut names = snapshot.callable(all.iter().filter_map(|table| table.family.partitioned_by.as_deref())).names()?;
+    for table in all {
+        match &table.family.partitioned_by {
+            None => add_rows(&mut names, table)?,
+            Some(by) => {
+                let columns: Vec<NewColumn> = table.visible().map(|(_, column)| new_column(column)).collect();
+                names.add_partitioned(table.id, (&table.schema, &table.name), &columns, &[], by)?;
+            }
+        }
+        if let Some(parent) = snapshot.partitioned(table.id).filter(|_| apart != Some(table.id)) {
+            link(&mut names, table, &[parent])?;
+        }
+    }
+    Ok(names)
+}
+
+/// Tells `names` which columns of a table have the collation "C" or "POSIX". No other collation is stored.
+pub fn add_collations(names: &mut AnalyzerCatalog, table: &TableDescriptor) {
+    for (at, (_, column)) in table.visible().enumerate() {
+        if table.annotation(crate::descriptor::annotation::AnnotationKind::Collation, column.id).is_some() {
+            names.set_c_collation(table.id, at);
+        }
+    }
+}
+
+/// Describes a column by its name and type only, without default, identity or generation expression.
+pub fn new_column(column: &ColumnDescriptor) -> NewColumn {
+    let ColumnType { pg_type, type_mod } = column.column_type;
+    NewColumn {
+        name: column.name.clone(),
+        oid: pg_type.oid(),
+        type_mod,
+        default: None,
+        identity: None,
+        generated: None,
+    }
+}
+
+/// Attaches a table that is already in `names` to `parents`, as a partition or an inheritance child.
+fn link(names: &mut AnalyzerCatalog, table: &TableDescriptor, parents: &[&Table]) -> SqlResult<()> {
+    let parents: Vec<u32> = parents.iter().map(|parent| parent.id).collect();
+    match (&table.family.partition, parents.as_slice()) {
+        (_, []) => Ok(()),
+        (Some(partition), [parent, ..]) => Ok(names.attach(table.id, *parent, &partition.bound)?),
+        (None, parents) => Ok(names.inherit(table.id, parents)?),
+    }
+}
+
+/// Adds a table with its visible columns and its unique constraints.
+pub fn add(names: &mut AnalyzerCatalog, table: &TableDescriptor, snapshot: &CatalogSnapshot) -> SqlResult<()> {
+    let visible: Vec<usize> = table.visible().map(|(at, _)| at).collect();
+    let column = |at: &usize| {
+        let column = &table.columns[*at];
+        let drawn = column.sequence.and_then(|id| snapshot.sequence(id));
+        let next = drawn.map(|from| {
+            let name = format!("{}.{}", quoted(&from.schema), quoted(&from.name));
+            format!("nextval('{}')", name.replace('\'', "''"))
+        });
+        NewColumn {
+            name: column.name.clone(),
+            oid: column.column_type.pg_type.oid(),
+            type_mod: column.column_type.type_mod,
+            default: next.or_else(|| column.default.clone()),
+            identity: column.identity.map(|identity| identity == Identity::Always),
+            generated: column.generated.clone(),
+        }
+    };
+    let columns: Vec<NewColumn> = visible.iter().map(column).collect();
+    let of = |at: &[usize]| at.iter().map(|at| visible.iter().position(|known| known == at)).collect::<Option<_>>();
+    let key = table.primary_key.as_ref().and_then(|name| {
+        let columns = of(&table.key)?;
+        Some(UniqueKey {
+            oid: oids::primary_index(table),
+            name: name.clone(),
+            columns,
+            constraint: true,
+            primary: true,
+            deferrable: false,
+            definition: None,
+        })
+    });
+    let unique = |index: &IndexDescriptor| {
+        let at: Vec<usize> = index.columns.iter().map(|column| column.at).collect();
+        Some(UniqueKey {
+            oid: oids::of(index.id),
+            name: index.name.clone(),
+            columns: of(&at)?,
+            constraint: index.constraint,
+            primary: index.primary,
+            deferrable: index.is_deferrable(),
+            definition: None,
+        })
+    };
+    let uniques = table.indexes.iter().filter(|index| index.unique && index.public).filter_map(unique);
+    let special = table.special_indexes.iter().filter(|index| index.unique).map(|index| UniqueKey {
+        oid: oids::of(index.id),
+        name: index.name.clone(),
+        columns: Vec::new(),
+        constraint: false,
+        primary: false,
+        deferrable: false,
+        definition: Some(index.statement(table)),
+    });
+    let uniques: Vec<UniqueKey> = key.into_iter().chain(uniques).chain(special).collect();
+    let name = (table.schema.as_str(), table.name.as_str());
+    match &table.family.partitioned_by {
+        None => names.add_table(table.id, name, &columns, &uniques)?,
+        Some(by) => names.add_partitioned(table.id, name, &columns, &uniques, by)?,
+    }
+    add_collations(names, table);
+    for (number, at) in (1..).zip(&visible) {
+        let column = &table.columns[*at];
+        let drawn = column.sequence.and_then(|id| snapshot.sequence(id));
+        let is_own = |owner: Owner| (owner.table, owner.column) == (table.id, column.id);
+        if let Some(own) = drawn.filter(|sequence| sequence.owner.is_some_and(is_own)) {
+            names.own_sequence((&own.schema, &own.name), table.id, number)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,217 @@
+//! A table's relationships to other catalog objects: foreign keys, partitioning, INHERITS (PostgreSQL manual, 5.10 and
+//! 5.11) and functions. PURE.
+//!
+//! ```text
+//!   parent                                      child: a partition, or a table that inherits
+//!     children: [ child id, … ] ◄── parent id ──  parents: [ … ]
+//!     partitioned_by: RANGE (a)                   partition: FOR VALUES FROM (1) TO (10)
+//! ```
+//!
+//! Adding or removing a child changes both descriptors, so that statements on either table are replanned.
+
+use prost::Message;
+
+use crate::{
+    TableDescriptor,
+    descriptor::{annotation::Annotations, callable::ReferencedRoutines},
+    error::{SqlError, SqlResult, SqlState},
+};
+
+/// A table's relationships to other catalog objects, and its table-level options.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TableRelationships {
+    /// The ids of the tables, possibly including this one, with a foreign key to this table or a partitioned ancestor.
+    pub referrers: Vec<u32>,
+    /// Ids of the tables that it inherits from, in their order. A partition has one.
+    pub parents: Vec<u32>,
+    /// Ids of its partitions, or of the tables that inherit from it.
+    pub children: Vec<u32>,
+    /// The id of the child that DETACH PARTITION CONCURRENTLY has begun to detach. Statements on this table skip it.
+    pub detach_pending: Option<u32>,
+    /// The text after PARTITION BY. A partitioned table stores no rows itself.
+    pub partitioned_by: Option<String>,
+    /// The partition bound and constraint, if the table is a partition.
+    pub partition: Option<Partition>,
+    /// `Some` for a materialized view; the value tells whether it is populated.
+    pub materialized: Option<bool>,
+    /// DISABLE TRIGGER ALL: changes of its rows neither check foreign keys nor run their actions.
+    pub keys_disabled: bool,
+    /// ENABLE ROW LEVEL SECURITY: its policies apply.
+    pub row_security: bool,
+    /// ON COMMIT of a temporary table.
+    pub on_commit: OnCommit,
+    /// Properties that do not affect the stored rows.
+    pub annotations: Annotations,
+    /// The functions and operators that the table's expressions may call. Derived by the snapshot, not stored.
+    pub callable: ReferencedRoutines,
+    /// The table's expressions were stored by an older FlareDB version and are not [bound](pg::binding) yet.
+    pub is_unbound: bool,
+}
+
+/// The ON COMMIT action of a temporary table. The discriminants are part of the stored format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+pub enum OnCommit {
+    /// The rows are kept.
+    PreserveRows = 0,
+    /// The table is emptied.
+    DeleteRows = 1,
+    /// The table is dropped.
+    Drop = 2,
+}
+
+/// The bound and the constraint of a partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Partition {
+    /// FOR VALUES …, or DEFAULT.
+    pub bound: String,
+    /// The partition constraint, as SQL. For a default partition it changes with the sibling partitions.
+    pub constraint: String,
+}
+
+impl TableRelationships {
+    /// Returns true if, in the later version `other`, the table's rows still belong to it and are stored in the same
+    /// tables. A new partition or inheritance child does not count as a difference. Neither does the end of a pending
+    /// detach, which has waited for all users of that partition.
+    pub fn has_same_rows(&self, other: &TableRelationships) -> bool {
+        let stays = |child: &u32| Some(*child) == self.detach_pending || other.children.contains(child);
+        (&self.parents, &self.partitioned_by, &self.partition)
+            == (&other.parents, &other.partitioned_by, &other.partition)
+            && (self.children == other.children || self.children.iter().all(stays))
+    }
+
+    /// Returns true if statements on the table reach the same partitions or inheritance children in both versions.
+    pub fn has_same_children(&self, other: &TableRelationships) -> bool {
+        self.children == other.children && self.detach_pending == other.detach_pending
+    }
+
+    /// Returns true if the table is partitioned or has children, so that a scan of it includes rows of other tables.
+    pub fn has_others_rows(&self) -> bool {
+        self.partitioned_by.is_some() || !self.children.is_empty()
+    }
+}
+
+impl TableDescriptor {
+    /// Fails with 42809 for a materialized view, whose rows cannot be modified.
+    pub fn check_changeable(&self) -> SqlResult<()> {
+        let message = || format!("cannot change materialized view \"{}\"", self.name);
+        self.family.materialized.map_or(Ok(()), |_| Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message())))
+    }
+
+    /// Fails with 55000 for a materialized view that has not been populated.
+    pub fn check_populated(&self) -> SqlResult<()> {
+        if self.family.materialized != Some(false) {
+            return Ok(());
+        }
+        let message = format!("materialized view \"{}\" has not been populated", self.name);
+        Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+            .with_hint("Use the REFRESH MATERIALIZED VIEW command."))
+    }
+}
+
+/// The stored form of a [`TableRelationships`], embedded in its table's record.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct RelationshipsRecord {
+    #[prost(uint32, repeated, tag = "1")]
+    parents: Vec<u32>,
+    #[prost(uint32, repeated, tag = "2")]
+    children: Vec<u32>,
+    #[prost(uint32, optional, tag = "12")]
+    detach_pending: Option<u32>,
+    #[prost(string, optional, tag = "3")]
+    partitioned_by: Option<String>,
+    #[prost(message, optional, tag = "4")]
+    partition: Option<PartitionRecord>,
+    #[prost(uint32, repeated, tag = "5")]
+    referrers: Vec<u32>,
+    #[prost(bool, optional, tag = "6")]
+    materialized: Option<bool>,
+    #[prost(bool, tag = "7")]
+    keys_disabled: bool,
+    #[prost(enumeration = "OnCommit", tag = "8")]
+    on_commit: i32,
+    #[prost(btree_map = "uint64, string", tag = "9")]
+    annotations: Annotations,
+    #[prost(bool, tag = "10")]
+    is_bound: bool,
+    #[prost(bool, tag = "13")]
+    row_security: bool,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct PartitionRecord {
+    #[prost(string, tag = "1")]
+    bound: String,
+    #[prost(string, tag = "2")]
+    constraint: String,
+}
+
+impl From<&TableRelationships> for RelationshipsRecord {
+    fn from(family: &TableRelationships) -> Self {
+        let TableRelationships {
+            referrers,
+            parents,
+            children,
+            detach_pending,
+            partitioned_by,
+            partition,
+            materialized,
+            keys_disabled,
+            row_security,
+            on_commit,
+            annotations,
+            callable: _,
+            is_unbound,
+        } = family.clone();
+        let partition = partition.map(|Partition { bound, constraint }| PartitionRecord { bound, constraint });
+        RelationshipsRecord {
+            parents,
+            children,
+            detach_pending,
+            partitioned_by,
+            partition,
+            referrers,
+            materialized,
+            keys_disabled,
+            row_security,
+            on_commit: on_commit.into(),
+            is_bound: !is_unbound,
+            annotations,
+        }
+    }
+}
+
+impl From<RelationshipsRecord> for TableRelationships {
+    fn from(record: RelationshipsRecord) -> Self {
+        let on_commit = record.on_commit();
+        let RelationshipsRecord {
+            parents,
+            children,
+            detach_pending,
+            partitioned_by,
+            partition,
+            referrers,
+            materialized,
+            keys_disabled,
+            row_security,
+            annotations,
+            ..
+        } = record;
+        let partition = partition.map(|PartitionRecord { bound, constraint }| Partition { bound, constraint });
+        let callable = ReferencedRoutines::default();
+        TableRelationships {
+            referrers,
+            parents,
+            children,
+            detach_pending,
+            partitioned_by,
+            partition,
+            materialized,
+            keys_disabled,
+            row_security,
+            on_commit,
+            annotations,
+            callable,
+            is_unbound: !record.is_bound,
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! A cache of the system table rows built from a catalog snapshot, valid as long as the snapshot is in use.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+};
+
+use parking_lot::Mutex;
+
+use super::table::SystemTable;
+use crate::{CatalogSnapshot, error::SqlResult};
+
+/// The maximum number of cached snapshots. A session with its own search path or temporary tables has its own snapshot.
+const MAX_CATALOGS: usize = 8;
+
+struct CachedSystemTables {
+    catalog: Weak<CatalogSnapshot>,
+    tables: BTreeMap<String, Arc<SystemTable>>,
+}
+
+/// The cache, with the most recently extended entry last.
+static KEPT: Mutex<Vec<CachedSystemTables>> = Mutex::new(Vec::new());
+
+/// Returns the cached system table `name`, calling `make` on a miss.
+pub fn table(
+    catalog: &Arc<CatalogSnapshot>,
+    name: &str,
+    make: impl FnOnce() -> SqlResult<Option<SystemTable>>,
+) -> SqlResult<Option<Arc<SystemTable>>> {
+    let is_it = |kept: &CachedSystemTables| std::ptr::eq(kept.catalog.as_ptr(), Arc::as_ptr(catalog));
+    if let Some(known) = KEPT.lock().iter().find(|kept| is_it(kept)).and_then(|kept| kept.tables.get(name)) {
+        return Ok(Some(Arc::clone(known)));
+    }
+    let Some(made) = make()?.map(Arc::new) else { return Ok(None) };
+    let mut all = KEPT.lock();
+    all.retain(|kept| kept.catalog.strong_count() > 0);
+    let place = all.iter().position(is_it);
+    let mut kept = place.map_or_else(
+        || CachedSystemTables { catalog: Arc::downgrade(catalog), tables: BTreeMap::new() },
+        |place| all.remove(place),
+    );
+    kept.tables.insert(name.to_owned(), Arc::clone(&made));
+    if all.len() == MAX_CATALOGS {
+        all.remove(0);
+    }
+    all.push(kept);
+    Ok(Some(made))
+}

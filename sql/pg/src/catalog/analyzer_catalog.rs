@@ -1,0 +1,294 @@
+//! `AnalyzerCatalog`: the analyser catalog, which holds the relations and objects that a statement can reference in
+//! rupg's format.
+//!
+//! A relation's oid depends only on its id in FlareDB's catalog ([`oid_of`]), and is the oid that clients see. rupg
+//! permanently retains every row type that is registered with it. [`AnalyzerCatalog::relation`] maps an oid back to its
+//! name.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, LazyLock, OnceLock},
+};
+
+use rupg_catalog::{Catalog, Column, Language, NewRelation, RelKind, SequenceData, SequenceInfo};
+use rupg_common::{Error, Result};
+use rupg_pgcatalog::builtin::SessionType;
+use rupg_types::oid;
+
+use crate::{
+    catalog::{aliases, languages, session_types, thread_types::TypeList},
+    oids::{INFORMATION_SCHEMA, INFORMATION_SCHEMA_NAME, OWNER, PUBLIC, id_of, object_of, oid_of},
+};
+
+/// The `pg_proc` oids of PL/pgSQL's handler, inline handler and validator. Clients use them to recognise a procedural
+/// language.
+const PLPGSQL_FUNCTIONS: [u32; 3] = [13_560, 13_561, 13_562];
+/// The analyser catalog: the relations and objects that one or more statements can reference. Built once, then
+/// read-only.
+#[derive(Clone, Debug, Default)]
+pub struct AnalyzerCatalog {
+    catalog: Arc<Catalog>,
+    relations: BTreeMap<u32, (String, String)>,
+    /// The catalog's types and functions, computed on first use.
+    types: OnceLock<TypeList>,
+    /// A copy of this catalog from before the latest run of added tables.
+    before_tables: Option<Arc<AnalyzerCatalog>>,
+    /// The columns with the collation "C" or "POSIX": the table's oid, and the position from 0.
+    c_columns: BTreeSet<(u32, usize)>,
+}
+
+/// A column of a new table.
+#[derive(Clone, Debug)]
+pub struct NewColumn {
+    /// Its name.
+    pub name: String,
+    /// `atttypid`.
+    pub oid: u32,
+    /// `atttypmod`.
+    pub type_mod: i32,
+    /// DEFAULT, as SQL text. It may reference sequences that were already added.
+    pub default: Option<String>,
+    /// `Some` for an identity column; the value is true for GENERATED ALWAYS.
+    pub identity: Option<bool>,
+    /// GENERATED ALWAYS AS (…) STORED: the expression.
+    pub generated: Option<String>,
+}
+
+/// A unique constraint or index of a table. It is not enforced here; the analyser needs it for ON CONFLICT.
+#[derive(Clone, Debug)]
+pub struct UniqueKey {
+    /// The index's oid. Its constraint has the next oid.
+    pub oid: u32,
+    /// Its name.
+    pub name: String,
+    /// Positions of its columns.
+    pub columns: Vec<usize>,
+    /// The index belongs to a constraint.
+    pub constraint: bool,
+    /// The primary key.
+    pub primary: bool,
+    /// DEFERRABLE.
+    pub deferrable: bool,
+    /// The CREATE INDEX statement of an expression or partial index. If set, all other fields except `oid` are ignored.
+    pub definition: Option<String>,
+}
+
+/// Completes a list of types and functions with the aggregates that FlareDB replaces.
+pub(crate) fn type_list(mut types: Vec<SessionType>) -> TypeList {
+    types.extend(crate::catalog::bivariate::aggregates(crate::oids::OWN_FUNCTIONS));
+    types.into()
+}
+
+impl AnalyzerCatalog {
+    /// Creates a catalog without user-defined relations.
+    pub fn new() -> Self {
+        static FIRST: LazyLock<Arc<Catalog>> = LazyLock::new(|| AnalyzerCatalog::first().catalog);
+        AnalyzerCatalog { catalog: Arc::clone(&FIRST), ..AnalyzerCatalog::default() }
+    }
+    /// Builds the objects that every database has but rupg lacks: PL/pgSQL, `information_schema` and the text search
+    /// languages.
+    fn first() -> Self {
+        let mut catalog = Catalog::new();
+        let others = catalog.next_oid();
+        catalog.set_next_oid(rupg_plpgsql::PLPGSQL_LANGUAGE);
+        let (name, owner) = ("plpgsql".to_owned(), OWNER);
+        let [handler, inline, validator] = PLPGSQL_FUNCTIONS;
+        let language = Language { oid: 0, name, owner, trusted: true, handler, inline, validator };
+        // These calls cannot fail, because the names are still free.
+        drop(catalog.create_language(language));
+        catalog.set_next_oid(handler);
+        for (name, argument, gives) in [
+            ("plpgsql_call_handler", None, oid::LANGUAGE_HANDLER),
+            ("plpgsql_inline_handler", Some(oid::INTERNAL), oid::VOID),
+            ("plpgsql_validator", Some(oid::OID), oid::VOID),
+        ] {
+            let function = languages::function_in_c((name, "plpgsql"), Vec::from_iter(argument), gives);
+            drop(catalog.create_function(function, &[]));
+        }
+        catalog.set_next_oid(INFORMATION_SCHEMA);
+        drop(catalog.create_schema(INFORMATION_SCHEMA_NAME, OWNER));
+        let mut names = AnalyzerCatalog { catalog: Arc::new(catalog), ..AnalyzerCatalog::default() };
+        languages::add(names.catalog_mut()).expect("nothing has the names of the languages yet");
+        names.catalog_mut().set_next_oid(others);
+        names
+    }
+
+    /// Adds the [alias schemas](aliases) of a bound text.
+    pub fn add_aliases(&mut self, text: &str) -> Result<()> {
+        for id in aliases::ids(text) {
+            if self.catalog.schema(aliases::namespace(id)).is_none() {
+                let (others, catalog) = (self.catalog.next_oid(), self.catalog_mut());
+                catalog.set_next_oid(aliases::namespace(id));
+                catalog.create_schema(&aliases::schema(id), OWNER)?;
+                catalog.set_next_oid(others);
+                self.types.take();
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a copy with functions and operators moved into their alias schemas, so that the deparser writes those.
+    /// The object `except` stays in its real schema.
+    pub fn deparsing_aliases(&self, except: Option<u32>) -> Result<AnalyzerCatalog> {
+        let mut names = self.clone();
+        let alias = |oid: u32| {
+            let id = object_of(oid).filter(|id| Some(*id) != except)?;
+            Some((oid, self.catalog.schema(aliases::namespace(id))?.oid))
+        };
+        for (oid, namespace) in self.catalog.functions().filter_map(|function| alias(function.oid)) {
+            names.catalog_mut().alter_function(oid, |function| function.namespace = namespace)?;
+        }
+        for (oid, namespace) in self.catalog.operators().filter_map(|operator| alias(operator.oid)) {
+            names.catalog_mut().alter_operator(oid, |operator| operator.namespace = namespace)?;
+        }
+        names.forget_types();
+        Ok(names)
+    }
+
+    pub(crate) fn catalog(&self) -> &Arc<Catalog> {
+        &self.catalog
+    }
+    /// Returns the catalog for modification. Does not refresh the cached types and functions.
+    pub(crate) fn catalog_mut(&mut self) -> &mut Catalog {
+        Arc::make_mut(&mut self.catalog)
+    }
+    pub(crate) fn set_catalog(&mut self, catalog: Catalog) {
+        (self.catalog, self.before_tables) = (Arc::new(catalog), None);
+        self.types.take();
+    }
+
+    /// Returns this catalog as it was before the tables that were added since the last other change.
+    pub(crate) fn before_tables(&mut self) -> Arc<AnalyzerCatalog> {
+        let known = self.before_tables.clone().unwrap_or_else(|| Arc::new(self.clone()));
+        Arc::clone(self.before_tables.insert(known))
+    }
+
+    /// Hides types and functions from the analyser, until the next [`AnalyzerCatalog::set_catalog`].
+    pub(crate) fn hide_until_changed(&mut self, is_hidden: impl Fn(&SessionType) -> bool) {
+        let mut types = session_types::of(&self.catalog, false);
+        types.retain(|known| !is_hidden(known));
+        self.types = type_list(types).into();
+    }
+
+    /// Discards the cached type list, after the catalog's types have changed.
+    pub(crate) fn forget_types(&mut self) {
+        self.types.take();
+    }
+    /// Returns the types and functions that are not built into rupg.
+    pub(crate) fn types(&self) -> &TypeList {
+        self.types.get_or_init(|| type_list(session_types::of(&self.catalog, false)))
+    }
+
+    /// Returns the oids of the user tables in this catalog.
+    pub fn tables(&self) -> impl Iterator<Item = u32> {
+        let is_table = |kind| matches!(kind, RelKind::Table | RelKind::Partitioned);
+        let tables = self.catalog.relations().filter(move |relation| is_table(relation.kind));
+        tables.map(|relation| relation.oid).filter(|oid| id_of(*oid).is_some() && self.relations.contains_key(oid))
+    }
+
+    /// Returns the ROWS estimate of a user-defined set-returning function.
+    pub fn function_rows(&self, function: u32) -> Option<f64> {
+        self.catalog.function(function).map(|known| f64::from(known.rows))
+    }
+
+    /// Returns the ids of the user-defined functions, types, views and schemas.
+    pub fn object_ids(&self) -> BTreeSet<u32> {
+        let catalog = &self.catalog;
+        let oids = catalog.functions().map(|row| row.oid).chain(catalog.types().map(|row| row.oid));
+        oids.chain(catalog.schemas().map(|row| row.oid)).filter_map(object_of).collect()
+    }
+
+    /// Returns true if a view or policy may read a relation with this name, which the analyser would confuse with a
+    /// transition table of the same name.
+    pub(crate) fn is_read_by_view(&self, name: &str) -> bool {
+        let mut read = self.catalog.depends().iter().filter(|row| row.object.class == rupg_catalog::PG_REWRITE);
+        name.starts_with("pg_")
+            || read.any(|row| self.catalog.relation(row.referenced.oid).is_some_and(|relation| relation.name == name))
+    }
+
+    /// Records the schema and name of the relation with this oid.
+    pub(crate) fn call(&mut self, oid: u32, schema: &str, name: &str) {
+        self.relations.insert(oid, (schema.to_owned(), name.to_owned()));
+    }
+
+    /// Returns the schema and name recorded for a relation's oid.
+    pub fn relation(&self, oid: u32) -> Option<(&str, &str)> {
+        self.relations.get(&oid).map(|(schema, name)| (schema.as_str(), name.as_str()))
+    }
+
+    pub(crate) fn namespace(&mut self, schema: &str) -> Result<u32> {
+        match self.catalog.schema_by_name(schema) {
+            _ if schema == "public" => Ok(PUBLIC),
+            _ if schema == "pg_catalog" => Ok(crate::oids::PG_CATALOG),
+            Some(known) => Ok(known.oid),
+            None => self.catalog_mut().create_schema(schema, OWNER),
+        }
+    }
+
+    /// Adds a schema, such as a temporary one, unless it already exists.
+    pub fn add_schema(&mut self, schema: &str) -> Result<()> {
+        self.namespace(schema).map(drop)
+    }
+
+    /// Adds a placeholder relation, so that `regclass` can resolve and show its name. Does nothing if the name or oid
+    /// exists.
+    pub fn add_name(&mut self, oid: u32, schema: &str, name: &str) -> Result<()> {
+        let namespace = self.namespace(schema)?;
+        if self.catalog.relation_by_name(namespace, name).is_some() || self.catalog.relation(oid).is_some() {
+            return Ok(());
+        }
+        // Use a sequence as the placeholder, because it needs no row type.
+        self.create_sequence(oid, (namespace, name), Vec::new())
+    }
+
+    /// Adds a sequence with dummy options. FlareDB manages the real options and values.
+    pub(crate) fn create_sequence(
+        &mut self,
+        oid: u32,
+        (namespace, name): (u32, &str),
+        columns: Vec<Column>,
+    ) -> Result<()> {
+        self.before_tables = None;
+        let others = self.catalog.next_oid();
+        let catalog = self.catalog_mut();
+        catalog.set_next_oid(oid);
+        let new = NewRelation { namespace, name: name.to_owned(), owner: OWNER, columns };
+        let (ty, data) = (oid::INT8, SequenceData::new(1));
+        let info = SequenceInfo { ty, start: 1, increment: 1, max: 1, min: 1, cache: 1, cycle: false, file: oid, data };
+        catalog.create_sequence(new, info)?;
+        catalog.set_next_oid(others);
+        Ok(())
+    }
+
+    /// Makes a sequence owned by a table's column, given by its 1-based position.
+    pub fn own_sequence(&mut self, (schema, name): (&str, &str), table: u32, column: i16) -> Result<()> {
+        let namespace = self.namespace(schema)?;
+        let Some(sequence) = self.catalog.relation_by_name(namespace, name).map(|known| known.oid) else {
+            return Ok(());
+        };
+        self.catalog_mut().set_sequence_owner(sequence, oid_of(table), column);
+        Ok(())
+    }
+
+    /// Looks up a relation that was just created, and records its schema and name under its oid.
+    pub(crate) fn note(&mut self, namespace: u32, schema: &str, name: &str) -> Result<()> {
+        let found = self.catalog.relation_by_name(namespace, name);
+        let oid = found.ok_or_else(|| Error::internal(format!("{schema}.{name} was not made")))?.oid;
+        self.call(oid, schema, name);
+        Ok(())
+    }
+
+    /// Returns true if the view has this boolean option on, such as `security_barrier` or `security_invoker`.
+    pub fn view_has_option(&self, view: u32, option: &str) -> bool {
+        self.catalog.relation(view).is_some_and(|view| rupg_analyze::option_on(&view.options, option))
+    }
+
+    /// Sets the collation "C" on the visible column at the 0-based position `at` of the table with this id.
+    pub fn set_c_collation(&mut self, id: u32, at: usize) {
+        self.c_columns.insert((oid_of(id), at));
+    }
+
+    pub(crate) fn has_c_collation(&self, relation: u32, at: usize) -> bool {
+        self.c_columns.contains(&(relation, at))
+    }
+}

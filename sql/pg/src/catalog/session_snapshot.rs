@@ -1,0 +1,136 @@
+//! `SessionSnapshot`: the session state that functions can read. It is plain data that can be sent between threads.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, LazyLock},
+};
+
+use rupg_types::{DateFormat, IntervalStyle};
+
+use crate::{
+    Zone,
+    catalog::{authority::Authority, languages},
+};
+
+/// The PostgreSQL version that FlareDB emulates, as reported by `server_version`.
+pub const SERVER_VERSION: &str = "15.0";
+/// The emulated version as a number, as reported by `server_version_num`.
+pub const SERVER_VERSION_NUM: &str = "150000";
+/// The result of `version()`. Drivers parse the number after `PostgreSQL`.
+pub const VERSION: &str = concat!("PostgreSQL 15.0 (FlareDB ", env!("CARGO_PKG_VERSION"), ")");
+
+/// The clock of a session. Times are microseconds since 2000-01-01 UTC.
+pub trait SessionClock: std::fmt::Debug + Send + Sync {
+    /// `clock_timestamp()`.
+    fn now(&self) -> i64;
+    /// The time of the last [`SessionClock::start_statement`].
+    fn statement_start(&self) -> i64;
+    /// Records the start of a client statement.
+    fn start_statement(&self);
+}
+
+/// A session's settings, user, database and times, as of one statement.
+#[derive(Clone, Debug)]
+pub struct SessionSnapshot {
+    /// `TimeZone`.
+    pub zone: Zone,
+    /// `DateStyle`.
+    pub date_format: DateFormat,
+    /// `IntervalStyle`.
+    pub interval_style: IntervalStyle,
+    /// `extra_float_digits`. Above 0, floats are shown as the shortest text that round-trips.
+    pub extra_float_digits: i32,
+    /// `bytea_output = escape`.
+    pub bytea_escape: bool,
+    /// `default_text_search_config`, as [`languages::named`] gives it.
+    pub text_search: &'static str,
+    /// The user.
+    pub user: User,
+    /// The database.
+    pub database: String,
+    /// The schemas of `search_path` that exist. `pg_catalog` is included only if it is not the first.
+    pub schemas: Vec<String>,
+    /// When the transaction began, in microseconds since 2000-01-01 UTC.
+    pub transaction_start: i64,
+    /// The session's clock. `None` outside a session, where the current time is always `transaction_start`.
+    pub clock: Option<Arc<dyn SessionClock>>,
+    /// The session id that is reported as the backend's process id.
+    pub pid: i32,
+    /// `check_function_bodies`: validate the body of a new function.
+    pub check_bodies: bool,
+    /// The custom settings (with a dot in their names) that the session has set, for extensions or the application.
+    pub extensions: Arc<BTreeMap<String, String>>,
+}
+
+impl Default for SessionSnapshot {
+    fn default() -> Self {
+        SessionSnapshot {
+            zone: Zone::utc(),
+            date_format: DateFormat::ISO_MDY,
+            interval_style: IntervalStyle::Postgres,
+            extra_float_digits: 1,
+            bytea_escape: false,
+            text_search: languages::DEFAULT,
+            user: User::default(),
+            database: "postgres".to_owned(),
+            schemas: vec!["public".to_owned()],
+            transaction_start: 0,
+            clock: None,
+            pid: 0,
+            check_bodies: false,
+            extensions: Arc::default(),
+        }
+    }
+}
+
+/// The settings that control the input and output of values. A function may change them during a statement.
+#[derive(Clone, Debug)]
+pub struct ValueSettings {
+    /// `TimeZone`.
+    pub zone: Zone,
+    /// `DateStyle`.
+    pub date_format: DateFormat,
+    /// `IntervalStyle`.
+    pub interval_style: IntervalStyle,
+    /// `extra_float_digits`.
+    pub extra_float_digits: i32,
+    /// `bytea_output = escape`.
+    pub bytea_escape: bool,
+    /// `default_text_search_config`.
+    pub text_search: &'static str,
+    /// See [`SessionSnapshot::extensions`].
+    pub extensions: Arc<BTreeMap<String, String>>,
+}
+
+/// The user of a statement.
+#[derive(Clone, Debug)]
+pub struct User {
+    /// `current_user`.
+    pub current: Arc<str>,
+    /// `session_user`.
+    pub session: Arc<str>,
+    /// Checks the user's privileges. `None` for statements and expressions that FlareDB runs for itself.
+    pub authority: Option<Arc<dyn Authority>>,
+    /// [`SessionSnapshot::schemas`] is a session's search path. If false, a function's string body uses the path of its
+    /// creation.
+    pub has_search_path: bool,
+}
+
+impl User {
+    /// Returns the user whose privileges `authority` checks.
+    pub fn of(authority: Arc<dyn Authority>) -> Self {
+        User {
+            current: authority.user_name().into(),
+            session: authority.session_user_name().into(),
+            authority: Some(authority),
+            has_search_path: true,
+        }
+    }
+}
+
+impl Default for User {
+    fn default() -> Self {
+        static POSTGRES: LazyLock<Arc<str>> = LazyLock::new(|| "postgres".into());
+        User { current: Arc::clone(&POSTGRES), session: Arc::clone(&POSTGRES), authority: None, has_search_path: false }
+    }
+}

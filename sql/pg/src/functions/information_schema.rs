@@ -1,0 +1,184 @@
+//! The helper functions of `information_schema`, which its views and some drivers call. PostgreSQL defines them in SQL;
+//! here they are implemented in Rust.
+//!
+//! The helpers that read `pg_index` or whole rows of `pg_attribute` are instead inlined in the views' queries
+//! ([`crate::catalog::views`]).
+
+use rupg_func::{Call, Session};
+use rupg_pgcatalog::builtin::{self, ProcRow};
+use rupg_types::{Record, Value, oid};
+
+use crate::{catalog::types, oids::INFORMATION_SCHEMA};
+
+/// A function of a type's oid and modifier.
+type OfType = fn(u32, i32, &dyn Session) -> Option<Value>;
+
+/// For each function: its `pg_proc.oid` in PostgreSQL 15.18, name, result type and implementation.
+const OF_TYPES: [(u32, &str, u32, OfType); 7] = [
+    (13_212, "_pg_char_max_length", oid::INT4, |of, modifier, _| characters(of, modifier).map(Value::Int4)),
+    (13_213, "_pg_char_octet_length", oid::INT4, |of, modifier, _| octets(of, modifier).map(Value::Int4)),
+    (13_215, "_pg_numeric_precision", oid::INT4, |of, modifier, _| precision(of, modifier).map(Value::Int4)),
+    (13_216, "_pg_numeric_precision_radix", oid::INT4, |of, _, _| radix(of).map(Value::Int4)),
+    (13_217, "_pg_numeric_scale", oid::INT4, |of, modifier, _| scale(of, modifier).map(Value::Int4)),
+    (13_218, "_pg_datetime_precision", oid::INT4, |of, modifier, _| fraction(of, modifier).map(Value::Int4)),
+    (13_219, "_pg_interval_type", oid::TEXT, |of, modifier, session| {
+        interval_fields(of, modifier, session).map(Value::Text)
+    }),
+];
+/// `_pg_expandarray`: returns the elements of an array with their positions.
+const EXPAND_ARRAY: u32 = 13_208;
+
+/// The maximum size of a `text` value in bytes, as `character_octet_length` reports it.
+const TEXT_BYTES: i32 = 1 << 30;
+/// The maximum size of a UTF-8 character in bytes.
+const CHARACTER_BYTES: i32 = 4;
+const DEFAULT_FRACTION: i32 = 6;
+const NO_FRACTION: i32 = 0xFFFF;
+
+fn characters(of: u32, modifier: i32) -> Option<i32> {
+    match of {
+        _ if modifier == -1 => None,
+        oid::BPCHAR | oid::VARCHAR => Some(modifier - 4),
+        oid::BIT | oid::VARBIT => Some(modifier),
+        _ => None,
+    }
+}
+
+fn octets(of: u32, modifier: i32) -> Option<i32> {
+    match of {
+        oid::TEXT | oid::BPCHAR | oid::VARCHAR if modifier == -1 => Some(TEXT_BYTES),
+        oid::BPCHAR | oid::VARCHAR => characters(of, modifier).map(|length| length * CHARACTER_BYTES),
+        _ => None,
+    }
+}
+
+fn precision(of: u32, modifier: i32) -> Option<i32> {
+    match of {
+        oid::INT2 => Some(16),
+        oid::INT4 => Some(32),
+        oid::INT8 => Some(64),
+        oid::NUMERIC if modifier != -1 => Some(((modifier - 4) >> 16) & 0xFFFF),
+        oid::FLOAT4 => Some(24),
+        oid::FLOAT8 => Some(53),
+        _ => None,
+    }
+}
+
+fn radix(of: u32) -> Option<i32> {
+    match of {
+        oid::INT2 | oid::INT4 | oid::INT8 | oid::FLOAT4 | oid::FLOAT8 => Some(2),
+        oid::NUMERIC => Some(10),
+        _ => None,
+    }
+}
+
+fn scale(of: u32, modifier: i32) -> Option<i32> {
+    match of {
+        oid::INT2 | oid::INT4 | oid::INT8 => Some(0),
+        oid::NUMERIC if modifier != -1 => Some((modifier - 4) & 0xFFFF),
+        _ => None,
+    }
+}
+
+fn fraction(of: u32, modifier: i32) -> Option<i32> {
+    match of {
+        oid::DATE => Some(0),
+        oid::TIME | oid::TIMETZ | oid::TIMESTAMP | oid::TIMESTAMPTZ if modifier < 0 => Some(DEFAULT_FRACTION),
+        oid::TIME | oid::TIMETZ | oid::TIMESTAMP | oid::TIMESTAMPTZ => Some(modifier),
+        oid::INTERVAL if modifier < 0 || modifier & 0xFFFF == NO_FRACTION => Some(DEFAULT_FRACTION),
+        oid::INTERVAL => Some(modifier & 0xFFFF),
+        _ => None,
+    }
+}
+
+/// Returns the field restriction of an interval type, such as `DAY TO SECOND(3)` for `interval day to second(3)`.
+fn interval_fields(of: u32, modifier: i32, session: &dyn Session) -> Option<String> {
+    let shown = (of == oid::INTERVAL).then(|| types::shown_with(of, modifier, session))?;
+    let rest = shown
+        .strip_prefix("interval")?
+        .trim_start_matches(|letter: char| "()".contains(letter) || letter.is_ascii_digit());
+    rest.strip_prefix(' ').map(str::to_uppercase)
+}
+
+/// Returns the `pg_proc` rows of these functions, with `offset` added to their oids and `lang` as their language.
+pub(crate) fn rows(offset: u32, lang: u32) -> impl Iterator<Item = ProcRow> {
+    let row = move |number: u32, name, rettype| ProcRow {
+        oid: offset + number,
+        name,
+        namespace: INFORMATION_SCHEMA,
+        lang,
+        variadic: 0,
+        kind: b'f',
+        strict: true,
+        retset: false,
+        volatile: b'i',
+        cost: 100.0,
+        leakproof: false,
+        nargs: 2,
+        nargdefaults: 0,
+        rettype,
+        argtypes: &[oid::OID, oid::INT4],
+        allargtypes: None,
+        argmodes: None,
+        argnames: Some(&["typid", "typmod"]),
+        argdefaults: None,
+        src: "",
+        sqlbody: None,
+    };
+    let expand = ProcRow {
+        retset: true,
+        nargs: 1,
+        argtypes: &[oid::ANYARRAY],
+        allargtypes: Some(&[oid::ANYARRAY, oid::ANYELEMENT, oid::INT4]),
+        argmodes: Some(b"ioo"),
+        argnames: Some(&["", "x", "n"]),
+        ..row(EXPAND_ARRAY, "_pg_expandarray", oid::RECORD)
+    };
+    OF_TYPES.into_iter().map(move |(number, name, gives, _)| row(number, name, gives)).chain([expand])
+}
+
+/// Returns whether the oid is that of one of this module's functions.
+pub(crate) fn is_one(function: u32) -> bool {
+    function == EXPAND_ARRAY || OF_TYPES.iter().any(|(known, ..)| *known == function)
+}
+
+/// Calls one of this module's functions. Returns `None` for any other function.
+pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Option<Vec<Value>> {
+    if function == EXPAND_ARRAY {
+        let element = call.args.first().and_then(|of| builtin::type_by_oid(*of)).map_or(oid::TEXT, |row| row.elem);
+        let Some(Value::Array(array)) = arguments.first() else { return Some(Vec::new()) };
+        let row = |(place, value): (i32, &Option<Value>)| {
+            let values = vec![value.clone().unwrap_or(Value::Null), Value::Int4(place)];
+            Value::Record(Box::new(Record::new(vec![element, oid::INT4], values)))
+        };
+        return Some((1..).zip(&array.values).map(row).collect());
+    }
+    let (.., value) = OF_TYPES.iter().find(|(known, ..)| *known == function)?;
+    let [Value::Oid(of), Value::Int4(modifier)] = arguments else { return Some(vec![Value::Null]) };
+    Some(vec![value(*of, *modifier, call.session).unwrap_or(Value::Null)])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{SessionSnapshot, runtime::Runtime};
+
+    #[test]
+    fn values_are_those_of_postgresql() {
+        let of = |name: &str, of: u32, modifier: i32| {
+            let (number, ..) = OF_TYPES.iter().find(|(_, known, ..)| *known == name).unwrap();
+            let facts = SessionSnapshot::default();
+            let session = Runtime::about(&facts, of);
+            let by = Call { session: &session, args: &[], ret: 0, variadic: false, want: None };
+            call(*number, &by, &[Value::Oid(of), Value::Int4(modifier)]).unwrap().remove(0)
+        };
+        assert_eq!(of("_pg_char_max_length", oid::VARCHAR, 14), Value::Int4(10));
+        assert_eq!(of("_pg_char_octet_length", oid::VARCHAR, 14), Value::Int4(40));
+        assert_eq!(of("_pg_char_octet_length", oid::TEXT, -1), Value::Int4(TEXT_BYTES));
+        assert_eq!(of("_pg_numeric_precision", oid::NUMERIC, (5 << 16) + 2 + 4), Value::Int4(5));
+        assert_eq!(of("_pg_numeric_scale", oid::NUMERIC, (5 << 16) + 2 + 4), Value::Int4(2));
+        // interval day to second(3)
+        assert_eq!(of("_pg_interval_type", oid::INTERVAL, (0x1C08 << 16) | 3), Value::Text("DAY TO SECOND(3)".into()));
+        assert_eq!(of("_pg_interval_type", oid::INTERVAL, -1), Value::Null);
+    }
+}

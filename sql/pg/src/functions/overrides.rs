@@ -1,0 +1,644 @@
+//! FlareDB's replacements for built-in functions: those for which rupg differs from PostgreSQL 15 (including its
+//! collation), and those that need the session.
+//!
+//! A call of PostgreSQL's function is rewritten to call the replacement, which has its own oid in `pg_proc` and is run
+//! by `call`. To add a replacement, add a line to `FUNCTIONS`.
+
+use std::{borrow::Cow, sync::Once};
+
+use rupg_analyze::{Env, Expr, ExprKind, Func, FuncForm, Query, SqlValue};
+use rupg_catalog::FIRST_NORMAL_OID;
+use rupg_common::{Error, Result};
+use rupg_func::Call;
+use rupg_pgcatalog::builtin::{self, ProcRow};
+use rupg_types::{
+    Array, Value,
+    oid::{BOOL, BPCHAR, OID, RECORD, REGCONFIG, TEXT, TEXT_ARRAY, VARCHAR},
+};
+
+use crate::{
+    AnalyzerCatalog, Host, SqlState,
+    catalog::bivariate,
+    compat::{column_definitions, nested_domains, partition_keys, pg15, text_search},
+    extensions,
+    functions::{
+        c_collation, check_table, information_schema, json_rows,
+        json_rows::{FORMS, Signature},
+        partition_tree, sizes,
+    },
+    oids::OWN_FUNCTIONS,
+    parse::{json_subscripts, number_syntax, regex_locale, walk},
+};
+
+/// The schema of the replacements that are resolved by name. Function lookup searches it before `pg_catalog`.
+pub(crate) const NAMESPACE: u32 = 3_050_000_000;
+/// `pg_language.oid` of the language whose functions rupg passes to its session for execution.
+const HANDED_OUT: u32 = 13708;
+
+/// How a replacement function is implemented.
+#[derive(Clone, Copy)]
+enum Implementation {
+    /// A function from text to text.
+    Text(fn(&str) -> String),
+    /// A function that calls the session.
+    Session(fn(&[Value], &CallEnvironment<'_>) -> Result<Value>),
+    /// A set-returning function that calls the session.
+    SessionSet(fn(&[Value], &dyn Host) -> Result<Vec<Value>>),
+    /// A set-returning function.
+    Set(fn(&[Value]) -> Result<Vec<Value>>),
+    /// Returns PostgreSQL 15's result where it differs from newer versions, or `None` to use rupg's result.
+    Pg15(fn(&[Value]) -> Result<Option<Value>>),
+    /// Converts rupg's result, which follows newer PostgreSQL versions, to that of PostgreSQL 15.
+    Amended(fn(Value) -> Value),
+    /// Calls rupg with the text arguments in lower case, because rupg folds only ASCII letters.
+    Caseless,
+    /// Calls rupg with a rewritten pattern: see [`regex_locale`].
+    Regex,
+    /// Calls rupg with case-folded texts: see [`text_search`].
+    TextSearch,
+    /// Implemented by [`text_search::tokens`].
+    TextTokens,
+    /// Implemented by [`match_array`].
+    MatchArray,
+    /// A function of the argument values, their types and the session's settings.
+    Called(fn(&Call<'_>, &[Value]) -> Result<Value>),
+    /// A two-variable statistical aggregate, or one of its support functions.
+    Regression,
+    /// A function that converts JSON to rows.
+    JsonRows(Signature),
+    /// Calls rupg after reserving memory for the estimated size of the result.
+    Sized(sizes::Estimate),
+}
+
+/// `current_setting(text)` and `current_setting(text, boolean)`.
+const CURRENT_SETTING: [u32; 2] = [2077, 3294];
+/// `current_schema()`.
+const CURRENT_SCHEMA: u32 = 1402;
+/// `int4in`. Its replacement also parses the other numeric types.
+const NUMBER_INPUT: u32 = 42;
+/// `substring(text, text, text)`, and the two functions of its body.
+const SUBSTRING_SIMILAR: u32 = 2074;
+const SUBSTRING_REGEX: u32 = 2073;
+const SIMILAR_TO_ESCAPE: u32 = 1986;
+/// `ts_debug(text)`, and the two functions of its body. rupg would run that body without the replacements.
+const TS_DEBUG_DEFAULT: u32 = 6184;
+pub(crate) const TS_DEBUG: u32 = 6183;
+const CURRENT_TS_CONFIG: u32 = 3759;
+/// `unnest(anyarray)`.
+pub(crate) const UNNEST: u32 = 2331;
+
+/// The `pg_proc.oid` of each replaced function, and its replacement.
+const FUNCTIONS: &[(u32, Implementation)] = &[
+    (3943, Implementation::Amended(without_maintain)),
+    (json_subscripts::SET_ELEMENT_OID, Implementation::Called(|_, arguments| json_subscripts::set_element(arguments))),
+    (MATCH_ARRAY, Implementation::MatchArray),
+    (3715, Implementation::TextTokens),
+    (3716, Implementation::TextTokens),
+    (NUMBER_INPUT, Implementation::Called(pg15::number_input)),
+    (1707, Implementation::Pg15(|arguments| pg15::rescaled(arguments, true))),
+    (1709, Implementation::Pg15(|arguments| pg15::rescaled(arguments, false))),
+    // `age(xid)` is always 0. Transaction ids do not wrap around here, and tools that query for recently changed
+    // catalog rows must get all rows.
+    (1181, Implementation::Called(|_, _| Ok(Value::Int4(0)))),
+    (CURRENT_SCHEMA, Implementation::Called(|call, _| Ok(current_schema(call.session)))),
+    (1403, Implementation::Called(current_schemas)),
+    (5028, Implementation::Called(in_hash_partition)),
+    (320, Implementation::Pg15(pg15::width_bucket)),
+    (2170, Implementation::Pg15(pg15::width_bucket)),
+    (1738, Implementation::Pg15(pg15::power)),
+    (1739, Implementation::Pg15(pg15::power)),
+    (2169, Implementation::Pg15(pg15::power)),
+    (3556, Implementation::Pg15(|arguments| pg15::check_json_null(arguments, "boolean"))),
+    (3449, Implementation::Pg15(|arguments| pg15::check_json_null(arguments, "numeric"))),
+    (3450, Implementation::Pg15(|arguments| pg15::check_json_null(arguments, "smallint"))),
+    (3451, Implementation::Pg15(|arguments| pg15::check_json_null(arguments, "integer"))),
+    (3452, Implementation::Pg15(|arguments| pg15::check_json_null(arguments, "bigint"))),
+    (3453, Implementation::Pg15(|arguments| pg15::check_json_null(arguments, "real"))),
+    (2580, Implementation::Pg15(|arguments| pg15::check_json_null(arguments, "double precision"))),
+    (1172, Implementation::Pg15(|arguments| pg15::interval_field(arguments, false))),
+    (6204, Implementation::Pg15(|arguments| pg15::interval_field(arguments, true))),
+    (1188, Implementation::Pg15(pg15::check_finite)),
+    (2031, Implementation::Pg15(pg15::check_finite)),
+    (1618, Implementation::Pg15(pg15::check_finite)),
+    (1624, Implementation::Pg15(pg15::check_finite)),
+    (3082, Implementation::Set(|_| Ok(extensions::available()))),
+    (nested_domains::CHECK_FUNCTION, Implementation::Called(nested_domains::check)),
+    (check_table::OID, Implementation::SessionSet(check_table::faults)),
+    (3423, Implementation::SessionSet(partition_tree::tree)),
+    (3424, Implementation::SessionSet(partition_tree::root)),
+    (3425, Implementation::SessionSet(partition_tree::ancestors)),
+    (UNNEST, Implementation::Set(elements)),
+    (LOWER, Implementation::Text(|text| text.chars().map(text_search::lower).collect())),
+    (871, Implementation::Text(|text| text.chars().map(upper).collect())),
+    (872, Implementation::Text(capitalized)),
+    (
+        1574,
+        Implementation::Session(|arguments, sequence| {
+            sequence.of(arguments, |host, schema, name| host.next_value(schema, name))
+        }),
+    ),
+    (
+        1575,
+        Implementation::Session(|arguments, sequence| {
+            sequence.of(arguments, |host, schema, name| host.current_value(Some((schema, name))))
+        }),
+    ),
+    (2559, Implementation::Session(|_, sequence| sequence.host.current_value(None).map(Value::Int8))),
+    (1576, Implementation::Session(|arguments, sequence| set_value(arguments, true, sequence))),
+    (
+        1765,
+        Implementation::Session(|arguments, sequence| {
+            set_value(arguments, arguments.get(2) == Some(&Value::Bool(true)), sequence)
+        }),
+    ),
+];
+
+/// The number of copies of a large value that rupg holds before it can be interrupted.
+const COPIES: f64 = 3.0;
+
+/// ILIKE and NOT ILIKE, for text and character. The type `name` has the collation C.
+const ILIKE: [u32; 4] = [1633, 1634, 1660, 1661];
+/// The function number of [`match_array`]. PostgreSQL has no function with this oid.
+const MATCH_ARRAY: u32 = 9989;
+/// `lower(text)`.
+const LOWER: u32 = 870;
+
+/// Returns the replacement for PostgreSQL's function with this oid.
+fn replacement(function: u32) -> Option<Implementation> {
+    let own = FUNCTIONS.iter().find(|(oid, _)| *oid == function).map(|(_, run)| *run);
+    own.or_else(|| FORMS.iter().find(|form| form.oid == function).map(|form| Implementation::JsonRows(*form)))
+        .or_else(|| ILIKE.contains(&function).then_some(Implementation::Caseless))
+        .or_else(|| {
+            (bivariate::AGGREGATES.contains(&function) || bivariate::has_state(function))
+                .then_some(Implementation::Regression)
+        })
+        .or_else(|| sizes::estimate(function).map(Implementation::Sized))
+        .or_else(|| {
+            (regex_locale::takes_pattern(function) || regex_locale::takes_path(function))
+                .then_some(Implementation::Regex)
+        })
+        .or_else(|| text_search::input_of(function).map(|_| Implementation::TextSearch))
+}
+
+/// Returns whether the function is a replacement whose result depends on the collation of its arguments.
+pub(crate) fn uses_collation(function: u32) -> bool {
+    let oid = original(function);
+    is_own(function)
+        && (oid == MATCH_ARRAY
+            || regex_locale::takes_pattern(oid)
+            || matches!(replacement(oid), Some(Implementation::Text(_) | Implementation::Caseless)))
+}
+
+/// The functions that the session implements, because they read or change session state or describe the catalog. A
+/// trailing `*` matches any suffix.
+pub const SESSIONS: &[&str] = &[
+    "col_description",
+    "current_query",
+    "current_setting",
+    "format_type",
+    "has_*",
+    "obj_description",
+    "pg_advisory_*",
+    "pg_blocking_pids",
+    "pg_cancel_backend",
+    "pg_collation_is_visible",
+    "pg_column_is_updatable",
+    "pg_conf_load_time",
+    "pg_conversion_is_visible",
+    "pg_current_snapshot",
+    "pg_current_xact_id",
+    "pg_database_size",
+    "pg_describe_object",
+    "pg_encoding_to_char",
+    "pg_export_snapshot",
+    "pg_function_is_visible",
+    "pg_get_constraintdef",
+    "pg_get_expr",
+    "pg_get_function*",
+    "pg_get_indexdef",
+    "pg_get_partition_constraintdef",
+    "pg_get_partkeydef",
+    "pg_get_ruledef",
+    "pg_get_serial_sequence",
+    "pg_get_triggerdef",
+    "pg_get_userbyid",
+    "pg_get_viewdef",
+    "pg_has_role",
+    "pg_indexes_size",
+    "pg_is_in_recovery",
+    "pg_is_other_temp_schema",
+    "pg_my_temp_schema",
+    "pg_notify",
+    "pg_opclass_is_visible",
+    "pg_postmaster_start_time",
+    "pg_relation_*",
+    "pg_reload_conf",
+    "pg_sequence_last_value",
+    "pg_sleep*",
+    "pg_stat_get_*",
+    "pg_stat_reset",
+    "pg_stat_statements_reset",
+    "pg_table_*",
+    "pg_tablespace_*",
+    "pg_terminate_backend",
+    "pg_total_relation_size",
+    "pg_try_advisory_*",
+    "pg_type_is_visible",
+    "row_security_active",
+    "set_config",
+    "shobj_description",
+    "txid_current",
+    "txid_current_snapshot",
+];
+
+/// Returns whether the session implements the function with this name.
+pub fn is_sessions(name: &str) -> bool {
+    SESSIONS.iter().any(|known| match known.strip_suffix('*') {
+        Some(begin) => name.starts_with(begin),
+        None => name == *known,
+    })
+}
+
+fn asks_session(row: &ProcRow) -> bool {
+    row.kind == b'f' && !row.retset && is_sessions(row.name)
+}
+
+/// Returns whether FlareDB has a replacement for this built-in function.
+pub(crate) fn is_replaced(function: u32) -> bool {
+    function < FIRST_NORMAL_OID
+        && (replacement(function).is_some() || builtin::proc_by_oid(function).is_some_and(asks_session))
+}
+
+/// Adds the replacement functions to `pg_proc`, once per process.
+pub(crate) fn register() {
+    static ONCE: Once = Once::new();
+    ONCE.call_once(|| {
+        crate::catalog::domain_checks::REPLACE_CALLS.get_or_init(|| replace_in_check);
+        let replaced = builtin::procs().iter().map(|row| row.oid).filter(|oid| is_replaced(*oid));
+        for row in Vec::from_iter(replaced.filter_map(builtin::proc_by_oid)) {
+            // A call by name resolves to PostgreSQL's function if rupg implements it, and otherwise to the replacement.
+            let is_known = rupg_func::kernel(row.oid).is_some()
+                || matches!(
+                    replacement(row.oid),
+                    Some(Implementation::Sized(_) | Implementation::Regex | Implementation::Regression)
+                );
+            // PL/pgSQL folds constants before `put_in` runs, so replacements with different results must be found by
+            // name.
+            let differs = matches!(
+                replacement(row.oid),
+                Some(
+                    Implementation::Text(_)
+                        | Implementation::TextSearch
+                        | Implementation::Pg15(_)
+                        | Implementation::Regex
+                )
+            ) || regex_locale::takes_pattern(row.oid);
+            let (name, namespace) =
+                if is_known && (!differs || row.retset) { ("", row.namespace) } else { (row.name, NAMESPACE) };
+            builtin::add_system_proc(ProcRow {
+                oid: row.oid + OWN_FUNCTIONS,
+                lang: HANDED_OUT,
+                name,
+                namespace,
+                ..*row
+            });
+        }
+        information_schema::rows(OWN_FUNCTIONS, HANDED_OUT).for_each(builtin::add_system_proc);
+        builtin::add_system_proc(check_table::row(OWN_FUNCTIONS, HANDED_OUT));
+        builtin::add_system_proc(json_subscripts::row(OWN_FUNCTIONS, HANDED_OUT));
+        builtin::add_system_proc(ProcRow {
+            oid: OWN_FUNCTIONS + MATCH_ARRAY,
+            name: "",
+            nargs: 4,
+            argtypes: &[TEXT, TEXT_ARRAY, OID, BOOL],
+            rettype: BOOL,
+            ..json_subscripts::row(OWN_FUNCTIONS, HANDED_OUT)
+        });
+    });
+}
+
+/// Rewrites the calls in a query to use the replacement functions.
+pub(crate) fn put_in(query: &mut Query) {
+    query.each_expr_mut(0, &mut |expr, _| replace_calls(expr));
+    // Under a LIMIT keep rupg's own `generate_series`, which can stop early. A replacement cannot.
+    walk::visit_mut(query, &mut |query| {
+        sizes::each_limited(query, false, &mut |expr| {
+            expr.each_mut(0, &mut |expr, depth| {
+                if let (ExprKind::Func(call), 0) = (&mut expr.kind, depth)
+                    && sizes::is_series(original(call.oid))
+                {
+                    call.oid = original(call.oid);
+                }
+                false
+            });
+        });
+    });
+}
+
+/// Rewrites the calls in a domain's CHECK constraint to use the replacement functions.
+fn replace_in_check(check: &mut Expr) {
+    replace_calls(check);
+    c_collation::put_into_expression(check, None);
+}
+
+/// Rewrites the calls in an expression to use the replacement functions.
+pub(crate) fn replace_calls(expr: &mut Expr) {
+    expr.each_mut(0, &mut |expr, _| {
+        // In FROM, rupg expands a row result into columns only for functions that it passes to the session.
+        let gives_rows = expr.ty == RECORD || builtin::type_by_oid(expr.ty).is_some_and(|row| row.kind == b'c');
+        if expr.kind == ExprKind::SqlValue(SqlValue::CurrentSchema) {
+            expr.kind = ExprKind::Func(plain_call(CURRENT_SCHEMA, Vec::new()));
+        }
+        if let ExprKind::CoerceViaIo(value, _) = &expr.kind
+            && matches!(value.ty, TEXT | VARCHAR | BPCHAR)
+            && number_syntax::may_contain_numbers(expr.ty)
+        {
+            expr.kind = ExprKind::Func(plain_call(NUMBER_INPUT, vec![Expr::clone(value)]));
+        }
+        // PostgreSQL inlines this function, so a wrong escape fails for a NULL text too.
+        if let ExprKind::Func(call) = &mut expr.kind
+            && call.oid == SUBSTRING_SIMILAR
+        {
+            let pattern = Expr::new(ExprKind::Func(plain_call(SIMILAR_TO_ESCAPE, call.args.split_off(1))), TEXT);
+            *call = plain_call(SUBSTRING_REGEX, vec![call.args.remove(0), pattern]);
+        }
+        if let ExprKind::Func(call) = &mut expr.kind
+            && call.oid == TS_DEBUG_DEFAULT
+            && let Ok(document) = rupg_analyze::expand_arguments(call).map(Cow::into_owned)
+        {
+            let configuration = Expr::new(ExprKind::Func(plain_call(CURRENT_TS_CONFIG, Vec::new())), REGCONFIG);
+            (call.oid, call.args) = (TS_DEBUG, [vec![configuration], document].concat());
+        }
+        let function = match &mut expr.kind {
+            ExprKind::Func(call) if call.oid == UNNEST && !gives_rows => return false,
+            // rupg does not tell a replacement function that the call used VARIADIC.
+            ExprKind::Func(call) if call.variadic && sizes::estimate(call.oid).is_some() => return false,
+            ExprKind::Func(call) => &mut call.oid,
+            ExprKind::Agg(call) => &mut call.oid,
+            ExprKind::Window(call) => &mut call.oid,
+            // In ANY and ALL, rupg can call only its own functions, so rewrite the whole expression to `match_array`.
+            ExprKind::ScalarArrayOp { func, args, any }
+                if ILIKE.contains(func) || regex_locale::takes_pattern(*func) =>
+            {
+                let constants = [(Value::Oid(*func), OID), (Value::Bool(*any), BOOL)];
+                args.extend(constants.map(|(value, of)| Expr::new(ExprKind::Const(value), of)));
+                expr.kind = ExprKind::Func(plain_call(OWN_FUNCTIONS + MATCH_ARRAY, std::mem::take(args)));
+                return false;
+            }
+            _ => return false,
+        };
+        if is_replaced(*function) {
+            *function += OWN_FUNCTIONS;
+        }
+        false
+    });
+}
+
+/// Builds a call of a function that is not set-returning.
+pub(crate) fn plain_call(oid: u32, args: Vec<Expr>) -> Func {
+    Func { oid, args, form: FuncForm::Call, variadic: false, retset: false }
+}
+
+/// Returns whether the function takes its column definition list as an extra argument.
+pub(crate) fn takes_column_list(function: u32) -> bool {
+    let function = original(function);
+    function >= FIRST_NORMAL_OID || function == UNNEST || FORMS.iter().any(|form| form.oid == function)
+}
+
+/// Returns whether the oid is that of a replacement function.
+pub(crate) fn is_own(function: u32) -> bool {
+    (OWN_FUNCTIONS..OWN_FUNCTIONS + FIRST_NORMAL_OID).contains(&function)
+}
+
+/// Maps the oid of a replacement to the oid of PostgreSQL's function. Returns any other oid unchanged.
+pub(crate) fn original(function: u32) -> u32 {
+    if is_own(function) { function - OWN_FUNCTIONS } else { function }
+}
+
+/// Returns the symbol of an extension's function if the session implements it.
+pub(crate) fn of_extension(function: u32) -> Option<&'static str> {
+    let symbol = extensions::symbol(function)?;
+    SESSIONS.contains(&symbol).then_some(symbol)
+}
+
+/// Returns whether the function is run by the session.
+pub(crate) fn asks(function: u32) -> bool {
+    let run = replacement(original(function));
+    let is_asked = matches!(run, None | Some(Implementation::Session(_) | Implementation::SessionSet(_)))
+        && !information_schema::is_one(original(function));
+    (is_own(function) && is_asked) || of_extension(function).is_some()
+}
+
+/// Runs a replacement function. Returns its value, or all values of a set-returning function.
+pub(crate) fn call(
+    call: &Call<'_>,
+    function: u32,
+    arguments: &[Value],
+    around: &CallEnvironment<'_>,
+) -> Result<Vec<Value>> {
+    if let Some(values) = information_schema::call(original(function), call, arguments) {
+        return Ok(values);
+    }
+    let oid = original(function);
+    let (arguments, is_c) = c_collation::of_call(function, arguments);
+    let call = &Call { args: call.args.get(..arguments.len()).unwrap_or(call.args), ..*call };
+    let arguments = if is_c { Cow::Borrowed(arguments) } else { regex_locale::arguments(oid, arguments)? };
+    let arguments = &*arguments;
+    let kernel = |arguments: &[Value]| {
+        rupg_func::kernel(oid).ok_or_else(|| Error::internal(format!("function {oid} has no body")))?(call, arguments)
+    };
+    let newer = || kernel(arguments);
+    let unchanged = || match rupg_func::set_kernel(oid) {
+        Some(set) => Ok(set(call, arguments)?.into_iter().flatten().collect()),
+        None => newer().map(|value| vec![value]),
+    };
+    let value = match replacement(oid) {
+        Some(Implementation::Text(_) | Implementation::Caseless) if is_c => newer()?,
+        Some(Implementation::MatchArray) => match_array(call, arguments, is_c)?,
+        Some(Implementation::TextSearch) => text_search::call(oid, call, arguments)?,
+        Some(Implementation::TextTokens) => return text_search::tokens(oid, call, arguments),
+        Some(Implementation::Regex) => return unchanged(),
+        Some(Implementation::Set(run)) => return run(arguments),
+        Some(Implementation::SessionSet(run)) => return run(arguments, around.host),
+        Some(Implementation::JsonRows(form)) => return json_rows::rows(form, call, arguments, around.env),
+        Some(Implementation::Pg15(run)) => run(arguments)?.map_or_else(newer, Ok)?,
+        Some(Implementation::Sized(estimate)) => {
+            around.host.reserve((estimate(arguments, &kernel).unwrap_or(0.0) * COPIES) as usize)?;
+            return unchanged();
+        }
+        Some(Implementation::Caseless) => kernel(&Vec::from_iter(arguments.iter().map(lowered)))?,
+        Some(Implementation::Amended(amend)) => amend(newer()?),
+        // Defaults, checks and columnar plans have no session. They read custom settings (those with a dot in the name)
+        // from `SessionSnapshot`.
+        None if CURRENT_SETTING.contains(&oid) && around.host.authority().is_none() && is_custom(arguments) => newer()?,
+        Some(Implementation::Regression) => bivariate::call(oid, call, arguments)?,
+        Some(Implementation::Called(run)) => run(call, arguments)?,
+        _ => value(function, arguments, around)?,
+    };
+    Ok(vec![value])
+}
+
+fn value(function: u32, arguments: &[Value], around: &CallEnvironment<'_>) -> Result<Value> {
+    let Some(run) = replacement(original(function)) else {
+        let row = builtin::proc_by_oid(function - OWN_FUNCTIONS);
+        let row = row.ok_or_else(|| Error::internal(format!("function {function} has no body")))?;
+        return around.host.call(row.name, row.argtypes, arguments, row.rettype);
+    };
+    match run {
+        Implementation::Text(text) => match arguments {
+            [Value::Text(argument)] => Ok(Value::Text(text(argument))),
+            _ => Ok(Value::Null),
+        },
+        Implementation::Session(run) => run(arguments, around),
+        Implementation::Set(_)
+        | Implementation::SessionSet(_)
+        | Implementation::Pg15(_)
+        | Implementation::Amended(_)
+        | Implementation::Caseless
+        | Implementation::Regex
+        | Implementation::TextSearch
+        | Implementation::TextTokens
+        | Implementation::MatchArray
+        | Implementation::Sized(_)
+        | Implementation::Called(_)
+        | Implementation::Regression
+        | Implementation::JsonRows(_) => Err(Error::internal("a function that runs elsewhere")),
+    }
+}
+
+/// `satisfies_hash_partition(parent, modulus, remainder, key …)`.
+fn in_hash_partition(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let number = |at: usize| arguments.get(at).and_then(Value::as_i64).and_then(|number| u64::try_from(number).ok());
+    let (Some(modulus), Some(remainder)) = (number(1).filter(|modulus| *modulus > 0), number(2)) else {
+        return Ok(Value::Bool(false));
+    };
+    let key: Vec<(u32, Value)> = call.args.iter().copied().zip(arguments.iter().cloned()).skip(3).collect();
+    Ok(Value::Bool(partition_keys::hash(key)? % modulus == remainder))
+}
+
+/// Lower-cases the non-ASCII letters of a text, keeping the number of characters.
+fn lowered(value: &Value) -> Value {
+    let Value::Text(text) = value else { return value.clone() };
+    Value::Text(
+        text.chars()
+            .filter_map(|letter| if letter.is_ascii() { Some(letter) } else { letter.to_lowercase().next() })
+            .collect(),
+    )
+}
+
+/// Returns the search path without a leading temporary schema.
+fn said_schemas(call: &Call<'_>) -> Vec<String> {
+    call.session.schemas().into_iter().skip_while(|schema| schema.starts_with("pg_temp_")).collect()
+}
+
+/// `current_schema`.
+pub(crate) fn current_schema(session: &dyn rupg_func::Session) -> Value {
+    session.schemas().into_iter().find(|schema| !schema.starts_with("pg_temp_")).map_or(Value::Null, Value::Text)
+}
+
+fn current_schemas(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let (mut schemas, said) = (call.session.schemas(), said_schemas(call));
+    let implicit = schemas.len() - said.len();
+    if arguments.first() != Some(&Value::Bool(true)) {
+        schemas = said;
+    } else if !schemas.iter().any(|schema| schema == "pg_catalog") {
+        schemas.insert(implicit, "pg_catalog".to_owned());
+    }
+    Ok(Value::Array(Box::new(Array::one(schemas.into_iter().map(|schema| Some(Value::Text(schema))).collect()))))
+}
+
+fn is_custom(arguments: &[Value]) -> bool {
+    arguments.first().and_then(Value::as_str).is_some_and(|name| name.contains('.') && !name.starts_with("flaredb."))
+}
+
+/// `acldefault` without the privilege MAINTAIN, which came with PostgreSQL 17.
+fn without_maintain(mut acl: Value) -> Value {
+    if let Value::Array(items) = &mut acl {
+        for item in items.values.iter_mut().flatten() {
+            *item = Value::text(item.as_str().unwrap_or_default().replace("=arwdDxtm/", "=arwdDxt/"));
+        }
+    }
+    acl
+}
+
+/// `unnest` for an array of rows.
+fn elements(arguments: &[Value]) -> Result<Vec<Value>> {
+    let Some(Value::Array(array)) = arguments.first() else { return Ok(Vec::new()) };
+    let list = column_definitions::of_call(UNNEST, arguments);
+    let element = |value: &Option<Value>| {
+        if let (Some(Value::Record(row)), Some(list)) = (value, &list) {
+            column_definitions::check(&row.types, list)?;
+        }
+        Ok(value.clone().unwrap_or(Value::Null))
+    };
+    array.values.iter().map(element).collect()
+}
+
+/// `text op ANY (patterns)` or `ALL`. The arguments are both operands, the operator's function, and true for ANY.
+fn match_array(call: &Call<'_>, arguments: &[Value], is_c: bool) -> Result<Value> {
+    let [text, Value::Array(patterns), Value::Oid(function), Value::Bool(any)] = arguments else {
+        return Ok(Value::Null);
+    };
+    let kernel = rupg_func::kernel(*function).ok_or_else(|| Error::internal("an operator has no body"))?;
+    let mut result = Value::Bool(!any);
+    for pattern in &patterns.values {
+        let Some(pattern) = pattern.as_ref().filter(|_| !text.is_null()) else {
+            result = Value::Null;
+            continue;
+        };
+        let mut pair = [text.clone(), pattern.clone()];
+        if ILIKE.contains(function) && !is_c {
+            pair = pair.each_ref().map(lowered);
+        }
+        let pair = if is_c { Cow::Borrowed(&pair[..]) } else { regex_locale::arguments(*function, &pair)? };
+        if kernel(call, &pair)? == Value::Bool(*any) {
+            return Ok(Value::Bool(*any));
+        }
+    }
+    Ok(result)
+}
+
+/// Upper-cases a letter like `towupper`, which always returns one character: ß is unchanged.
+fn upper(letter: char) -> char {
+    let mut upper = letter.to_uppercase();
+    match (upper.next(), upper.next()) {
+        (Some(one), None) => one,
+        _ => letter,
+    }
+}
+
+fn capitalized(text: &str) -> String {
+    let mut inside = false;
+    let letter = |letter: char| {
+        let next = if inside { text_search::lower(letter) } else { upper(letter) };
+        inside = letter.is_alphanumeric();
+        next
+    };
+    text.chars().map(letter).collect()
+}
+
+/// The context that a replacement function runs in.
+pub(crate) struct CallEnvironment<'a> {
+    /// The analyser's environment, for looking up the columns of row types.
+    pub env: &'a dyn Env,
+    /// The analyser catalog of the statement.
+    pub names: Option<&'a AnalyzerCatalog>,
+    /// The host of the statement.
+    pub host: &'a dyn Host,
+}
+
+impl CallEnvironment<'_> {
+    /// Resolves the sequence whose oid is the first argument, and calls `run` with its schema and name.
+    fn of(&self, arguments: &[Value], run: impl Fn(&dyn Host, &str, &str) -> Result<i64>) -> Result<Value> {
+        let Some(Value::Oid(oid)) = arguments.first() else { return Ok(Value::Null) };
+        let found = self.names.and_then(|names| names.relation(*oid));
+        let (schema, name) = found
+            .ok_or_else(|| Error::new(SqlState::UNDEFINED_TABLE, format!("relation with OID {oid} does not exist")))?;
+        run(self.host, schema, name).map(Value::Int8)
+    }
+}
+
+fn set_value(arguments: &[Value], called: bool, sequence: &CallEnvironment<'_>) -> Result<Value> {
+    let Some(value) = arguments.get(1).and_then(Value::as_i64) else { return Ok(Value::Null) };
+    sequence.of(arguments, |host, schema, name| host.set_value(schema, name, value, called))
+}

@@ -1,0 +1,241 @@
+//! Partitioning and inheritance (PostgreSQL manual, 5.10 and 5.11): which tables hold the rows of a parent table.
+//!
+//! ```text
+//!   p  PARTITION BY RANGE (a)                   c INHERITS (b)
+//!   ├─ p1  FOR VALUES FROM (1) TO (10)          rows of b: its own and those of c
+//!   └─ p2  DEFAULT            rows of p: those of p1 and p2
+//! ```
+
+use rupg_analyze::{Expr, node};
+use rupg_catalog::{PartitionBound, RangeDatum, RelKind, Relation};
+use rupg_common::{Error, Result};
+use rupg_sql::nodes::{Node, PartitionBoundSpec};
+
+use crate::{
+    AnalyzerCatalog, DefinitionFunction, SessionSnapshot,
+    oids::{id_of, oid_of},
+    parse::parsed::{parse, qualified},
+    runtime::Runtime,
+};
+
+/// The partition key of a table: a row of `pg_partitioned_table`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PartitionKey {
+    /// `partstrat`: `h`, `l` or `r`.
+    pub strategy: char,
+    /// `partattrs`: numbers of visible columns from 1, 0 for an expression.
+    pub columns: Vec<i16>,
+    /// `partclass`
+    pub classes: Vec<u32>,
+    /// `partcollation`
+    pub collations: Vec<u32>,
+    /// `partexprs`
+    pub exprs: Option<String>,
+}
+
+impl AnalyzerCatalog {
+    /// The partition key of a table; `None` for one that is not partitioned.
+    pub fn partition_key(&self, id: u32) -> Option<PartitionKey> {
+        let key = self.catalog().relation(oid_of(id))?.partition_key.clone()?;
+        let (columns, classes, collations) = (key.attrs, key.classes, key.collations);
+        Some(PartitionKey { strategy: key.strategy.code(), columns, classes, collations, exprs: key.exprs })
+    }
+
+    /// Attaches an existing table as a partition, without checks. `bound` is the text that
+    /// [`AnalyzerCatalog::become_partition`] returned.
+    pub fn attach(&mut self, id: u32, parent: u32, bound: &str) -> Result<()> {
+        let bound = self.bound(oid_of(parent), bound)?;
+        self.catalog_mut().attach_partition(oid_of(id), oid_of(parent), bound)
+    }
+
+    /// Detaches a partition from its parent. It keeps the triggers that it inherited.
+    pub fn detach(&mut self, id: u32) -> Result<()> {
+        self.catalog_mut().detach_partition(oid_of(id))
+    }
+
+    /// Records that an existing table inherits from `parents`.
+    pub fn inherit(&mut self, id: u32, parents: &[u32]) -> Result<()> {
+        self.catalog_mut().set_inherits(oid_of(id), parents.iter().map(|parent| oid_of(*parent)).collect())
+    }
+
+    /// Runs ATTACH PARTITION with PostgreSQL's checks of columns and bounds, and returns the bound in its stored form.
+    /// `bound` is `FOR VALUES …` or `DEFAULT`.
+    pub fn become_partition(&mut self, id: u32, parent: u32, bound: &str, facts: &SessionSnapshot) -> Result<String> {
+        let name = |oid: u32| {
+            let found = self.relation(oid).ok_or_else(|| Error::internal(format!("relation {oid} was not made")))?;
+            Ok::<_, Error>(qualified(found.0, found.1))
+        };
+        let text = format!("ALTER TABLE {} ATTACH PARTITION {} {bound}", name(oid_of(parent))?, name(oid_of(id))?);
+        for parsed in parse(&text)? {
+            self.run(&parsed, facts)?;
+        }
+        self.partition_bound(id)
+    }
+
+    /// Returns the bound of a partition in its stored form, with constants in ISO style and UTC.
+    pub fn partition_bound(&self, id: u32) -> Result<String> {
+        let of = self.catalog().relation(oid_of(id)).and_then(|relation| relation.partition_of.as_ref());
+        let of = of.ok_or_else(|| Error::internal("a table did not become a partition"))?;
+        let runtime = SessionSnapshot::default();
+        rupg_func::deparse_relation_expression(
+            &node::write_bound(&of.bound),
+            of.parent,
+            &Runtime::naming(&runtime, self),
+        )
+    }
+
+    /// Returns the id and the partition constraint of each partition that `is_wanted` selects.
+    pub fn partition_constraints(&self, is_wanted: impl Fn(u32) -> bool) -> Result<Vec<(u32, String)>> {
+        let partitions = self.catalog().relations().filter(|relation| relation.partition_of.is_some());
+        let (mut found, names) = (Vec::new(), self.deparsing_aliases(None)?);
+        for relation in partitions {
+            let Some(id) = id_of(relation.oid).filter(|id| is_wanted(*id)) else { continue };
+            let text = names.shown(DefinitionFunction::PartitionConstraint, relation.oid, (&[], false))?;
+            // There is no constraint if this is the only partition and it accepts every row.
+            found.push((id, text.unwrap_or_else(|| "true".to_owned())));
+        }
+        Ok(found)
+    }
+
+    /// Returns the oids of the tables that store a table's rows: the table itself unless it is partitioned, its leaf
+    /// partitions, and its inheritance descendants.
+    pub fn family(&self, oid: u32) -> Vec<u32> {
+        let has_rows =
+            |oid: &u32| self.catalog().relation(*oid).is_none_or(|relation| relation.kind != RelKind::Partitioned);
+        let mut all = self.catalog().all_inheritors(oid);
+        all.insert(0, oid);
+        all.retain(has_rows);
+        all
+    }
+
+    /// Parses a stored bound into the form that rupg's catalog uses.
+    fn bound(&self, parent: u32, text: &str) -> Result<PartitionBound> {
+        let unknown = || Error::internal(format!("{text} is no bound of a partition"));
+        let said = parse(&format!("ALTER TABLE p ATTACH PARTITION c {text}"))?.pop().ok_or_else(unknown)?;
+        let said = said_bound(&said.node).ok_or_else(unknown)?;
+        let parent = self.catalog().relation(parent).ok_or_else(unknown)?;
+        let types = key_types(parent)?;
+        let facts = SessionSnapshot::default();
+        // Avoid registering all row types for built-in key types: that would make loading n bounds take n³ steps.
+        let is_builtin = types.iter().all(|(oid, _)| *oid < rupg_catalog::FIRST_NORMAL_OID);
+        let runtime = if is_builtin { Runtime::about(&facts, 0) } else { Runtime::naming(&facts, self) };
+        let constant = |node: &Option<Node>, (oid, type_mod): (u32, i32)| {
+            let Some(text) = node.as_ref().map(constant_text).transpose()?.flatten() else { return Ok(None) };
+            let value = rupg_func::input(oid, &text, type_mod, &runtime)?;
+            node::write(&Expr::constant(value, oid, type_mod, None)).map(Some)
+        };
+        let edge = |(node, of): (&Option<Node>, &(u32, i32))| match node {
+            Some(Node::ColumnRef(word)) => Ok(match word.fields.first() {
+                Some(Some(Node::String(word))) if word.eq_ignore_ascii_case("minvalue") => RangeDatum::MinValue,
+                _ => RangeDatum::MaxValue,
+            }),
+            node => constant(node, *of)?.map(RangeDatum::Value).ok_or_else(unknown),
+        };
+        Ok(match said.strategy {
+            _ if said.is_default => PartitionBound::Default,
+            b'h' => PartitionBound::Hash { modulus: said.modulus, remainder: said.remainder },
+            b'l' => {
+                let of = types.first().copied().unwrap_or_default();
+                PartitionBound::List(said.listdatums.iter().map(|node| constant(node, of)).collect::<Result<_>>()?)
+            }
+            _ => PartitionBound::Range {
+                lower: said.lowerdatums.iter().zip(&types).map(edge).collect::<Result<_>>()?,
+                upper: said.upperdatums.iter().zip(&types).map(edge).collect::<Result<_>>()?,
+            },
+        })
+    }
+}
+
+fn said_bound(node: &Node) -> Option<&PartitionBoundSpec> {
+    let Node::AlterTableStmt(alter) = node else { return None };
+    let Some(Some(Node::AlterTableCmd(command))) = alter.cmds.first() else { return None };
+    let Some(Node::PartitionCmd(partition)) = &command.def else { return None };
+    partition.bound.as_deref()
+}
+
+/// Returns the text of a constant in a bound, or `None` for NULL.
+fn constant_text(node: &Node) -> Result<Option<String>> {
+    Ok(match node {
+        Node::A_Const(constant) if constant.isnull => None,
+        Node::A_Const(constant) => match &constant.val {
+            Some(Node::Integer(number)) => Some(number.to_string()),
+            Some(Node::Boolean(truth)) => Some(truth.to_string()),
+            Some(Node::Float(text) | Node::String(text) | Node::BitString(text)) => Some(text.to_string()),
+            _ => return Err(Error::internal("a partition's bound has an unknown kind of constant")),
+        },
+        _ => return Err(Error::internal("a partition's bound has something else than constants")),
+    })
+}
+
+/// Types and type modifiers of a partition key.
+fn key_types(parent: &Relation) -> Result<Vec<(u32, i32)>> {
+    let key = parent.partition_key.as_ref().ok_or_else(|| Error::internal("a table without a partition key"))?;
+    let mut exprs = key.exprs.as_deref().map(node::read_list).transpose()?.unwrap_or_default().into_iter();
+    let of = |number: &i16| match parent.column(*number) {
+        Some(column) => Some((column.ty, column.typmod)),
+        None => exprs.next().map(|expr| (expr.ty, expr.typmod)),
+    };
+    Ok(key.attrs.iter().filter_map(of).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::NewColumn;
+
+    fn column(name: &str, oid: u32) -> NewColumn {
+        NewColumn { name: name.into(), oid, type_mod: -1, default: None, identity: None, generated: None }
+    }
+
+    #[test]
+    fn a_list_keeps_its_null_beside_constants_of_any_type() {
+        let types = [
+            (rupg_types::oid::INT4, "IN (-1, NULL)"),
+            (rupg_types::oid::BOOL, "IN (true, NULL)"),
+            (rupg_types::oid::VARBIT, "IN (B'101', NULL)"),
+        ];
+        for (oid, said) in types {
+            let family = || {
+                let mut names = AnalyzerCatalog::new();
+                names.add_partitioned(1, ("public", "p"), &[column("a", oid)], &[], "LIST (a)").unwrap();
+                names.add_table(2, ("public", "c"), &[column("a", oid)], &[]).unwrap();
+                names
+            };
+            let mut names = family();
+            let bound =
+                names.become_partition(2, 1, &format!("FOR VALUES {said}"), &SessionSnapshot::default()).unwrap();
+            let mut again = family();
+            again.attach(2, 1, &bound).unwrap();
+            assert_eq!(
+                again.partition_constraints(|_| true).unwrap(),
+                names.partition_constraints(|_| true).unwrap(),
+                "{bound}"
+            );
+        }
+    }
+
+    #[test]
+    fn bounds_are_kept_as_text_and_read_again() {
+        let columns = [column("a", rupg_types::oid::INT4), column("d", rupg_types::oid::DATE)];
+        let family = || {
+            let mut names = AnalyzerCatalog::new();
+            names.add_partitioned(1, ("public", "p"), &columns, &[], "RANGE (d, a)").unwrap();
+            names.add_table(2, ("public", "c"), &columns, &[]).unwrap();
+            names.add_table(3, ("public", "rest"), &columns, &[]).unwrap();
+            names
+        };
+        let mut names = family();
+        let said = "FOR VALUES FROM ('2024-01-01'::date + 1, MINVALUE) TO ('2024-02-01', -5)";
+        let bound = names.become_partition(2, 1, said, &SessionSnapshot::default()).unwrap();
+        assert_eq!(bound, "FOR VALUES FROM ('2024-01-02', MINVALUE) TO ('2024-02-01', '-5')");
+        assert_eq!(names.become_partition(3, 1, "DEFAULT", &SessionSnapshot::default()).unwrap(), "DEFAULT");
+        let mut again = family();
+        again.attach(2, 1, &bound).unwrap();
+        again.attach(3, 1, "DEFAULT").unwrap();
+        assert_eq!(again.partition_constraints(|_| true).unwrap(), names.partition_constraints(|_| true).unwrap());
+        assert_eq!(again.family(oid_of(1)), [oid_of(2), oid_of(3)]);
+        let constraints = names.partition_constraints(|_| true).unwrap();
+        assert!(constraints[0].1.starts_with("((d IS NOT NULL) AND (a IS NOT NULL)"), "{constraints:?}");
+        assert!(constraints[1].1.starts_with("(NOT ("), "{constraints:?}");
+    }
+}

@@ -1,0 +1,278 @@
+//! Propagates a table's changes to its partitions and inheritance children, its *heirs* (PostgreSQL manual, 5.10).
+//! PURE.
+
+use catalog::{
+    CatalogSnapshot, Table, TableDescriptor,
+    annotation::AnnotationKind,
+    error::{Severity, SqlError, SqlResult, SqlState},
+};
+use pg::ddl::{AlterAction, ColumnAction, ColumnDefinition, Constraint};
+
+use super::{PendingDdl, definition, foreign_key};
+
+fn refused(message: String) -> SqlError {
+    SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message)
+}
+
+/// Fails with 42P16 for a change to an inherited column or constraint, or to a column of the partition key.
+pub fn check(catalog: &CatalogSnapshot, table: &Table, operation: &AlterAction) -> SqlResult<()> {
+    let parents = || table.family.parents.iter().filter_map(|id| catalog.by_id(*id));
+    let inherited = |name: &str| parents().any(|parent| parent.position(name).is_some());
+    let not_null = |name: &str| {
+        let column = |parent: &Table| parent.position(name).map(|at| !parent.columns[at].nullable);
+        parents().any(|parent| column(parent) == Some(true))
+    };
+    let key = Vec::from_iter(table.partition_columns().iter().filter_map(|name| table.position(name)));
+    let column = |verb: &str, name: &str| match table.position(name) {
+        _ if inherited(name) => Err(refused(format!("cannot {verb} inherited column \"{name}\""))),
+        Some(at) if verb != "rename" && key.contains(&at) => Err(refused(format!(
+            "cannot {verb} column \"{name}\" because it is part of the partition key of relation \"{}\"",
+            table.name
+        ))),
+        _ => Ok(()),
+    };
+    let is_inherited = |name: &str| {
+        parents().flat_map(|parent| &parent.checks).any(|check| check.name == name && !check.no_inherit)
+            || table.foreign_keys.iter().any(|key| key.name == name && catalog.inherited_key(table, key).is_some())
+    };
+    match operation {
+        AlterAction::AddColumn { .. } if table.family.partition.is_some() => {
+            Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, "cannot add column to a partition"))
+        }
+        AlterAction::RenameConstraint { old, .. } if is_inherited(old) => {
+            Err(refused(format!("cannot rename inherited constraint \"{old}\"")))
+        }
+        AlterAction::DropColumn { name, .. } => column("drop", name),
+        AlterAction::RenameColumn { old, .. } => column("rename", old),
+        AlterAction::AlterColumn(name, ColumnAction::SetType { .. }) => column("alter", name),
+        AlterAction::AlterColumn(name, ColumnAction::DropNotNull) if not_null(name) => {
+            Err(refused(format!("column \"{name}\" is marked NOT NULL in parent table")))
+        }
+        AlterAction::DropConstraint { name, .. } if is_inherited(name) => {
+            let table = &table.name;
+            Err(refused(format!("cannot drop inherited constraint \"{name}\" of relation \"{table}\"")))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Fails with 42P16 for ALTER TABLE ONLY with a change that must also apply to the table's children.
+pub fn check_only(table: &TableDescriptor, operation: &AlterAction) -> SqlResult<()> {
+    let is_partitioned = table.family.partitioned_by.is_some();
+    Err(refused(match operation {
+        _ if table.family.children.is_empty() => return Ok(()),
+        AlterAction::AddColumn { .. } => "column must be added to child tables too".to_owned(),
+        AlterAction::AddConstraint { constraint: Constraint::Check(check), .. } if !check.no_inherit => {
+            "constraint must be added to child tables too".to_owned()
+        }
+        AlterAction::AddConstraint { constraint: Constraint::ForeignKey(key), .. } if is_partitioned => {
+            format!(
+                "cannot use ONLY for foreign key on partitioned table \"{}\" referencing relation \"{}\"",
+                table.name, key.parent.name
+            )
+        }
+        AlterAction::RenameColumn { old: name, .. } => {
+            format!("inherited column \"{name}\" must be renamed in child tables too")
+        }
+        AlterAction::AlterColumn(name, ColumnAction::SetType { .. }) => {
+            format!("type of inherited column \"{name}\" must be changed in child tables too")
+        }
+        AlterAction::RenameConstraint { old: name, .. }
+            if table.checks.iter().any(|check| check.name == *name && !check.no_inherit) =>
+        {
+            format!("inherited constraint \"{name}\" must be renamed in child tables too")
+        }
+        AlterAction::DropColumn { .. } if is_partitioned => {
+            "cannot drop column from only the partitioned table when partitions exist".to_owned()
+        }
+        _ => return Ok(()),
+    }))
+}
+
+/// Returns the subcommand that propagates a parent's change to `heir`, or `None` if it does not propagate. `before` and
+/// `now` are the parent before and after the change.
+pub fn followed(
+    catalog: &CatalogSnapshot,
+    operation: &AlterAction,
+    (before, now): (&TableDescriptor, &TableDescriptor),
+    heir: &TableDescriptor,
+) -> SqlResult<Option<AlterAction>> {
+    use AlterAction::{
+        AddColumn, AddConstraint, AlterColumn, DropColumn, DropConstraint, RenameColumn, RenameConstraint,
+        ValidateConstraint,
+    };
+    use ColumnAction::{DropDefault, DropNotNull, SetDefault, SetNotNull, SetType};
+    let is_partitioned = now.family.partitioned_by.is_some();
+    Ok(match operation {
+        AddColumn { column, .. } => inherited_column(catalog, &column.name, now, heir)?.map(|column| AddColumn {
+            column,
+            constraints: Vec::new(),
+            if_not_exists: false,
+        }),
+        DropColumn { name, .. } => {
+            let is_local = |at: usize| heir.annotation(AnnotationKind::LocalColumn, heir.columns[at].id).is_some();
+            let goes = before.position(name).is_some()
+                && catalog.parents_with_column(heir, name) == 0
+                && heir.position(name).is_some_and(|at| is_partitioned || !is_local(at));
+            goes.then(|| operation.clone())
+        }
+        AlterColumn(_, SetType { .. } | SetDefault(_) | DropDefault | SetNotNull | DropNotNull)
+        | RenameColumn { .. } => Some(operation.clone()),
+        AddConstraint { constraint, not_valid } => inherited_constraint(constraint.clone(), (before, now), heir)
+            .map(|constraint| AddConstraint { constraint, not_valid: *not_valid }),
+        DropConstraint { name, .. } if !is_partitioned && keeps_check(catalog, heir, name) => None,
+        DropConstraint { name, cascade, .. } => {
+            own_name(before, name, heir).map(|name| DropConstraint { name, if_exists: true, cascade: *cascade })
+        }
+        RenameConstraint { old, .. } if before.checks.iter().any(|check| check.name == *old && !check.no_inherit) => {
+            Some(operation.clone())
+        }
+        ValidateConstraint(name) => own_name(before, name, heir).map(ValidateConstraint),
+        _ => None,
+    })
+}
+
+/// Returns a parent's new constraint in the form to add to `heir`; `None` if it is not inherited or already exists
+/// there.
+fn inherited_constraint(
+    mut constraint: Constraint,
+    (before, now): (&TableDescriptor, &TableDescriptor),
+    heir: &TableDescriptor,
+) -> Option<Constraint> {
+    let lacks = |table: &TableDescriptor, name: &str| table.checks.iter().all(|known| known.name != name);
+    match &mut constraint {
+        Constraint::Check(check) => {
+            let new = now.checks.iter().find(|new| lacks(before, &new.name));
+            check.name = Some(new.filter(|new| !new.no_inherit && lacks(heir, &new.name))?.name.clone());
+        }
+        _ if now.family.partitioned_by.is_none() => return None,
+        Constraint::Key(key) if key.primary && heir.primary_key.is_some() && key_names(heir).eq(key_names(now)) => {
+            return None;
+        }
+        Constraint::Key(key) => key.name = None,
+        Constraint::ForeignKey(key) => {
+            let new = now.foreign_keys.last()?;
+            let alike = |table: &TableDescriptor| {
+                table.foreign_keys.iter().filter(|own| own.is_like((table, now), new)).count()
+            };
+            if alike(heir) >= alike(now) {
+                return None;
+            }
+            key.name = (!heir.has_constraint(&new.name)).then(|| new.name.clone());
+        }
+    }
+    Some(constraint)
+}
+
+fn key_names(table: &TableDescriptor) -> impl Iterator<Item = &String> {
+    table.key.iter().map(|at| &table.columns[*at].name)
+}
+
+/// Returns the name that `heir` has for the constraint inherited from the parent's constraint `name`.
+fn own_name(parent: &TableDescriptor, name: &str, heir: &TableDescriptor) -> Option<String> {
+    if parent.checks.iter().any(|check| check.name == name && !check.no_inherit) {
+        return Some(name.to_owned());
+    }
+    parent.family.partitioned_by.as_ref()?;
+    if parent.primary_key.as_deref() == Some(name) {
+        return heir.primary_key.clone();
+    }
+    if let Some(key) = parent.foreign_keys.iter().find(|key| key.name == name) {
+        let alike = heir.foreign_keys.iter().filter(|own| own.is_like((heir, parent), key));
+        return alike.min_by_key(|own| own.name != name).map(|own| own.name.clone());
+    }
+    let index = parent.indexes.iter().find(|index| index.name == name)?;
+    heir.indexes.iter().find(|own| own.constraint && own.is_like((heir, parent), index)).map(|own| own.name.clone())
+}
+
+/// Returns a parent's new column in the form to add to `heir`; `None` if `heir` already has a column of that name.
+fn inherited_column(
+    catalog: &CatalogSnapshot,
+    name: &str,
+    now: &TableDescriptor,
+    heir: &TableDescriptor,
+) -> SqlResult<Option<ColumnDefinition>> {
+    let Some(new) = now.position(name).map(|at| &now.columns[at]) else { return Ok(None) };
+    if let Some(at) = heir.position(name) {
+        let message = format!("child table \"{}\" has different type for column \"{name}\"", heir.name);
+        return if heir.columns[at].column_type == new.column_type {
+            Ok(None)
+        } else {
+            Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message))
+        };
+    }
+    if new.identity.is_some() {
+        return Err(refused("cannot recursively add identity column to table that has child tables".to_owned()));
+    }
+    definition::column(catalog, now, new, &definition::inheritance(false)).map(Some)
+}
+
+/// Returns whether `heir` defines the check locally or still inherits it from another parent.
+fn keeps_check(catalog: &CatalogSnapshot, heir: &TableDescriptor, name: &str) -> bool {
+    let own = heir.checks.iter().find(|check| check.name == name);
+    catalog.parents_with_check(heir, name) > 0
+        || own.is_some_and(|own| heir.annotation(AnnotationKind::LocalCheck, own.id).is_some())
+}
+
+/// Marks these columns and checks as locally defined by the table. Returns its new descriptor.
+pub fn keep_local(pending: &mut PendingDdl, table: &Table, columns: &[String], checks: &[String]) -> Table {
+    let columns =
+        table.columns.iter().filter(|own| columns.contains(&own.name)).map(|own| (AnnotationKind::LocalColumn, own.id));
+    let checks =
+        table.checks.iter().filter(|own| checks.contains(&own.name)).map(|own| (AnnotationKind::LocalCheck, own.id));
+    let mut new = foreign_key::next(table);
+    columns
+        .chain(checks)
+        .filter(|_| table.family.partition.is_none())
+        .for_each(|(topic, id)| new.annotate(topic, id, Some(String::new())));
+    let new = Table::new(new);
+    pending.put(Table::clone(&new));
+    new
+}
+
+/// Marks a column or check that ALTER TABLE ONLY drops as locally defined in the table's children.
+pub fn leave_to_children(pending: &mut PendingDdl, table: &Table, operation: &AlterAction) {
+    let (columns, checks) = match operation {
+        AlterAction::DropColumn { name, .. } => (vec![name.clone()], Vec::new()),
+        AlterAction::DropConstraint { name, .. } => (Vec::new(), vec![name.clone()]),
+        _ => return,
+    };
+    let children = Vec::from_iter(table.family.children.iter().filter_map(|id| pending.catalog.by_id(*id).cloned()));
+    for child in children.iter().filter(|child| child.family.partition.is_none()) {
+        keep_local(pending, child, &columns, &checks);
+    }
+}
+
+/// Merges a parent's new column or check with the one that `heir` defines locally, and returns the notice. `before` is
+/// the catalog before the change.
+pub fn merge(
+    pending: &mut PendingDdl,
+    before: &CatalogSnapshot,
+    operation: &AlterAction,
+    heir: &Table,
+) -> Option<SqlError> {
+    let message = match operation {
+        AlterAction::AddColumn { column, .. } => {
+            let name = &column.name;
+            heir.position(name).filter(|_| before.parents_with_column(heir, name) == 0)?;
+            keep_local(pending, heir, std::slice::from_ref(name), &[]);
+            format!("merging definition of column \"{name}\" for child \"{}\"", heir.name)
+        }
+        AlterAction::AddConstraint { constraint: Constraint::Check(check), .. } if !check.no_inherit => {
+            let name = check.name.as_ref()?;
+            heir.checks.iter().find(|own| own.name == *name).filter(|_| before.parents_with_check(heir, name) == 0)?;
+            keep_local(pending, heir, &[], std::slice::from_ref(name));
+            format!("merging constraint \"{name}\" with inherited definition")
+        }
+        _ => return None,
+    };
+    Some(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message))
+}
+
+/// 42P16 for a NO INHERIT check of a partitioned table.
+pub fn check_all_inherited(table: &TableDescriptor) -> SqlResult<()> {
+    match table.checks.iter().any(|check| check.no_inherit) {
+        true => Err(refused(format!("cannot add NO INHERIT constraint to partitioned table \"{}\"", table.name))),
+        false => Ok(()),
+    }
+}

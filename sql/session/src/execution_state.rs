@@ -1,0 +1,80 @@
+//! The execution context of a key plan.
+
+use std::sync::Arc;
+
+use catalog::{
+    Table,
+    error::SqlResult,
+    planted::PlantedSlot,
+    types::{Datum, FormatSettings},
+};
+use table::{
+    constraint::{ConstraintEnforcer, ConstraintState, EventQueue, RowChange},
+    reader::Reader,
+    write::{ConflictCheck, RowIds, RowLocking, WriteOptions},
+};
+
+use crate::{scalar::Env, sequence::Sequences};
+
+/// The context in which one statement runs its key plan.
+pub struct ExecutionState<'a> {
+    /// The statement's access to rows, which also buffers its writes.
+    pub reader: Reader,
+    /// The parameter values.
+    pub params: &'a [Datum],
+    /// When the transaction began, in microseconds since 1970 UTC.
+    pub now_us: i64,
+    /// The session's format settings.
+    pub settings: &'a FormatSettings,
+    /// Whether the transaction continues after this statement, so that constraint errors must be raised now rather than
+    /// at commit.
+    pub eager: bool,
+    /// Whether reads may speculate ([`kv::Txn::get_speculative`]). The commit follows at once, and after an error the
+    /// statement reruns without this flag.
+    pub may_speculate: bool,
+    /// How rows are locked before they are changed. `None` means no locks: the commit follows at once and detects
+    /// conflicts.
+    pub locking: Option<RowLocking>,
+    /// The state for enforcing foreign keys and deferrable constraints; `None` if the statement affects none.
+    pub links: Option<ConstraintState>,
+    /// The source of hidden row ids, for tables without a primary key.
+    pub row_ids: &'a RowIds,
+    /// The session's sequences.
+    pub sequences: &'a Arc<Sequences>,
+    /// The gateway's bug, if a test has planted one.
+    pub plant: PlantedSlot,
+}
+
+impl ExecutionState<'_> {
+    /// Returns how to lock a table's rows. `None` for an unpublished table, which needs no locks.
+    pub fn locking(&self, storage_id: u32) -> Option<&RowLocking> {
+        self.locking.as_ref().filter(|_| !self.reader.is_unpublished(storage_id))
+    }
+    /// Returns the options for writing a table's rows.
+    pub fn options(&self, storage_id: u32) -> WriteOptions<'_> {
+        let conflict_check = match self.locking(storage_id) {
+            Some(_) if self.may_speculate && self.reader.main().is_speculative() => ConflictCheck::AtCommit,
+            Some(locking) => ConflictCheck::Locked(locking),
+            None if self.eager => ConflictCheck::Read,
+            None => ConflictCheck::AtCommit,
+        };
+        WriteOptions { conflict_check, settings: self.settings, plant: self.plant }
+    }
+    /// Enforces foreign keys and deferrable constraints for `count` written rows, which `change` gives by their numbers.
+    pub async fn enforce_constraints<'r>(
+        &self,
+        table: &Table,
+        count: usize,
+        change: impl Fn(usize) -> RowChange<'r>,
+    ) -> SqlResult<()> {
+        let Some(state) = &self.links else { return Ok(()) };
+        let (integrity, mut queue) =
+            (ConstraintEnforcer { reader: &self.reader, state }, Box::new(EventQueue::new(&state.spill)));
+        (0..count).try_for_each(|at| integrity.queue_row(&mut queue, table, change(at)))?;
+        Box::pin(integrity.enforce(&mut queue, self.settings)).await
+    }
+    /// Returns the environment for evaluating expressions over a row.
+    pub fn env<'b>(&'b self, row: &'b [Datum]) -> Env<'b> {
+        Env { row, params: self.params, now_us: self.now_us, settings: self.settings }
+    }
+}

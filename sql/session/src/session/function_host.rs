@@ -1,0 +1,164 @@
+//! The services that a session provides to running functions: user and settings, sequences, notices, and
+//! session-dependent built-ins.
+
+use std::{
+    cell::{Cell, RefCell},
+    sync::Arc,
+};
+
+use catalog::{
+    CatalogSnapshot, Sequence,
+    access::SequenceUse,
+    error::{Severity, SqlError, SqlResult, outside},
+    system::functions,
+    table_locks::Mode,
+    types::{Datum, FormatSettings, PgType, values},
+};
+use pg::{CallScope, Value, authority::Authority, host::StatementHost, session_snapshot::ValueSettings};
+
+use super::{Session, host::SessionHost};
+
+/// The state that a `SessionHost` keeps across the function calls of a statement.
+#[derive(Default)]
+pub(super) struct HostState {
+    /// The catalog that functions see. It stays the same between two requests, whatever other sessions change.
+    catalog: RefCell<Option<Arc<CatalogSnapshot>>>,
+    /// Whether a request has run, so that the settings captured at the statement's start may be out of date.
+    has_requested: Cell<bool>,
+}
+
+impl SessionHost<'_> {
+    /// The catalog as of the last request.
+    pub(super) fn function_catalog(&self) -> Arc<CatalogSnapshot> {
+        Arc::clone(self.calls.catalog.borrow_mut().get_or_insert_with(|| self.session.borrow().snapshot()))
+    }
+
+    /// Runs a function's request that may change the session. The error is redacted, because the function can catch and
+    /// read it.
+    pub(super) fn request<T>(&self, work: impl FnOnce(&mut Session) -> SqlResult<T>) -> pg::Result<T> {
+        let result = work(&mut self.session.borrow_mut());
+        self.calls.catalog.take();
+        self.calls.has_requested.set(true);
+        result.map_err(|error| outside(self.function_catalog().redacted(error)))
+    }
+
+    fn usable_sequence(&self, schema: &str, name: &str, used: SequenceUse<'_>) -> pg::Result<Sequence> {
+        let catalog = self.function_catalog();
+        let sequence = catalog.resolve_sequence(Some(schema), name).map_err(outside)?;
+        catalog.check_sequence(sequence, used).map_err(outside)?;
+        Ok(Sequence::clone(sequence))
+    }
+}
+
+impl pg::Host for SessionHost<'_> {
+    fn statements(&self) -> Option<&dyn StatementHost> {
+        Some(self)
+    }
+
+    fn authority(&self) -> Option<Arc<dyn Authority>> {
+        Some(self.function_catalog())
+    }
+
+    fn transaction_start(&self) -> Option<i64> {
+        (self.scope.may_commit && self.calls.has_requested.get())
+            .then(|| self.session.borrow().shared_facts().transaction_start)
+    }
+
+    fn value_settings(&self) -> Option<ValueSettings> {
+        let session = self.calls.has_requested.get().then(|| self.session.borrow())?;
+        let format = &session.settings.format;
+        let FormatSettings { date_format, interval_style, extra_float_digits, bytea_escape, text_search, .. } = *format;
+        let (zone, extensions) = (format.time_zone.clone(), Arc::clone(&format.extensions));
+        Some(ValueSettings {
+            zone,
+            date_format,
+            interval_style,
+            extra_float_digits,
+            bytea_escape,
+            text_search,
+            extensions,
+        })
+    }
+
+    fn enter_function(&self, settings: &[String], definer: Option<u32>) -> pg::Result<()> {
+        let catalog = self.function_catalog();
+        let gone =
+            || pg::Error::new(pg::SqlState::UNDEFINED_FUNCTION, "a function was dropped while the statement ran");
+        let function = definer.map(|oid| catalog.securable(oid).ok_or_else(gone)).transpose()?;
+        let user = function.map(|function| catalog.protection(&function).owner);
+        self.request(|session| session.enter_frame(settings, user).map(drop))
+    }
+
+    fn leave_function(&self) -> pg::Result<()> {
+        self.request(|session| {
+            session.leave_frames(session.settings.frames().saturating_sub(1));
+            Ok(())
+        })
+    }
+
+    fn next_value(&self, schema: &str, sequence: &str) -> pg::Result<i64> {
+        let written =
+            self.scope.query.iter().flat_map(|query| &query.locks).filter(|(_, mode)| *mode == Mode::RowExclusive);
+        let sequence =
+            self.usable_sequence(schema, sequence, SequenceUse::Next(&Vec::from_iter(written.map(|(id, _)| *id))))?;
+        let mut session = self.session.borrow_mut();
+        // Reserve ahead only within a query, because nothing else returns the unused values.
+        let draws = if self.scope.query.is_some() { session.transaction.nextval_calls } else { 0 };
+        session.transaction.nextval_calls += 1;
+        self.guard.block_on(session.backend.sequences.next_of_many(&sequence, draws)).flatten().map_err(outside)
+    }
+
+    fn current_value(&self, sequence: Option<(&str, &str)>) -> pg::Result<i64> {
+        let sequence =
+            sequence.map(|(schema, name)| self.usable_sequence(schema, name, SequenceUse::Current)).transpose()?;
+        let sequences = &self.session.borrow().backend.sequences;
+        sequence.map_or_else(|| sequences.last(), |sequence| sequences.current(&sequence)).map_err(outside)
+    }
+
+    fn set_value(&self, schema: &str, sequence: &str, value: i64, called: bool) -> pg::Result<i64> {
+        let (sequence, session) = (self.usable_sequence(schema, sequence, SequenceUse::Set)?, self.session.borrow());
+        self.guard.block_on(session.backend.sequences.set(&sequence, value, called)).flatten().map_err(outside)
+    }
+
+    fn interrupted(&self) -> pg::Result<()> {
+        self.guard.check(0).map_err(outside)
+    }
+
+    fn reserve(&self, bytes: usize) -> pg::Result<()> {
+        self.guard.check(bytes).map_err(outside)
+    }
+
+    fn notice(&self, notice: pg::Error) {
+        let severity = match notice.level() {
+            Some(pg::Level::Debug) => Severity::Debug,
+            Some(pg::Level::Log) => Severity::Log,
+            Some(pg::Level::Info) => Severity::Info,
+            Some(pg::Level::Notice) => Severity::Notice,
+            None if notice.is_notice() || notice.state() == pg::SqlState::SUCCESSFUL_COMPLETION => Severity::Notice,
+            Some(pg::Level::Warning) | None => Severity::Warning,
+        };
+        self.session.borrow().backend.notice(SqlError::from(notice).with_severity(severity));
+    }
+
+    fn call_scope(&self) -> &CallScope {
+        self.scope.call
+    }
+
+    fn call(&self, name: &str, types: &[u32], arguments: &[Value], gives: u32) -> pg::Result<Value> {
+        let datum = |(value, oid): (&Value, &u32)| match value {
+            Value::Text(text) => Ok(Datum::text(text.as_str())),
+            value => values::datum(value.clone(), PgType::from_oid(*oid).unwrap_or(PgType::Unknown).plain()),
+        };
+        let arguments: Vec<Datum> =
+            arguments.iter().zip(types).map(datum).collect::<Result<_, _>>().map_err(outside)?;
+        let value = match functions::call(name, &self.function_catalog(), &arguments) {
+            Some(value) => value.map_err(outside)?,
+            None => self.request(|session| self.guard.block_on(session.call(name, &arguments))?)?,
+        };
+        match PgType::from_oid(gives) {
+            Some(PgType::Void) if value.is_null() => Ok(Value::Null),
+            Some(PgType::Void) | None => Ok(Value::Text(String::new())),
+            Some(gives) => values::value(&value, gives.plain()).map_err(outside),
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! Statements about privileges, owners and policies.
+
+use std::sync::Arc;
+
+use catalog::{
+    access::{Class, roles},
+    error::{Severity, SqlError, SqlResult, SqlState},
+    name::quoted,
+};
+use futures::future::BoxFuture;
+use pg::{
+    RoleName,
+    access::{AccessChange, AccessStatement, ObjectName},
+    policy::PolicyAction,
+};
+
+use super::UtilityStatement;
+use crate::{
+    ddl::{PendingDdl, drop::Request, grant, owner, policy},
+    session::{Session, command::SchemaStatement, portal::RunningStatement, settings::SEARCH_PATH},
+};
+
+impl UtilityStatement for AccessStatement {
+    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+        Box::pin(async move {
+            let tag = match self {
+                AccessStatement::Change(change) => {
+                    return session.schema_change(SchemaStatement::Access(change), single).await;
+                }
+                AccessStatement::DropOwned { roles, cascade } => {
+                    session.drop_owned(roles, *cascade).await.map(|()| "DROP OWNED")?
+                }
+                AccessStatement::CreateSchema { name, owner, if_not_exists, elements } => session
+                    .create_schema(name.as_deref(), owner, *if_not_exists, elements)
+                    .await
+                    .map(|()| "CREATE SCHEMA")?,
+            };
+            if single {
+                session.commit().await?;
+            }
+            Ok(RunningStatement::done(tag))
+        })
+    }
+}
+
+impl Session {
+    /// Applies one change of privileges, owners or policies to `pending`. Returns the command tag.
+    pub(in crate::session) async fn change_access(
+        &mut self,
+        pending: &mut PendingDdl,
+        change: &AccessChange,
+    ) -> SqlResult<&'static str> {
+        let (catalog, facts) = (Arc::clone(&pending.catalog), self.facts());
+        let oid = |name: &RoleName| roles::resolve(&catalog, name);
+        Ok(match change {
+            AccessChange::Acl(change, objects) => {
+                self.notices.extend(grant::run(pending, change, objects, &facts)?);
+                if change.grants { "GRANT" } else { "REVOKE" }
+            }
+            AccessChange::Defaults { roles, schemas, change } => {
+                grant::alter_defaults(pending, roles, schemas, change)?;
+                "ALTER DEFAULT PRIVILEGES"
+            }
+            AccessChange::Owner { class, name, if_exists, to } => {
+                match grant::resolve(&catalog, *class, name, &facts) {
+                    Err(error) if *if_exists && error.sqlstate == SqlState::UNDEFINED_TABLE => {
+                        self.notices.push(SqlError::notice(
+                            Severity::Notice,
+                            SqlState::SUCCESS,
+                            format!("{}, skipping", error.message),
+                        ));
+                    }
+                    found => {
+                        for object in found? {
+                            self.notices.extend(owner::alter(pending, &object, oid(to)?)?);
+                        }
+                    }
+                }
+                class.alter_tag()
+            }
+            AccessChange::Reassign(roles, to) => {
+                roles.iter().try_for_each(|role| owner::reassign(pending, oid(role)?, oid(to)?))?;
+                "REASSIGN OWNED"
+            }
+            AccessChange::RevokeAll(roles) => {
+                roles.iter().try_for_each(|role| grant::revoke_all(pending, oid(role)?))?;
+                "DROP OWNED"
+            }
+            AccessChange::Policy(statement) => {
+                let gateway = Arc::clone(&self.gateway);
+                self.notices.extend(policy::run(&gateway, pending, statement, &facts).await?);
+                match statement.action {
+                    PolicyAction::Create { .. } => "CREATE POLICY",
+                    PolicyAction::Alter(_) | PolicyAction::Rename(_) => "ALTER POLICY",
+                    PolicyAction::Comment(_) => "COMMENT",
+                    PolicyAction::Drop { .. } => "DROP POLICY",
+                }
+            }
+        })
+    }
+
+    async fn drop_owned(&mut self, roles: &[RoleName], cascade: bool) -> SqlResult<()> {
+        let (catalog, mut request) = (self.snapshot(), Request { cascade, ..Request::default() });
+        for name in roles {
+            let owned = owner::owned_by(&catalog, roles::resolve(&catalog, name)?, "drop")?;
+            for object in owned.iter().filter(|object| object.class != Class::Database) {
+                request.named.extend(catalog.addresses_of(object)?);
+            }
+        }
+        self.schema_change(SchemaStatement::Access(&AccessChange::RevokeAll(roles.to_vec())), false).await?;
+        self.schema_change(SchemaStatement::Drop(&request), false).await.map(drop)
+    }
+
+    async fn create_schema(
+        &mut self,
+        name: Option<&str>,
+        owner: &RoleName,
+        if_not_exists: bool,
+        elements: &[String],
+    ) -> SqlResult<()> {
+        let before = self.snapshot();
+        let role = roles::resolve(&before, owner)?;
+        let name = name.map_or_else(|| before.roles().name_of(role), str::to_owned);
+        let text = format!("CREATE SCHEMA {}{}", if if_not_exists { "IF NOT EXISTS " } else { "" }, quoted(&name));
+        self.schema_change(SchemaStatement::Define(&text, "CREATE SCHEMA"), false).await?;
+        if before.has_schema(&name) || self.snapshot().securable_schema(&name)?.is_builtin() != (name == "public") {
+            return Ok(());
+        }
+        let path: Vec<String> =
+            [&name].into_iter().chain(self.settings.path().iter()).map(|schema| quoted(schema)).collect();
+        let change = AccessChange::Owner {
+            class: Class::Schema,
+            name: ObjectName::Plain(name),
+            if_exists: false,
+            to: owner.clone(),
+        };
+        self.schema_change(SchemaStatement::Access(&change), false).await?;
+        self.run_as(role, &[format!("{SEARCH_PATH}={}", path.join(", "))], elements).await
+    }
+
+    /// Runs statements as another role, with these settings.
+    async fn run_as(&mut self, role: u32, settings: &[String], statements: &[String]) -> SqlResult<()> {
+        let depth = self.enter_frame(settings, Some(role))?;
+        let mut result = Ok(0);
+        for text in statements {
+            if result.is_ok() {
+                result = Box::pin(self.run_utility(text)).await;
+            }
+        }
+        self.leave_frames(depth);
+        result.map(drop).map_err(SqlError::without_position)
+    }
+}

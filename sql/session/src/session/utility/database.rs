@@ -1,0 +1,117 @@
+//! Statements about databases. CREATE and DROP DATABASE cannot run in a transaction block.
+
+use std::{sync::Arc, time::Duration};
+
+use catalog::{
+    access::{Securable, denied},
+    error::{SqlError, SqlResult, SqlState},
+};
+use futures::future::BoxFuture;
+use pg::DatabaseStatement;
+use proto::wire::SignalRequest;
+
+use super::UtilityStatement;
+use crate::{
+    ddl::{authorize, database, template},
+    session::{Session, command::SchemaStatement, portal::RunningStatement},
+};
+
+/// How long DROP DATABASE waits for other sessions to end, and how often it checks.
+const PATIENCE: Duration = Duration::from_secs(5);
+const PAUSE: Duration = Duration::from_millis(100);
+
+impl UtilityStatement for DatabaseStatement {
+    fn has_steps(&self) -> bool {
+        matches!(self, DatabaseStatement::Create { .. })
+    }
+    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+        Box::pin(async move {
+            let tag = match self {
+                DatabaseStatement::Create { .. } => "CREATE DATABASE",
+                DatabaseStatement::Drop { .. } => "DROP DATABASE",
+                DatabaseStatement::Rename { .. } | DatabaseStatement::Alter { .. } => "ALTER DATABASE",
+                DatabaseStatement::Comment { .. } => "COMMENT",
+            };
+            if !single && matches!(self, DatabaseStatement::Create { .. } | DatabaseStatement::Drop { .. }) {
+                let message = format!("{tag} cannot run inside a transaction block");
+                return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+            }
+            // Check the privileges before FORCE terminates any session.
+            authorize::database(&session.snapshot(), self)?;
+            match self {
+                DatabaseStatement::Create { name, template, .. } => {
+                    return session
+                        .create_database(self, name, template.as_deref())
+                        .await
+                        .map(|()| RunningStatement::done(tag));
+                }
+                DatabaseStatement::Drop { name, force, .. } => session.leave_database(name, *force).await?,
+                DatabaseStatement::Rename { name, .. } => session.leave_database(name, false).await?,
+                DatabaseStatement::Alter { .. } | DatabaseStatement::Comment { .. } => {}
+            }
+            session.schema_change(SchemaStatement::Database(self), single).await?;
+            Ok(RunningStatement::done(tag))
+        })
+    }
+}
+
+impl Session {
+    /// Makes a database as a copy of its template, and commits. 55006 while others use the template, 42501 for another role's database.
+    async fn create_database(
+        &mut self,
+        statement: &DatabaseStatement,
+        name: &str,
+        template: Option<&str>,
+    ) -> SqlResult<()> {
+        let template = database::template(&self.snapshot(), template)?;
+        if !template.is_template && self.snapshot().check_owner(&Securable::database(&template)).is_err() {
+            return Err(denied(format!("permission denied to copy database \"{}\"", template.name)));
+        }
+        self.change_schema(SchemaStatement::Database(statement), true).await?;
+        // An empty template may be in use: tools connect to `template1` to make databases.
+        let known = self.catalog.of(template.id);
+        if known.tables().next().is_some() || known.sequences().next().is_some() {
+            let in_use = |error: SqlError| match error.sqlstate {
+                SqlState::OBJECT_IN_USE => error.clone().with_message(format!("source {}", error.message)),
+                _ => error,
+            };
+            self.leave_database(&template.name, false).await.map_err(in_use)?;
+        }
+        let (gateway, backend, guard) = (Arc::clone(&self.gateway), Arc::clone(&self.backend), self.guard());
+        let (all, new) = (self.catalog.current(), self.snapshot().database(name)?);
+        if let Some(pending) = self.open(false)?.pending.as_mut().map(Arc::make_mut) {
+            guard.run(Box::pin(template::copy((&gateway, &backend), pending, &all, (&template, &new)))).await?;
+        }
+        self.commit().await
+    }
+
+    /// Waits until no other session uses a database; `force` terminates them. Fails with 55006 after `PATIENCE`.
+    async fn leave_database(&mut self, name: &str, force: bool) -> SqlResult<()> {
+        let Ok(database) = self.snapshot().database(name) else { return Ok(()) };
+        let (client, clock) = (self.gateway.client().clone(), self.gateway.config().clock.clone());
+        let (own, deadline) = (self.backend.pid, clock.now() + PATIENCE);
+        loop {
+            let sessions = client.gateways().await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
+            let others = sessions.filter(|session| session.database_id == database.id && session.pid != own);
+            let others: Vec<_> = others.collect();
+            others.iter().filter(|_| force).try_for_each(|session| self.check_signal(&session.user, true))?;
+            let others: Vec<u32> = others.iter().map(|session| session.pid).collect();
+            if others.is_empty() {
+                return Ok(());
+            }
+            if force {
+                for pid in &others {
+                    client.signal(SignalRequest { pid: *pid, terminate: true, ..SignalRequest::default() }).await?;
+                }
+            }
+            if clock.now() >= deadline {
+                let (count, s) = (others.len(), if others.len() == 1 { "" } else { "s" });
+                let are = if count == 1 { "is" } else { "are" };
+                let message = format!("database \"{name}\" is being accessed by other users");
+                return Err(SqlError::new(SqlState::OBJECT_IN_USE, message)
+                    .with_detail(format!("There {are} {count} other session{s} using the database.")));
+            }
+            clock.sleep(PAUSE).await;
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! DDL and the other statements that PostgreSQL's grammar has parsed, dispatched on their nodes.
+
+use std::sync::Arc;
+
+use catalog::{
+    error::{SqlError, SqlResult, SqlState},
+    name::RelationName,
+};
+use futures::future::BoxFuture;
+use pg::{
+    access::AccessStatement,
+    ddl::{AlterAction, AlterTable, ColumnValue, CreateTable, Ddl, DetachMode, Lock, Utility},
+    domains::AlterDomain,
+};
+
+use super::{ClassifiedStatement, UtilityStatement, materialized::CreateMaterializedView, shared};
+use crate::session::log_settings::LogClass;
+use crate::{
+    ddl::{alter_table, definition},
+    session::{Session, command::SchemaStatement, portal::RunningStatement},
+    statement::{Command, operator_chains},
+};
+
+/// A statement with its text.
+#[derive(Debug)]
+struct WithText<T> {
+    statement: T,
+    sql: String,
+}
+
+/// A statement with valid syntax that cannot run. It fails in its turn, after the earlier statements of its message.
+#[derive(Debug)]
+struct RejectedStatement(SqlError);
+
+/// Reads the parsed form of `sql`, for a session in `database`.
+pub(super) fn read(parsed: &pg::ParsedStatement, sql: &str, database: &str) -> ClassifiedStatement {
+    dispatch(parsed, sql, database).unwrap_or_else(|error| ClassifiedStatement::Own(shared(RejectedStatement(error))))
+}
+
+fn dispatch(parsed: &pg::ParsedStatement, sql: &str, database: &str) -> SqlResult<ClassifiedStatement> {
+    type Reader = fn(&pg::ParsedStatement) -> pg::Result<Option<Arc<dyn UtilityStatement>>>;
+    const READERS: [Reader; 5] = [
+        |parsed| Ok(pg::settings::TransactionModes::of(parsed).map(shared)),
+        |parsed| Ok(AccessStatement::of(parsed)?.map(shared)),
+        |parsed| Ok(AlterDomain::of(parsed)?.map(shared)),
+        |parsed| Ok(pg::DatabaseStatement::of(parsed)?.map(shared)),
+        |parsed| Ok(pg::RoleStatement::of(parsed)?.map(shared)),
+    ];
+    let located = |error| SqlError::located(error, sql);
+    if let Some(own) = READERS.iter().find_map(|reader| reader(parsed).transpose()) {
+        return own.map(ClassifiedStatement::Own).map_err(located);
+    }
+    Ok(ClassifiedStatement::Own(match Utility::of(parsed, database).map_err(located)? {
+        Some(Utility::Define(tag)) => return Ok(ClassifiedStatement::Command(Command::Define(tag))),
+        Some(Utility::CreateTableAs(create)) => {
+            return Ok(ClassifiedStatement::Command(Command::CreateAs(create.into())));
+        }
+        Some(Utility::Ddl(ddl)) => {
+            // Key plans compile the expressions of tables, so these have the limits of a query.
+            operator_chains::check_text(sql, 1)?;
+            shared(WithText { statement: *ddl, sql: sql.to_owned() })
+        }
+        Some(Utility::CreateMaterializedView(create)) => shared(CreateMaterializedView(*create)),
+        Some(Utility::Refresh(refresh)) => shared(refresh),
+        Some(Utility::Lock(statement)) => shared(WithText { statement, sql: sql.to_owned() }),
+        Some(Utility::SetConstraints(set)) => shared(set),
+        None => {
+            let verb = parsed.text().split_whitespace().next().unwrap_or_default();
+            return Err(SqlError::unsupported(format!("this form of {}", verb.to_uppercase())));
+        }
+    }))
+}
+
+impl UtilityStatement for RejectedStatement {
+    fn run<'a>(&'a self, _: &'a mut Session, _: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+        Box::pin(async { Err(self.0.clone()) })
+    }
+}
+
+impl UtilityStatement for WithText<Lock> {
+    fn log_class(&self) -> LogClass {
+        LogClass::All
+    }
+    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+        Box::pin(session.lock_tables(&self.statement, &self.sql, single))
+    }
+}
+
+impl UtilityStatement for WithText<Ddl> {
+    fn log_class(&self) -> LogClass {
+        if matches!(self.statement, Ddl::Truncate(_)) { LogClass::Mod } else { LogClass::Ddl }
+    }
+    fn has_steps(&self) -> bool {
+        matches!(&self.statement, Ddl::CreateTable(create) if !create.likes.is_empty())
+    }
+    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+        let (change, sql) = (SchemaStatement::Ddl(&self.statement, &self.sql), &self.sql);
+        match &self.statement {
+            Ddl::CreateTable(create) if self.has_steps() => Box::pin(session.create_like(create, sql, single)),
+            Ddl::CreateTable(create) => Box::pin(session.create_table(change, create, sql, single)),
+            Ddl::Truncate(truncate) => Box::pin(session.truncate(change, truncate, single)),
+            Ddl::AlterTable(alter) if alter_table::is_of_view(&session.snapshot(), alter) => {
+                Box::pin(session.schema_change(SchemaStatement::Define(sql, "ALTER TABLE"), single))
+            }
+            Ddl::AlterTable(alter)
+                if matches!(alter.actions[..], [AlterAction::Detach { mode: DetachMode::Concurrently, .. }]) =>
+            {
+                Box::pin(session.detach_concurrently(change, alter, sql, single))
+            }
+            _ => Box::pin(session.schema_change(change, single)),
+        }
+    }
+}
+
+impl Session {
+    /// CREATE TABLE. PostgreSQL's own analysis checks generated columns, and finds the place of an error in the text.
+    async fn create_table(
+        &mut self,
+        change: SchemaStatement<'_>,
+        create: &CreateTable,
+        sql: &str,
+        single: bool,
+    ) -> SqlResult<RunningStatement> {
+        let (catalog, facts) = (self.snapshot(), self.facts());
+        let mistake = || {
+            let error = catalog::analyzer_catalog::of(sql, &catalog).ok()?.mistake_in_table(sql, &facts)?;
+            Some(SqlError::located(error, sql)).filter(|error| error.position.is_some())
+        };
+        if create.columns.iter().any(|column| matches!(column.value, Some(ColumnValue::Generated(_)))) {
+            let is_of_clause =
+                |error: &SqlError| matches!(error.sqlstate.0, "42601" | "42P10" | "42P17" | "42P20" | "42803");
+            mistake().filter(is_of_clause).map_or(Ok(()), Err)?;
+        }
+        self.schema_change(change, single).await.map_err(|error| {
+            mistake()
+                .filter(|found| found.message == error.message || found.message.contains(" in DEFAULT expression"))
+                .unwrap_or(error)
+        })
+    }
+
+    /// Runs DETACH PARTITION CONCURRENTLY as two transactions, waiting for the parent's users in between. Fails with
+    /// 25001 in a transaction block.
+    async fn detach_concurrently(
+        &mut self,
+        change: SchemaStatement<'_>,
+        alter: &AlterTable,
+        sql: &str,
+        single: bool,
+    ) -> SqlResult<RunningStatement> {
+        if !single {
+            let message = "ALTER TABLE ... DETACH CONCURRENTLY cannot run inside a transaction block";
+            return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+        }
+        let done = self.schema_change(change, true).await?;
+        let before = self.snapshot();
+        let (parent, partition) = match (before.relation(&alter.name), alter.actions[0].relative()) {
+            (Ok(parent), Some(partition)) => (parent, before.relation(partition)?),
+            (Err(error), _) if !alter.if_exists => return Err(error),
+            _ => return Ok(done),
+        };
+        let waiter = self.begun().await?;
+        let (gateway, ask) = (Arc::clone(&self.gateway), self.ask(sql));
+        self.guard().run(gateway.users_ended(parent.id, &waiter, &ask)).await?;
+        self.rollback();
+        let catalog = self.snapshot();
+        let present_name = |kind: &str, table: &catalog::Table| match catalog.by_id(table.id) {
+            Some(now) => Ok(RelationName::qualified(&now.schema, &now.name)),
+            None => {
+                let message = format!("{kind} \"{}\" was removed concurrently", table.name);
+                Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message))
+            }
+        };
+        let (name, partition) = (present_name("partitioned table", parent)?, present_name("partition", partition)?);
+        let actions = vec![AlterAction::Detach { partition, mode: DetachMode::Finalize }];
+        let finalize = Ddl::AlterTable(AlterTable { name, actions, ..*alter });
+        self.schema_change(SchemaStatement::Ddl(&finalize, sql), true).await
+    }
+
+    /// CREATE TABLE with LIKE: the table with the copied columns and constraints, then its indexes and comments.
+    async fn create_like(&mut self, create: &CreateTable, sql: &str, single: bool) -> SqlResult<RunningStatement> {
+        self.open(false)?;
+
+        let (name, exists) = self.new_relation(create)?;
+        let mut whole = CreateTable { likes: Vec::new(), ..create.clone() };
+        let (mut indexes, mut comments) = (Vec::new(), Vec::new());
+        for like in create.likes.iter().filter(|_| !(exists && create.if_not_exists)) {
+            let copy = definition::of_like(&self.snapshot(), like, &name)?;
+            let at = like.position + whole.columns.len() - create.columns.len();
+            whole.columns.splice(at..at, copy.columns);
+            whole.constraints.extend(copy.constraints);
+            indexes.extend(copy.indexes.into_iter().map(Ddl::CreateIndex));
+            comments.extend(copy.comments);
+        }
+        for step in std::iter::once(Ddl::CreateTable(whole)).chain(indexes) {
+            self.schema_change(SchemaStatement::Ddl(&step, sql), false).await?;
+        }
+        for text in comments {
+            self.schema_change(SchemaStatement::Define(&text, "COMMENT"), false).await?;
+        }
+        if single {
+            self.commit().await?;
+        }
+        Ok(RunningStatement::done("CREATE TABLE"))
+    }
+
+    /// The qualified name that a new table gets, and whether a relation has that name already. 3F000 without a schema for it.
+    pub(in crate::session) fn new_relation(&self, create: &CreateTable) -> SqlResult<(RelationName, bool)> {
+        let catalog = self.snapshot();
+        let schema =
+            catalog.seen_from(self.searched(&catalog, true)).creation_schema(&create.name, create.temporary)?;
+        Ok((RelationName::qualified(&schema, &create.name.name), catalog.has_relation(&schema, &create.name.name)))
+    }
+}

@@ -1,0 +1,140 @@
+//! ANALYZE, VACUUM, CLUSTER and CHECKPOINT. ANALYZE collects statistics. The others only take PostgreSQL's table locks,
+//! because the store does their work by itself.
+
+use std::sync::Arc;
+
+use catalog::{
+    CatalogSnapshot, Table,
+    access::Securable,
+    annotation::{AnnotationKind, WHOLE},
+    error::{Severity, SqlError, SqlResult, SqlState},
+    table_locks::Mode,
+};
+use futures::future::BoxFuture;
+use pg::maintenance::{Maintenance, MaintenanceTarget, RelationName};
+
+use super::{UtilityStatement, shared};
+use crate::session::log_settings::LogClass;
+use crate::{
+    session::{Session, TransactionStatus, portal::RunningStatement},
+    table_locks::TableLockRequest,
+};
+
+const PG_CATALOG: &str = "pg_catalog";
+const CLUSTER: &str = "CLUSTER";
+
+pub(super) fn read(sql: &str, _: &str) -> SqlResult<Option<Arc<dyn UtilityStatement>>> {
+    Maintenance::parse(sql).map(|statement| Some(shared(statement))).map_err(|error| SqlError::located(error, sql))
+}
+
+impl UtilityStatement for Maintenance {
+    fn log_class(&self) -> LogClass {
+        if self.tag == CLUSTER { LogClass::Ddl } else { LogClass::All }
+    }
+    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+        Box::pin(async move {
+            if let Some(what) = self.alone.filter(|_| session.transaction.status() == TransactionStatus::InTransaction)
+            {
+                let message = format!("{what} cannot run inside a transaction block");
+                return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+            }
+            let catalog = session.snapshot();
+            self.kept.iter().try_for_each(|kept| check(&catalog, kept))?;
+            for (table, is_named) in tables(self, &catalog) {
+                session.maintain(self, &table, is_named).await?;
+                if single {
+                    session.commit().await?;
+                }
+            }
+            Ok(RunningStatement::done(self.tag))
+        })
+    }
+}
+
+/// The named tables with their partitions, or all tables. The flag is set for those that the statement names.
+fn tables(statement: &Maintenance, catalog: &CatalogSnapshot) -> Vec<(Table, bool)> {
+    if statement.kept.is_empty() {
+        let is_meant = |table: &&Table| match statement.tag {
+            "CHECKPOINT" => false,
+            CLUSTER if table.annotation(AnnotationKind::Cluster, WHOLE).is_none() => false,
+            _ => !catalog.is_other_temporary(table),
+        };
+        return catalog.tables().filter(is_meant).map(|table| (Arc::clone(table), false)).collect();
+    }
+    let named = statement.kept.iter().filter_map(|kept| catalog.resolve(kept.table.0.as_deref(), &kept.table.1).ok());
+    let members = named.flat_map(|table| catalog.with_partitions(table.id).into_iter().enumerate());
+    members.map(|(at, member)| (Arc::clone(member), at == 0)).collect()
+}
+
+impl Session {
+    /// Runs the statement on one table. Skips a table that has another owner, was dropped, or (with SKIP_LOCKED) is
+    /// locked.
+    async fn maintain(&mut self, statement: &Maintenance, table: &Table, is_named: bool) -> SqlResult<()> {
+        let (catalog, verb, name) = (self.snapshot(), statement.tag.to_lowercase(), &table.name);
+        if let Err(error) = catalog.check_owner(&Securable::table(table)) {
+            if statement.tag == CLUSTER {
+                return if is_named { Err(error) } else { Ok(()) };
+            }
+            if catalog.check_owner(&Securable::database(&self.backend.database)).is_err() {
+                let message = format!("skipping \"{name}\" --- only table or database owner can {verb} it");
+                self.notices.push(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
+                return Ok(());
+            }
+        }
+        let rewrites = statement.full || statement.tag == CLUSTER;
+        let mode = if rewrites { Mode::AccessExclusive } else { Mode::ShareUpdateExclusive };
+        let ask = TableLockRequest { wait: !statement.skip_locked, ..self.ask(statement.tag) };
+        self.check_current(statement.tag)?;
+        self.catalog.held().await?;
+        let locked = if self.is_own(table.id) { Ok(()) } else { self.lock_id((table.id, name), mode, &ask).await };
+        self.rebase();
+        let exists = self.snapshot().by_id(table.id).is_some();
+        let (state, reason) = match locked {
+            Err(error) if !ask.wait && error.sqlstate == SqlState::LOCK_NOT_AVAILABLE => {
+                (SqlState::LOCK_NOT_AVAILABLE, "lock not available")
+            }
+            Ok(()) if !exists => (SqlState::UNDEFINED_TABLE, "relation no longer exists"),
+            Ok(()) if statement.analyzes => return self.analyze_table(table.id).await,
+            other => return other,
+        };
+        if is_named {
+            let message = format!("skipping {verb} of \"{name}\" --- {reason}");
+            self.notices.push(SqlError::notice(Severity::Warning, state, message));
+        }
+        Ok(())
+    }
+
+    /// Samples a table and its inheritance children. The caller handles partitions separately.
+    async fn analyze_table(&mut self, id: u32) -> SqlResult<()> {
+        let locks = |catalog: &CatalogSnapshot| {
+            Vec::from_iter(catalog.visible_descendants(id).iter().map(|member| (member.id, Mode::AccessShare)))
+        };
+        self.lock_for("ANALYZE", locks).await?;
+        let (catalog, statistics) = (self.snapshot(), Arc::clone(self.gateway.statistics()));
+        for table in catalog.visible_descendants(id) {
+            if table.id == id || table.family.partition.is_none() {
+                self.guard().run(statistics.analyze(table, false)).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Fails with 42P01 or 42703 if a named table or column does not exist.
+fn check(catalog: &CatalogSnapshot, MaintenanceTarget { table: name, columns }: &MaintenanceTarget) -> SqlResult<()> {
+    match catalog.resolve(name.0.as_deref(), &name.1) {
+        Ok(table) => match columns.iter().find(|column| table.position(column).is_none()) {
+            Some(column) => Err(SqlError::undefined_column(column, &table.name)),
+            None => Ok(()),
+        },
+        Err(error) => schema_of(catalog, name).map(drop).ok_or(error),
+    }
+}
+
+/// Returns the schema that has a relation of this name, including the system schemas.
+fn schema_of(catalog: &CatalogSnapshot, (schema, name): &RelationName) -> Option<String> {
+    let searched = catalog.searched().schemas().map(str::to_owned).chain([PG_CATALOG.to_owned()]);
+    let schemas: Vec<String> = schema.clone().map_or_else(|| searched.collect(), |schema| vec![schema]);
+    let is_there = |schema: &String| catalog.has_relation(schema, name) || pg::relations::named(schema, name).is_some();
+    schemas.into_iter().find(is_there)
+}

@@ -1,0 +1,144 @@
+//! CREATE and REFRESH MATERIALIZED VIEW. Each runs in one transaction, and fills the view with an ordinary INSERT.
+
+use catalog::{
+    access::Securable,
+    error::{SqlError, SqlResult, SqlState},
+    name::RelationName,
+};
+use futures::future::BoxFuture;
+use pg::{
+    Value, aliases,
+    ddl::{CreateTableAs, Refresh},
+};
+
+use super::UtilityStatement;
+use crate::{
+    ddl::materialized::{self, Change},
+    plan::QueryStatement,
+    session::{Session, command::SchemaStatement, create_as::CreateAsOutcome, portal::RunningStatement},
+};
+
+/// CREATE MATERIALIZED VIEW.
+#[derive(Debug)]
+pub(super) struct CreateMaterializedView(pub CreateTableAs);
+
+impl UtilityStatement for CreateMaterializedView {
+    fn has_steps(&self) -> bool {
+        true
+    }
+    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+        Box::pin(async move {
+            session.open(false)?;
+            let tag = session.create_materialized(&self.0).await?;
+            if single {
+                session.commit().await?;
+            }
+            Ok(RunningStatement::done(tag))
+        })
+    }
+}
+
+impl UtilityStatement for Refresh {
+    fn has_steps(&self) -> bool {
+        true
+    }
+    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+        Box::pin(async move {
+            session.open(false)?;
+            session.refresh(&self.name, self.concurrently, self.with_data).await?;
+            if single {
+                session.commit().await?;
+            }
+            Ok(RunningStatement::done("REFRESH MATERIALIZED VIEW"))
+        })
+    }
+}
+
+impl Session {
+    async fn create_materialized(&mut self, create: &CreateTableAs) -> SqlResult<String> {
+        const EMPTY: &str = "CREATE MATERIALIZED VIEW";
+        let made = self.make_and_fill(create, (&[], &[]), true).await?;
+        Ok(if let CreateAsOutcome::Filled(count) = made { format!("SELECT {count}") } else { EMPTY.to_owned() })
+    }
+
+    /// Runs a statement, and returns its first value. An error does not end the transaction by itself.
+    fn first_value(&mut self, sql: &str) -> SqlResult<Option<Value>> {
+        loop {
+            let mut statement = QueryStatement::analyze(sql, &self.snapshot(), &[], &self.facts())?;
+            let (Some(query), mut first) = (statement.queries.pop(), None) else { return Ok(None) };
+            if self.lock_query(&query)? {
+                self.run_query(&query, Vec::new(), Default::default(), |executor, _| {
+                    first = executor.row().next().cloned();
+                    Ok(false)
+                })?;
+                return self.return_sequence_values().map(|()| first);
+            }
+        }
+    }
+
+    /// Replaces a view's rows for REFRESH CONCURRENTLY. As in PostgreSQL, duplicate rows without NULLs fail with 21000,
+    /// not 23505.
+    fn replace_rows(&mut self, view: &RelationName, query: &str) -> SqlResult<()> {
+        self.first_value(&format!("DELETE FROM {view}"))?;
+        let violation = match self.first_value(&format!("INSERT INTO {view} {query}")) {
+            Err(error) if error.sqlstate == SqlState::UNIQUE_VIOLATION => error,
+            other => return other.map(drop),
+        };
+        // This query runs as the view's owner, so no name may depend on the caller's search path.
+        let twice = format!(
+            "SELECT ROW(r.*)::pg_catalog.text FROM ({query}) r WHERE ROW(r.*) IS NOT NULL \
+             GROUP BY 1 HAVING pg_catalog.count(*) OPERATOR(pg_catalog.>) 1"
+        );
+        let Some(Value::Text(row)) = self.first_value(&twice)? else { return Err(violation) };
+        let message = format!(
+            "new data for materialized view \"{}\" contains duplicate rows without any null columns",
+            view.name
+        );
+        Err(SqlError::new(SqlState::CARDINALITY_VIOLATION, message).with_detail(format!("Row: {row}")))
+    }
+
+    async fn refresh(&mut self, name: &RelationName, concurrently: bool, with_data: bool) -> SqlResult<()> {
+        let snapshot = self.snapshot();
+        let table = materialized::resolve(&snapshot, name).map_err(|error| match error.sqlstate {
+            SqlState::WRONG_OBJECT_TYPE => SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, error.message.as_str()),
+            _ => error,
+        })?;
+        let shown = RelationName::qualified(&table.schema, &table.name);
+        if concurrently {
+            if !with_data {
+                let message = "CONCURRENTLY and WITH NO DATA options cannot be used together";
+                return Err(SqlError::syntax(message));
+            }
+            if table.family.materialized == Some(false) {
+                let message = "CONCURRENTLY cannot be used when the materialized view is not populated";
+                return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            }
+            if !table.indexes.iter().any(|index| index.unique) {
+                let message =
+                    format!("cannot refresh materialized view \"{}.{}\" concurrently", table.schema, table.name);
+                let hint =
+                    "Create a unique index with no WHERE clause on one or more columns of the materialized view.";
+                return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(hint));
+            }
+        }
+        let query = snapshot.query_of(table.id);
+        let query = query.ok_or_else(|| SqlError::internal(format!("{shown} has lost its query")))?;
+        // The analyser does not find the hidden view by name, so its marker must be in the text.
+        let query =
+            format!("TABLE {} {}", aliases::marker(query.id), RelationName::qualified(&query.schema, &query.name));
+        let change = Change::Open { name, anew: !concurrently };
+        self.schema_change(SchemaStatement::Materialized(&change), false).await?;
+        // The query runs as the view's owner, whoever asks for the refresh.
+        let depth = self.enter_frame(&[], Some(snapshot.protection(&Securable::table(&table)).owner))?;
+        let filled = match (concurrently, with_data) {
+            (true, _) => self.replace_rows(&shown, &query),
+            (false, true) => self.fill(format!("INSERT INTO {shown} {query}"), (&[], &[])).await.map(drop),
+            (false, false) => Ok(()),
+        };
+        self.leave_frames(depth);
+        filled?;
+        let change = Change::Close { name: &shown, query: None, populated: with_data };
+        self.schema_change(SchemaStatement::Materialized(&change), false).await?;
+        Ok(())
+    }
+}

@@ -1,0 +1,140 @@
+//! Utility statements that the session runs directly, without a plan. To add one, add a file here and an entry in
+//! [`READERS`] or `ddl::dispatch`.
+
+mod access;
+mod database;
+mod ddl;
+mod maintenance;
+mod materialized;
+mod reindex;
+mod two_phase;
+
+use std::{fmt, sync::Arc};
+
+use catalog::error::{SqlResult, SqlState};
+use futures::future::BoxFuture;
+use pg::{
+    ddl::SetConstraints,
+    domains::AlterDomain,
+    settings::{Assignment, SetRole},
+};
+
+use super::{Session, command::SchemaStatement, log_settings::LogClass, portal::RunningStatement, settings::ROLE};
+use crate::statement::{
+    Command, SplitStatement, namespace_grant, parse::check_size, parse_one, split::skip_blank, split_points,
+};
+
+/// A utility statement that the session runs directly.
+pub trait UtilityStatement: fmt::Debug + Send + Sync {
+    /// Runs the statement. `single` means that it is alone in its message and outside of a transaction.
+    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>>;
+    /// Returns whether the statement runs several steps in one transaction. If it is `single`, a conflict then retries
+    /// all of them.
+    fn has_steps(&self) -> bool {
+        false
+    }
+    /// The lowest value of `log_statement` that logs the statement.
+    fn log_class(&self) -> LogClass {
+        LogClass::Ddl
+    }
+}
+
+/// A parsed statement: a utility statement that runs itself, or a command to plan.
+#[derive(Clone, Debug)]
+pub(super) enum ClassifiedStatement {
+    Own(Arc<dyn UtilityStatement>),
+    Command(Command),
+}
+
+/// Parses a statement, given its text with and without leading blanks and comments. Returns `None` for another kind of
+/// statement.
+type Reader = fn(&str, &str) -> SqlResult<Option<Arc<dyn UtilityStatement>>>;
+
+/// The parsers of utility statements, each with the first keywords that it handles.
+const READERS: [(&[&str], Reader); 4] = [
+    (&["PREPARE", "COMMIT", "ROLLBACK"], two_phase::read),
+    (&["SET", "RESET"], |sql, _| Ok(SetRole::parse(sql).map(shared))),
+    (&["VACUUM", "ANALYZE", "ANALYSE", "CLUSTER", "CHECKPOINT"], maintenance::read),
+    (&["REINDEX"], reindex::read),
+];
+
+fn shared<T: UtilityStatement + 'static>(statement: T) -> Arc<dyn UtilityStatement> {
+    Arc::new(statement)
+}
+
+/// Parses one statement for a session in `database`. Fails with 42601 or 0A000.
+pub(super) fn read(sql: &str, database: &str) -> SqlResult<ClassifiedStatement> {
+    let body = skip_blank(sql);
+    let word = body.split(|letter: char| !letter.is_ascii_alphabetic()).next().unwrap_or_default().to_ascii_uppercase();
+    for (_, reader) in READERS.iter().filter(|(words, _)| words.contains(&word.as_str())) {
+        check_size(sql)?;
+        if let Some(own) = reader(sql, body)? {
+            return Ok(ClassifiedStatement::Own(own));
+        }
+    }
+    match parse_one(sql) {
+        Ok(Command::Utility(parsed)) => Ok(ddl::read(&parsed, sql, database)),
+        // PostgreSQL's grammar has no SPLIT clause.
+        Err(error) if error.sqlstate == SqlState::SYNTAX_ERROR && matches!(&*word, "CREATE" | "ALTER") => {
+            split_points::parse(sql, database)?.map(|split| ClassifiedStatement::Own(shared(split))).ok_or(error)
+        }
+        Err(error) if error.sqlstate == SqlState::SYNTAX_ERROR && matches!(&*word, "GRANT" | "REVOKE") => {
+            namespace_grant::parse(sql).map(|grant| ClassifiedStatement::Own(shared(grant))).ok_or(error)
+        }
+        other => other.map(ClassifiedStatement::Command),
+    }
+}
+
+impl UtilityStatement for SetConstraints {
+    fn log_class(&self) -> LogClass {
+        LogClass::All
+    }
+    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+        Box::pin(session.set_constraints(self, single))
+    }
+}
+
+impl UtilityStatement for SplitStatement {
+    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+        Box::pin(session.split_regions(self, single))
+    }
+}
+
+impl UtilityStatement for pg::RoleStatement {
+    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+        Box::pin(async move {
+            // A default for `role` is checked only at login, because its validity depends on the login role.
+            if let Self::Set { assignment: Assignment { name: Some(name), value: Some(value) }, .. } = self
+                && name != ROLE
+            {
+                session.check_setting(name, session.snapshot().user())?;
+                session.settings.clone().set(name, value)?;
+                session.note_ignored_setting(name, value);
+            }
+            session.schema_change(SchemaStatement::Role(self), single).await
+        })
+    }
+}
+
+impl UtilityStatement for AlterDomain {
+    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+        Box::pin(session.schema_change(SchemaStatement::Domain(self), single))
+    }
+}
+
+impl UtilityStatement for SetRole {
+    fn log_class(&self) -> LogClass {
+        LogClass::All
+    }
+    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+        Box::pin(async move {
+            if !single {
+                session.open(false)?;
+            }
+            if !self.local || session.admits_local(single)? {
+                session.assign(&self.setting, self.role.as_deref(), self.local)?;
+            }
+            Ok(RunningStatement::done(self.tag))
+        })
+    }
+}

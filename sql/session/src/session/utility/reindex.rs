@@ -1,0 +1,185 @@
+//! REINDEX (PostgreSQL manual, REINDEX): selects the indexes, and handles locks and transactions.
+//! [`crate::ddl::reindex`] rebuilds them.
+//!
+//! A primary key has nothing to rebuild, because the rows are stored under it.
+
+use std::sync::Arc;
+
+use catalog::{
+    CatalogSnapshot, Table, TableDescriptor,
+    access::{Class, Securable},
+    error::{Severity, SqlError, SqlResult, SqlState},
+    table_locks::Mode,
+};
+use futures::future::BoxFuture;
+use pg::maintenance::{Reindex, ReindexScope};
+
+use super::{UtilityStatement, shared};
+use crate::session::log_settings::LogClass;
+use crate::{
+    ddl::{
+        PendingDdl, foreign_key,
+        index::{not_created, set_state},
+        reindex::Rebuild,
+    },
+    session::{Session, evaluator::SessionEvaluator, portal::RunningStatement},
+};
+use table::{codec::IndexCodec, constraint::unique::all_distinct, write::Target};
+
+const TAG: &str = "REINDEX";
+
+/// A table's id, and the ids of the indexes to rebuild. `None` means all indexes.
+type Selection = (u32, Option<Vec<u32>>);
+
+pub(super) fn read(sql: &str, _: &str) -> SqlResult<Option<Arc<dyn UtilityStatement>>> {
+    Reindex::parse(sql).map(|statement| Some(shared(statement))).map_err(|error| SqlError::located(error, sql))
+}
+
+impl UtilityStatement for Reindex {
+    fn log_class(&self) -> LogClass {
+        LogClass::All
+    }
+    fn has_steps(&self) -> bool {
+        true
+    }
+
+    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+        Box::pin(async move {
+            check_single(single || !self.concurrently, "CONCURRENTLY")?;
+            session.check_current(TAG)?;
+            session.catalog.held().await?;
+            for selection in session.selections(self, single)? {
+                session.reindex(&selection, self.concurrently).await?;
+                if single {
+                    session.commit().await?;
+                }
+            }
+            if single {
+                session.commit().await?;
+            }
+            Ok(RunningStatement::done(TAG))
+        })
+    }
+}
+
+/// 25001 for a form that commits by itself, unless the statement is a transaction of its own.
+fn check_single(single: bool, form: &str) -> SqlResult<()> {
+    let message = format!("REINDEX {form} cannot run inside a transaction block");
+    if single { Ok(()) } else { Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message)) }
+}
+
+/// The table that a statement names, or whose index it names. `None` for a system table. 42P01, 42809 and 42501.
+fn named_table<'a>(catalog: &'a CatalogSnapshot, name: &pg::TableName, is_index: bool) -> SqlResult<Option<&'a Table>> {
+    let (found, schema) = (catalog.securable_relation(name)?, name.0.as_deref());
+    let table = match (found.class, is_index) {
+        (Class::Index, true) => catalog.table_of_index(schema, &name.1),
+        (Class::Table | Class::MaterializedView, false) => catalog.resolve(schema, &name.1).ok(),
+        _ => {
+            let wanted = if is_index { "an index" } else { "a table or materialized view" };
+            return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not {wanted}", name.1)));
+        }
+    };
+    catalog.check_owner(&found).map(|()| table)
+}
+
+/// Returns the ids of the indexes of `member` that correspond to the index `name` of `table`. `member` is that table or
+/// one of its partitions.
+fn indexes_like(table: &TableDescriptor, name: &str, member: &TableDescriptor) -> Vec<u32> {
+    let plain = table.indexes.iter().find(|index| index.name == name);
+    let special = table.special_indexes.iter().find(|index| index.name == name);
+    if member.id == table.id {
+        return Vec::from_iter(plain.map(|index| index.id).or(special.map(|index| index.id)));
+    }
+    let plain = member.indexes.iter().filter(|own| plain.is_some_and(|index| own.is_like((member, table), index)));
+    let special = member.special_indexes.iter().filter(|own| special.is_some_and(|index| own.is_like(index)));
+    plain.map(|index| index.id).chain(special.map(|index| index.id)).collect()
+}
+
+impl Session {
+    /// Returns the indexes that a statement rebuilds, by table.
+    fn selections(&mut self, statement: &Reindex, single: bool) -> SqlResult<Vec<Selection>> {
+        let catalog = self.snapshot();
+        let tables = catalog.tables().filter(|table| !catalog.is_other_temporary(table));
+        let whole = |table: &Table| (table.id, None);
+        match &statement.scope {
+            scope @ (ReindexScope::Index(name) | ReindexScope::Table(name)) => {
+                let is_index = matches!(scope, ReindexScope::Index(_));
+                let Some(table) = named_table(&catalog, name, is_index)? else { return Ok(Vec::new()) };
+                if table.family.partitioned_by.is_some() {
+                    check_single(single, if is_index { "INDEX" } else { "TABLE" })?;
+                } else if table.relation_names().count() == 1 {
+                    let what = if statement.concurrently { "that can be reindexed concurrently" } else { "to reindex" };
+                    let message = format!("table \"{}\" has no indexes {what}", table.name);
+                    self.notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
+                }
+                let selection = |member: &Table| (member.id, is_index.then(|| indexes_like(table, &name.1, member)));
+                Ok(catalog.with_partitions(table.id).into_iter().map(selection).collect())
+            }
+            ReindexScope::Schema(name) => {
+                check_single(single, "SCHEMA")?;
+                catalog.check_owner(&catalog.securable_schema(name)?)?;
+                Ok(tables.filter(|table| table.schema == *name).map(whole).collect())
+            }
+            scope @ (ReindexScope::Database(name) | ReindexScope::System(name)) => {
+                let is_system = matches!(scope, ReindexScope::System(_));
+                check_single(single, if is_system { "SYSTEM" } else { "DATABASE" })?;
+                if name.as_ref().is_some_and(|name| *name != self.backend.database.name) {
+                    let message = "can only reindex the currently open database";
+                    return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+                }
+                catalog.check_owner(&Securable::database(&self.backend.database))?;
+                Ok(tables.filter(|_| !is_system).map(whole).collect())
+            }
+        }
+    }
+
+    /// Rebuilds indexes of one table. A table that was dropped meanwhile is skipped.
+    async fn reindex(&mut self, (id, indexes): &Selection, concurrently: bool) -> SqlResult<()> {
+        self.open(false)?;
+        let mode = if concurrently { Mode::ShareUpdateExclusive } else { Mode::Share };
+        self.lock_for(TAG, |_| vec![(*id, mode)]).await?;
+        let Some(table) = self.snapshot().by_id(*id).cloned() else { return Ok(()) };
+        let (gateway, target) = (Arc::clone(&self.gateway), &Target::new(table));
+        for index in &target.indexes {
+            match indexes {
+                Some(ids) if !ids.contains(&index.descriptor.id) => {}
+                _ if !concurrently => self.rebuild_in_transaction(target, index).await?,
+                None if !index.descriptor.public => {
+                    let (schema, name) = (&target.table.schema, &index.descriptor.name);
+                    let message = format!("cannot reindex invalid index \"{schema}.{name}\" concurrently, skipping");
+                    self.notices.push(SqlError::notice(Severity::Warning, SqlState::FEATURE_NOT_SUPPORTED, message));
+                }
+                _ => {
+                    self.backend.begins_progress("REINDEX CONCURRENTLY", *id, index.descriptor.id);
+                    let (holder, ask) = (self.begun().await?, self.ask(TAG));
+                    let (guard, evaluator) = (self.guard(), &SessionEvaluator::new(self));
+                    guard.run(Rebuild { target, index, evaluator }.concurrently(&gateway, &holder, &ask)).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn rebuild_in_transaction(&mut self, target: &Target, codec: &IndexCodec) -> SqlResult<()> {
+        let (table, index) = (&target.table, &codec.descriptor);
+        self.backend.begins_progress(TAG, table.id, index.id);
+        let (reader, filling) = self.newest_reader(&[table.id]).await?;
+        let locking = Some(self.locking(TAG)?).filter(|_| !reader.is_unpublished(table.storage_id));
+        let txn = reader.txn(table.storage_id);
+        let (guard, evaluator) = (self.guard(), &SessionEvaluator::new(self));
+        guard.run(Rebuild { target, index: codec, evaluator }.within(txn, locking.as_ref())).await?;
+        if index.is_deferrable() {
+            self.guard().run(all_distinct(txn, table, index)).await.map_err(not_created)?;
+        }
+        self.commit_filling(filling).await?;
+        if !index.public {
+            let (base, complete_at) = (self.catalog.of(self.backend.database.id), reader.main().read_ts().await?);
+            let pending = self.open(false)?.pending.get_or_insert_with(|| Arc::new(PendingDdl::new(&base)));
+            let mut valid = foreign_key::next(pending.catalog.by_id(table.id).unwrap_or(table));
+            set_state(&mut valid, index.id, true, false);
+            Arc::make_mut(pending).put_indexed(Arc::new(valid), index.id, complete_at);
+            self.schema_changes += 1;
+        }
+        Ok(())
+    }
+}

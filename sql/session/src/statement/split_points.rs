@@ -1,0 +1,219 @@
+//! Parses the SPLIT clause of `ALTER TABLE`, `ALTER INDEX` and `CREATE TABLE`, which sets region boundaries. PURE.
+//!
+//! ```text
+//!   ALTER TABLE [IF EXISTS] t  SPLIT AT VALUES (1), (2, 'x')          prefixes of the primary key
+//!   ALTER INDEX [IF EXISTS] i  SPLIT AT VALUES (1)                    prefixes of the index's key
+//!   ALTER TABLE t              SPLIT INTO 8 [REGIONS] [BETWEEN 0 AND 999999]
+//!   CREATE TABLE t (…) …       SPLIT …                                the same clauses
+//! ```
+//!
+//! PostgreSQL's grammar has no such clause. So the text is cut at the first `SPLIT AT` or `SPLIT INTO` outside of
+//! parentheses, and the two parts are parsed separately.
+
+use catalog::error::{SqlError, SqlResult};
+use pg::ddl::{CreateTable, Ddl, Utility};
+use sqlparser::{
+    ast::{Expr, ObjectName},
+    dialect::{Dialect, PostgreSqlDialect, Precedence},
+    keywords::Keyword,
+    parser::{Parser, ParserError},
+    tokenizer::{Token, TokenWithSpan, Tokenizer},
+};
+
+use super::{
+    Command, operator_chains,
+    parse::{MAX_DEPTH, characters, parse_one, syntax},
+};
+
+/// A statement with a SPLIT clause.
+#[derive(Clone, Debug)]
+pub struct SplitStatement {
+    /// The table or index to split.
+    pub target: Target,
+    /// The split points.
+    pub borders: SplitPoints,
+}
+
+/// The relation that a SPLIT clause applies to.
+#[derive(Clone, Debug)]
+pub enum Target {
+    /// An existing table.
+    Table {
+        /// The table's name.
+        name: ObjectName,
+        /// IF EXISTS: a missing table is not an error.
+        if_exists: bool,
+    },
+    /// An existing index.
+    Index {
+        /// The index's name.
+        name: ObjectName,
+        /// IF EXISTS: a missing index is not an error.
+        if_exists: bool,
+    },
+    /// A table that is created first.
+    Create(Box<CreateTable>),
+}
+
+/// The split points of a SPLIT clause.
+#[derive(Clone, Debug)]
+pub enum SplitPoints {
+    /// SPLIT AT VALUES: at the keys that begin with these values.
+    Values(Vec<Vec<Expr>>),
+    /// SPLIT INTO: into regions that each cover an equal share of the first key column's values.
+    Into {
+        /// The number of regions.
+        regions: u64,
+        /// The range of values to divide; by default the type's whole range.
+        between: Option<Box<(Expr, Expr)>>,
+    },
+}
+
+/// Parses a statement with a SPLIT clause; `None` if it has none. `database` is the session's database.
+pub fn parse(sql: &str, database: &str) -> SqlResult<Option<SplitStatement>> {
+    // The regular parser reports lexical errors.
+    let Ok(tokens) = Tokenizer::new(&PostgreSqlDialect {}, sql).tokenize_with_location() else { return Ok(None) };
+    let Some(at) = clause(&tokens) else { return Ok(None) };
+    let (head, tail) = tokens.split_at(at);
+    operator_chains::check(&tokens)?;
+    let mut parser = parser(head);
+    let target = match parser.parse_keyword(Keyword::ALTER) {
+        true => altered(parser).map_err(|error| syntax(error, sql))?,
+        false => {
+            let start = tokens[at].span.start;
+            let position = characters(sql, start.line as usize, start.column as usize).unwrap_or(1);
+            created(&String::from_iter(sql.chars().take(position as usize - 1)), database)?
+        }
+    };
+    Ok(Some(SplitStatement { target, borders: borders(tail).map_err(|error| syntax(error, sql))? }))
+}
+
+fn is_word(token: &TokenWithSpan, word: &str) -> bool {
+    matches!(&token.token, Token::Word(w) if w.quote_style.is_none() && w.value.eq_ignore_ascii_case(word))
+}
+
+/// Returns the index of the clause's first token.
+fn clause(tokens: &[TokenWithSpan]) -> Option<usize> {
+    let mut depth = 0;
+    for (at, token) in tokens.iter().enumerate() {
+        match &token.token {
+            Token::LParen => depth += 1,
+            Token::RParen => depth -= 1,
+            _ if depth == 0 && is_word(token, "split") => {
+                let next = tokens[at + 1..].iter().find(|t| !matches!(t.token, Token::Whitespace(_)))?;
+                if is_word(next, "at") || is_word(next, "into") {
+                    return Some(at);
+                }
+            }
+            _ => {}
+        }
+    }
+    None
+}
+
+fn parser(tokens: &[TokenWithSpan]) -> Parser<'static> {
+    Parser::new(&PostgreSqlDialect {}).with_recursion_limit(MAX_DEPTH).with_tokens_with_locations(tokens.to_vec())
+}
+
+fn end(parser: &mut Parser<'_>) -> Result<(), ParserError> {
+    // The text of a prepared statement may still end with a semicolon.
+    let _ = parser.consume_token(&Token::SemiColon);
+    parser.expect_token(&Token::EOF).map(drop)
+}
+
+/// Parses the CREATE TABLE before the clause.
+fn created(sql: &str, database: &str) -> SqlResult<Target> {
+    if let Command::Utility(parsed) = parse_one(sql)?
+        && let Some(Utility::Ddl(ddl)) =
+            Utility::of(&parsed, database).map_err(|error| SqlError::located(error, sql))?
+        && let Ddl::CreateTable(create) = *ddl
+    {
+        return Ok(Target::Create(Box::new(create)));
+    }
+    Err(SqlError::syntax("syntax error: SPLIT belongs to CREATE TABLE, ALTER TABLE or ALTER INDEX"))
+}
+
+/// Parses the relation that follows ALTER.
+fn altered(mut parser: Parser<'_>) -> Result<Target, ParserError> {
+    let table = parser.parse_keyword(Keyword::TABLE);
+    if !table {
+        parser.expect_keyword(Keyword::INDEX)?;
+    }
+    let if_exists = parser.parse_keywords(&[Keyword::IF, Keyword::EXISTS]);
+    let name = parser.parse_object_name(false)?;
+    end(&mut parser)?;
+    Ok(if table { Target::Table { name, if_exists } } else { Target::Index { name, if_exists } })
+}
+
+fn borders(tail: &[TokenWithSpan]) -> Result<SplitPoints, ParserError> {
+    let mut parser = parser(tail);
+    parser.next_token();
+    let borders = if parser.parse_keyword(Keyword::AT) {
+        parser.expect_keyword(Keyword::VALUES)?;
+        let row = |p: &mut Parser<'_>| p.parse_parenthesized(|p| p.parse_comma_separated(Parser::parse_expr));
+        SplitPoints::Values(parser.parse_comma_separated(row)?)
+    } else {
+        parser.expect_keyword(Keyword::INTO)?;
+        let regions = parser.parse_literal_uint()?;
+        if is_word(&parser.peek_token(), "regions") {
+            parser.next_token();
+        }
+        SplitPoints::Into { regions, between: between(&mut parser)? }
+    };
+    end(&mut parser)?;
+    Ok(borders)
+}
+
+fn between(parser: &mut Parser<'_>) -> Result<Option<Box<(Expr, Expr)>>, ParserError> {
+    if !parser.parse_keyword(Keyword::BETWEEN) {
+        return Ok(None);
+    }
+    let tighter = PostgreSqlDialect {}.prec_value(Precedence::Between);
+    let low = parser.parse_subexpr(tighter)?;
+    parser.expect_keyword(Keyword::AND)?;
+    Ok(Some(Box::new((low, parser.parse_subexpr(tighter)?))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use catalog::error::SqlState;
+
+    fn one(sql: &str) -> SplitStatement {
+        parse(sql, "postgres").expect("it parses").expect("it has a clause")
+    }
+
+    #[test]
+    fn clauses_are_found_and_the_rest_is_a_statement() {
+        let split = one("ALTER TABLE IF EXISTS s.t SPLIT AT VALUES (1), (-2, 'x')");
+        assert!(matches!(&split.target, Target::Table { name, if_exists: true } if name.to_string() == "s.t"));
+        assert!(matches!(&split.borders, SplitPoints::Values(rows) if rows.len() == 2 && rows[1].len() == 2));
+        let split = one("alter index t_pkey split at values (1);");
+        assert!(matches!(split.target, Target::Index { if_exists: false, .. }));
+        let split = one("CREATE TABLE t (split int PRIMARY KEY) SPLIT INTO 8 REGIONS BETWEEN 0 AND 10 + 5");
+        assert!(matches!(split.target, Target::Create(_)));
+        let SplitPoints::Into { regions: 8, between: Some(between) } = split.borders else { panic!("no range") };
+        let (low, high) = *between;
+        assert_eq!((low.to_string(), high.to_string()), ("0".into(), "10 + 5".into()));
+        assert!(matches!(one("ALTER TABLE t SPLIT INTO 4").borders, SplitPoints::Into { regions: 4, between: None }));
+        for other in ["CREATE TABLE split (at int)", "ALTER TABLE split ADD COLUMN at int", "SELECT 'split at' AS x"] {
+            assert!(parse(other, "postgres").expect("it parses").is_none(), "{other}");
+        }
+    }
+
+    #[test]
+    fn what_is_wrong_has_a_position() {
+        for sql in [
+            "ALTER TABLE t SPLIT AT (1)",
+            "ALTER TABLE t SPLIT AT VALUES 1",
+            "ALTER TABLE t SPLIT AT VALUES ()",
+            "ALTER VIEW t SPLIT AT VALUES (1)",
+            "CREATE TABLE t (a int) SPLIT INTO many",
+            "ALTER TABLE t SPLIT INTO 3 BETWEEN 1",
+            "ALTER TABLE t SPLIT INTO 3 rest",
+            "DROP TABLE t SPLIT INTO 3",
+        ] {
+            assert_eq!(parse(sql, "postgres").expect_err(sql).sqlstate, SqlState::SYNTAX_ERROR, "{sql}");
+        }
+    }
+}
