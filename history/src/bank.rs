@@ -10,7 +10,7 @@ use crate::{Accounts, Anomaly, Kind, Operation, Outcome, Transaction, Transfer, 
 
 /// Returns all anomalies of a bank history.
 pub fn check(transactions: &[Transaction], accounts: Accounts) -> Vec<Anomaly> {
-    let asked = Asked::new(transactions);
+    let asked = RequestedTransfers::new(transactions);
     let mut anomalies = Vec::new();
     for (at, transaction) in transactions.iter().enumerate().filter(|(_, t)| t.outcome == Outcome::Ok) {
         let mut say = |kind, what: String| {
@@ -58,13 +58,13 @@ fn judge_balances(
 }
 
 /// The transfers that clients requested.
-struct Asked {
+struct RequestedTransfers {
     /// The outcome, return time (ns) and content of each transfer, by id.
     transfers: BTreeMap<u64, (Outcome, u64, Transfer)>,
 }
 
-impl Asked {
-    fn new(transactions: &[Transaction]) -> Asked {
+impl RequestedTransfers {
+    fn new(transactions: &[Transaction]) -> RequestedTransfers {
         let mut transfers = BTreeMap::new();
         for transaction in transactions {
             for operation in &transaction.operations {
@@ -73,7 +73,7 @@ impl Asked {
                 }
             }
         }
-        Asked { transfers }
+        RequestedTransfers { transfers }
     }
 
     fn judge(&self, since_ns: u64, ledger: &[Transfer], say: &mut impl FnMut(Kind, String)) {

@@ -14,7 +14,7 @@ use goldenscript::{Command, Context, Runner};
 use test_each_file::test_each_path;
 
 use crate::{
-    Accounts, FORMAT, Header, History, Level, Operation, Outcome, Promise, Transaction, Transfer, Workload, check,
+    Accounts, FORMAT, Guarantee, Header, History, Level, Operation, Outcome, Transaction, Transfer, Workload, check,
 };
 
 test_each_path! { in "history/testscripts" as scripts => |path: &Path| {
@@ -80,7 +80,7 @@ impl Runner for Script {
                 let realtime = args.take_key("realtime").is_some();
                 let accounts = args.take_key("accounts").map(numbers).transpose()?;
                 let accounts = accounts.map(|a| Accounts { count: a[0], initial: a[1].cast_signed() });
-                let promise = if realtime { Promise::in_real_time(level) } else { Promise::plain(level) };
+                let promise = if realtime { Guarantee::in_real_time(level) } else { Guarantee::plain(level) };
                 let header = Header { format: FORMAT, workload, level, accounts };
                 let history = History { header, transactions: std::mem::take(&mut self.0) };
                 return Ok(check(&history, promise).map_or_else(|e| format!("malformed: {e}"), |v| v.to_string()));

@@ -54,7 +54,7 @@ impl FromStr for Level {
 
 /// The guarantee that a history is checked against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Promise {
+pub struct Guarantee {
     /// The isolation level.
     pub level: Level,
     /// Whether a transaction that returned before another began must be ordered before it, also at levels below strict.
@@ -62,15 +62,15 @@ pub struct Promise {
     pub realtime: bool,
 }
 
-impl Promise {
+impl Guarantee {
     /// Returns the guarantee of `level` plus real-time order.
-    pub fn in_real_time(level: Level) -> Promise {
-        Promise { level, realtime: true }
+    pub fn in_real_time(level: Level) -> Guarantee {
+        Guarantee { level, realtime: true }
     }
 
     /// Returns the guarantee of `level` alone. Only `Strict` includes real-time order.
-    pub fn plain(level: Level) -> Promise {
-        Promise { level, realtime: level == Level::Strict }
+    pub fn plain(level: Level) -> Guarantee {
+        Guarantee { level, realtime: level == Level::Strict }
     }
 
     /// Whether this promise is broken by such an anomaly.
@@ -80,7 +80,7 @@ impl Promise {
     }
 }
 
-impl fmt::Display for Promise {
+impl fmt::Display for Guarantee {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let in_real_time = self.realtime && self.level != Level::Strict;
         write!(f, "{}{}", self.level, if in_real_time { " in real time" } else { "" })

@@ -36,8 +36,10 @@ mod golden;
 mod properties;
 
 pub use self::{
-    level::{Kind, Level, Order, Promise},
-    record::{Accounts, FORMAT, Header, History, Malformed, Operation, Outcome, Transaction, Transfer, Workload},
+    level::{Guarantee, Kind, Level, Order},
+    record::{
+        Accounts, FORMAT, Header, History, MalformedHistory, Operation, Outcome, Transaction, Transfer, Workload,
+    },
     verdict::{Anomaly, Verdict},
 };
 
@@ -45,14 +47,14 @@ pub use self::{
 ///
 /// # Errors
 /// The history is malformed: for example, a transaction returned before it was called, or a value was written twice.
-pub fn check(history: &History, promise: Promise) -> Result<Verdict, Malformed> {
+pub fn check(history: &History, promise: Guarantee) -> Result<Verdict, MalformedHistory> {
     let transactions = &history.transactions;
     record::validate(transactions)?;
     let anomalies = match history.header.workload {
         Workload::Append => append::check(transactions)?,
         Workload::Register => register::check(transactions)?,
         Workload::Bank => {
-            let accounts = history.header.accounts.ok_or(Malformed::NoAccounts)?;
+            let accounts = history.header.accounts.ok_or(MalformedHistory::NoAccounts)?;
             bank::check(transactions, accounts)
         }
         Workload::WriteSkew => write_skew::check(transactions),

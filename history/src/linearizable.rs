@@ -63,7 +63,7 @@ pub fn check(history: &[Operation]) -> Result<(), String> {
     operations.sort_by_key(|op| (op.called, op.returned.unwrap_or(Duration::MAX)));
     let must: usize = operations.iter().filter(|op| op.returned.is_some()).count();
     let mut search =
-        Search { operations, done: Done::default(), value: 0, visited: HashSet::new(), best: 0, stuck: None };
+        Search { operations, done: OperationSet::default(), value: 0, visited: HashSet::new(), best: 0, stuck: None };
     search.done.0 = vec![0; search.operations.len().div_ceil(64)];
     if search.explain(must) {
         return Ok(());
@@ -77,9 +77,9 @@ pub fn check(history: &[Operation]) -> Result<(), String> {
 
 /// A bit set of the operations that are already ordered.
 #[derive(Default)]
-struct Done(Vec<u64>);
+struct OperationSet(Vec<u64>);
 
-impl Done {
+impl OperationSet {
     fn has(&self, i: usize) -> bool {
         self.0[i / 64] >> (i % 64) & 1 == 1
     }
@@ -101,7 +101,7 @@ impl Done {
 
 struct Search {
     operations: Vec<Operation>,
-    done: Done,
+    done: OperationSet,
     value: u64,
     visited: HashSet<(usize, Vec<u64>, u64)>,
     best: usize,

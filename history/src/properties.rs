@@ -5,19 +5,19 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
-use crate::{Level, Operation, Outcome, Promise, Transaction, Verdict, append, linearizable};
+use crate::{Guarantee, Level, Operation, Outcome, Transaction, Verdict, append, linearizable};
 
 /// The specification of one transaction: its steps (key, whether it appends), a code for its outcome, and how many ns
 /// before and after its serialization point it is called and returns.
-type Wish = (Vec<(u64, bool)>, u8, u64, u64);
+type PlannedTransaction = (Vec<(u64, bool)>, u8, u64, u64);
 
-fn wishes(count: usize) -> impl Strategy<Value = Vec<Wish>> {
+fn wishes(count: usize) -> impl Strategy<Value = Vec<PlannedTransaction>> {
     let wish = (prop::collection::vec((0..4u64, any::<bool>()), 1..5), 0..20u8, 0..100u64, 0..100u64);
     prop::collection::vec(wish, 1..count)
 }
 
 /// Builds a serial history: each transaction takes effect at a distinct instant between its call and its return.
-fn serial(wishes: &[Wish]) -> Vec<Transaction> {
+fn serial(wishes: &[PlannedTransaction]) -> Vec<Transaction> {
     let mut lists: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
     let mut history = Vec::new();
     for (n, (steps, end, before, after)) in (0..).zip(wishes) {
@@ -56,7 +56,7 @@ fn serial(wishes: &[Wish]) -> Vec<Transaction> {
 
 fn verdict(history: &[Transaction]) -> Verdict {
     let anomalies = append::check(history).expect("a history");
-    Verdict::new(history, Promise::plain(Level::Strict), anomalies)
+    Verdict::new(history, Guarantee::plain(Level::Strict), anomalies)
 }
 
 proptest! {

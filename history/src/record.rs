@@ -141,7 +141,7 @@ pub struct History {
 
 /// The reason why the input is not a valid history.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Malformed {
+pub enum MalformedHistory {
     /// A line is not a valid JSON header or transaction.
     #[error("line {line}: {reason}")]
     Line {
@@ -178,20 +178,20 @@ pub enum Malformed {
 
 impl History {
     /// Parses a history file. A truncated last line, as left by a killed writer, is an error and is not skipped.
-    pub fn parse(text: &str) -> Result<History, Malformed> {
+    pub fn parse(text: &str) -> Result<History, MalformedHistory> {
         let mut lines = text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty());
-        let (at, first) = lines.next().ok_or(Malformed::Empty)?;
+        let (at, first) = lines.next().ok_or(MalformedHistory::Empty)?;
         let header: Header = parse_line(at, first)?;
         if header.format != FORMAT {
-            return Err(Malformed::Format(header.format));
+            return Err(MalformedHistory::Format(header.format));
         }
         let transactions = lines.map(|(at, line)| parse_line(at, line)).collect::<Result<_, _>>()?;
         Ok(History { header, transactions })
     }
 }
 
-fn parse_line<T: for<'a> Deserialize<'a>>(at: usize, line: &str) -> Result<T, Malformed> {
-    serde_json::from_str(line).map_err(|error| Malformed::Line { line: at + 1, reason: error.to_string() })
+fn parse_line<T: for<'a> Deserialize<'a>>(at: usize, line: &str) -> Result<T, MalformedHistory> {
+    serde_json::from_str(line).map_err(|error| MalformedHistory::Line { line: at + 1, reason: error.to_string() })
 }
 
 impl Header {
@@ -209,9 +209,9 @@ impl Transaction {
 }
 
 /// Checks that no transaction returned before it was called.
-pub(crate) fn validate(transactions: &[Transaction]) -> Result<(), Malformed> {
+pub(crate) fn validate(transactions: &[Transaction]) -> Result<(), MalformedHistory> {
     match transactions.iter().position(|t| t.returned_ns < t.invoked_ns) {
-        Some(at) => Err(Malformed::Backwards(at)),
+        Some(at) => Err(MalformedHistory::Backwards(at)),
         None => Ok(()),
     }
 }
@@ -243,12 +243,12 @@ mod tests {
 
     #[test]
     fn nonsense_is_refused_with_its_line() {
-        assert_eq!(History::parse("\n"), Err(Malformed::Empty));
+        assert_eq!(History::parse("\n"), Err(MalformedHistory::Empty));
         let header = r#"{"format":1,"workload":"append","level":"strict"}"#;
         let cut = format!("{header}\n{{\"session\":1,\"invo");
-        assert!(matches!(History::parse(&cut), Err(Malformed::Line { line: 2, .. })));
-        assert_eq!(History::parse(&header.replace('1', "2")), Err(Malformed::Format(2)));
+        assert!(matches!(History::parse(&cut), Err(MalformedHistory::Line { line: 2, .. })));
+        assert_eq!(History::parse(&header.replace('1', "2")), Err(MalformedHistory::Format(2)));
         let deep = format!("{header}\n{}", "[".repeat(100_000));
-        assert!(matches!(History::parse(&deep), Err(Malformed::Line { line: 2, .. })));
+        assert!(matches!(History::parse(&deep), Err(MalformedHistory::Line { line: 2, .. })));
     }
 }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
-    Anomaly, Kind, Malformed, Operation, Outcome, Transaction,
+    Anomaly, Kind, MalformedHistory, Operation, Outcome, Transaction,
     linearizable::{self, Action},
     show,
 };
@@ -12,7 +12,7 @@ use crate::{
 ///
 /// # Errors
 /// One value was written twice to one register, or is 0, which stands for a register never written.
-pub fn check(transactions: &[Transaction]) -> Result<Vec<Anomaly>, Malformed> {
+pub fn check(transactions: &[Transaction]) -> Result<Vec<Anomaly>, MalformedHistory> {
     let mut registers: BTreeMap<u64, Vec<linearizable::Operation>> = BTreeMap::new();
     let mut writers: BTreeMap<(u64, u64), usize> = BTreeMap::new();
     let mut anomalies = Vec::new();
@@ -21,7 +21,7 @@ pub fn check(transactions: &[Transaction]) -> Result<Vec<Anomaly>, Malformed> {
             if let Operation::Write(key, value) = *operation {
                 let first = writers.insert((key, value), at).or((value == 0).then_some(at));
                 if let Some(first) = first {
-                    return Err(Malformed::WrittenTwice { key, value, first, second: at });
+                    return Err(MalformedHistory::WrittenTwice { key, value, first, second: at });
                 }
             }
             registers.entry(key_of(operation)).or_default().extend(placed(transaction, operation));

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use crate::{Kind, Order, Outcome, Promise, Transaction};
+use crate::{Guarantee, Kind, Order, Outcome, Transaction};
 
 /// A verdict describes at most this many anomalies of one kind. The rest are only counted.
 const TOLD_MAX: usize = 4;
@@ -30,10 +30,10 @@ impl Anomaly {
     }
 }
 
-/// The result of checking a history against a [`Promise`].
+/// The result of checking a history against a [`Guarantee`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verdict {
-    promise: Promise,
+    promise: Guarantee,
     /// The numbers of committed transactions, failed ones, and those of unknown outcome.
     outcomes: [usize; 3],
     anomalies: Vec<Anomaly>,
@@ -41,7 +41,7 @@ pub struct Verdict {
 
 impl Verdict {
     /// Builds a verdict from the anomalies found. Those that `promise` forbids are sorted first.
-    pub fn new(transactions: &[Transaction], promise: Promise, mut anomalies: Vec<Anomaly>) -> Verdict {
+    pub fn new(transactions: &[Transaction], promise: Guarantee, mut anomalies: Vec<Anomaly>) -> Verdict {
         let count = |outcome| transactions.iter().filter(|t| t.outcome == outcome).count();
         anomalies.sort_by_key(|a| (!promise.forbids(a.kind, a.order), a.kind, a.order));
         let outcomes = [count(Outcome::Ok), count(Outcome::Fail), count(Outcome::Unknown)];

@@ -33,10 +33,10 @@ use tokio::{
 
 use crate::{
     console::{self, Peer},
-    lobby::{
-        Guest, Lobby, {self},
-    },
     metrics,
+    preauth_limit::{
+        PreauthListener, PreauthPermit, {self},
+    },
     process::Server,
 };
 
@@ -59,28 +59,28 @@ pub async fn serve(server: Arc<Server>, listener: TcpListener) {
 
 /// Serves `router` to each client of `listener`. Requests carry the client's [`Peer`] as an extension.
 pub async fn accept(listener: TcpListener, router: Router, tls: Option<Arc<tls::Tls>>, tasks: &Tasks) {
-    let mut lobby = Lobby::new(listener, CONNECTIONS);
+    let mut preauth = PreauthListener::new(listener, CONNECTIONS);
     loop {
-        let ((stream, guest), tls, router) = (lobby.accept().await, tls.clone(), router.clone());
+        let ((stream, permit), tls, router) = (preauth.accept().await, tls.clone(), router.clone());
         tasks.run("HTTP connection", async move {
-            if let Err(error) = guest.unless_evicted(talk(stream, &guest, tls, router)).await {
+            if let Err(error) = permit.unless_evicted(talk(stream, &permit, tls, router)).await {
                 tracing::debug!(%error, "an HTTP connection ended");
             }
         });
     }
 }
 
-async fn talk(stream: TcpStream, guest: &Guest, tls: Option<Arc<tls::Tls>>, router: Router) -> io::Result<()> {
-    let first = timeout(lobby::DEADLINE, guest.first_byte(&stream)).await??;
+async fn talk(stream: TcpStream, permit: &PreauthPermit, tls: Option<Arc<tls::Tls>>, router: Router) -> io::Result<()> {
+    let first = timeout(preauth_limit::DEADLINE, permit.first_byte(&stream)).await??;
     let tls = tls.filter(|_| first == tls::HANDSHAKE);
     let (socket, subject): (Box<dyn Socket>, _) = match &tls {
         Some(tls) => {
-            let accepted = timeout(lobby::DEADLINE, tls.accept(stream, b"http/1.1")).await??;
+            let accepted = timeout(preauth_limit::DEADLINE, tls.accept(stream, b"http/1.1")).await??;
             (Box::new(accepted.stream), accepted.subject)
         }
         None => (Box::new(stream), None),
     };
-    let peer = Peer { address: guest.address, tls: tls.is_some(), subject };
+    let peer = Peer { address: permit.address, tls: tls.is_some(), subject };
     let service = TowerToHyperService::new(router.layer(Extension(peer)));
     let mut http = hyper::server::conn::http1::Builder::new();
     http.timer(TokioTimer::new())
@@ -96,7 +96,7 @@ async fn authorize(
     request: Request,
     next: Next,
 ) -> Response {
-    let may_monitor = |name: &str| server.door.gateway.get().is_some_and(|gateway| gateway.may_monitor(name));
+    let may_monitor = |name: &str| server.sql_listener.gateway.get().is_some_and(|gateway| gateway.may_monitor(name));
     if server.tls.is_none()
         || subject.is_some_and(|subject| subject.role >= CertificateRole::Admin || may_monitor(&subject.name))
     {

@@ -23,7 +23,8 @@
 //! This crate makes no decisions. The SQL crates interpret statements, `kv` routes keys, `raftstore` elects leaders,
 //! and `pd` places regions.
 //!
-//! A new connection counts against its port's [`lobby`] limit until [`platform::tls`] or a login has authenticated it.
+//! A new connection counts against its port's [`preauth_limit`] limit until [`platform::tls`] or a login has
+//! authenticated it.
 
 // A session holds syntax trees, whose types nest deeply; the compiler walks them to prove that its task is `Send`.
 #![recursion_limit = "256"]
@@ -34,11 +35,11 @@ pub mod config;
 pub mod console;
 pub mod diagnostics;
 pub mod http;
-pub mod lobby;
 pub mod logging;
 pub mod memory;
 pub mod metrics;
 pub mod pgwire;
+pub mod preauth_limit;
 pub mod process;
 pub mod rpc;
 pub mod telemetry;

@@ -12,7 +12,7 @@ use crate::{memory, process::Server};
 
 /// Renders all metrics of a node.
 pub fn exposition(server: &Server) -> String {
-    let look = Look::default();
+    let look = Scrape::default();
     process(&look, server);
     statements(&look, server);
     storage(&look, server);
@@ -29,7 +29,7 @@ pub fn exposition(server: &Server) -> String {
         past(&look, counts);
     }
     let mut families = look.0.gather();
-    families.extend(server.door.counters().statement_seconds.collect());
+    families.extend(server.sql_listener.counters().statement_seconds.collect());
     if server.node.store().is_some() {
         families.extend(server.node.store_handle().metrics().gather());
     }
@@ -46,8 +46,8 @@ pub fn exposition(server: &Server) -> String {
     })
 }
 
-fn process(look: &Look, server: &Server) {
-    let counters = server.door.counters();
+fn process(look: &Scrape, server: &Server) {
+    let counters = server.sql_listener.counters();
     let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     look.gauge("up", "1 when /readyz says that the node serves.", server.readiness().is_ok().into());
     look.gauge("memory_limit_bytes", "The value of --memory.", server.settings.memory.bytes() as u64);
@@ -74,7 +74,7 @@ fn process(look: &Look, server: &Server) {
     if let Some(subject) = server.tls.as_ref().and_then(|tls| tls.subject()) {
         look.gauge("certificate_expiry_timestamp_seconds", "When node.crt expires.", subject.expires as u64);
     }
-    look.gauge("sql_sessions", "Open sessions.", server.door.open_sessions() as u64);
+    look.gauge("sql_sessions", "Open sessions.", server.sql_listener.open_sessions() as u64);
     look.counter("sql_connections_total", "Connections accepted.", load(&counters.connections));
     look.counter("sql_statements_total", "Query and Execute messages.", load(&counters.statements));
     look.counter("sql_errors_total", "Statements that failed.", load(&counters.errors));
@@ -82,8 +82,8 @@ fn process(look: &Look, server: &Server) {
     look.gauge("background_tasks", "Background tasks that run.", server.tasks.len() as u64);
 }
 
-fn statements(look: &Look, server: &Server) {
-    let (counters, gateway) = (server.door.counters(), server.door.gateway.get());
+fn statements(look: &Scrape, server: &Server) {
+    let (counters, gateway) = (server.sql_listener.counters(), server.sql_listener.gateway.get());
     let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     look.gauge("sql_sessions_limit", "The value of --max-connections.", server.settings.max_connections as u64);
     look.counter("sql_connections_refused_total", "Logins that were refused.", load(&counters.refused_connections));
@@ -98,7 +98,7 @@ fn statements(look: &Look, server: &Server) {
     }
 }
 
-fn storage(look: &Look, server: &Server) {
+fn storage(look: &Scrape, server: &Server) {
     let (disk, version) = (server.node.disk_space(), server.node.version());
     look.gauge("disk_capacity_bytes", "Size of the data directory's file system.", disk.capacity_bytes);
     look.gauge("disk_available_bytes", "Free space of the data directory's file system.", disk.available_bytes);
@@ -120,7 +120,7 @@ fn storage(look: &Look, server: &Server) {
     }
 }
 
-fn pd(look: &Look, counts: &pd::Counts) {
+fn pd(look: &Scrape, counts: &pd::Counts) {
     look.gauge("pd_regions", "Regions of the cluster.", counts.regions);
     look.gauge("pd_regions_without_leader", "Regions that have no leader.", counts.regions_without_leader);
     let help = "Regions with fewer voters on connected stores than their policy asks for.";
@@ -142,7 +142,7 @@ fn pd(look: &Look, counts: &pd::Counts) {
     look.counter("pd_timestamps_total", "Timestamps handed out.", counts.timestamps);
 }
 
-fn verified(look: &Look, counts: &node::verify::periodic::VerifyCounts) {
+fn verified(look: &Scrape, counts: &node::verify::periodic::VerifyCounts) {
     let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     let values = [
         (vec!["equal"], load(&counts.equal)),
@@ -152,14 +152,14 @@ fn verified(look: &Look, counts: &node::verify::periodic::VerifyCounts) {
     look.counters("verify_regions_total", "Regions compared by the slow pass.", &["outcome"], &values);
 }
 
-fn collected(look: &Look, counts: &node::gc::GcCounts) {
+fn collected(look: &Scrape, counts: &node::gc::GcCounts) {
     let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     let what = "Old versions and rollback records that this node has had deleted.";
     look.counter("gc_records_total", what, load(&counts.records));
     look.counter("gc_sweeps_total", "Walks over a region for old versions.", load(&counts.sweeps));
 }
 
-fn past(look: &Look, counts: &kv::FollowerReads) {
+fn past(look: &Scrape, counts: &kv::FollowerReads) {
     let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     let values = [
         (vec!["served"], load(&counts.served)),
@@ -172,11 +172,11 @@ fn past(look: &Look, counts: &kv::FollowerReads) {
 
 /// The registry of one scrape. Registration cannot fail, because each metric name is a unique constant of this file.
 #[derive(Default)]
-struct Look(Registry);
+struct Scrape(Registry);
 
 type Values<'a> = [(Vec<&'a str>, u64)];
 
-impl Look {
+impl Scrape {
     fn enter<C: Collector + 'static>(&self, made: prometheus::Result<C>, fill: impl FnOnce(&C)) {
         let made = made.expect("a name that is valid");
         fill(&made);
@@ -221,7 +221,7 @@ mod tests {
             timestamps: 90,
             ..Default::default()
         };
-        let look = Look::default();
+        let look = Scrape::default();
         pd(&look, &counts);
         let text = TextEncoder::new().encode_to_string(&look.0.gather()).expect("text");
         for line in [

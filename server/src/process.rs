@@ -39,8 +39,9 @@ use uuid::Uuid;
 use crate::{
     config::NodeSettings,
     console::{self, Console},
-    http, lobby,
-    pgwire::{DoorConfig, Phase, SqlDoor},
+    http,
+    pgwire::{ListenerConfig, Phase, SqlListener},
+    preauth_limit,
     rpc::{client::GrpcRpc, server, services::Services, streams::RaftStreams},
 };
 
@@ -70,7 +71,7 @@ pub struct Server {
     /// The node itself.
     pub node: Arc<Node>,
     /// The SQL port.
-    pub door: Arc<SqlDoor>,
+    pub sql_listener: Arc<SqlListener>,
     /// The state of the web console.
     pub console: Arc<Console>,
     /// The outgoing Raft streams.
@@ -108,10 +109,10 @@ impl Server {
         } else {
             settings.security.sql_tls.clone().map(Tls::open).transpose().context("TLS for --sql-listen")?
         };
-        let door = SqlDoor::new(DoorConfig {
+        let sql_listener = SqlListener::new(ListenerConfig {
             max_connections: settings.max_connections,
             reserved_connections: RESERVED_CONNECTIONS.min(settings.max_connections - 1),
-            startup_deadline: lobby::DEADLINE,
+            startup_deadline: preauth_limit::DEADLINE,
             tls: sql_tls,
             tls_required: settings.security.sql_tls_required,
             message_bytes: settings.memory.messages(),
@@ -151,7 +152,7 @@ impl Server {
         kv::Spawn::spawn(&tasks, Box::pin(crate::memory::watch()));
         let server = Arc::new(Server {
             node,
-            door,
+            sql_listener,
             console,
             tls,
             streams,
@@ -170,7 +171,7 @@ impl Server {
         let Ports { grpc, sql, http } = ports;
         let services = Services {
             node: self.node.clone(),
-            door: self.door.clone(),
+            sql_listener: self.sql_listener.clone(),
             console: self.console.clone(),
             tasks: self.tasks.clone(),
             server: Arc::downgrade(&self),
@@ -181,10 +182,10 @@ impl Server {
                 tracing::error!(%error, "the gRPC port is closed");
             }
         });
-        self.tasks.run("SQL port", self.door.clone().serve(sql));
-        self.tasks.run("statement probe", self.door.clone().probe());
+        self.tasks.run("SQL port", self.sql_listener.clone().serve(sql));
+        self.tasks.run("statement probe", self.sql_listener.clone().probe());
         console::start_recording(&self);
-        self.tasks.run("log of lock waits", self.door.clone().log_lock_waits());
+        self.tasks.run("log of lock waits", self.sql_listener.clone().log_lock_waits());
         self.tasks.run("HTTP port", http::serve(self.clone(), http));
     }
 
@@ -216,7 +217,7 @@ impl Server {
         }
         self.node.serve_gateway(gateway.clone());
         // `start` runs once, and nothing else sets the gateway.
-        let _ = self.door.gateway.set(gateway);
+        let _ = self.sql_listener.gateway.set(gateway);
         tracing::info!(sql = %self.settings.sql_listen, "SQL is served");
         Ok(())
     }
@@ -235,14 +236,14 @@ impl Server {
 
     /// Whether the node serves SQL clients, or why not.
     pub fn readiness(&self) -> Result<(), &'static str> {
-        let gateway = self.door.gateway.get().ok_or("starting: this node has not found its cluster yet")?;
-        if self.door.phase() != Phase::Serving {
+        let gateway = self.sql_listener.gateway.get().ok_or("starting: this node has not found its cluster yet")?;
+        if self.sql_listener.phase() != Phase::Serving {
             return Err("draining: this node is about to stop");
         }
         if gateway.lease_age().is_none_or(|age| age > LEASE_AGE_MAX) {
             return Err("cut off: PD has not renewed this node's catalog lease");
         }
-        self.door.readiness()?;
+        self.sql_listener.readiness()?;
         match self.node.store_handle().statuses().iter().any(|replica| replica.view.lost_quorum) {
             true => Err("no quorum: too few replicas answer for a region that this node has led"),
             false => Ok(()),
@@ -261,7 +262,7 @@ impl Server {
     pub async fn drain(&self) {
         let address = &self.settings.advertise;
         tracing::info!(address, "draining: sessions end, leaderships move");
-        self.door.drain(SESSION_GRACE).await;
+        self.sql_listener.drain(SESSION_GRACE).await;
         self.node.drain(LEADER_GRACE).await;
         self.stop();
         self.tasks.end_bulk().await;

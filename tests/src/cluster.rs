@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio_postgres::{Client, NoTls};
 
-use crate::{ports::Port, power::Power, source, wait};
+use crate::{ports::Port, power::PowerFailure, source, wait};
 
 /// The time limit for a cluster to become ready. Three local processes need about a second, a busy machine much longer.
 pub const READY_LIMIT: Duration = Duration::from_secs(60);
@@ -46,7 +46,7 @@ pub struct Node {
     http: Port,
     data_dir: PathBuf,
     log: PathBuf,
-    power: Option<Power>,
+    power: Option<PowerFailure>,
     certs: Option<String>,
     process: Option<Child>,
 }
@@ -68,8 +68,8 @@ impl Node {
     pub fn data_dir(&self) -> &Path {
         &self.data_dir
     }
-    /// Sets the fault for this node's future disk syncs; see [`Power::suffer`]. The cluster must be launched with
-    /// `power`.
+    /// Sets the fault for this node's future disk syncs; see [`PowerFailure::suffer`]. The cluster must be launched
+    /// with `power`.
     pub fn suffer(&self, fault: Option<&str>) {
         self.power.as_ref().expect("launched with power").suffer(fault);
     }
@@ -271,7 +271,7 @@ impl Cluster {
             http: Port::reserve(),
             data_dir: dir.join(format!("node{n}")),
             log: dir.join(format!("node{n}.log")),
-            power: self.power.then(|| Power::new(dir, &format!("node{n}"))),
+            power: self.power.then(|| PowerFailure::new(dir, &format!("node{n}"))),
             certs: self.certs.clone(),
             process: None,
         }

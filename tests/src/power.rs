@@ -1,11 +1,11 @@
 //! Simulates power failures for real processes by discarding data that was written but not synced.
 //!
 //! `kill -9` leaves the page cache intact, so a process that forgets a sync passes every kill test. A preloaded shim
-//! (`tests/shim/disk.c`, LD_PRELOAD) records what was synced, and after the kill [`Power::fail`] truncates every file
-//! to that length. Directory entries are not lost, and bytes are lost only from the end of a file, since both storage
-//! engines write their files sequentially.
+//! (`tests/shim/disk.c`, LD_PRELOAD) records what was synced, and after the kill [`PowerFailure::fail`] truncates every
+//! file to that length. Directory entries are not lost, and bytes are lost only from the end of a file, since both
+//! storage engines write their files sequentially.
 //!
-//! The same shim can make a disk slow, hang or fail: see [`Power::suffer`].
+//! The same shim can make a disk slow, hang or fail: see [`PowerFailure::suffer`].
 
 use std::{
     collections::BTreeMap,
@@ -18,15 +18,15 @@ use std::{
 use crate::source;
 
 /// The shim, and its journal of one node's syncs.
-pub struct Power {
+pub struct PowerFailure {
     shim: PathBuf,
     journal: PathBuf,
     fault: PathBuf,
 }
 
-impl Power {
+impl PowerFailure {
     /// Compiles the shim into `dir`. `name` identifies the node.
-    pub fn new(dir: &Path, name: &str) -> Power {
+    pub fn new(dir: &Path, name: &str) -> PowerFailure {
         let shim = dir.join("disk.so");
         if !shim.exists() {
             let source = source::root().join("tests/shim/disk.c");
@@ -39,7 +39,7 @@ impl Power {
                 .expect("a C compiler");
             assert!(status.success(), "the shim compiles");
         }
-        Power { shim, journal: dir.join(format!("{name}.syncs")), fault: dir.join(format!("{name}.fault")) }
+        PowerFailure { shim, journal: dir.join(format!("{name}.syncs")), fault: dir.join(format!("{name}.fault")) }
     }
 
     /// Sets the fault for all further syncs of the node: `slow MS`, `stall` or `fail` (see the shim). `None` clears it.
@@ -122,7 +122,7 @@ mod tests {
     #[test]
     fn a_broken_disk_does_not_sync() {
         let dir = tempfile::tempdir().unwrap();
-        let power = Power::new(dir.path(), "n1");
+        let power = PowerFailure::new(dir.path(), "n1");
         let sync = || {
             let mut dd = Command::new("dd");
             power.wire(
@@ -140,7 +140,7 @@ mod tests {
     #[test]
     fn a_sync_holds_for_every_link_of_a_file() {
         let dir = tempfile::tempdir().unwrap();
-        let (data, power) = (dir.path().join("data"), Power::new(dir.path(), "n1"));
+        let (data, power) = (dir.path().join("data"), PowerFailure::new(dir.path(), "n1"));
         fs::create_dir(&data).unwrap();
         let mut shell = Command::new("sh");
         let script = "echo kept > a; ln a b; ln a c; sync b; echo more >> c";
@@ -153,7 +153,7 @@ mod tests {
     #[test]
     fn unsynced_bytes_are_lost() {
         let dir = tempfile::tempdir().unwrap();
-        let (data, power) = (dir.path().join("data"), Power::new(dir.path(), "n1"));
+        let (data, power) = (dir.path().join("data"), PowerFailure::new(dir.path(), "n1"));
         fs::create_dir(&data).unwrap();
         let mut shell = Command::new("sh");
         // dd syncs what it wrote (conv=fdatasync); the shell's own append is not synced.

@@ -27,14 +27,14 @@ fn now() -> Instant {
 }
 
 /// Limits a retry loop to one attempt per `POLL_INTERVAL`.
-pub struct Pace(tokio::time::Interval);
+pub struct Pacer(tokio::time::Interval);
 
-impl Pace {
+impl Pacer {
     /// Creates a pacer that allows the first attempt at once.
-    pub fn start() -> Pace {
+    pub fn start() -> Pacer {
         let mut ticks = interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Pace(ticks)
+        Pacer(ticks)
     }
     /// Waits until the next attempt is due.
     pub async fn next(&mut self) {
@@ -48,7 +48,7 @@ where
     F: Future<Output = anyhow::Result<T>>,
 {
     let deadline = now() + limit;
-    let mut pace = Pace::start();
+    let mut pace = Pacer::start();
     let mut last = "the first probe did not answer".to_string();
     loop {
         let attempt = async {

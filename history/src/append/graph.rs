@@ -17,7 +17,7 @@ use crate::show;
 
 /// The kind of an edge: why its source transaction precedes its target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Why {
+pub(super) enum DependencyKind {
     /// The source appended the value that precedes the target's value in a list.
     WriteWrite,
     /// The target read the source's value.
@@ -34,7 +34,7 @@ pub(super) enum Why {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Edge {
     pub(super) to: u32,
-    pub(super) why: Why,
+    pub(super) why: DependencyKind,
     /// The list key and the value that prove the dependency; both 0 for session and real-time edges.
     key: u64,
     value: u64,
@@ -63,7 +63,7 @@ impl<'a> Graph<'a> {
         graph
     }
 
-    fn add(&mut self, from: u32, to: u32, why: Why, (key, value): (u64, u64)) {
+    fn add(&mut self, from: u32, to: u32, why: DependencyKind, (key, value): (u64, u64)) {
         if from != to {
             self.edges[from as usize].push(Edge { to, why, key, value });
         }
@@ -77,13 +77,13 @@ impl<'a> Graph<'a> {
             for &value in list {
                 let this = writer(value);
                 if let (Some(before), Some(this)) = (before, this) {
-                    self.add(before, this, Why::WriteWrite, (key, value));
+                    self.add(before, this, DependencyKind::WriteWrite, (key, value));
                 }
                 before = this;
             }
             for &value in versions.behind(key) {
                 if let (Some(before), Some(this)) = (before, writer(value)) {
-                    self.add(before, this, Why::WriteWrite, (key, value));
+                    self.add(before, this, DependencyKind::WriteWrite, (key, value));
                 }
             }
         }
@@ -96,7 +96,7 @@ impl<'a> Graph<'a> {
             let found = versions.found(at, key, read);
             let writer = |value: u64| versions.writer((key, value)).map(|at| vertex[at]);
             if let Some((&last, writer)) = found.last().and_then(|last| Some((last, writer(*last)?))) {
-                self.add(writer, reader, Why::WriteRead, (key, last));
+                self.add(writer, reader, DependencyKind::WriteRead, (key, last));
             }
             let Some(longest) = versions.compatible(key, read) else { continue };
             let next = match longest.get(found.len()) {
@@ -105,7 +105,7 @@ impl<'a> Graph<'a> {
             };
             for &missed in next {
                 if let Some(writer) = writer(missed) {
-                    self.add(reader, writer, Why::ReadWrite, (key, missed));
+                    self.add(reader, writer, DependencyKind::ReadWrite, (key, missed));
                 }
             }
         }
@@ -123,7 +123,7 @@ impl<'a> Graph<'a> {
                 let (from, to) = (pair[0].1, pair[1].1);
                 // A transaction with an unknown outcome may have taken effect after the session's next one.
                 if self.done(from).is_some_and(|done| done <= pair[1].0) {
-                    self.add(from, to, Why::Process, (0, 0));
+                    self.add(from, to, DependencyKind::Process, (0, 0));
                 }
             }
         }
@@ -135,16 +135,16 @@ impl<'a> Graph<'a> {
         returns.sort_unstable();
         self.edges.resize(self.transactions.len() + returns.len(), Vec::new());
         for (moment, &(_, v)) in (count..).zip(&returns) {
-            self.add(v, moment, Why::Realtime, (0, 0));
+            self.add(v, moment, DependencyKind::Realtime, (0, 0));
             if moment > count {
-                self.add(moment - 1, moment, Why::Realtime, (0, 0));
+                self.add(moment - 1, moment, DependencyKind::Realtime, (0, 0));
             }
         }
         for v in 0..count {
             let invoked = self.transaction(v).invoked_ns;
             let before = returns.partition_point(|&(returned, _)| returned < invoked) as u32;
             if before > 0 {
-                self.add(count + before - 1, v, Why::Realtime, (0, 0));
+                self.add(count + before - 1, v, DependencyKind::Realtime, (0, 0));
             }
         }
     }
@@ -190,15 +190,17 @@ impl<'a> Graph<'a> {
         let name = |v: u32| format!("T{}", self.transactions[v as usize]);
         let (a, b, key, value) = (name(from), name(to), edge.key, edge.value);
         let why = match edge.why {
-            Why::WriteWrite => {
+            DependencyKind::WriteWrite => {
                 let list = self.versions.lists().find(|(k, _)| *k == key).map_or(&[][..], |(_, list)| list);
                 let upto = list.iter().position(|&v| v == value).unwrap_or(list.len());
                 format!("ww: {b} appended {value} to key {key} behind {a}'s in {}", show::list(&list[..upto]))
             }
-            Why::WriteRead => format!("wr: {b} saw {value}, which {a} appended to key {key}"),
-            Why::ReadWrite => format!("rw: {a} saw key {key} without {value}, which {b} appended"),
-            Why::Process => format!("process: session {} did {a} before {b}", self.transaction(from).session),
-            Why::Realtime => format!(
+            DependencyKind::WriteRead => format!("wr: {b} saw {value}, which {a} appended to key {key}"),
+            DependencyKind::ReadWrite => format!("rw: {a} saw key {key} without {value}, which {b} appended"),
+            DependencyKind::Process => {
+                format!("process: session {} did {a} before {b}", self.transaction(from).session)
+            }
+            DependencyKind::Realtime => format!(
                 "realtime: {a} returned at {}, before {b} began at {}",
                 self.transaction(from).returned_ns,
                 self.transaction(to).invoked_ns

@@ -8,7 +8,7 @@
 //!   rw   the first value I did not see is the other's     and the order of sessions and of real time
 //! ```
 //!
-//! A cycle of such edges means that no serial order exists. The isolation level ([`crate::Promise`]) decides which
+//! A cycle of such edges means that no serial order exists. The isolation level ([`crate::Guarantee`]) decides which
 //! cycles are forbidden. `search` looks for them from the most severe kind to the mildest.
 //!
 //! A transaction with an unknown outcome counts as having taken effect if a transaction that took effect read one of
@@ -18,13 +18,13 @@ mod graph;
 mod search;
 mod versions;
 
-use crate::{Anomaly, Malformed, Transaction};
+use crate::{Anomaly, MalformedHistory, Transaction};
 
 /// Returns all anomalies, at any isolation level. Of cycles that share transactions, only the most severe is reported.
 ///
 /// # Errors
 /// One value was appended twice to one key.
-pub fn check(transactions: &[Transaction]) -> Result<Vec<Anomaly>, Malformed> {
+pub fn check(transactions: &[Transaction]) -> Result<Vec<Anomaly>, MalformedHistory> {
     let versions = versions::Versions::infer(transactions)?;
     let mut anomalies = versions.anomalies();
     let graph = graph::Graph::build(&versions);

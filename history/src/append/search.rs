@@ -18,7 +18,7 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
-use super::graph::{Edge, Graph, Why};
+use super::graph::{DependencyKind, Edge, Graph};
 use crate::{Anomaly, Kind, Order};
 
 /// Maximum number of start vertices per component that the search for a short cycle tries.
@@ -44,10 +44,10 @@ const AFTER_READ_WRITE: u32 = 1;
 const AFTER_TIME: u32 = 2;
 const STATES: u32 = 3;
 
-fn order_of(why: Why) -> Order {
+fn order_of(why: DependencyKind) -> Order {
     match why {
-        Why::Process => Order::Process,
-        Why::Realtime => Order::Realtime,
+        DependencyKind::Process => Order::Process,
+        DependencyKind::Realtime => Order::Realtime,
         _ => Order::Data,
     }
 }
@@ -82,9 +82,9 @@ impl Walk<'_> {
         let allowed = order_of(edge.why) <= self.order
             && self.within[edge.to as usize]
             && match edge.why {
-                Why::WriteWrite | Why::Process | Why::Realtime => true,
-                Why::WriteRead => self.rule >= Rule::Dependencies,
-                Why::ReadWrite => match self.rule {
+                DependencyKind::WriteWrite | DependencyKind::Process | DependencyKind::Realtime => true,
+                DependencyKind::WriteRead => self.rule >= Rule::Dependencies,
+                DependencyKind::ReadWrite => match self.rule {
                     Rule::Writes | Rule::Dependencies => false,
                     Rule::Stale => last == AFTER_TIME,
                     Rule::Skew => last != AFTER_READ_WRITE,
@@ -93,9 +93,9 @@ impl Walk<'_> {
             };
         let state = match edge.why {
             _ if self.states() == 1 => 0,
-            Why::ReadWrite => AFTER_READ_WRITE,
-            Why::Process | Why::Realtime => AFTER_TIME,
-            Why::WriteWrite | Why::WriteRead => AFTER_DEPENDENCY,
+            DependencyKind::ReadWrite => AFTER_READ_WRITE,
+            DependencyKind::Process | DependencyKind::Realtime => AFTER_TIME,
+            DependencyKind::WriteWrite | DependencyKind::WriteRead => AFTER_DEPENDENCY,
         };
         Some(allowed.then_some((edge.to * self.states() + state, edge)))
     }
@@ -280,14 +280,14 @@ pub(super) fn cycles(graph: &Graph<'_>) -> Vec<Anomaly> {
 fn anomaly(graph: &Graph<'_>, circle: &[(u32, Edge)]) -> Anomaly {
     let order = circle.iter().map(|(_, edge)| order_of(edge.why)).max().unwrap_or(Order::Data);
     let why = |n: usize| circle[n % circle.len()].1.why;
-    let anti: Vec<usize> = (0..circle.len()).filter(|&n| why(n) == Why::ReadWrite).collect();
+    let anti: Vec<usize> = (0..circle.len()).filter(|&n| why(n) == DependencyKind::ReadWrite).collect();
     let before = |&n: &usize| why(n + circle.len() - 1);
     let kind = match anti.len() {
-        0 if (0..circle.len()).any(|n| why(n) == Why::WriteRead) => Kind::G1c,
+        0 if (0..circle.len()).any(|n| why(n) == DependencyKind::WriteRead) => Kind::G1c,
         0 => Kind::G0,
         _ if anti.iter().all(|n| order_of(before(n)) != Order::Data) => Kind::StaleRead,
         1 => Kind::GSingle,
-        _ if anti.iter().all(|n| before(n) != Why::ReadWrite) => Kind::GNonadjacent,
+        _ if anti.iter().all(|n| before(n) != DependencyKind::ReadWrite) => Kind::GNonadjacent,
         _ => Kind::G2,
     };
     Anomaly { kind, order, story: graph.tell(circle) }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-use crate::{Anomaly, Kind, Malformed, Operation, Outcome, Transaction, show};
+use crate::{Anomaly, Kind, MalformedHistory, Operation, Outcome, Transaction, show};
 
 /// Key and value.
 pub(super) type Element = (u64, u64);
@@ -23,12 +23,12 @@ pub(super) struct Versions<'a> {
 impl<'a> Versions<'a> {
     /// # Errors
     /// One value was appended twice to one key.
-    pub(super) fn infer(transactions: &'a [Transaction]) -> Result<Versions<'a>, Malformed> {
+    pub(super) fn infer(transactions: &'a [Transaction]) -> Result<Versions<'a>, MalformedHistory> {
         let mut appenders = HashMap::new();
         for (at, transaction) in transactions.iter().enumerate() {
             for (key, value) in appends(transaction) {
                 if let Some(first) = appenders.insert((key, value), at) {
-                    return Err(Malformed::WrittenTwice { key, value, first, second: at });
+                    return Err(MalformedHistory::WrittenTwice { key, value, first, second: at });
                 }
             }
         }

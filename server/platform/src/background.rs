@@ -25,23 +25,23 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 
 thread_local! {
     /// The thread's `schedstat` file and pause state; `None` except on background threads.
-    static PACE: RefCell<Option<(File, Pace)>> = const { RefCell::new(None) };
+    static PACE: RefCell<Option<(File, Throttle)>> = const { RefCell::new(None) };
 }
 
 /// The times of a thread since its start (Linux, `Documentation/scheduler/sched-stats.rst`).
 #[derive(Clone, Copy, Default)]
-struct Scheduled {
+struct SchedStats {
     ran: Duration,
     waited: Duration,
 }
 
-impl Scheduled {
+impl SchedStats {
     fn read(file: &File) -> Option<Self> {
         let mut text = [0; 80];
         let length = file.read_at(&mut text, 0).ok()?;
         let mut times =
             str::from_utf8(&text[..length]).ok()?.split(' ').map(|nanos| nanos.parse().map(Duration::from_nanos));
-        Some(Scheduled { ran: times.next()?.ok()?, waited: times.next()?.ok()? })
+        Some(SchedStats { ran: times.next()?.ok()?, waited: times.next()?.ok()? })
     }
 }
 
@@ -49,20 +49,20 @@ const SCHEDSTAT: &str = "/proc/thread-self/schedstat";
 
 /// How long the calling thread has waited for a core since its start. Zero on other systems than Linux.
 pub fn thread_run_delay() -> Duration {
-    File::open(SCHEDSTAT).ok().and_then(|file| Scheduled::read(&file)).unwrap_or_default().waited
+    File::open(SCHEDSTAT).ok().and_then(|file| SchedStats::read(&file)).unwrap_or_default().waited
 }
 
 /// The pause state of one thread. Its pauses are sequential, so many scans together use no more CPU than one.
 #[derive(Default)]
-struct Pace {
-    counted: Scheduled,
+struct Throttle {
+    counted: SchedStats,
     /// The end of the last pause, as the time since boot.
     resumes: Duration,
 }
 
-impl Pace {
+impl Throttle {
     /// Adds the pause for the work since the last call. Returns the time from `now` to its end.
-    fn pause(&mut self, now: Duration, times: Scheduled) -> Duration {
+    fn pause(&mut self, now: Duration, times: SchedStats) -> Duration {
         let before = std::mem::replace(&mut self.counted, times);
         let (ran, waited) = (times.ran.saturating_sub(before.ran), times.waited.saturating_sub(before.waited));
         self.resumes = self.resumes.max(now) + (waited * PAUSE_PER_WAIT).min(ran * PAUSE_PER_RUN).min(LONGEST_PAUSE);
@@ -74,7 +74,7 @@ impl Pace {
 pub fn pause(now: Instant) -> Option<Duration> {
     let pause = PACE.with_borrow_mut(|known| {
         let (file, pace) = known.as_mut()?;
-        Some(pace.pause(now.0, Scheduled::read(file)?))
+        Some(pace.pause(now.0, SchedStats::read(file)?))
     });
     pause.filter(|pause| pause.as_millis() > 0)
 }
@@ -90,7 +90,7 @@ pub fn runtime(stack_bytes: usize) -> std::io::Result<Handle> {
             if let Err(error) = rustix::process::nice(NICENESS) {
                 tracing::debug!(%error, "a background thread keeps its priority");
             }
-            PACE.set(File::open(SCHEDSTAT).ok().map(|file| (file, Pace::default())));
+            PACE.set(File::open(SCHEDSTAT).ok().map(|file| (file, Throttle::default())));
         }
     })
 }
@@ -126,8 +126,8 @@ mod tests {
 
     #[test]
     fn a_pause_follows_the_wait_and_is_bounded_by_the_work() {
-        let (ms, mut pace) = (Duration::from_millis, Pace::default());
-        let mut pause = |now, ran, waited| pace.pause(ms(now), Scheduled { ran: ms(ran), waited: ms(waited) });
+        let (ms, mut pace) = (Duration::from_millis, Throttle::default());
+        let mut pause = |now, ran, waited| pace.pause(ms(now), SchedStats { ran: ms(ran), waited: ms(waited) });
         assert_eq!(pause(1000, 4, 0), ms(0), "a free core");
         assert_eq!(pause(2000, 8, 2), ms(2) * PAUSE_PER_WAIT);
         assert_eq!(pause(2001, 12, 4), ms(4) * PAUSE_PER_WAIT - ms(1), "behind the pause of another scan");

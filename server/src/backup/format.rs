@@ -69,7 +69,7 @@ mod hex_text {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Sealed<M> {
+struct ChecksummedManifest<M> {
     sha256: String,
     manifest: M,
 }
@@ -86,12 +86,13 @@ impl Manifest {
 
     /// Encodes the manifest as JSON, with its checksum.
     pub fn encode(&self) -> anyhow::Result<Vec<u8>> {
-        Ok(serde_json::to_vec_pretty(&Sealed { sha256: self.checksum()?, manifest: self })?)
+        Ok(serde_json::to_vec_pretty(&ChecksummedManifest { sha256: self.checksum()?, manifest: self })?)
     }
 
     /// Decodes a manifest file. Fails on an unknown format or a wrong checksum.
     pub fn decode(bytes: &[u8]) -> anyhow::Result<Manifest> {
-        let sealed: Sealed<serde_json::Value> = serde_json::from_slice(bytes).context("the manifest is damaged")?;
+        let sealed: ChecksummedManifest<serde_json::Value> =
+            serde_json::from_slice(bytes).context("the manifest is damaged")?;
         let format = &sealed.manifest["format"];
         ensure!(*format == FORMAT, "the manifest has format {format}, and this build reads format {FORMAT}");
         let (version, latest) = (sealed.manifest["cluster_version"].as_u64().unwrap_or(1), proto::version::LATEST);

@@ -10,13 +10,13 @@
 //! Backups in one location share files. A backup splits its ranges where the last one did, and stores only changed
 //! files.
 
+mod create;
 pub mod format;
 mod nodes;
 mod restore;
 mod storage;
-mod take;
 
+pub use create::take;
 pub use nodes::Nodes;
 pub use restore::{restore, verify};
 pub use storage::Storage;
-pub use take::take;

@@ -7,7 +7,7 @@ use proto::{Timestamp, wire::ClusterStatusRequest};
 use serde_json::{Value, json};
 use tools::{
     output::{Output, Table},
-    remote::{Remote, said},
+    remote::{EndpointOptions, said},
 };
 
 use crate::backup::{
@@ -30,16 +30,16 @@ pub struct BackupOptions {
     #[arg(long)]
     full_speed: bool,
     #[command(flatten)]
-    remote: Remote,
+    remote: EndpointOptions,
     /// The output format.
     #[arg(long, value_enum, default_value_t, global = true)]
     output: Output,
     #[command(subcommand)]
-    verb: Option<Verb>,
+    verb: Option<BackupCommand>,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum BackupCommand {
     /// Reads all files of a backup and checks them. Needs no cluster.
     Verify(Source),
     /// Lists the backups in a location, oldest first. Needs no cluster.
@@ -66,7 +66,7 @@ pub struct RestoreOptions {
     #[command(flatten)]
     source: Source,
     #[command(flatten)]
-    remote: Remote,
+    remote: EndpointOptions,
     /// The output format.
     #[arg(long, value_enum, default_value_t)]
     output: Output,
@@ -79,7 +79,7 @@ impl Source {
     }
 }
 
-async fn nodes(remote: &Remote) -> anyhow::Result<Nodes> {
+async fn nodes(remote: &EndpointOptions) -> anyhow::Result<Nodes> {
     let channels = remote.channels()?;
     let channel = channels.to(&remote.endpoint.as_str().into()).context("--endpoint is not HOST:PORT")?;
     match AdminClient::new(channel).cluster_status(ClusterStatusRequest {}).await {
@@ -115,12 +115,12 @@ pub async fn run(options: BackupOptions) -> anyhow::Result<String> {
             let (manifest, written) = backup::take(&nodes, &storage, options.full_speed).await?;
             Ok(report(&manifest, "new_bytes", json!(written), options.output))
         }
-        Some(Verb::Verify(source)) => {
+        Some(BackupCommand::Verify(source)) => {
             let (manifest, storage) = source.open().await?;
             backup::verify(&storage, &manifest).await?;
             Ok(report(&manifest, "outcome", json!("verified"), options.output))
         }
-        Some(Verb::List { from }) => {
+        Some(BackupCommand::List { from }) => {
             let (storage, mut table) = (Storage::open(from, false)?, Table::new(&COLUMNS));
             for id in storage.ids().await? {
                 table.row(row(&storage.manifest(Some(id)).await?));

@@ -48,7 +48,7 @@ pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
 }
 
 async fn one_node(settings: NodeSettings) -> anyhow::Result<()> {
-    let mut ending = Ending::listen()?;
+    let mut ending = ShutdownSignals::listen()?;
     let server = Server::open(settings).await?;
     tokio::select! {
         started = server.start() => started?,
@@ -68,15 +68,15 @@ async fn one_node(settings: NodeSettings) -> anyhow::Result<()> {
 }
 
 /// Listens for the shutdown signals, SIGTERM and SIGINT.
-pub struct Ending {
+pub struct ShutdownSignals {
     term: tokio::signal::unix::Signal,
     interrupt: tokio::signal::unix::Signal,
 }
 
-impl Ending {
+impl ShutdownSignals {
     /// Installs the handlers, so that the signals no longer kill the process.
-    pub fn listen() -> std::io::Result<Ending> {
-        Ok(Ending { term: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? })
+    pub fn listen() -> std::io::Result<ShutdownSignals> {
+        Ok(ShutdownSignals { term: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? })
     }
     /// Completes when one of the signals arrives.
     pub async fn asked(&mut self) {

@@ -55,7 +55,7 @@ impl Viewer {
 }
 
 fn gateway(server: &Server) -> Result<&Arc<Gateway>, ApiError> {
-    server.door.gateway.get().ok_or_else(|| ApiError::unavailable("this node has not found its cluster yet"))
+    server.sql_listener.gateway.get().ok_or_else(|| ApiError::unavailable("this node has not found its cluster yet"))
 }
 
 fn applicant<'a>(user: &'a str, database: &'a str, peer: &'a Peer) -> LoginRequest<'a> {
@@ -139,7 +139,7 @@ pub(super) async fn log_in(
 
 async fn authenticate(server: &Server, peer: &Peer, credentials: Credentials) -> Result<Login, ApiError> {
     let Credentials { user, password, database } = credentials;
-    if server.door.config().tls_required && !peer.tls {
+    if server.sql_listener.config().tls_required && !peer.tls {
         return Err(ApiError::forbidden(
             "this node accepts no login without TLS; the console gets TLS from --certs-dir",
         ));
@@ -171,7 +171,7 @@ async fn check_password(
     let permit = server.console.password_checks.clone().acquire_owned().await.map_err(ApiError::unavailable)?;
     // The thread holds the permit, because it goes on when the client hangs up.
     let (is_right, _) = on_thread(move || (matches_verifier(&password, &verifier), permit)).await;
-    let wait = server.door.throttle().lock().attempt(SystemClock.now(), peer.address.ip(), user, is_right);
+    let wait = server.sql_listener.throttle().lock().attempt(SystemClock.now(), peer.address.ip(), user, is_right);
     let too_many = || ApiError::new(StatusCode::TOO_MANY_REQUESTS, "too many failed logins, try again later");
     SystemClock.sleep(wait.ok_or_else(too_many)?).await;
     let message = format!("password authentication failed for user \"{user}\"");

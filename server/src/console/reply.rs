@@ -11,7 +11,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use session::SqlError;
 use web_console::security::BODY_BYTES_MAX;
 
-use crate::lobby;
+use crate::preauth_limit;
 
 /// The result of a handler.
 pub type Reply = Result<Response, ApiError>;
@@ -79,7 +79,7 @@ pub fn json(value: &impl Serialize) -> Reply {
 
 /// Reads a request's body, within the limits of size and time.
 pub async fn read_body(body: Body) -> Result<bytes::Bytes, ApiError> {
-    let read = tokio::time::timeout(lobby::DEADLINE, axum::body::to_bytes(body, BODY_BYTES_MAX)).await;
+    let read = tokio::time::timeout(preauth_limit::DEADLINE, axum::body::to_bytes(body, BODY_BYTES_MAX)).await;
     let read = read.map_err(|_| ApiError::new(StatusCode::REQUEST_TIMEOUT, "the body did not arrive in time"))?;
     read.map_err(|_| ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, format!("a body has {BODY_BYTES_MAX} bytes at most")))
 }

@@ -41,7 +41,7 @@ struct Totals {
 
 impl Totals {
     fn read(server: &Server, cpu: &node::CpuProbe) -> Totals {
-        let counters = server.door.counters();
+        let counters = server.sql_listener.counters();
         let metric = counters.statement_seconds.metric();
         let histogram = metric.get_histogram();
         let cumulative = histogram.get_bucket().iter().map(|bucket| bucket.get_cumulative_count());
@@ -83,14 +83,14 @@ fn written_bytes() -> Option<u64> {
 pub(super) async fn measure(server: Arc<Server>) {
     let cpu = cpu_probe();
     let mut before = Totals::read(&server, &cpu);
-    while server.door.phase() == Phase::Serving {
+    while server.sql_listener.phase() == Phase::Serving {
         SystemClock.sleep(Duration::from_millis(SAMPLE_MS - SystemClock.wall_ms() % SAMPLE_MS)).await;
         let at_ms = (SystemClock.wall_ms() + SAMPLE_MS / 2) / SAMPLE_MS * SAMPLE_MS;
         let (totals, data_dir) = (Totals::read(&server, &cpu), server.settings.data_dir.clone());
         let disk = on_thread(move || rustix::fs::statvfs(&data_dir)).await;
         let sample = Sample {
             at_ms,
-            sessions: server.door.open_sessions() as u64,
+            sessions: server.sql_listener.open_sessions() as u64,
             resident_bytes: memory::resident_bytes() as u64,
             memory_limit_bytes: server.settings.memory.bytes() as u64,
             disk_available_bytes: disk.map_or(0, |disk| disk.f_bavail.saturating_mul(disk.f_frsize)),
@@ -107,7 +107,7 @@ pub(super) async fn measure(server: Arc<Server>) {
 
 /// Collects the samples of the other nodes until this node drains.
 pub(super) async fn collect_regularly(server: Arc<Server>) {
-    while server.door.phase() == Phase::Serving {
+    while server.sql_listener.phase() == Phase::Serving {
         SystemClock.sleep(COLLECT_PAUSE).await;
         collect(&server).await;
     }

@@ -44,7 +44,7 @@ pub(super) async fn current(server: &Server) -> MutexGuard<'_, Snapshots> {
 pub(super) async fn refresh_regularly(server: Arc<Server>) {
     loop {
         SystemClock.sleep(Duration::from_millis(COLUMN_MS - SystemClock.wall_ms() % COLUMN_MS)).await;
-        if server.door.phase() != Phase::Serving {
+        if server.sql_listener.phase() != Phase::Serving {
             return;
         }
         drop(refreshed(&server, |snapshot| snapshot.background_refresh_ms() - COLUMN_MS / 2).await);
@@ -74,7 +74,7 @@ async fn ask<T>(call: impl Future<Output = Result<T, kv::PdError>>) -> Result<T,
 }
 
 async fn fetch(server: &Server) -> Result<(Snapshot, Vec<OperatorStatus>), String> {
-    let gateway = server.door.gateway.get().ok_or("this node has not found its cluster yet")?;
+    let gateway = server.sql_listener.gateway.get().ok_or("this node has not found its cluster yet")?;
     let pd = server.node.pd_client();
     let status = ask(pd.cluster_status()).await?;
     let (mut regions, mut rest) = (Vec::new(), KeyRange::default());

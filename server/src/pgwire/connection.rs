@@ -31,16 +31,16 @@ use tokio::{
 use tracing::{Instrument, Span};
 
 use super::{
-    door::{Counters, Phase},
-    greeting::fatal,
-    guard::{BadFrame, Frame, Malformed},
-    wire::{Wire, WireError},
+    guard::{BadFrame, Frame, MalformedMessage},
+    listener::{Counters, Phase},
+    startup::fatal,
+    wire::{MessageStream, WireError},
 };
 use crate::telemetry;
 
 /// A client and its session.
 pub struct Connection<'a, S> {
-    wire: &'a mut Wire<S>,
+    wire: &'a mut MessageStream<S>,
     session: Session,
     phase: watch::Receiver<Phase>,
     /// Whether an extended-protocol message has failed, so that messages are skipped until Sync.
@@ -51,7 +51,7 @@ pub struct Connection<'a, S> {
 }
 
 /// The ways in which handling a message can fail.
-enum Fault {
+enum MessageError {
     /// The message failed. The session continues unless the error is FATAL.
     Statement(SqlError),
     /// The connection is broken.
@@ -60,34 +60,39 @@ enum Fault {
     Left,
 }
 
-impl From<SqlError> for Fault {
+impl From<SqlError> for MessageError {
     fn from(error: SqlError) -> Self {
-        Fault::Statement(error)
+        MessageError::Statement(error)
     }
 }
-impl From<WireError> for Fault {
+impl From<WireError> for MessageError {
     fn from(error: WireError) -> Self {
-        Fault::Wire(error)
+        MessageError::Wire(error)
     }
 }
-impl From<std::io::Error> for Fault {
+impl From<std::io::Error> for MessageError {
     fn from(error: std::io::Error) -> Self {
-        Fault::Wire(error.into())
+        MessageError::Wire(error.into())
     }
 }
-impl From<Malformed> for Fault {
-    fn from(error: Malformed) -> Self {
-        Fault::Statement(match error {
-            Malformed::Body(_) => SqlError::new(SqlState::PROTOCOL_VIOLATION, error.to_string()),
-            Malformed::NotUtf8(_) => SqlError::new(SqlState::CHARACTER_NOT_IN_REPERTOIRE, error.to_string()),
-            Malformed::FunctionCall => SqlError::unsupported(error),
+impl From<MalformedMessage> for MessageError {
+    fn from(error: MalformedMessage) -> Self {
+        MessageError::Statement(match error {
+            MalformedMessage::Body(_) => SqlError::new(SqlState::PROTOCOL_VIOLATION, error.to_string()),
+            MalformedMessage::NotUtf8(_) => SqlError::new(SqlState::CHARACTER_NOT_IN_REPERTOIRE, error.to_string()),
+            MalformedMessage::FunctionCall => SqlError::unsupported(error),
         })
     }
 }
 
 impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
     /// Creates the message loop for a session that has completed startup.
-    pub fn new(wire: &'a mut Wire<S>, session: Session, phase: watch::Receiver<Phase>, counters: &'a Counters) -> Self {
+    pub fn new(
+        wire: &'a mut MessageStream<S>,
+        session: Session,
+        phase: watch::Receiver<Phase>,
+        counters: &'a Counters,
+    ) -> Self {
         Connection { wire, session, phase, skipping: false, at_rest: false, counters }
     }
 
@@ -100,9 +105,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
             }
         };
         match end {
-            Fault::Left => {}
-            Fault::Statement(error) => self.wire.say().report(&error),
-            Fault::Wire(error) => {
+            MessageError::Left => {}
+            MessageError::Statement(error) => self.wire.say().report(&error),
+            MessageError::Wire(error) => {
                 if let Some(report) = fatal(&error) {
                     self.wire.say().report(&report);
                 }
@@ -112,7 +117,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
     }
 
     /// Handles one message. An error ends the connection.
-    async fn turn(&mut self) -> Result<(), Fault> {
+    async fn turn(&mut self) -> Result<(), MessageError> {
         // Yield now and then, because a pipelining client never makes this task wait.
         tokio::task::consume_budget().await;
         let frame = self.next_message().await?;
@@ -130,7 +135,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
             Err(malformed) => Err(malformed.into()),
         };
         match done {
-            Err(Fault::Statement(error)) => {
+            Err(MessageError::Statement(error)) => {
                 self.session.fail_message(is_extended);
                 Box::pin(self.session.await_lock_release()).await;
                 self.statement_failed(is_extended, error)?;
@@ -144,7 +149,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         Ok(self.wire.relieve().await?)
     }
 
-    async fn next_message(&mut self) -> Result<Frame, Fault> {
+    async fn next_message(&mut self) -> Result<Frame, MessageError> {
         let at_rest = std::mem::take(&mut self.at_rest);
         if let Some(frame) = self.wire.buffered()? {
             return Ok(frame);
@@ -154,7 +159,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         let over = |phase: &Phase| *phase == Phase::Closing || (*phase == Phase::Draining && outside_transaction);
         // On its own thread a session may never wait for its client, so the `select!` below may never see the shutdown.
         if session::thread::is_dedicated() && over(&self.phase.borrow()) {
-            return Err(Fault::Statement(SqlError::terminated()));
+            return Err(MessageError::Statement(SqlError::terminated()));
         }
         let backend = Arc::clone(self.session.backend());
         let limit = self.session.idle_limit().filter(|_| at_rest);
@@ -162,11 +167,11 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         loop {
             tokio::select! {
                 biased;
-                message = self.wire.message() => return message?.ok_or(Fault::Left),
-                _ = self.phase.wait_for(over) => return Err(Fault::Statement(SqlError::terminated())),
-                error = cancel.terminated() => return Err(Fault::Statement(error)),
+                message = self.wire.message() => return message?.ok_or(MessageError::Left),
+                _ = self.phase.wait_for(over) => return Err(MessageError::Statement(SqlError::terminated())),
+                error = cancel.terminated() => return Err(MessageError::Statement(error)),
                 () = backend.told(), if outside_transaction && !self.skipping => {}
-                error = &mut idle => return Err(Fault::Statement(error)),
+                error = &mut idle => return Err(MessageError::Statement(error)),
             }
             self.notifications();
             self.wire.flush().await?;
@@ -180,9 +185,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         }
     }
 
-    fn statement_failed(&mut self, is_extended: bool, error: SqlError) -> Result<(), Fault> {
+    fn statement_failed(&mut self, is_extended: bool, error: SqlError) -> Result<(), MessageError> {
         if error.severity == session::Severity::Fatal {
-            return Err(Fault::Statement(error));
+            return Err(MessageError::Statement(error));
         }
         if error.sqlstate == session::SqlState::INTERNAL_ERROR {
             tracing::warn!(reason = %error.message, "a statement failed with XX000");
@@ -195,7 +200,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         Ok(())
     }
 
-    async fn dispatch(&mut self, message: PgWireFrontendMessage) -> Result<(), Fault> {
+    async fn dispatch(&mut self, message: PgWireFrontendMessage) -> Result<(), MessageError> {
         match message {
             PgWireFrontendMessage::Query(query) => {
                 let (began, span) = (Instant::now(), telemetry::statement_span(&self.session));
@@ -237,14 +242,14 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
             PgWireFrontendMessage::CopyData(_)
             | PgWireFrontendMessage::CopyDone(_)
             | PgWireFrontendMessage::CopyFail(_) => {}
-            PgWireFrontendMessage::Terminate(_) => return Err(Fault::Left),
+            PgWireFrontendMessage::Terminate(_) => return Err(MessageError::Left),
             // The only other message that a frame can hold is a password, which is not expected here.
             _ => return Err(WireError::from(BadFrame::UnknownType(b'p')).into()),
         }
         Ok(())
     }
 
-    async fn bind(&mut self, bind: Bind) -> Result<(), Fault> {
+    async fn bind(&mut self, bind: Bind) -> Result<(), MessageError> {
         let param_formats = formats(&bind.parameter_format_codes)?;
         let result_formats = formats(&bind.result_column_format_codes)?;
         let (portal, statement) = (named(&bind.portal_name), named(&bind.statement_name));
@@ -258,7 +263,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         Ok(())
     }
 
-    async fn describe_statement(&mut self, name: &str) -> Result<(), Fault> {
+    async fn describe_statement(&mut self, name: &str) -> Result<(), MessageError> {
         let description = self.session.describe_statement(name).await?;
         self.wire.say().parameter_description(&description.param_oids);
         self.fields(description.fields.as_deref());
@@ -272,22 +277,22 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         }
     }
 
-    async fn execute(&mut self, portal: &str, max_rows: u32) -> Result<(), Fault> {
+    async fn execute(&mut self, portal: &str, max_rows: u32) -> Result<(), MessageError> {
         // If Sync is next, the statement is the last of its implicit transaction and may commit by itself.
-        let last = self.wire.peek().await?.ok_or(Fault::Left)? == b'S';
+        let last = self.wire.peek().await?.ok_or(MessageError::Left)? == b'S';
         let (began, span) = (Instant::now(), telemetry::statement_span(&self.session));
         let done = self.run_portal(portal, max_rows, last).instrument(span.clone()).await;
         self.observe(Some(portal), (began, span), done)
     }
 
-    async fn run_portal(&mut self, portal: &str, max_rows: u32, last: bool) -> Result<(), Fault> {
+    async fn run_portal(&mut self, portal: &str, max_rows: u32, last: bool) -> Result<(), MessageError> {
         self.counters.statements.fetch_add(1, Ordering::Relaxed);
         self.session.execute(portal, max_rows, last).await?;
         let formats = self.session.portal_formats(portal);
         self.steps(&formats).await
     }
 
-    async fn simple(&mut self, sql: &str) -> Result<(), Fault> {
+    async fn simple(&mut self, sql: &str) -> Result<(), MessageError> {
         self.counters.statements.fetch_add(1, Ordering::Relaxed);
         self.session.simple(sql).await?;
         self.steps(&[]).await
@@ -298,11 +303,11 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         &self,
         portal: Option<&str>,
         (began, span): (Instant, Span),
-        done: Result<(), Fault>,
-    ) -> Result<(), Fault> {
+        done: Result<(), MessageError>,
+    ) -> Result<(), MessageError> {
         let elapsed = began.elapsed();
         self.counters.statement_seconds.observe(elapsed.as_secs_f64());
-        let error = if let Err(Fault::Statement(error)) = &done { Some(error) } else { None };
+        let error = if let Err(MessageError::Statement(error)) = &done { Some(error) } else { None };
         self.session.log_duration(portal, elapsed, error);
         if error.is_some_and(|error| matches!(error.sqlstate.0, "40001" | "40P01")) {
             self.counters.conflicts.fetch_add(1, Ordering::Relaxed);
@@ -315,7 +320,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
     }
 
     /// Sends the results of the session's current query or portal.
-    async fn steps(&mut self, mut formats: &[Format]) -> Result<(), Fault> {
+    async fn steps(&mut self, mut formats: &[Format]) -> Result<(), MessageError> {
         while let Some(step) = self.session.next().await? {
             self.notices();
             let mut say = self.wire.say();
@@ -355,7 +360,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
     }
 
     /// Passes COPY FROM STDIN data to the session until the client ends it.
-    async fn copy_in(&mut self) -> Result<(), Fault> {
+    async fn copy_in(&mut self) -> Result<(), MessageError> {
         self.wire.flush().await?;
         loop {
             let frame = self.next_message().await?;
@@ -368,7 +373,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
                 PgWireFrontendMessage::CopyData(piece) => self.session.copy_data(piece.data).await?,
                 PgWireFrontendMessage::CopyDone(_) => return Ok(self.session.copy_done().await?),
                 PgWireFrontendMessage::CopyFail(why) => return Ok(self.session.copy_fail(&why.message).await?),
-                PgWireFrontendMessage::Terminate(_) => return Err(Fault::Left),
+                PgWireFrontendMessage::Terminate(_) => return Err(MessageError::Left),
                 // Flush and Sync, sent by clients that do not know yet that they are in a COPY.
                 _ => {}
             }

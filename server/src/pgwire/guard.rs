@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Framing (`cut`) and decoding are separate steps on purpose. An invalid body in a valid frame is an ordinary error
-//! ([`Malformed`]), and the session continues. An invalid frame ends the connection ([`BadFrame`]).
+//! ([`MalformedMessage`]), and the session continues. An invalid frame ends the connection ([`BadFrame`]).
 //!
 //! Each decoder of `pgwire` 0.42 that is called here was reviewed against hostile input. None reads beyond its frame,
 //! and none panics on a frame that passed these checks. Without the checks they would behave as follows:
@@ -79,7 +79,7 @@ pub enum BadFrame {
 
 /// A body that does not fit its type, or text that is not UTF-8: an ERROR of this message alone.
 #[derive(Debug, PartialEq, thiserror::Error)]
-pub enum Malformed {
+pub enum MalformedMessage {
     /// The body's length or structure does not match its fields.
     #[error("invalid message format: {0}")]
     Body(&'static str),
@@ -140,7 +140,7 @@ impl Frame {
     }
 
     /// Reads the body. Parameters and COPY's data are views into the read buffer; names and SQL text are copied.
-    pub fn decode(mut self) -> Result<PgWireFrontendMessage, Malformed> {
+    pub fn decode(mut self) -> Result<PgWireFrontendMessage, MalformedMessage> {
         let body = Body(&self.0[HEADER_BYTES..]);
         if self.kind() == MESSAGE_TYPE_BYTE_QUERY {
             // The text is already validated, so skip the decoder, whose byte-by-byte search for the end would be most
@@ -149,7 +149,7 @@ impl Frame {
         }
         check(self.kind(), body)?;
         let message = PgWireFrontendMessage::decode(&mut self.0, &expecting(false, false));
-        message.ok().flatten().ok_or(Malformed::Body("it cannot be decoded"))
+        message.ok().flatten().ok_or(MalformedMessage::Body("it cannot be decoded"))
     }
 }
 
@@ -224,16 +224,16 @@ fn check_startup(packet: &[u8]) -> Result<(), BadStartup> {
     Ok(parameters.end()?)
 }
 
-impl From<Malformed> for BadStartup {
-    fn from(error: Malformed) -> Self {
+impl From<MalformedMessage> for BadStartup {
+    fn from(error: MalformedMessage) -> Self {
         match error {
-            Malformed::NotUtf8(_) => BadStartup::Text(error.to_string()),
-            Malformed::Body(_) | Malformed::FunctionCall => BadStartup::Layout,
+            MalformedMessage::NotUtf8(_) => BadStartup::Text(error.to_string()),
+            MalformedMessage::Body(_) | MalformedMessage::FunctionCall => BadStartup::Layout,
         }
     }
 }
 
-fn check(kind: u8, mut body: Body<'_>) -> Result<(), Malformed> {
+fn check(kind: u8, mut body: Body<'_>) -> Result<(), MalformedMessage> {
     match kind {
         b'f' => drop(body.string()?),
         b'P' => {
@@ -244,7 +244,7 @@ fn check(kind: u8, mut body: Body<'_>) -> Result<(), Malformed> {
         b'B' => body.bind()?,
         b'D' | b'C' => {
             if !matches!(body.take(1)?, b"S" | b"P") {
-                return Err(Malformed::Body("neither a statement nor a portal"));
+                return Err(MalformedMessage::Body("neither a statement nor a portal"));
             }
             body.string()?;
         }
@@ -252,7 +252,7 @@ fn check(kind: u8, mut body: Body<'_>) -> Result<(), Malformed> {
             body.string()?;
             body.take(4)?;
         }
-        b'F' => return Err(Malformed::FunctionCall),
+        b'F' => return Err(MalformedMessage::FunctionCall),
         // CopyData and password messages may hold any bytes.
         b'd' | b'p' => return Ok(()),
         // Flush, Sync, CopyDone and Terminate have no body.
@@ -265,27 +265,28 @@ fn check(kind: u8, mut body: Body<'_>) -> Result<(), Malformed> {
 struct Body<'a>(&'a [u8]);
 
 impl<'a> Body<'a> {
-    fn take(&mut self, n: usize) -> Result<&'a [u8], Malformed> {
-        self.0.split_off(..n).ok_or(Malformed::Body("insufficient data left in message"))
+    fn take(&mut self, n: usize) -> Result<&'a [u8], MalformedMessage> {
+        self.0.split_off(..n).ok_or(MalformedMessage::Body("insufficient data left in message"))
     }
-    fn int16(&mut self) -> Result<usize, Malformed> {
+    fn int16(&mut self) -> Result<usize, MalformedMessage> {
         self.take(2).map(|bytes| usize::from(u16::from_be_bytes([bytes[0], bytes[1]])))
     }
-    fn string(&mut self) -> Result<&'a str, Malformed> {
-        let text = CStr::from_bytes_until_nul(self.0).map_err(|_| Malformed::Body("a string without its end"))?;
+    fn string(&mut self) -> Result<&'a str, MalformedMessage> {
+        let text =
+            CStr::from_bytes_until_nul(self.0).map_err(|_| MalformedMessage::Body("a string without its end"))?;
         self.take(text.count_bytes() + 1)?;
         utf8(text.to_bytes())
     }
-    fn only_string(mut self) -> Result<&'a str, Malformed> {
+    fn only_string(mut self) -> Result<&'a str, MalformedMessage> {
         let text = self.string()?;
         self.end().map(|()| text)
     }
     /// Skips a list: `count (2) ‖ count × size bytes`.
-    fn list(&mut self, size: usize) -> Result<(), Malformed> {
+    fn list(&mut self, size: usize) -> Result<(), MalformedMessage> {
         let count = self.int16()?;
         self.take(count * size).map(drop)
     }
-    fn bind(&mut self) -> Result<(), Malformed> {
+    fn bind(&mut self) -> Result<(), MalformedMessage> {
         self.string()?;
         self.string()?;
         self.list(2)?;
@@ -294,26 +295,26 @@ impl<'a> Body<'a> {
             match usize::try_from(length) {
                 Ok(n) => drop(self.take(n)?),
                 Err(_) if length == -1 => {}
-                Err(_) => return Err(Malformed::Body("a parameter of negative length")),
+                Err(_) => return Err(MalformedMessage::Body("a parameter of negative length")),
             }
         }
         self.list(2)
     }
-    fn end(&self) -> Result<(), Malformed> {
+    fn end(&self) -> Result<(), MalformedMessage> {
         match self.0.is_empty() {
             true => Ok(()),
-            false => Err(Malformed::Body("bytes are left over")),
+            false => Err(MalformedMessage::Body("bytes are left over")),
         }
     }
 }
 
 /// `bytes` as text; the error names the first bytes that are not UTF-8, as PostgreSQL does.
-fn utf8(bytes: &[u8]) -> Result<&str, Malformed> {
+fn utf8(bytes: &[u8]) -> Result<&str, MalformedMessage> {
     std::str::from_utf8(bytes).map_err(|e| {
         let at = e.valid_up_to();
         let bad = &bytes[at..bytes.len().min(at + e.error_len().unwrap_or(bytes.len() - at).max(1))];
         let hex: Vec<_> = bad.iter().map(|b| format!("0x{b:02x}")).collect();
-        Malformed::NotUtf8(hex.join(" "))
+        MalformedMessage::NotUtf8(hex.join(" "))
     })
 }
 

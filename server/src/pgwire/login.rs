@@ -31,18 +31,18 @@ use tokio::{
 };
 
 use super::{
-    greeting::{
-        NoSession, {self},
+    startup::{
+        StartupFailure, {self},
     },
-    wire::Wire,
+    wire::MessageStream,
 };
-use crate::lobby::Guest;
+use crate::preauth_limit::PreauthPermit;
 
 /// What is known about a connecting client.
 #[derive(Debug)]
 pub struct Caller {
     /// The client's address, and its registration as an unauthenticated connection.
-    pub guest: Guest,
+    pub permit: PreauthPermit,
     /// The common name of the client's verified certificate.
     pub certificate: Option<String>,
     /// The SCRAM channel binding to the server's certificate; `None` without TLS.
@@ -61,10 +61,10 @@ pub async fn identify<S: AsyncRead + AsyncWrite + Unpin>(
     gateway: &Gateway,
     throttle: &Mutex<Throttle>,
     hello: &Startup,
-    wire: &mut Wire<S>,
+    wire: &mut MessageStream<S>,
     caller: &Caller,
-) -> Result<(), NoSession> {
-    let (user, database, address) = (greeting::user(hello)?, greeting::database(hello)?, caller.guest.address.ip());
+) -> Result<(), StartupFailure> {
+    let (user, database, address) = (startup::user(hello)?, startup::database(hello)?, caller.permit.address.ip());
     let applicant =
         LoginRequest { user, database, address, tls: caller.tls.is_some(), certificate: caller.certificate.as_deref() };
     let RequiredCredential::Password(verifier) = gateway.proof(&applicant).await? else { return Ok(()) };
@@ -93,7 +93,7 @@ pub async fn identify<S: AsyncRead + AsyncWrite + Unpin>(
     let signature = verdict.map_err(|error| match error {
         PgWireError::InvalidPassword(_) => {
             let message = format!("password authentication failed for user \"{user}\"");
-            NoSession::Refused(SqlError::new(SqlState::INVALID_PASSWORD, message))
+            StartupFailure::Refused(SqlError::new(SqlState::INVALID_PASSWORD, message))
         }
         other => malformed(other),
     })?;
@@ -102,23 +102,25 @@ pub async fn identify<S: AsyncRead + AsyncWrite + Unpin>(
 }
 
 /// Reads the client's next SASL message. Any other message is refused unread, since the client is unauthenticated.
-async fn response<S: AsyncRead + AsyncWrite + Unpin>(wire: &mut Wire<S>) -> Result<PasswordMessageFamily, NoSession> {
+async fn response<S: AsyncRead + AsyncWrite + Unpin>(
+    wire: &mut MessageStream<S>,
+) -> Result<PasswordMessageFamily, StartupFailure> {
     wire.flush().await?;
-    let kind = wire.peek().await?.ok_or(NoSession::Silent)?;
+    let kind = wire.peek().await?.ok_or(StartupFailure::Silent)?;
     if kind != MESSAGE_TYPE_BYTE_PASSWORD_MESSAGE_FAMILY {
         return Err(violation(format!("expected SASL response, got message type {kind}")));
     }
-    match wire.message().await?.ok_or(NoSession::Silent)?.decode() {
+    match wire.message().await?.ok_or(StartupFailure::Silent)?.decode() {
         Ok(PgWireFrontendMessage::PasswordMessageFamily(response)) => Ok(response),
         _ => Err(violation("malformed SASL response")),
     }
 }
 
-fn malformed(error: PgWireError) -> NoSession {
+fn malformed(error: PgWireError) -> StartupFailure {
     tracing::debug!(%error, "a client does not keep to the SCRAM exchange");
     violation("malformed SCRAM message")
 }
 
-fn violation(message: impl Into<String>) -> NoSession {
-    NoSession::Refused(SqlError::new(SqlState::PROTOCOL_VIOLATION, message))
+fn violation(message: impl Into<String>) -> StartupFailure {
+    StartupFailure::Refused(SqlError::new(SqlState::PROTOCOL_VIOLATION, message))
 }

@@ -15,11 +15,11 @@
 
 pub mod backend;
 mod connection;
-pub mod door;
-mod greeting;
 pub mod guard;
+pub mod listener;
 pub mod login;
 mod socket;
+mod startup;
 pub mod wire;
 
-pub use door::{DoorConfig, Phase, SqlDoor};
+pub use listener::{ListenerConfig, Phase, SqlListener};

@@ -64,7 +64,7 @@ pub enum WireError {
 }
 
 /// A socket and its buffers.
-pub struct Wire<S> {
+pub struct MessageStream<S> {
     stream: S,
     input: BytesMut,
     output: BytesMut,
@@ -73,7 +73,7 @@ pub struct Wire<S> {
     long_message: Option<OwnedSemaphorePermit>,
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
     /// Wraps an accepted socket.
     pub fn new(stream: S, budget: MessageBudget) -> Self {
         let (input, output) = (BytesMut::with_capacity(INPUT_BYTES), BytesMut::with_capacity(INPUT_BYTES));
@@ -242,7 +242,7 @@ mod tests {
     #[tokio::test]
     async fn answers_wait_while_messages_are_here() {
         let (mut client, server) = duplex(1 << 16);
-        let mut wire = Wire::new(server, MessageBudget::new(1 << 20));
+        let mut wire = MessageStream::new(server, MessageBudget::new(1 << 20));
         client.write_all(b"S\0\0\0\x04S\0\0\0\x04X\0\0").await.unwrap();
         for _ in 0..2 {
             assert_eq!(wire.message().await.unwrap(), Some(frame(b"S\0\0\0\x04")));
@@ -261,7 +261,7 @@ mod tests {
     #[tokio::test]
     async fn an_interrupted_flush_repeats_no_byte() {
         let (mut client, server) = duplex(3);
-        let mut wire = Wire::new(server, MessageBudget::new(0));
+        let mut wire = MessageStream::new(server, MessageBudget::new(0));
         wire.say().message(ParseComplete::new());
         assert!(futures::FutureExt::now_or_never(wire.flush()).is_none());
         let mut got = Vec::new();
@@ -274,12 +274,12 @@ mod tests {
         let budget = MessageBudget::new(1 << 20);
         let announce = [&b"d"[..], &(700u32 << 10).to_be_bytes()].concat();
         let (mut first, server) = duplex(1 << 20);
-        let mut one = Wire::new(server, budget.clone());
+        let mut one = MessageStream::new(server, budget.clone());
         first.write_all(&announce).await.unwrap();
         let reading = tokio::time::timeout(std::time::Duration::ZERO, one.message());
         assert!(reading.await.is_err(), "the rest has not come");
         let (mut second, server) = duplex(1 << 20);
-        let mut two = Wire::new(server, budget);
+        let mut two = MessageStream::new(server, budget);
         second.write_all(&announce).await.unwrap();
         assert!(matches!(two.message().await, Err(WireError::Crowded(_))));
         first.write_all(&vec![0; (700 << 10) - 4]).await.unwrap();
@@ -295,7 +295,7 @@ mod tests {
     async fn a_client_that_leaves_is_not_an_error() {
         let (client, server) = duplex(64);
         drop(client);
-        let mut wire = Wire::new(server, MessageBudget::new(0));
+        let mut wire = MessageStream::new(server, MessageBudget::new(0));
         assert_eq!(wire.message().await.unwrap(), None);
         assert!(wire.opening().await.unwrap().is_none());
     }

@@ -51,7 +51,9 @@ impl Backup for Services {
         Ok(Response::new(ExportResponse { file: packed(run).await?, resume_key: resume_key.unwrap_or_default() }))
     }
     async fn activity(&self, _: Request<ActivityRequest>) -> Answer<ActivityResponse> {
-        Ok(Response::new(ActivityResponse { sql_statements: self.door.counters().statements.load(Ordering::Relaxed) }))
+        Ok(Response::new(ActivityResponse {
+            sql_statements: self.sql_listener.counters().statements.load(Ordering::Relaxed),
+        }))
     }
     async fn begin_restore(&self, request: Request<BeginRestoreRequest>) -> Answer<BeginRestoreResponse> {
         let BeginRestoreRequest { ts, next_id, borders } = request.into_inner();

@@ -119,18 +119,18 @@ mod tests {
     };
 
     /// A server that reports the events of its streams. It never answers a request with a header.
-    struct Teller(Arc<UnboundedSender<&'static str>>);
+    struct ReportingService(Arc<UnboundedSender<&'static str>>);
 
-    struct Waiting(Arc<UnboundedSender<&'static str>>);
+    struct DropReporter(Arc<UnboundedSender<&'static str>>);
 
-    impl Drop for Waiting {
+    impl Drop for DropReporter {
         fn drop(&mut self) {
             _ = self.0.send("cancelled");
         }
     }
 
     #[tonic::async_trait]
-    impl Kv for Teller {
+    impl Kv for ReportingService {
         type CallStream = Answers<KvResponse>;
         type BatchCallStream = Answers<KvResponseBatch>;
 
@@ -146,7 +146,7 @@ mod tests {
             Ok(answers(&self.0, requests.into_inner(), |events, request| async move {
                 if request.header.is_some() {
                     events.send("waits").unwrap();
-                    let _waiting = Waiting(events);
+                    let _waiting = DropReporter(events);
                     std::future::pending::<()>().await;
                 }
                 KvResponse::default()
@@ -158,7 +158,7 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let channel = Channels::default().open(&listener.local_addr().unwrap().to_string(), None).unwrap();
         let (told, events) = unbounded_channel();
-        let server = tonic::transport::Server::builder().add_service(KvServer::new(Teller(Arc::new(told))));
+        let server = tonic::transport::Server::builder().add_service(KvServer::new(ReportingService(Arc::new(told))));
         let serving = server.serve_with_incoming(TcpListenerStream::new(listener));
         Tasks::default().run("server", async { serving.await.unwrap() });
         (channel, events)

@@ -24,17 +24,17 @@ use tokio::{
 };
 use tonic::{Request, Status, service::Interceptor, transport::server::Connected};
 
-use crate::lobby::{
-    Guest, Lobby, {self},
+use crate::preauth_limit::{
+    PreauthListener, PreauthPermit, {self},
 };
 
 /// The connection limit per certificate role, so that clients cannot crowd out nodes. Nodes need several to each other.
 const CONNECTIONS: usize = 2048;
 /// The maximum number of handshakes in progress.
-const LOBBY: usize = 512;
+const PREAUTH_CONNECTIONS: usize = 512;
 
 /// An authenticated connection, with its certificate role.
-pub struct Admitted {
+pub struct AuthenticatedConnection {
     socket: Box<dyn Socket>,
     caller: Arc<Subject>,
     _slot: OwnedSemaphorePermit,
@@ -42,9 +42,9 @@ pub struct Admitted {
 
 /// Refuses calls from certificates below this role, with PERMISSION_DENIED.
 #[derive(Clone, Copy)]
-pub struct Demand(pub CertificateRole);
+pub struct RequireRole(pub CertificateRole);
 
-impl Interceptor for Demand {
+impl Interceptor for RequireRole {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
         match request.extensions().get::<Arc<Subject>>() {
             Some(caller) if caller.role >= self.0 => Ok(request),
@@ -57,28 +57,38 @@ impl Interceptor for Demand {
 }
 
 /// The admitted connections of a port. Without TLS every caller counts as a node.
-pub fn admitted(listener: TcpListener, tls: Option<Arc<Tls>>) -> impl Stream<Item = io::Result<Admitted>> {
+pub fn admitted(
+    listener: TcpListener,
+    tls: Option<Arc<Tls>>,
+) -> impl Stream<Item = io::Result<AuthenticatedConnection>> {
     let slots = [(); 3].map(|()| Arc::new(Semaphore::new(CONNECTIONS)));
-    let accepted =
-        stream::unfold(Lobby::new(listener, LOBBY), |mut lobby| async move { Some((lobby.accept().await, lobby)) });
-    let handshakes = accepted.map(move |(stream, guest)| {
+    let accepted = stream::unfold(PreauthListener::new(listener, PREAUTH_CONNECTIONS), |mut preauth| async move {
+        Some((preauth.accept().await, preauth))
+    });
+    let handshakes = accepted.map(move |(stream, permit)| {
         let (tls, slots) = (tls.clone(), slots.clone());
         async move {
-            let identified =
-                guest.unless_evicted(async { timeout(lobby::DEADLINE, identify(stream, &guest, tls)).await? }).await;
+            let identified = permit
+                .unless_evicted(async { timeout(preauth_limit::DEADLINE, identify(stream, &permit, tls)).await? })
+                .await;
             let (socket, caller) = identified
-                .inspect_err(|error| tracing::debug!(from = %guest.address, %error, "a gRPC connection was refused"))
+                .inspect_err(|error| tracing::debug!(from = %permit.address, %error, "a gRPC connection was refused"))
                 .ok()?;
             let _slot = slots[caller.role as usize].clone().try_acquire_owned().ok()?;
-            Some(Ok(Admitted { socket, caller: Arc::new(caller), _slot }))
+            Some(Ok(AuthenticatedConnection { socket, caller: Arc::new(caller), _slot }))
         }
     });
-    // Run more handshakes than `LOBBY`, or a new connection could never be accepted to evict a stalled one.
-    handshakes.buffer_unordered(2 * LOBBY).filter_map(std::future::ready)
+    // Run more handshakes than `PREAUTH_CONNECTIONS`, or a new connection could never be accepted to evict a stalled
+    // one.
+    handshakes.buffer_unordered(2 * PREAUTH_CONNECTIONS).filter_map(std::future::ready)
 }
 
-async fn identify(stream: TcpStream, guest: &Guest, tls: Option<Arc<Tls>>) -> io::Result<(Box<dyn Socket>, Subject)> {
-    guest.first_byte(&stream).await?;
+async fn identify(
+    stream: TcpStream,
+    permit: &PreauthPermit,
+    tls: Option<Arc<Tls>>,
+) -> io::Result<(Box<dyn Socket>, Subject)> {
+    permit.first_byte(&stream).await?;
     let Some(tls) = tls else {
         return Ok((Box::new(stream), Subject { name: String::new(), role: CertificateRole::Node, expires: i64::MAX }));
     };
@@ -87,7 +97,7 @@ async fn identify(stream: TcpStream, guest: &Guest, tls: Option<Arc<Tls>>) -> io
     Ok((Box::new(accepted.stream), subject))
 }
 
-impl Connected for Admitted {
+impl Connected for AuthenticatedConnection {
     type ConnectInfo = Arc<Subject>;
 
     fn connect_info(&self) -> Arc<Subject> {
@@ -95,13 +105,13 @@ impl Connected for Admitted {
     }
 }
 
-impl AsyncRead for Admitted {
+impl AsyncRead for AuthenticatedConnection {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.socket).poll_read(cx, buf)
     }
 }
 
-impl AsyncWrite for Admitted {
+impl AsyncWrite for AuthenticatedConnection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.socket).poll_write(cx, data)
     }

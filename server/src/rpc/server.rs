@@ -18,7 +18,7 @@ use tonic::{service::interceptor::InterceptedService, transport::Server};
 use web_console::wire::samples_server::SamplesServer;
 
 use super::{
-    incoming::{Demand, admitted},
+    incoming::{RequireRole, admitted},
     services::Services,
 };
 
@@ -73,15 +73,15 @@ pub async fn serve(
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_concurrent_streams(STREAMS_PER_CONNECTION)
         .http2_max_pending_accept_reset_streams(Some(CANCELLED_STREAMS))
-        .add_service(InterceptedService::new(kv, Demand(CertificateRole::Node)))
-        .add_service(InterceptedService::new(raft, Demand(CertificateRole::Node)))
-        .add_service(InterceptedService::new(pd, Demand(CertificateRole::Node)))
-        .add_service(InterceptedService::new(founding, Demand(CertificateRole::Node)))
-        .add_service(InterceptedService::new(samples, Demand(CertificateRole::Node)))
-        .add_service(InterceptedService::new(admin, Demand(CertificateRole::Admin)))
-        .add_service(InterceptedService::new(integrity, Demand(CertificateRole::Admin)))
-        .add_service(InterceptedService::new(backup, Demand(CertificateRole::Admin)))
-        .add_service(InterceptedService::new(public, Demand(CertificateRole::Client)))
+        .add_service(InterceptedService::new(kv, RequireRole(CertificateRole::Node)))
+        .add_service(InterceptedService::new(raft, RequireRole(CertificateRole::Node)))
+        .add_service(InterceptedService::new(pd, RequireRole(CertificateRole::Node)))
+        .add_service(InterceptedService::new(founding, RequireRole(CertificateRole::Node)))
+        .add_service(InterceptedService::new(samples, RequireRole(CertificateRole::Node)))
+        .add_service(InterceptedService::new(admin, RequireRole(CertificateRole::Admin)))
+        .add_service(InterceptedService::new(integrity, RequireRole(CertificateRole::Admin)))
+        .add_service(InterceptedService::new(backup, RequireRole(CertificateRole::Admin)))
+        .add_service(InterceptedService::new(public, RequireRole(CertificateRole::Client)))
         .add_service(health_service)
         .add_service(reflection)
         .serve_with_incoming_shutdown(admitted(listener, tls), async move {

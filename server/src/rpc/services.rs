@@ -36,7 +36,7 @@ use super::{
     call_streams::{Answers, answers},
     snapshots,
 };
-use crate::pgwire::SqlDoor;
+use crate::pgwire::SqlListener;
 
 /// The maximum number of regions in one response. A caller gets more by continuing from the last one.
 const REGIONS_PAGE: u32 = 1000;
@@ -47,7 +47,7 @@ pub struct Services {
     /// The node that handles the calls.
     pub node: Arc<Node>,
     /// The SQL port, which holds the gateway once SQL is served.
-    pub door: Arc<SqlDoor>,
+    pub sql_listener: Arc<SqlListener>,
     /// Has the samples for the console's charts.
     pub console: Arc<crate::console::Console>,
     /// The tasks in which kv calls run.
@@ -143,7 +143,7 @@ impl Founding for Services {
 
 impl Services {
     pub(super) fn gateway(&self) -> Result<&Arc<Gateway>, Status> {
-        self.door.gateway.get().ok_or_else(|| Status::unavailable("this node does not serve SQL yet"))
+        self.sql_listener.gateway.get().ok_or_else(|| Status::unavailable("this node does not serve SQL yet"))
     }
 
     fn pd(&self) -> Result<node::PdClient, Status> {

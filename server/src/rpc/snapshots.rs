@@ -141,10 +141,10 @@ mod tests {
     };
 
     /// A Raft service that only receives snapshots for a store.
-    struct Door(StoreHandle);
+    struct SnapshotService(StoreHandle);
 
     #[tonic::async_trait]
-    impl Raft for Door {
+    impl Raft for SnapshotService {
         async fn stream(&self, _: Request<Streaming<RaftFrame>>) -> Result<Response<RaftStreamClosed>, Status> {
             Err(Status::unimplemented("snapshots only"))
         }
@@ -163,9 +163,9 @@ mod tests {
 
     /// A transport that keeps the outgoing snapshot for the test.
     #[derive(Default)]
-    struct Desk(Mutex<Option<OutgoingSnapshot>>);
+    struct CapturingTransport(Mutex<Option<OutgoingSnapshot>>);
 
-    impl Transport for Desk {
+    impl Transport for CapturingTransport {
         fn send(&self, _: StoreId, _: Vec<RaftMessage>) {}
         fn send_snapshot(&self, snapshot: OutgoingSnapshot) {
             *self.0.lock().unwrap() = Some(snapshot);
@@ -176,7 +176,7 @@ mod tests {
         _core: StoreCore,
         handle: StoreHandle,
         engine: Arc<MemoryEngine>,
-        desk: Arc<Desk>,
+        desk: Arc<CapturingTransport>,
         driver: SnapshotDriver,
     }
 
@@ -188,7 +188,7 @@ mod tests {
         bootstrap(&*engine, &*log, StoreId(id), &[region]).unwrap();
         let config = StoreConfig::new(StoreId(id), 1);
         let (_core, handle) = StoreCore::open(config, engine.clone(), log.clone(), Arc::new(SystemClock)).unwrap();
-        let desk = Arc::new(Desk::default());
+        let desk = Arc::new(CapturingTransport::default());
         let driver = SnapshotDriver::new(engine.clone(), log, desk.clone(), handle.clone());
         Store { _core, handle, engine, desk, driver }
     }
@@ -220,7 +220,8 @@ mod tests {
         let (from, to) = (store(1), store(2));
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let server = tonic::transport::Server::builder().add_service(RaftServer::new(Door(to.handle.clone())));
+        let server =
+            tonic::transport::Server::builder().add_service(RaftServer::new(SnapshotService(to.handle.clone())));
         let tasks = Tasks::default();
         tasks.run("server", async { server.serve_with_incoming(TcpListenerStream::new(listener)).await.unwrap() });
         let carry = async |snapshot: OutgoingSnapshot, address: &str| {

@@ -1,6 +1,6 @@
 //! Invalid client input. Each case gets a clear error, and other sessions are not affected.
 
-use server::pgwire::DoorConfig;
+use server::pgwire::ListenerConfig;
 use std::time::Duration;
 
 use crate::client::{Port, frame, kinds, parse, patient, query, sync};
@@ -115,7 +115,7 @@ async fn ten_thousand_parentheses_are_too_deep() {
 
 #[tokio::test]
 async fn who_does_not_say_who_it_is_has_to_go() {
-    let port = Port::open_with(DoorConfig { startup_deadline: Duration::from_millis(50), ..patient() }).await;
+    let port = Port::open_with(ListenerConfig { startup_deadline: Duration::from_millis(50), ..patient() }).await;
     let mut slow = port.socket().await;
     slow.send(b"\0\0").await;
     let answer = slow.until_closed().await;
@@ -125,7 +125,7 @@ async fn who_does_not_say_who_it_is_has_to_go() {
 
 #[tokio::test]
 async fn one_session_too_many_is_told_so() {
-    let port = Port::open_with(DoorConfig { max_connections: 2, ..patient() }).await;
+    let port = Port::open_with(ListenerConfig { max_connections: 2, ..patient() }).await;
     let (mut first, second) = (port.session().await, port.session().await);
     let mut third = port.socket().await;
     third.startup(&[("user", "postgres")]).await;

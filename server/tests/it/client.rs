@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::{BufMut, BytesMut};
 use columnar::{Engine, Limits, RowScan};
 use kv::local::LocalKv;
-use server::pgwire::{DoorConfig, SqlDoor};
+use server::pgwire::{ListenerConfig, SqlListener};
 use session::{Gateway, GatewayConfig};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
@@ -17,8 +17,8 @@ use tokio::{
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Returns a configuration with limits that no test reaches by accident.
-pub fn patient() -> DoorConfig {
-    DoorConfig {
+pub fn patient() -> ListenerConfig {
+    ListenerConfig {
         max_connections: 50,
         reserved_connections: 0,
         startup_deadline: PATIENCE,
@@ -30,7 +30,7 @@ pub fn patient() -> DoorConfig {
 
 /// An open SQL port.
 pub struct Port {
-    pub door: Arc<SqlDoor>,
+    pub sql_listener: Arc<SqlListener>,
     pub address: std::net::SocketAddr,
     pub node: GatewayConfig,
 }
@@ -41,7 +41,7 @@ impl Port {
         Self::open_with(patient()).await
     }
 
-    pub async fn open_with(config: DoorConfig) -> Port {
+    pub async fn open_with(config: ListenerConfig) -> Port {
         let local = LocalKv::start(&[], Some(Arc::new(RowScan::default())));
         let node = GatewayConfig {
             client: local.client,
@@ -60,17 +60,17 @@ impl Port {
         Self::open_on(self.node.clone(), patient()).await
     }
 
-    pub async fn open_on(node: GatewayConfig, config: DoorConfig) -> Port {
+    pub async fn open_on(node: GatewayConfig, config: ListenerConfig) -> Port {
         let gateway = Gateway::new(node.clone());
         gateway.start().await.expect("the catalog is made");
         gateway.trust_until_password();
-        let door = SqlDoor::new(config);
-        door.gateway.set(gateway).map_err(drop).expect("set once");
+        let sql_listener = SqlListener::new(config);
+        sql_listener.gateway.set(gateway).map_err(drop).expect("set once");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address");
         #[allow(clippy::disallowed_methods, reason = "a real port on a real runtime")]
-        tokio::spawn(door.clone().serve(listener));
-        Port { door, address, node }
+        tokio::spawn(sql_listener.clone().serve(listener));
+        Port { sql_listener, address, node }
     }
 
     /// Returns a connected client that has sent nothing yet.

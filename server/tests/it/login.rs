@@ -7,7 +7,7 @@ use proto::wire::{GatewayRequest, ListSessionsRequest, gateway_request::Body};
 
 use crate::{
     client::{Client, Port, frame, kinds, query},
-    tls::Secured,
+    tls::TlsPort,
 };
 
 /// The verifier that PostgreSQL 15 stores for the password `pencil`.
@@ -86,14 +86,14 @@ async fn others_do_not_see_the_password() {
     let mut session = port.session().await;
     say(&mut session, &["SELECT 1; ALTER ROLE postgres PASSWORD 'charcoal'"]).await;
     let asked = GatewayRequest { body: Some(Body::ListSessions(ListSessionsRequest {})) };
-    let known = port.door.gateway.get().expect("it has started").call(asked).await;
+    let known = port.sql_listener.gateway.get().expect("it has started").call(asked).await;
     let shown: Vec<&[u8]> = known.sessions.iter().map(|session| &session.query[..]).collect();
     assert_eq!(shown, [b"SELECT 1; ALTER ROLE postgres PASSWORD"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn over_tls_a_proof_is_bound_to_the_certificate() {
-    let secured = Secured::open(false).await;
+    let secured = TlsPort::open(false).await;
     with_passwords(&secured.port).await;
     let root = secured.dir.path().join("server.crt");
     let bound = format!("sslmode=verify-full sslrootcert={} channel_binding=require", root.display());

@@ -81,8 +81,8 @@ async fn draining_lets_transactions_end_and_refuses_new_sessions() {
     let port = Port::open().await;
     let (mut idle, mut busy) = (port.session().await, port.session().await);
     busy.run("BEGIN").await;
-    let door = port.door.clone();
-    let draining = async move { door.drain(Duration::from_secs(20)).await };
+    let sql_listener = port.sql_listener.clone();
+    let draining = async move { sql_listener.drain(Duration::from_secs(20)).await };
     let clients = async {
         assert_eq!(idle.until_closed().await[0].sqlstate(), "57P01");
         busy.run("COMMIT").await;
@@ -97,7 +97,7 @@ async fn draining_does_not_wait_for_ever() {
     let port = Port::open().await;
     let mut stuck = port.session().await;
     stuck.run("BEGIN").await;
-    port.door.drain(Duration::ZERO).await;
+    port.sql_listener.drain(Duration::ZERO).await;
     assert_eq!(stuck.until_closed().await[0].sqlstate(), "57P01");
 }
 

@@ -3,7 +3,7 @@
 use std::{fs, path::Path, sync::Arc};
 
 use platform::tls::{Tls, TlsFiles};
-use server::pgwire::DoorConfig;
+use server::pgwire::ListenerConfig;
 use tokio::net::TcpStream;
 use tokio_rustls::{
     TlsConnector,
@@ -20,7 +20,7 @@ use crate::client::{Client, Port, kinds, patient, query};
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
 
 /// A SQL port with TLS enabled, and its certificate.
-pub struct Secured {
+pub struct TlsPort {
     pub port: Port,
     pub dir: tempfile::TempDir,
     certificate: CertificateDer<'static>,
@@ -34,14 +34,14 @@ fn certify(dir: &Path) -> CertificateDer<'static> {
     certified.cert.der().clone()
 }
 
-impl Secured {
-    pub async fn open(required: bool) -> Secured {
+impl TlsPort {
+    pub async fn open(required: bool) -> TlsPort {
         let dir = tempfile::tempdir().expect("a folder");
         let certificate = certify(dir.path());
         let (file, key) = (dir.path().join("server.crt"), dir.path().join("server.key"));
         let tls = Tls::open(TlsFiles { certificate: file, key, ca: None }).expect("good files");
-        let port = Port::open_with(DoorConfig { tls: Some(tls), tls_required: required, ..patient() }).await;
-        Secured { port, dir, certificate }
+        let port = Port::open_with(ListenerConfig { tls: Some(tls), tls_required: required, ..patient() }).await;
+        TlsPort { port, dir, certificate }
     }
 
     /// Performs the TLS handshake on a connection where the server expects one, trusting only `self.certificate`.
@@ -77,14 +77,14 @@ async fn serves(mut client: Client) {
 
 #[tokio::test]
 async fn who_asks_for_tls_gets_it() {
-    let secured = Secured::open(false).await;
+    let secured = TlsPort::open(false).await;
     serves(secured.client().await.expect("a handshake")).await;
     assert_eq!(secured.port.session().await.rows("SELECT 2").await.len(), 1, "it is not demanded");
 }
 
 #[tokio::test]
 async fn who_begins_with_tls_names_the_protocol() {
-    let secured = Secured::open(true).await;
+    let secured = TlsPort::open(true).await;
     let direct = secured.shake_hands(secured.port.connect().await, Some("postgresql")).await.expect("a handshake");
     serves(Client::over(direct)).await;
     for protocol in [None, Some("http/1.1")] {
@@ -96,7 +96,7 @@ async fn who_begins_with_tls_names_the_protocol() {
 
 #[tokio::test]
 async fn where_tls_is_demanded_nobody_has_a_session_without() {
-    let secured = Secured::open(true).await;
+    let secured = TlsPort::open(true).await;
     let mut plain = secured.port.socket().await;
     plain.startup(&[("user", "postgres")]).await;
     let answer = plain.until_closed().await;
@@ -106,7 +106,7 @@ async fn where_tls_is_demanded_nobody_has_a_session_without() {
 
 #[tokio::test]
 async fn what_was_sent_ahead_of_the_handshake_is_refused() {
-    let secured = Secured::open(false).await;
+    let secured = TlsPort::open(false).await;
     let mut client = secured.port.socket().await;
     client.send(&[&SSL_REQUEST[..], &query("SELECT 1")].concat()).await;
     let answer = client.until_closed().await;
@@ -115,7 +115,7 @@ async fn what_was_sent_ahead_of_the_handshake_is_refused() {
 
 #[tokio::test]
 async fn a_renewed_certificate_is_used_without_a_restart() {
-    let mut secured = Secured::open(false).await;
+    let mut secured = TlsPort::open(false).await;
     let renewed = certify(secured.dir.path());
     assert!(secured.client().await.is_err(), "the former certificate is gone");
     secured.certificate = renewed;
@@ -126,7 +126,7 @@ async fn a_renewed_certificate_is_used_without_a_restart() {
 
 #[tokio::test]
 async fn statements_are_cancelled_over_tls() {
-    let secured = Secured::open(true).await;
+    let secured = TlsPort::open(true).await;
     let mut session = secured.client().await.expect("a handshake");
     session.startup(&[("user", "postgres")]).await;
     let greeting = session.until_ready().await;

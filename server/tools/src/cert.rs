@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
-use platform::tls::{TlsFiles, authority::Pair, certificate::CertificateRole};
+use platform::tls::{TlsFiles, authority::CertificateAndKey, certificate::CertificateRole};
 use tokio_rustls::rustls::pki_types::ServerName;
 
 const CA_DAYS: u16 = 3650;
@@ -31,11 +31,11 @@ pub struct CertOptions {
     #[arg(long, global = true)]
     overwrite: bool,
     #[command(subcommand)]
-    verb: Verb,
+    verb: CertCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum CertCommand {
     /// Writes ca.crt and ca.key.
     #[command(name = "create-ca")]
     Ca,
@@ -61,16 +61,16 @@ enum Verb {
 pub fn run(options: CertOptions) -> anyhow::Result<()> {
     let ca = TlsFiles::in_dir(options.ca_dir.as_ref().unwrap_or(&options.certs_dir), "ca");
     let (role, name, hosts, stem) = match &options.verb {
-        Verb::Ca => {
+        CertCommand::Ca => {
             ensure!(
                 !ca.certificate.exists() && !ca.key.exists(),
                 "{} or its key exists already; a CA is never overwritten",
                 ca.certificate.display()
             );
-            return write_pair(&ca, &Pair::authority(options.days.unwrap_or(CA_DAYS))?);
+            return write_pair(&ca, &CertificateAndKey::authority(options.days.unwrap_or(CA_DAYS))?);
         }
-        Verb::Node { hosts } => (CertificateRole::Node, "node", &hosts[..], "node".to_owned()),
-        Verb::Client { name, admin } => (
+        CertCommand::Node { hosts } => (CertificateRole::Node, "node", &hosts[..], "node".to_owned()),
+        CertCommand::Client { name, admin } => (
             if *admin { CertificateRole::Admin } else { CertificateRole::Client },
             name.as_str(),
             &[][..],
@@ -88,7 +88,7 @@ pub fn run(options: CertOptions) -> anyhow::Result<()> {
         fs::read_to_string(path)
             .with_context(|| format!("{} cannot be read (flaredb cert create-ca writes it)", path.display()))
     };
-    let authority = Pair { certificate: read(&ca.certificate)?, key: read(&ca.key)? };
+    let authority = CertificateAndKey { certificate: read(&ca.certificate)?, key: read(&ca.key)? };
     let files = TlsFiles::in_dir(&options.certs_dir, &stem);
     ensure!(
         options.overwrite || !files.certificate.exists(),
@@ -110,7 +110,7 @@ pub fn run(options: CertOptions) -> anyhow::Result<()> {
     write_pair(&files, &issued)
 }
 
-fn write_pair(files: &TlsFiles, pair: &Pair) -> anyhow::Result<()> {
+fn write_pair(files: &TlsFiles, pair: &CertificateAndKey) -> anyhow::Result<()> {
     write(&files.key, &pair.key, 0o600)?;
     write(&files.certificate, &pair.certificate, 0o644)
 }

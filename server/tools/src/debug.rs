@@ -21,7 +21,7 @@ use tonic::transport::Channel;
 use crate::{
     ctl,
     output::Output,
-    remote::{Remote, said},
+    remote::{EndpointOptions, said},
 };
 
 /// A call that takes longer is reported in `errors.txt`. It is longer than a node's own search for PD.
@@ -31,7 +31,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 #[derive(Args, Debug)]
 pub struct DebugOptions {
     #[command(flatten)]
-    remote: Remote,
+    remote: EndpointOptions,
     #[command(subcommand)]
     verb: Verb,
 }

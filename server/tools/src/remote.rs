@@ -24,7 +24,7 @@ const PROBE_PATIENCE: Duration = Duration::from_secs(2);
 
 /// Flags of every command that calls a node.
 #[derive(Args, Debug)]
-pub struct Remote {
+pub struct EndpointOptions {
     /// The gRPC address of any node (the value of its --listen flag).
     #[arg(long, value_name = "HOST:PORT", default_value = DEFAULT_LISTEN, global = true)]
     pub endpoint: String,
@@ -50,7 +50,7 @@ pub fn said(status: Status) -> anyhow::Error {
     }
 }
 
-impl Remote {
+impl EndpointOptions {
     /// Returns the channel factory, with the command's certificate if `--certs-dir` is given.
     pub fn channels(&self) -> anyhow::Result<Channels> {
         let Some(dir) = &self.certs_dir else { return Ok(Channels::default()) };

@@ -45,7 +45,7 @@ const SURE: usize = 4;
 pub async fn run(instance: &Instance, file: &Path) -> Vec<String> {
     let (engine, update) = (instance.engine().name(), instance.engine().updates_files());
     let text = std::fs::read_to_string(file).expect("the file is readable");
-    let mut stage = Stage { monitor: instance.connect(0).await, instance, sessions: BTreeMap::new() };
+    let mut stage = ScheduleRunner { monitor: instance.connect(0).await, instance, sessions: BTreeMap::new() };
     let (mut written, mut differences) = (String::new(), Vec::new());
     for block in blocks(&text) {
         let Some(step) = &block.step else {
@@ -126,7 +126,7 @@ fn is_name(name: &str) -> bool {
     name.len() == 1 && name.bytes().all(|byte| byte.is_ascii_lowercase())
 }
 
-struct Stage<'a> {
+struct ScheduleRunner<'a> {
     monitor: Client,
     instance: &'a Instance,
     sessions: BTreeMap<String, Session>,
@@ -138,7 +138,7 @@ struct Session {
     running: Option<JoinHandle<String>>,
 }
 
-impl Stage<'_> {
+impl ScheduleRunner<'_> {
     /// Runs a step and returns its answer, with each line indented by two spaces.
     async fn perform(&mut self, step: &str) -> String {
         if let Some((names, last)) = step.strip_prefix("circle ").and_then(|circle| circle.split_once(": ")) {
@@ -174,7 +174,7 @@ impl Stage<'_> {
 
     /// Waits until every session has finished its statement or is waiting for a lock.
     async fn settle(&mut self) {
-        let (mut sure, mut pace) = (0, wait::Pace::start());
+        let (mut sure, mut pace) = (0, wait::Pacer::start());
         let settled = async {
             while sure < SURE {
                 let waiting = self.waiting().await;

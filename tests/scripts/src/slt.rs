@@ -35,9 +35,9 @@ struct Server {
 }
 
 impl Server {
-    async fn answer(&self, sql: &str) -> Result<DBOutput<DefaultColumnType>, Refused> {
+    async fn answer(&self, sql: &str) -> Result<DBOutput<DefaultColumnType>, ServerError> {
         let (mut rows, mut columns, mut count) = (Vec::new(), None, 0);
-        for message in self.client.simple_query(sql).await.map_err(Refused)? {
+        for message in self.client.simple_query(sql).await.map_err(ServerError)? {
             match message {
                 SimpleQueryMessage::RowDescription(description) => columns = Some(description.len()),
                 SimpleQueryMessage::Row(row) => rows.push((0..row.len()).map(|at| shown(row.get(at))).collect()),
@@ -54,9 +54,9 @@ impl Server {
 
 /// A server error, displayed as its SQLSTATE and message.
 #[derive(Debug)]
-struct Refused(tokio_postgres::Error);
+struct ServerError(tokio_postgres::Error);
 
-impl std::fmt::Display for Refused {
+impl std::fmt::Display for ServerError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.0.as_db_error() {
             Some(error) => write!(f, "{} {}", error.code().code(), error.message()),
@@ -65,7 +65,7 @@ impl std::fmt::Display for Refused {
     }
 }
 
-impl std::error::Error for Refused {}
+impl std::error::Error for ServerError {}
 
 fn shown(value: Option<&str>) -> String {
     match value {
@@ -77,10 +77,10 @@ fn shown(value: Option<&str>) -> String {
 
 #[async_trait::async_trait]
 impl AsyncDB for Server {
-    type Error = Refused;
+    type Error = ServerError;
     type ColumnType = DefaultColumnType;
 
-    async fn run(&mut self, sql: &str) -> Result<DBOutput<DefaultColumnType>, Refused> {
+    async fn run(&mut self, sql: &str) -> Result<DBOutput<DefaultColumnType>, ServerError> {
         let first = self.answer(sql).await?;
         // Run a SELECT twice, so that the cached plan is tested too.
         if matches!(first, DBOutput::Rows { .. }) && sql.trim_start().to_ascii_uppercase().starts_with("SELECT") {
@@ -95,7 +95,7 @@ impl AsyncDB for Server {
     async fn sleep(duration: Duration) {
         panic!("a file asks for a retry after {duration:?}: nothing in it may depend on time");
     }
-    fn error_sql_state(error: &Refused) -> Option<String> {
+    fn error_sql_state(error: &ServerError) -> Option<String> {
         error.0.code().map(|state| state.code().to_owned())
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! The harness sends each request directly to the leader's store, as a PD operator would, and accepts any outcome:
 //! refused, lost or done. Correctness is checked by the workload, by the referee, and at the end by
-//! [`Changes::settled`]: every store has exactly the replicas it should, ranges have no gaps, and replicas hold the
-//! same data.
+//! [`RegionChanger::settled`]: every store has exactly the replicas it should, ranges have no gaps, and replicas hold
+//! the same data.
 
 mod verify;
 
@@ -23,7 +23,7 @@ use rand_chacha::ChaCha8Rng;
 pub use verify::Comparison;
 
 use crate::{
-    cluster::{Cluster, Software},
+    cluster::{Cluster, SystemUnderTest},
     machines::{node_of, store_of},
     network::Network,
     runtime::{Owner, World},
@@ -43,7 +43,7 @@ const REGIONS_AT_MOST: usize = 16;
 const FIRST_ID: u64 = 10_000;
 
 /// Draws a random split key. The workload supplies it.
-pub type Border = Arc<dyn Fn(&mut ChaCha8Rng) -> Option<Bytes> + Send + Sync>;
+pub type SplitKeyGenerator = Arc<dyn Fn(&mut ChaCha8Rng) -> Option<Bytes> + Send + Sync>;
 
 /// Direct access to a cluster's stores, for requesting region changes.
 pub trait Stores: Send + Sync + 'static {
@@ -57,7 +57,7 @@ pub trait Stores: Send + Sync + 'static {
     fn network(&self) -> &Network;
 }
 
-impl<S: Software> Stores for Arc<Cluster<S>> {
+impl<S: SystemUnderTest> Stores for Arc<Cluster<S>> {
     fn nodes(&self) -> usize {
         Cluster::nodes(self)
     }
@@ -74,32 +74,32 @@ impl<S: Software> Stores for Arc<Cluster<S>> {
 
 /// Applies random changes to the regions of a cluster.
 #[derive(Clone)]
-pub struct Changes {
+pub struct RegionChanger {
     world: World,
     stores: Arc<dyn Stores>,
 }
 
 /// A region and the store that leads it, as the store sees it.
-struct Led {
+struct LedRegion {
     store: StoreHandle,
     region: Arc<Region>,
     peer: PeerId,
 }
 
-impl Led {
+impl LedRegion {
     fn target(&self) -> Target {
         Target { region: self.region.id, epoch: self.region.epoch, term: None }
     }
 }
 
-impl Changes {
+impl RegionChanger {
     /// Creates the change generator for a cluster.
     pub fn new(world: World, stores: Arc<dyn Stores>) -> Self {
-        Changes { world, stores }
+        RegionChanger { world, stores }
     }
 
     /// Changes regions at random until `until`. Some seeds make no changes, so that stable regions are tested too.
-    pub async fn torment(self, border: Border, until: Duration) {
+    pub async fn torment(self, border: SplitKeyGenerator, until: Duration) {
         let mut rng = self.world.rng("changes");
         if rng.random_bool(0.3) {
             return;
@@ -121,18 +121,18 @@ impl Changes {
     }
 
     /// Returns all regions except PD's, each with a store that believes it is the leader.
-    fn led(&self) -> Vec<Led> {
+    fn led(&self) -> Vec<LedRegion> {
         let up = (0..self.stores.nodes()).filter_map(|node| self.stores.store(node));
         let led = up.flat_map(|store| {
             let serving = store.statuses().into_iter().filter(|s| s.view.serves && s.view.region.id != PD_REGION);
             let view = |s: ReplicaStatus| (s.view.region.clone(), s.view.peer.id);
-            serving.map(view).map(|(region, peer)| Led { store: store.clone(), region, peer }).collect::<Vec<_>>()
+            serving.map(view).map(|(region, peer)| LedRegion { store: store.clone(), region, peer }).collect::<Vec<_>>()
         });
         led.collect()
     }
 
     /// Requests a random split or merge. Does nothing if the workload draws no split keys.
-    async fn reshape(&self, led: &[Led], border: &Border, next_id: &mut u64, rng: &mut ChaCha8Rng) {
+    async fn reshape(&self, led: &[LedRegion], border: &SplitKeyGenerator, next_id: &mut u64, rng: &mut ChaCha8Rng) {
         let wanted = rng.random_range(1..=3);
         let mut keys: Vec<_> = (0..wanted).filter_map(|_| border(rng)).collect();
         keys.sort_unstable();
@@ -144,8 +144,8 @@ impl Changes {
         }
     }
 
-    async fn split(&self, led: &[Led], keys: Vec<Bytes>, next_id: &mut u64) {
-        let inside = |led: &&Led, key: &Bytes| led.region.range.contains(key) && led.region.range.start != *key;
+    async fn split(&self, led: &[LedRegion], keys: Vec<Bytes>, next_id: &mut u64) {
+        let inside = |led: &&LedRegion, key: &Bytes| led.region.range.contains(key) && led.region.range.start != *key;
         let Some(led) = keys.first().and_then(|key| led.iter().find(|l| inside(l, key))) else { return };
         if self.led().len() >= REGIONS_AT_MOST {
             return;
@@ -164,10 +164,10 @@ impl Changes {
     }
 
     /// Merges a region into a neighbour on the same stores. If their stores differ, moves its replicas instead.
-    async fn merge(&self, led: &[Led], next_id: &mut u64, rng: &mut ChaCha8Rng) {
+    async fn merge(&self, led: &[LedRegion], next_id: &mut u64, rng: &mut ChaCha8Rng) {
         let source = &led[rng.random_range(0..led.len())];
         let (range, merges_right) = (&source.region.range, rng.random_bool(0.5));
-        let touches = |other: &&Led| match merges_right {
+        let touches = |other: &&LedRegion| match merges_right {
             true => other.region.range.start == range.end && !range.end.is_empty(),
             false => other.region.range.end == range.start && !range.start.is_empty(),
         };
@@ -181,7 +181,7 @@ impl Changes {
         self.note("memberships", async move { store.change_peers(&target, changes).await.map(drop) }).await;
     }
 
-    async fn change_peers(&self, led: &[Led], next_id: &mut u64, rng: &mut ChaCha8Rng) {
+    async fn change_peers(&self, led: &[LedRegion], next_id: &mut u64, rng: &mut ChaCha8Rng) {
         let led = &led[rng.random_range(0..led.len())];
         if let Some(change) = self.spite(led) {
             let (store, target) = (led.store.clone(), led.target());
@@ -210,14 +210,14 @@ impl Changes {
     }
 
     /// If one of three voters is down, returns a change that would cost the region its quorum.
-    fn spite(&self, led: &Led) -> Option<PeerChange> {
+    fn spite(&self, led: &LedRegion) -> Option<PeerChange> {
         let voters: Vec<_> = led.region.peers.iter().filter(|p| p.role == PeerRole::Voter).collect();
         let down = |p: &&&Peer| self.stores.store(node_of(p.store)).is_none();
         let lives = voters.iter().find(|p| p.id != led.peer && !down(p))?;
         (voters.len() == 3 && voters.iter().any(|p| down(&p))).then_some(PeerChange::Demote(lives.id))
     }
 
-    async fn transfer(&self, led: &[Led], rng: &mut ChaCha8Rng) {
+    async fn transfer(&self, led: &[LedRegion], rng: &mut ChaCha8Rng) {
         let led = &led[rng.random_range(0..led.len())];
         let to = led.region.peers[rng.random_range(0..led.region.peers.len())].store;
         let (store, target) = (led.store.clone(), led.target());
@@ -326,7 +326,7 @@ impl Changes {
 }
 
 /// Returns the next peer changes that move `source` to the stores of `into`, as voters.
-fn come_together(source: &Led, into: &Region, next_id: &mut u64) -> Vec<PeerChange> {
+fn come_together(source: &LedRegion, into: &Region, next_id: &mut u64) -> Vec<PeerChange> {
     let mut changes = Vec::new();
     for there in &into.peers {
         match source.region.peer_on(there.store) {

@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// The operations that fault injection needs from a cluster.
-pub trait Victim: Send + Sync + 'static {
+pub trait FaultTarget: Send + Sync + 'static {
     /// Returns the number of nodes.
     fn nodes(&self) -> usize;
     /// Crashes a node. A random suffix of its unsynced writes is lost.
@@ -190,7 +190,13 @@ const LOOK_AGAIN: Duration = Duration::from_millis(1200);
 const GRACE_MAX: Duration = Duration::from_millis(2);
 
 /// Injects faults of `kinds` until `until`, then heals everything and boots the nodes that are down.
-pub async fn torment(world: World, network: Network, victim: Arc<dyn Victim>, mut kinds: Vec<Fault>, until: Duration) {
+pub async fn torment(
+    world: World,
+    network: Network,
+    victim: Arc<dyn FaultTarget>,
+    mut kinds: Vec<Fault>,
+    until: Duration,
+) {
     let mut rng = world.rng("faults");
     // Each seed uses its own random subset of the kinds, so that some seeds repeat a few kinds many times.
     kinds.shuffle(&mut rng);
@@ -208,7 +214,7 @@ pub async fn torment(world: World, network: Network, victim: Arc<dyn Victim>, mu
 struct Nemesis {
     world: World,
     network: Network,
-    victim: Arc<dyn Victim>,
+    victim: Arc<dyn FaultTarget>,
     rng: ChaCha8Rng,
 }
 

@@ -19,7 +19,7 @@ use crate::{
 /// The maximum clock drift in ppm: half a percent, far worse than quartz, but a tenth of what leases allow for.
 const DRIFT_PPM_MAX: i64 = 5_000;
 
-struct Platter {
+struct DurableState {
     engine: MemoryEngine,
     log: Arc<MemoryLog>,
 }
@@ -31,7 +31,7 @@ pub struct Machines {
     disks: Vec<Disk>,
     drift_ppm: Vec<i64>,
     wall_offset_ms: Vec<Arc<AtomicI64>>,
-    platters: Mutex<Vec<Platter>>,
+    durable_states: Mutex<Vec<DurableState>>,
 }
 
 /// The hardware that one incarnation of a node runs on. Clones share the same machine.
@@ -55,13 +55,14 @@ impl Machines {
     /// Machines with empty disks.
     pub fn new(world: World, nodes: usize) -> Machines {
         let mut rng = world.rng("machines");
-        let platter = |_| Platter { engine: MemoryEngine::crashable(), log: Arc::new(MemoryLog::crashable()) };
+        let durable_state =
+            |_| DurableState { engine: MemoryEngine::crashable(), log: Arc::new(MemoryLog::crashable()) };
         Machines {
             network: Network::new(world.clone()),
             disks: (0..nodes).map(|node| Disk::new(world.clone(), &format!("disk {node}"))).collect(),
             drift_ppm: (0..nodes).map(|_| rng.random_range(-DRIFT_PPM_MAX..=DRIFT_PPM_MAX)).collect(),
             wall_offset_ms: (0..nodes).map(|_| Arc::default()).collect(),
-            platters: Mutex::new((0..nodes).map(platter).collect()),
+            durable_states: Mutex::new((0..nodes).map(durable_state).collect()),
             world,
         }
     }
@@ -83,7 +84,7 @@ impl Machines {
 
     /// Returns a node's current state engine.
     pub fn engine(&self, node: NodeIndex) -> MemoryEngine {
-        self.platters.lock()[node].engine.clone()
+        self.durable_states.lock()[node].engine.clone()
     }
 
     /// A node's disk.
@@ -100,25 +101,26 @@ impl Machines {
     pub fn boot(&self, node: NodeIndex) -> Machine {
         let owner = self.world.boot(node);
         let offset = self.wall_offset_ms[node].clone();
-        let platters = self.platters.lock();
+        let durable_states = self.durable_states.lock();
         Machine {
             node,
             owner,
             clock: NodeClock::new(self.world.clone(), owner, self.drift_ppm[node], offset),
             disk: self.disks[node].clone(),
-            engine: platters[node].engine.clone(),
-            log: platters[node].log.clone(),
+            engine: durable_states[node].engine.clone(),
+            log: durable_states[node].log.clone(),
         }
     }
 
     /// Powers a node's machine off. Both engines lose a random suffix of their unsynced writes.
     pub fn crash(&self, node: NodeIndex) {
         self.world.crash(node);
-        let mut platters = self.platters.lock();
-        let Platter { engine, log } = &platters[node];
+        let mut durable_states = self.durable_states.lock();
+        let DurableState { engine, log } = &durable_states[node];
         let (state_kept, log_kept) =
             (self.disks[node].survivors(engine.unsynced()), self.disks[node].survivors(log.unsynced()));
-        platters[node] = Platter { engine: engine.after_crash(state_kept), log: Arc::new(log.after_crash(log_kept)) };
+        durable_states[node] =
+            DurableState { engine: engine.after_crash(state_kept), log: Arc::new(log.after_crash(log_kept)) };
     }
 }
 

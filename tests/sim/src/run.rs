@@ -13,34 +13,35 @@ use history::Level;
 
 #[cfg(feature = "sql")]
 use crate::sql::{
-    self, AdvisoryLocks, Family, Gateways, Indexed, Migrations, Placement, Schema, Seats, Sessions, Warehouse,
+    self, AdvisoryLocks, DeferredConstraintWorkload, ForeignKeyWorkload, Gateways, IndexWorkload, Migrations,
+    Placement, Schema, Sessions, Warehouse,
 };
 use crate::{
     changes::{
-        Changes, {self},
+        RegionChanger, {self},
     },
     cluster::{
-        Cluster, Settings, Software,
-        nodes::{Bare, HASTY_GC, Nodes},
+        Cluster, Settings, SystemUnderTest,
+        nodes::{HASTY_GC, KvOnly, Nodes},
         stores::Stores,
     },
     coverage::Coverage,
     faults::{
-        Fault, Victim, {self},
+        Fault, FaultTarget, {self},
     },
     runtime::{NodeIndex, Owner, World},
     workload::{
-        Seat, Workload,
+        SessionEnvironment, Workload,
         append::Append,
         bank::Bank,
         blocks::Blocks,
-        guard::Guard,
-        large::Large,
-        past::{
-            Past, {self},
-        },
+        large::SpillingApplication,
         register::Register,
-        space::Doors,
+        row_locks::RowLockWorkload,
+        space::PublicKvApplication,
+        stale_reads::{
+            StaleReadWorkload, {self},
+        },
     },
 };
 
@@ -248,7 +249,7 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
     // Mix the kind into the seed, so that different kinds do not get the same faults.
     let world = World::new(seed.wrapping_add((kind as u64 + 1) << 48), kind.nodes());
     let stores = |world: &World| Stores::cluster(world.clone(), NODES, settings.clone());
-    let nodes = |world: &World| Nodes::cluster(world.clone(), NODES, settings.clone(), Bare);
+    let nodes = |world: &World| Nodes::cluster(world.clone(), NODES, settings.clone(), KvOnly);
     #[cfg(feature = "sql")]
     let gateways = |world: &World| Nodes::cluster(world.clone(), NODES, settings.clone(), Gateways::Mixed);
     match kind {
@@ -256,14 +257,14 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
         Kind::Register => perform(kind, world.clone(), nodes(&world), Arc::new(Register::default())),
         Kind::Bank => perform(kind, world.clone(), nodes(&world), Arc::new(Bank::default())),
         Kind::Large => {
-            let nodes = Nodes::cluster(world.clone(), NODES, settings.clone(), Large);
+            let nodes = Nodes::cluster(world.clone(), NODES, settings.clone(), SpillingApplication);
             perform(kind, world.clone(), nodes, Arc::new(Bank::default()))
         }
         Kind::Blocks => perform(kind, world.clone(), nodes(&world), Arc::new(Blocks::default())),
-        Kind::Guard => perform(kind, world.clone(), nodes(&world), Arc::new(Guard::default())),
+        Kind::Guard => perform(kind, world.clone(), nodes(&world), Arc::new(RowLockWorkload::default())),
         Kind::Past => {
-            let nodes = Nodes::cluster_with(world.clone(), NODES, settings.clone(), Bare, past::rules());
-            perform(kind, world.clone(), nodes, Arc::new(Past::default()))
+            let nodes = Nodes::cluster_with(world.clone(), NODES, settings.clone(), KvOnly, stale_reads::rules());
+            perform(kind, world.clone(), nodes, Arc::new(StaleReadWorkload::default()))
         }
         Kind::Append => perform(kind, world.clone(), nodes(&world), Arc::new(Append::new(Level::Strict))),
         Kind::AppendSnapshot => {
@@ -274,11 +275,11 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
         }
         Kind::Haste => perform(kind, world.clone(), nodes(&world), Arc::new(Append::in_haste())),
         Kind::Space => {
-            let doors = Nodes::cluster(world.clone(), NODES, settings.clone(), Doors::default());
+            let doors = Nodes::cluster(world.clone(), NODES, settings.clone(), PublicKvApplication::default());
             perform(kind, world.clone(), doors, Arc::new(Register::default()))
         }
         Kind::Moving => {
-            let nodes = Nodes::cluster_with(world.clone(), MOVING_NODES, settings.clone(), Bare, hasty());
+            let nodes = Nodes::cluster_with(world.clone(), MOVING_NODES, settings.clone(), KvOnly, hasty());
             perform(kind, world.clone(), nodes, Arc::new(Bank::default()))
         }
         #[cfg(feature = "sql")]
@@ -287,7 +288,8 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
         Kind::SqlBank => perform(kind, world.clone(), gateways(&world), sql::checked::<Bank>()),
         #[cfg(feature = "sql")]
         Kind::Schema => {
-            let gateways = Nodes::cluster_with(world.clone(), NODES, settings.clone(), Gateways::Mixed, past::rules());
+            let gateways =
+                Nodes::cluster_with(world.clone(), NODES, settings.clone(), Gateways::Mixed, stale_reads::rules());
             perform(kind, world.clone(), gateways, sql::checked::<Schema>())
         }
         #[cfg(feature = "sql")]
@@ -295,16 +297,18 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
         #[cfg(feature = "sql")]
         Kind::Warehouse => perform(kind, world.clone(), gateways(&world), sql::checked::<Sessions<Warehouse>>()),
         #[cfg(feature = "sql")]
-        Kind::Family => perform(kind, world.clone(), gateways(&world), sql::checked::<Sessions<Family>>()),
+        Kind::Family => perform(kind, world.clone(), gateways(&world), sql::checked::<Sessions<ForeignKeyWorkload>>()),
         #[cfg(feature = "sql")]
-        Kind::Seats => perform(kind, world.clone(), gateways(&world), sql::checked::<Sessions<Seats>>()),
+        Kind::Seats => {
+            perform(kind, world.clone(), gateways(&world), sql::checked::<Sessions<DeferredConstraintWorkload>>())
+        }
         #[cfg(feature = "sql")]
         Kind::Advisory => perform(kind, world.clone(), gateways(&world), sql::checked::<Sessions<AdvisoryLocks>>()),
         #[cfg(feature = "sql")]
         Kind::Indexed => {
             let gateways =
                 Nodes::cluster_with(world.clone(), NODES, settings.clone(), Gateways::Patient, sql::long_memory());
-            perform(kind, world.clone(), gateways, sql::checked::<Sessions<Indexed>>())
+            perform(kind, world.clone(), gateways, sql::checked::<Sessions<IndexWorkload>>())
         }
         #[cfg(feature = "sql")]
         Kind::Placement => {
@@ -314,7 +318,7 @@ pub fn run(seed: u64, kind: Kind, settings: &Settings) -> Report {
     }
 }
 
-fn perform<S: Software>(
+fn perform<S: SystemUnderTest>(
     kind: Kind,
     world: World,
     cluster: Arc<Cluster<S>>,
@@ -323,7 +327,8 @@ fn perform<S: Software>(
     let (done, torment) = (Arc::new(AtomicBool::new(false)), kind.torment());
     let limit = torment.1 + kind.patience();
     let (nodes, pd_changes, last_blow) = (kind.nodes(), kind.nodes() > NODES, kind == Kind::Stores);
-    let play = Play { world: world.clone(), cluster: cluster.clone(), workload, torment, nodes, pd_changes, last_blow };
+    let play =
+        Scenario { world: world.clone(), cluster: cluster.clone(), workload, torment, nodes, pd_changes, last_blow };
     let noted = done.clone();
     world.spawn(Owner::Harness, async move {
         play.perform().await;
@@ -338,7 +343,7 @@ fn perform<S: Software>(
 }
 
 /// The course of one run: boot, prepare, work under faults, settle, check.
-struct Play<S: Software> {
+struct Scenario<S: SystemUnderTest> {
     world: World,
     cluster: Arc<Cluster<S>>,
     workload: Arc<dyn Workload<S::Client>>,
@@ -351,7 +356,7 @@ struct Play<S: Software> {
     last_blow: bool,
 }
 
-impl<S: Software> Play<S> {
+impl<S: SystemUnderTest> Scenario<S> {
     async fn perform(self) {
         for node in 0..self.nodes {
             self.cluster.boot(node);
@@ -362,9 +367,9 @@ impl<S: Software> Play<S> {
         self.cluster
             .on_ready(Box::new(move |node, owner, client| open_sessions(&world, &workload, node, owner, client)));
         let (kinds, lasts) = self.torment.clone();
-        let changes = Changes::new(self.world.clone(), Arc::new(self.cluster.clone()));
+        let changes = RegionChanger::new(self.world.clone(), Arc::new(self.cluster.clone()));
         let workload = self.workload.clone();
-        let border: changes::Border = Arc::new(move |rng| workload.border(rng));
+        let border: changes::SplitKeyGenerator = Arc::new(move |rng| workload.border(rng));
         let until = self.world.now() + lasts;
         // The harness and PD must not both change regions: stores expect a region's peer ids to increase, and the two
         // allocate them independently.
@@ -431,7 +436,7 @@ fn open_sessions<C: Clone + 'static>(
 ) {
     for session in 0..SESSIONS {
         let rng = world.rng(&format!("session {owner:?} {node} {session}"));
-        let seat = Seat { world: world.clone(), owner, rng };
+        let seat = SessionEnvironment { world: world.clone(), owner, rng };
         world.spawn(owner, workload.clone().session(client.clone(), seat));
     }
 }

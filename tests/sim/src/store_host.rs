@@ -30,7 +30,9 @@ use raftstore::{
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 
-use crate::{check::referee::Referee, disk::DISK_BYTES, machines::Machine, runtime::World, trace::Trace};
+use crate::{
+    check::raft_invariants::RaftInvariantChecker, disk::DISK_BYTES, machines::Machine, runtime::World, trace::Trace,
+};
 
 /// The maximum delay before the store loop wakes up.
 const WAKE_UP_MAX: Duration = Duration::from_micros(40);
@@ -50,12 +52,12 @@ pub struct StoreDrivers {
     /// The Raft transport to other stores.
     pub transport: Arc<dyn Transport>,
     /// The checker of the invariants between stores.
-    pub referee: Arc<Referee>,
+    pub raft_checker: Arc<RaftInvariantChecker>,
     /// The store's own random stream.
     pub rng: ChaCha8Rng,
 }
 
-struct Busy {
+struct HostState {
     core: StoreCore,
     turn_is_due: bool,
     writes: Vec<LogWrite>,
@@ -87,7 +89,7 @@ pub struct StoreHost {
     snapshots: SnapshotDriver,
     /// The inactivity after which every leader must know that a store is dead.
     silence: Duration,
-    busy: Mutex<Busy>,
+    busy: Mutex<HostState>,
 }
 
 impl StoreHost {
@@ -96,7 +98,7 @@ impl StoreHost {
         let applier = Applier::new(Arc::new(drivers.machine.engine.clone()), core.config());
         let silence = core.config().election_timeout() * SILENT_ELECTIONS;
         let rng = drivers.rng.clone();
-        let busy = Busy {
+        let busy = HostState {
             core,
             turn_is_due: false,
             writes: Vec::new(),
@@ -140,15 +142,15 @@ impl StoreHost {
 
     /// Reports leaders and leases to the referee, and counts elections, hibernations and lease expiries.
     fn observe(&self) {
-        let (world, referee, store) = (&self.drivers.world, &self.drivers.referee, self.handle.store());
+        let (world, raft_checker, store) = (&self.drivers.world, &self.drivers.raft_checker, self.handle.store());
         let now = self.drivers.machine.clock.now();
-        referee.stirs(store, world.now());
+        raft_checker.stirs(store, world.now());
         let mut rulings = Vec::new();
         for status in self.handle.statuses() {
             let view = &status.view;
             let leads = view.role == Role::Leader;
             let lease = view.lease_until.filter(|_| leads).map(|until| self.drivers.machine.clock.true_time(until));
-            rulings.push(referee.lease(&view.region, store, world.now(), lease));
+            rulings.push(raft_checker.lease(&view.region, store, world.now(), lease));
             let fell = {
                 let asleep = &mut self.busy.lock().asleep;
                 let was = if view.asleep { !asleep.insert(view.region.id) } else { asleep.remove(&view.region.id) };
@@ -158,7 +160,7 @@ impl StoreHost {
             if !leads {
                 continue;
             }
-            rulings.push(referee.leads(view.region.id, view.term, store));
+            rulings.push(raft_checker.leads(view.region.id, view.term, store));
             if self.busy.lock().led.insert(view.region.id, view.term) != Some(view.term) {
                 world.count("elections", 1);
             }
@@ -291,7 +293,7 @@ impl StoreHost {
             }
             let applied = host.applier.run(tasks).expect("what is committed applies");
             if applied.iter().any(merges) {
-                host.drivers.referee.merged(host.handle.store());
+                host.drivers.raft_checker.merged(host.handle.store());
             }
             for marked in host.applier.take_marked() {
                 host.handle.keep_verified(marked.hash());
@@ -316,7 +318,7 @@ impl StoreHost {
         };
         self.later(after, "snapshot task", thread as u64, move |host| match host.snapshots.start(task) {
             Some(taking) => {
-                host.drivers.referee.takes_snapshot(host.handle.store());
+                host.drivers.raft_checker.takes_snapshot(host.handle.store());
                 host.take_snapshot(thread, taking);
             }
             None => host.snapshot_task_done(thread),
@@ -347,7 +349,7 @@ impl StoreHost {
     /// (which the entry carries in its context).
     fn show_writes(&self, write: &LogWrite) {
         let silence = self.silence;
-        let (world, referee) = (&self.drivers.world, &self.drivers.referee);
+        let (world, raft_checker) = (&self.drivers.world, &self.drivers.raft_checker);
         for (region, change) in &write.batch.regions {
             let begins = change.removed && change.truncated.is_some();
             if begins && self.drivers.machine.log.load(*region).expect("memory does not fail").is_some() {
@@ -360,7 +362,7 @@ impl StoreHost {
                 let peers: Vec<_> = wanted.peers.into_iter().filter_map(|p| Peer::try_from(p).ok()).collect();
                 if peers.iter().any(|p| matches!(p.role, PeerRole::IncomingVoter | PeerRole::DemotingVoter)) {
                     let at = (*region, LogIndex(entry.index), Term(entry.term));
-                    let ruling = referee.proposes_voters(at, &peers, world.now(), silence);
+                    let ruling = raft_checker.proposes_voters(at, &peers, world.now(), silence);
                     ruling.unwrap_or_else(|reason| world.fail(reason));
                 }
             }
@@ -371,8 +373,13 @@ impl StoreHost {
         let ApplyWork::Entries(entries) = &task.work else { return };
         for entry in entries {
             let (index, term) = (LogIndex(entry.index), Term(entry.term));
-            let ruling =
-                self.drivers.referee.applies(task.region.id, index, term, Trace::of(&entry.data), self.handle.store());
+            let ruling = self.drivers.raft_checker.applies(
+                task.region.id,
+                index,
+                term,
+                Trace::of(&entry.data),
+                self.handle.store(),
+            );
             ruling.unwrap_or_else(|reason| self.drivers.world.fail(reason));
         }
     }

@@ -7,10 +7,10 @@
 //! Each statement contains only one call, because with two failing calls it is unspecified which fails first.
 
 use super::{
-    expression::{Maker, Name, Scope},
+    expression::{Name, Scope, StatementGenerator},
     grammar::{self, Hole, Rule},
     kind::{KINDS, Kind},
-    tree::{Literal, Look, Sort, Tree},
+    tree::{Literal, LiteralStyle, Sort, Tree},
 };
 
 const MAX_ROWS: usize = 4;
@@ -25,7 +25,7 @@ const FRAMES: [&str; 8] = [
     " GROUPS BETWEEN CURRENT ROW AND 1 FOLLOWING EXCLUDE TIES",
 ];
 
-impl Maker<'_> {
+impl StatementGenerator<'_> {
     /// Generates a statement with one call.
     pub fn call(&mut self) -> Tree {
         match self.below(10) {
@@ -140,7 +140,7 @@ impl Maker<'_> {
             return Tree::text(Sort::Value, format!("NULL::{kind}"));
         }
         let values = [self.pick(kind.values()), self.pick(kind.values())].map(|value| Some(value.to_owned()));
-        Tree::literal(Literal { kind, look: Look::Cast, values })
+        Tree::literal(Literal { kind, look: LiteralStyle::Cast, values })
     }
 }
 

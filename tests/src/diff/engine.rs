@@ -11,7 +11,7 @@ use tokio_postgres::{Client, SimpleQueryMessage, Statement, types::Type};
 use super::{
     answer::Answer,
     kind::Kind,
-    script::{Bound, Line},
+    script::{BoundParameters, Line},
     wire::{Cell, Encoder},
 };
 use crate::{cluster::connect, wait};
@@ -109,7 +109,7 @@ impl Engine {
     async fn extended(
         &self,
         sql: &str,
-        bound: &Bound,
+        bound: &BoundParameters,
         encoder: &Encoder,
         prepared: &mut HashMap<String, Statement>,
     ) -> Answer {

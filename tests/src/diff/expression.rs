@@ -7,7 +7,7 @@ use super::{
     grammar::{self, Hole, Rule},
     kind::{KINDS, Kind, NUMBERS},
     schema::Schema,
-    tree::{Literal, Look, Sort, Tree},
+    tree::{Literal, LiteralStyle, Sort, Tree},
 };
 
 /// A column or aggregate that an expression can refer to.
@@ -25,7 +25,7 @@ pub struct Name {
 pub type Scope = Vec<Name>;
 
 /// Writes random statements over a schema.
-pub struct Maker<'a> {
+pub struct StatementGenerator<'a> {
     /// The source of all random choices.
     pub rng: ChaCha8Rng,
     /// The tables.
@@ -48,7 +48,7 @@ struct Shared {
     column: Tree,
 }
 
-impl Maker<'_> {
+impl StatementGenerator<'_> {
     /// Returns a random number below `end`.
     pub fn below(&mut self, end: usize) -> usize {
         self.rng.random_range(0..end)
@@ -202,14 +202,14 @@ impl Maker<'_> {
         let plain = !kind.plain().is_empty() && !self.once_in(8);
         // A plain number is an integer without a decimal point and numeric with one, regardless of `kind`.
         let (look, pool) = match plain {
-            true => (Look::Plain, kind.plain()),
-            false if self.once_in(3) => (Look::Quoted, kind.values()),
-            false => (Look::Cast, kind.values()),
+            true => (LiteralStyle::Plain, kind.plain()),
+            false if self.once_in(3) => (LiteralStyle::Quoted, kind.values()),
+            false => (LiteralStyle::Cast, kind.values()),
         };
         let values = [self.pick(pool), self.pick(pool)];
         let kind = match (look, kind) {
-            (Look::Plain, Kind::Int2 | Kind::Int8) => Kind::Int4,
-            (Look::Plain, Kind::Float4 | Kind::Float8) => Kind::Numeric,
+            (LiteralStyle::Plain, Kind::Int2 | Kind::Int8) => Kind::Int4,
+            (LiteralStyle::Plain, Kind::Float4 | Kind::Float8) => Kind::Numeric,
             _ => kind,
         };
         let mut literal = Literal { kind, look, values: values.map(|value| Some(value.to_owned())) };
@@ -221,12 +221,12 @@ impl Maker<'_> {
 
     fn text_of(&mut self, pool: &[&str]) -> Tree {
         let values = [self.pick(pool), self.pick(pool)].map(|value| Some(value.to_owned()));
-        Tree::literal(Literal { kind: Kind::Text, look: Look::Quoted, values })
+        Tree::literal(Literal { kind: Kind::Text, look: LiteralStyle::Quoted, values })
     }
 
     /// Generates an integer literal from `pool`.
     pub fn number_of(&mut self, pool: &[&str]) -> Tree {
         let values = [self.pick(pool), self.pick(pool)].map(|value| Some(value.to_owned()));
-        Tree::literal(Literal { kind: Kind::Int4, look: Look::Plain, values })
+        Tree::literal(Literal { kind: Kind::Int4, look: LiteralStyle::Plain, values })
     }
 }

@@ -24,7 +24,7 @@ const OTHER_PLANS: [&[(&str, &str)]; 6] = [
 ];
 
 /// PostgreSQL and FlareDB.
-pub struct Pair {
+pub struct ServerPair {
     /// The reference server.
     pub postgres: Engine,
     /// The server under test.
@@ -49,7 +49,7 @@ pub struct Judgement {
     pub flaredb: Vec<Answer>,
 }
 
-impl Pair {
+impl ServerPair {
     /// Creates the schema's tables on both servers, replacing any existing ones.
     pub async fn create(&mut self, schema: &Schema) -> Result<()> {
         self.execute(&(Schema::drop_script() + &schema.script())).await

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{
-    expression::{Maker, Name, Scope},
+    expression::{Name, Scope, StatementGenerator},
     kind::Kind,
     script::is_ordered,
     tree::{Sort, Tree},
@@ -46,7 +46,7 @@ const AGGREGATES: [(&str, Option<Kind>, Option<Kind>); 14] = [
     ("max({})", Some(Kind::Timestamp), Some(Kind::Timestamp)),
 ];
 
-impl Maker<'_> {
+impl StatementGenerator<'_> {
     /// Generates a query with columns of the types `kinds`.
     pub fn query(&mut self, kinds: &[Kind], outer: &Scope, depth: usize) -> Tree {
         match self.below(if depth == 0 { 10 } else { 16 }) {

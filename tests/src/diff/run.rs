@@ -14,7 +14,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::{
     answer::{Answer, Class},
-    pair::Pair,
+    pair::ServerPair,
     report::{Origin, Report, show},
     schema::Schema,
     statement::{Case, cases},
@@ -56,7 +56,7 @@ impl<'a> Work<'a> {
     }
 
     /// Runs rounds until the seeds run out or enough statements have been compared.
-    pub async fn take_part(&self, pair: &mut Pair) -> Result<()> {
+    pub async fn take_part(&self, pair: &mut ServerPair) -> Result<()> {
         loop {
             let seed = self.next.fetch_add(1, Ordering::Relaxed);
             if seed >= self.settings.seeds.end || self.is_done() {
@@ -70,7 +70,7 @@ impl<'a> Work<'a> {
         self.report.lock().statements >= self.settings.statements
     }
 
-    async fn round(&self, pair: &mut Pair, seed: u64) -> Result<()> {
+    async fn round(&self, pair: &mut ServerPair, seed: u64) -> Result<()> {
         let schema = Schema::random(&mut ChaCha8Rng::seed_from_u64(seed));
         if let Err(error) = pair.create(&schema).await {
             // PostgreSQL accepts every generated schema, so the error is FlareDB's.
@@ -95,7 +95,7 @@ impl<'a> Work<'a> {
         Ok(())
     }
 
-    async fn examine(&self, pair: &mut Pair, schema: &Schema, case: Case, origin: Origin) -> Result<()> {
+    async fn examine(&self, pair: &mut ServerPair, schema: &Schema, case: Case, origin: Origin) -> Result<()> {
         let judgement = pair.judge(&case, schema).await;
         let is_open = judgement.class.is_some()
             && !pair.is_control

@@ -25,12 +25,12 @@ pub struct Line {
     /// The statement, or several without parameters.
     pub sql: String,
     /// Values for `$1`, `$2`, …; `None` where the simple protocol is used.
-    pub bound: Option<Bound>,
+    pub bound: Option<BoundParameters>,
 }
 
 /// Parameters and the format in which they are sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Bound {
+pub struct BoundParameters {
     /// Whether the parameters are sent in binary format rather than text.
     pub binary: bool,
     /// The parameters in number order. Those with a declared type come first.
@@ -86,7 +86,7 @@ fn parse_line(line: &str) -> Option<Line> {
         parameters.push(parameter);
         rest = behind.strip_prefix(", ").unwrap_or(behind);
     }
-    Some(Line { sql: sql.to_owned(), bound: Some(Bound { binary, parameters }) })
+    Some(Line { sql: sql.to_owned(), bound: Some(BoundParameters { binary, parameters }) })
 }
 
 /// Parses one parameter, such as `int4 '1'`, `'a'` or `date NULL`. Also returns the remaining text.
@@ -141,7 +141,7 @@ mod tests {
             Parameter { kind: Some(Kind::Int4), value: None },
             Parameter { kind: None, value: Some(String::new()) },
         ];
-        let bound = Some(Bound { binary: true, parameters });
+        let bound = Some(BoundParameters { binary: true, parameters });
         let lines = vec![Line::simple("BEGIN; SELECT 1"), Line { sql: "SELECT $1, $2, $3".into(), bound }];
         let text = format!("-- prose\n{}\n\n{}\n", lines[0], lines[1]);
         assert!(text.ends_with("SELECT $1, $2, $3; -- binary char(3) 'it''s, b', int4 NULL, ''\n"), "{text}");

@@ -6,7 +6,7 @@ use futures::future::try_join_all;
 use super::{
     engine::Engine,
     kind::OWN_TYPES,
-    pair::Pair,
+    pair::ServerPair,
     report::Report,
     run::{Settings, Work},
     schema::Schema,
@@ -52,7 +52,7 @@ impl Servers {
         Servers { postgres, clusters }
     }
 
-    async fn pair(&self, subject: Subject, worker: usize) -> Result<Pair> {
+    async fn pair(&self, subject: Subject, worker: usize) -> Result<ServerPair> {
         let client = self.postgres.connect().await?;
         let [ours, other] = ["w", "o"].map(|name| format!("{name}{worker}"));
         for database in [&ours, &other] {
@@ -68,7 +68,8 @@ impl Servers {
         let encoder = Encoder::connect(&connection).await?;
         let flaredb = Engine::connect(format!("{second} options='{LIMIT} {options}'")).await?;
         let postgres = Engine::connect(format!("{connection} options='{LIMIT}'")).await?;
-        let mut pair = Pair { postgres, flaredb, encoder, cases: 0, is_control: matches!(subject, Subject::Control) };
+        let mut pair =
+            ServerPair { postgres, flaredb, encoder, cases: 0, is_control: matches!(subject, Subject::Control) };
         pair.execute(OWN_TYPES).await?;
         Ok(pair)
     }

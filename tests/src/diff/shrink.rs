@@ -6,7 +6,7 @@ use anyhow::Result;
 
 use super::{
     answer::{Answer, Class, compare},
-    pair::Pair,
+    pair::ServerPair,
     schema::{Schema, Table},
     statement::{Case, Place, Protocol},
 };
@@ -14,7 +14,7 @@ use super::{
 /// The maximum number of smaller statements tried for one difference. PostgreSQL rejects most of them at once.
 const MAX_TRIES: usize = 600;
 
-impl Pair {
+impl ServerPair {
     /// Returns whether a case still shows a difference of `class`. Skips FlareDB if PostgreSQL's answer rules that out.
     async fn still(&mut self, case: &Case, schema: &Schema, class: &Class) -> bool {
         let lines = self.lines(case, schema);

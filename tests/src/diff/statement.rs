@@ -4,10 +4,10 @@ use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 
 use super::{
-    expression::{Maker, Name, Scope},
+    expression::{Name, Scope, StatementGenerator},
     kind::Kind,
     schema::{Schema, Table},
-    script::{Bound, Line},
+    script::{BoundParameters, Line},
     tree::{Sort, Tree},
 };
 
@@ -79,7 +79,7 @@ impl Case {
         }
         let (sql, parameters) = self.tree.with_parameters(values);
         let binary = self.protocol == Protocol::Binary;
-        Line { sql: sql + tag, bound: Some(Bound { binary, parameters }) }
+        Line { sql: sql + tag, bound: Some(BoundParameters { binary, parameters }) }
     }
 }
 
@@ -88,7 +88,7 @@ impl Case {
 pub fn cases(schema: &Schema, seed: u64, position: u64) -> Vec<Case> {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     rng.set_stream(position + 1);
-    let mut maker = Maker { rng, schema, relations: 0 };
+    let mut maker = StatementGenerator { rng, schema, relations: 0 };
     let statements = match maker.below(21) {
         0..5 => maker.filtered(),
         5..10 => vec![(maker.reading(), None)],
@@ -114,7 +114,7 @@ pub fn cases(schema: &Schema, seed: u64, position: u64) -> Vec<Case> {
     cases
 }
 
-impl<'a> Maker<'a> {
+impl<'a> StatementGenerator<'a> {
     fn table(&mut self) -> &'a Table {
         let tables = &self.schema.tables;
         &tables[self.below(tables.len())]

@@ -22,7 +22,7 @@ pub enum Sort {
 
 /// How a literal is written in a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Look {
+pub enum LiteralStyle {
     /// `1`, `2.5`, `true`
     Plain,
     /// `'abc'`, whose type depends on the context. As a parameter it is bound without a type.
@@ -37,7 +37,7 @@ pub struct Literal {
     /// Its type, as PostgreSQL sees it.
     pub kind: Kind,
     /// How it is written.
-    pub look: Look,
+    pub look: LiteralStyle,
     /// The text of its two values.
     pub values: [Option<String>; 2],
 }
@@ -170,7 +170,7 @@ impl Tree {
         self.write(&mut sql, &mut |literal| {
             let number = numbers.next().expect("a number for each literal");
             match (literal.look, literal.kind.wire_type()) {
-                (Look::Cast, None) => format!("${number}::{}", literal.kind),
+                (LiteralStyle::Cast, None) => format!("${number}::{}", literal.kind),
                 _ => format!("${number}"),
             }
         });
@@ -181,7 +181,7 @@ impl Tree {
     pub fn outline(&self) -> String {
         let mut sql = String::new();
         self.write(&mut sql, &mut |literal| match literal.look {
-            Look::Quoted => "'?'".to_owned(),
+            LiteralStyle::Quoted => "'?'".to_owned(),
             _ => literal.kind.name().to_owned(),
         });
         sql
@@ -215,15 +215,15 @@ impl Literal {
         let Some(value) = &self.values[values] else { return "NULL".to_owned() };
         let quoted = || format!("'{}'", value.replace('\'', "''"));
         match self.look {
-            Look::Plain => value.clone(),
-            Look::Quoted => quoted(),
-            Look::Cast => format!("{}::{}", quoted(), self.kind),
+            LiteralStyle::Plain => value.clone(),
+            LiteralStyle::Quoted => quoted(),
+            LiteralStyle::Cast => format!("{}::{}", quoted(), self.kind),
         }
     }
 
     /// The type that a driver declares.
     fn declared(&self) -> Option<Kind> {
-        (self.look != Look::Quoted && self.kind.wire_type().is_some()).then_some(self.kind)
+        (self.look != LiteralStyle::Quoted && self.kind.wire_type().is_some()).then_some(self.kind)
     }
 
     fn parameter(&self, values: usize) -> Parameter {
@@ -233,7 +233,7 @@ impl Literal {
 
 /// One way to make a tree smaller.
 #[derive(Clone, Debug)]
-pub enum Cut {
+pub enum ShrinkStep {
     /// Replaces the tree at the first path with its descendant at the second, relative path.
     Hoist(Vec<usize>, Vec<usize>),
     /// Removes items `from..to` of the list at a path.
@@ -247,24 +247,24 @@ const LEAVES: [&str; 3] = ["true", "1", "NULL"];
 
 impl Tree {
     /// Returns every possible cut, largest first.
-    pub fn cuts(&self) -> Vec<Cut> {
+    pub fn cuts(&self) -> Vec<ShrinkStep> {
         let mut found = Vec::new();
         self.collect_cuts(&mut Vec::new(), &mut found);
         found.sort_by_key(|(saved, _)| std::cmp::Reverse(*saved));
         found.into_iter().map(|(_, cut)| cut).collect()
     }
 
-    fn collect_cuts(&self, path: &mut Vec<usize>, found: &mut Vec<(usize, Cut)>) {
+    fn collect_cuts(&self, path: &mut Vec<usize>, found: &mut Vec<(usize, ShrinkStep)>) {
         let size = self.size();
         if matches!(self.sort, Sort::Value | Sort::Query | Sort::Source) && size > 1 {
             self.inner(self.sort, &mut Vec::new(), &mut |way, inner| {
-                found.push((size - inner.size(), Cut::Hoist(path.clone(), way.to_vec())));
+                found.push((size - inner.size(), ShrinkStep::Hoist(path.clone(), way.to_vec())));
             });
         }
         if self.sort == Sort::Value && size > 1 {
-            found.extend(LEAVES.map(|leaf| (size - 1, Cut::Leaf(path.clone(), leaf))));
+            found.extend(LEAVES.map(|leaf| (size - 1, ShrinkStep::Leaf(path.clone(), leaf))));
         }
-        found.extend(self.fallback.map(|leaf| (size - 1, Cut::Leaf(path.clone(), leaf))));
+        found.extend(self.fallback.map(|leaf| (size - 1, ShrinkStep::Leaf(path.clone(), leaf))));
         if let Body::List(_, least, items) = &self.body {
             let mut width = items.len();
             while width > 0 {
@@ -272,7 +272,7 @@ impl Tree {
                     let to = (from + width).min(items.len());
                     if items.len() - (to - from) >= *least {
                         let saved = items[from..to].iter().map(Tree::size).sum();
-                        found.push((saved, Cut::Drop(path.clone(), from, to)));
+                        found.push((saved, ShrinkStep::Drop(path.clone(), from, to)));
                     }
                 }
                 width /= 2;
@@ -303,15 +303,15 @@ impl Tree {
     }
 
     /// Returns the tree after applying one of [`Tree::cuts`].
-    pub fn cut(&self, cut: &Cut) -> Tree {
+    pub fn cut(&self, cut: &ShrinkStep) -> Tree {
         let mut smaller = self.clone();
         match cut {
-            Cut::Hoist(path, way) => {
+            ShrinkStep::Hoist(path, way) => {
                 let place = smaller.at(path);
                 *place = place.at(way).clone();
             }
-            Cut::Leaf(path, leaf) => *smaller.at(path) = Tree::text(Sort::Value, *leaf),
-            Cut::Drop(path, from, to) => {
+            ShrinkStep::Leaf(path, leaf) => *smaller.at(path) = Tree::text(Sort::Value, *leaf),
+            ShrinkStep::Drop(path, from, to) => {
                 if let Body::List(_, _, items) = &mut smaller.at(path).body {
                     items.drain(from..to);
                 }
@@ -325,7 +325,7 @@ impl Tree {
 mod tests {
     use super::*;
 
-    fn number(value: &str, look: Look) -> Tree {
+    fn number(value: &str, look: LiteralStyle) -> Tree {
         Tree::literal(Literal { kind: Kind::Int4, look, values: [Some(value.into()), None] })
     }
 
@@ -334,8 +334,8 @@ mod tests {
             Sort::Value,
             "{} AND a = {}",
             [
-                Tree::form(Sort::Value, "{} > {}", [Tree::text(Sort::Value, "b"), number("5", Look::Quoted)]),
-                number("1", Look::Plain),
+                Tree::form(Sort::Value, "{} > {}", [Tree::text(Sort::Value, "b"), number("5", LiteralStyle::Quoted)]),
+                number("1", LiteralStyle::Plain),
             ],
         );
         let clauses = Tree::list("", 0, [Tree::form(Sort::Part, " WHERE {}", [condition])]);

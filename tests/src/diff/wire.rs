@@ -68,12 +68,12 @@ fn numeric(raw: &[u8]) -> Option<String> {
 
 /// A parameter as it is sent.
 #[derive(Debug)]
-pub struct Sent {
+pub struct EncodedParameter {
     bytes: Option<Vec<u8>>,
     binary: bool,
 }
 
-impl ToSql for Sent {
+impl ToSql for EncodedParameter {
     fn to_sql(&self, _: &Type, out: &mut BytesMut) -> Result<IsNull, Failure> {
         let Some(bytes) = &self.bytes else { return Ok(IsNull::Yes) };
         out.extend_from_slice(bytes);
@@ -92,20 +92,20 @@ impl ToSql for Sent {
 }
 
 /// Binary encodings by value and type name. `None` if the value is invalid for the type.
-type Encoded = HashMap<(String, String), Option<Vec<u8>>>;
+type EncodingCache = HashMap<(String, String), Option<Vec<u8>>>;
 
 /// Obtains binary encodings from PostgreSQL itself, so that the tests do not rely on an encoder of their own.
 pub struct Encoder {
     client: Client,
-    known: Mutex<Encoded>,
+    known: Mutex<EncodingCache>,
 }
 
 /// A value's bytes.
-struct Raw(Vec<u8>);
+struct RawValue(Vec<u8>);
 
-impl<'a> FromSql<'a> for Raw {
+impl<'a> FromSql<'a> for RawValue {
     fn from_sql(_: &Type, raw: &'a [u8]) -> Result<Self, Failure> {
-        Ok(Raw(raw.to_vec()))
+        Ok(RawValue(raw.to_vec()))
     }
 
     fn accepts(_: &Type) -> bool {
@@ -120,11 +120,11 @@ impl Encoder {
     }
 
     /// Encodes a parameter. A value that is invalid for its type is sent as text, so that the server must reject it.
-    pub async fn bind(&self, parameter: &Parameter, wire_type: &Type, binary: bool) -> Sent {
-        let Some(value) = &parameter.value else { return Sent { bytes: None, binary } };
+    pub async fn bind(&self, parameter: &Parameter, wire_type: &Type, binary: bool) -> EncodedParameter {
+        let Some(value) = &parameter.value else { return EncodedParameter { bytes: None, binary } };
         let encoded = if binary { self.encode(value, wire_type.name()).await } else { None };
         let binary = encoded.is_some();
-        Sent { bytes: Some(encoded.unwrap_or_else(|| value.clone().into_bytes())), binary }
+        EncodedParameter { bytes: Some(encoded.unwrap_or_else(|| value.clone().into_bytes())), binary }
     }
 
     async fn encode(&self, value: &str, type_name: &str) -> Option<Vec<u8>> {
@@ -135,7 +135,7 @@ impl Encoder {
             let type_name = if type_name == "bit" { "varbit" } else { type_name };
             let sql = format!("SELECT '{}'::{type_name}", value.replace('\'', "''"));
             let row = self.client.query_one(&sql, &[]).await;
-            known.insert(key.clone(), row.ok().map(|row| row.get::<_, Raw>(0).0));
+            known.insert(key.clone(), row.ok().map(|row| row.get::<_, RawValue>(0).0));
         }
         known[&key].clone()
     }

@@ -15,7 +15,7 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 use tests::{
     cluster::Cluster,
-    wait::{self, Pace, Stopwatch},
+    wait::{self, Pacer, Stopwatch},
 };
 
 /// The longest allowed write pause: a leader transfer or an election on a busy two-core machine. `./dev faults`
@@ -27,7 +27,7 @@ const SETTLED_LIMIT: Duration = Duration::from_secs(60);
 const DISK_FAILED: i32 = 74;
 
 /// A cluster under test. The victim is the node that leads PD, and a client of another node writes continuously.
-struct Scene {
+struct Fixture {
     cluster: Cluster,
     victim: usize,
     stop: Arc<AtomicBool>,
@@ -37,7 +37,7 @@ struct Scene {
 /// Writes repeatedly until `stop` is set. Returns the longest pause between two successful writes.
 async fn write(connection: String, stop: Arc<AtomicBool>) -> Result<Duration> {
     let client = tests::cluster::connect(&connection).await?;
-    let (mut pace, mut longest, mut last) = (Pace::start(), Duration::ZERO, Stopwatch::start());
+    let (mut pace, mut longest, mut last) = (Pacer::start(), Duration::ZERO, Stopwatch::start());
     while !stop.load(Ordering::Relaxed) {
         if client.execute("UPDATE disks SET n = n + 1 WHERE id = 1", &[]).await.is_ok() {
             longest = longest.max(last.elapsed());
@@ -48,14 +48,14 @@ async fn write(connection: String, stop: Arc<AtomicBool>) -> Result<Duration> {
     Ok(longest.max(last.elapsed()))
 }
 
-impl Scene {
-    async fn begin(cluster: Cluster, victim: usize) -> Scene {
+impl Fixture {
+    async fn begin(cluster: Cluster, victim: usize) -> Fixture {
         let client = cluster.nodes()[victim].connect().await.expect("the cluster is ready");
         let table = "CREATE TABLE disks (id int PRIMARY KEY, n int); INSERT INTO disks VALUES (1, 0)";
         client.batch_execute(table).await.expect("a table");
         let stop = Arc::new(AtomicBool::new(false));
         let writer = tokio::spawn(write(cluster.nodes()[(victim + 1) % 3].connection(), stop.clone()));
-        Scene { cluster, victim, stop, writer }
+        Fixture { cluster, victim, stop, writer }
     }
 
     /// Runs `ctl` against a node other than the victim.
@@ -76,7 +76,7 @@ impl Scene {
     }
 
     /// Waits until `settled` succeeds, stops the writer, and checks its longest pause.
-    async fn end(self, settled: impl Fn(&Scene) -> Result<()>) -> Cluster {
+    async fn end(self, settled: impl Fn(&Fixture) -> Result<()>) -> Cluster {
         wait::until("the others lead", SETTLED_LIMIT, || async { settled(&self) }).await;
         self.stop.store(true, Ordering::Relaxed);
         let longest = self.writer.await.expect("no panic").expect("a session");
@@ -96,11 +96,11 @@ fn pd_leader(cluster: &Cluster) -> usize {
     cluster.nodes().iter().position(|node| pd["address"] == node.address().as_str()).expect("a node")
 }
 
-async fn with_a_fragile_disk() -> Scene {
+async fn with_a_fragile_disk() -> Fixture {
     let cluster = Cluster::launch_with(3, &[], true);
     cluster.wait_ready().await;
     let victim = pd_leader(&cluster);
-    Scene::begin(cluster, victim).await
+    Fixture::begin(cluster, victim).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -108,7 +108,7 @@ async fn a_log_that_fails_ends_its_process_and_others_lead() {
     let scene = with_a_fragile_disk().await;
     let victim = scene.victim;
     scene.cluster.nodes()[victim].suffer(Some("fail"));
-    let mut cluster = scene.end(Scene::leads_nothing).await;
+    let mut cluster = scene.end(Fixture::leads_nothing).await;
     let status = wait::until("the process ends", SETTLED_LIMIT, || {
         let ended = cluster.ended(victim);
         async move { ended.context("it runs") }
@@ -127,7 +127,7 @@ async fn while_a_disk_hangs_others_lead() {
     let scene = with_a_fragile_disk().await;
     let victim = scene.victim;
     scene.cluster.nodes()[victim].suffer(Some("stall"));
-    let cluster = scene.end(Scene::leads_nothing).await;
+    let cluster = scene.end(Fixture::leads_nothing).await;
     cluster.nodes()[victim].suffer(None);
     wait::until("the node serves again", SETTLED_LIMIT, || async {
         let client = cluster.nodes()[victim].connect().await?;
@@ -183,9 +183,9 @@ async fn a_store_whose_disk_is_full_hands_over_and_says_so() {
         node.ctl(&["region", "transfer-leader", "1", &id]).map(drop)
     })
     .await;
-    let scene = Scene::begin(cluster, 0).await;
+    let scene = Fixture::begin(cluster, 0).await;
     disk.resize(400);
-    let is_full = |scene: &Scene| {
+    let is_full = |scene: &Fixture| {
         ensure!(scene.store()?["state"] == "full", "it is {}", scene.store()?["state"]);
         scene.leads_nothing()
     };

@@ -18,7 +18,6 @@ mod metrics;
 mod observability;
 mod observed;
 mod overload;
-mod past;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod placement;
 mod placement_rules;
@@ -30,6 +29,7 @@ mod regions;
 mod security;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod sessions;
+mod stale_reads;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod survival;
 mod tidy;

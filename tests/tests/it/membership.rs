@@ -28,17 +28,17 @@ impl Drop for Process {
 }
 
 /// A node outside a `Cluster`, with its own `--join` list.
-struct Loner {
+struct StandaloneNode {
     dir: tempfile::TempDir,
     listen: Port,
     sql: Port,
     http: Port,
 }
 
-impl Loner {
-    fn new() -> Loner {
+impl StandaloneNode {
+    fn new() -> StandaloneNode {
         let [listen, sql, http] = std::array::from_fn(|_| Port::reserve());
-        Loner { dir: tempfile::tempdir().expect("a folder"), listen, sql, http }
+        StandaloneNode { dir: tempfile::tempdir().expect("a folder"), listen, sql, http }
     }
     fn command(&self, join: &[String]) -> Command {
         let mut command = Command::new(binary());
@@ -108,7 +108,7 @@ async fn a_wiped_founder_comes_back_as_a_new_store() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn founders_with_unequal_lists_say_so() {
-    let (a, b) = (Loner::new(), Loner::new());
+    let (a, b) = (StandaloneNode::new(), StandaloneNode::new());
     let (a_address, b_address) = (a.listen.address(), b.listen.address());
     let _first = a.spawn(&[a_address.clone(), b_address.clone(), "127.0.0.1:1".into()]);
     let mut command = b.command(&[a_address, b_address]);
@@ -129,7 +129,7 @@ async fn founders_with_unequal_lists_say_so() {
 async fn a_node_outside_the_list_joins_and_answers() {
     let cluster = Cluster::launch(1);
     founded(&cluster).await;
-    let (newcomer, first) = (Loner::new(), &cluster.nodes()[0]);
+    let (newcomer, first) = (StandaloneNode::new(), &cluster.nodes()[0]);
     let _process = newcomer.spawn(&[first.address()]);
     wait::until("both say that it is there", READY_LIMIT, || async {
         let known = stores(first)?;

@@ -58,14 +58,14 @@ fn owned(text: &str) -> Bytes {
 
 /// The outcomes of increments. One whose response was lost is `unknown`: it may have been applied.
 #[derive(Default)]
-struct Counted {
+struct IncrementCounts {
     made: u64,
     unknown: u64,
 }
 
 /// Increments the counter by compare-and-swap until `times` increments have succeeded.
-async fn increment(mut client: Client, times: usize) -> Result<Counted> {
-    let mut counted = Counted::default();
+async fn increment(mut client: Client, times: usize) -> Result<IncrementCounts> {
+    let mut counted = IncrementCounts::default();
     let mut there: Option<Bytes> = None;
     while counted.made < times as u64 {
         let count: u64 = there.as_ref().map_or(Ok(0), |v| std::str::from_utf8(v)?.parse().context("a number"))?;
@@ -91,7 +91,7 @@ async fn increment(mut client: Client, times: usize) -> Result<Counted> {
 }
 
 /// All clients increment at the same time.
-async fn all_increment(clients: &[Client], total: &mut Counted) {
+async fn all_increment(clients: &[Client], total: &mut IncrementCounts) {
     let runs = clients.iter().map(|client| increment(client.clone(), INCREMENTS));
     for run in futures::future::join_all(runs).await {
         let run = run.expect("increments go on");
@@ -131,7 +131,7 @@ async fn swaps_count_exactly_and_scans_go_on_through_a_split_and_a_kill() {
     fill(&mut first).await;
     let second = connect(&cluster.nodes()[1]).await.expect("it listens");
     let clients = [first.clone(), second.clone(), first.clone(), second.clone()];
-    let mut total = Counted::default();
+    let mut total = IncrementCounts::default();
 
     // The first page is read before the split, the others after it.
     let mut seen = BTreeSet::new();

@@ -13,7 +13,7 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use tests::{
     cluster::Cluster,
-    wait::{self, Pace, Stopwatch},
+    wait::{self, Pacer, Stopwatch},
 };
 use tokio_postgres::Client;
 
@@ -40,7 +40,7 @@ impl Load {
 
     /// Inserts numbers until `stop` is set. Reconnects when the session breaks.
     async fn write(self: Arc<Self>, connection: String) {
-        let mut pace = Pace::start();
+        let mut pace = Pacer::start();
         while !self.stop.load(Ordering::Relaxed) {
             // Ignore errors, such as a refused connection. The caller that waits for progress has the deadline.
             let _ = self.session(&connection).await;
@@ -60,17 +60,17 @@ impl Load {
     }
 }
 
-struct Running {
+struct RunningLoad {
     load: Arc<Load>,
     writers: Vec<tokio::task::JoinHandle<()>>,
 }
 
-impl Running {
-    fn start(cluster: &Cluster, nodes: &[usize]) -> Running {
+impl RunningLoad {
+    fn start(cluster: &Cluster, nodes: &[usize]) -> RunningLoad {
         let load = Arc::new(Load::default());
         let seats = nodes.iter().flat_map(|&node| std::iter::repeat_n(node, WRITERS));
         let writers = seats.map(|node| tokio::spawn(load.clone().write(cluster.nodes()[node].connection()))).collect();
-        Running { load, writers }
+        RunningLoad { load, writers }
     }
 
     /// Waits for `more` further acknowledged writes. Returns how long that took.
@@ -125,7 +125,7 @@ async fn survives_kill_of(choose: impl Fn(&Cluster) -> usize) {
     create_table(&cluster).await;
     let victim = choose(&cluster);
     let survivors: Vec<_> = (0..3).filter(|node| *node != victim).collect();
-    let running = Running::start(&cluster, &survivors);
+    let running = RunningLoad::start(&cluster, &survivors);
     running.progress("writes before the kill", 50, FAIL_OVER_LIMIT).await;
     cluster.kill(victim);
     let fail_over = running.progress("writes after the kill", 1, FAIL_OVER_LIMIT).await;
@@ -152,7 +152,7 @@ async fn the_kill_of_another_node_stops_writes_for_an_election_only() {
 async fn killing_all_loses_nothing_acknowledged() {
     let mut cluster = Cluster::start_ready(3).await;
     create_table(&cluster).await;
-    let running = Running::start(&cluster, &[0, 1, 2]);
+    let running = RunningLoad::start(&cluster, &[0, 1, 2]);
     running.progress("writes before the kill", 100, FAIL_OVER_LIMIT).await;
     cluster.kill_all(&[0, 1, 2]);
     let watch = Stopwatch::start();
@@ -168,7 +168,7 @@ async fn a_power_failure_of_all_loses_nothing_acknowledged() {
     let mut cluster = Cluster::launch_with(3, &[], true);
     cluster.wait_ready().await;
     create_table(&cluster).await;
-    let running = Running::start(&cluster, &[0, 1, 2]);
+    let running = RunningLoad::start(&cluster, &[0, 1, 2]);
     for round in 1..=2 {
         running.progress("writes before the failure", 100, FAIL_OVER_LIMIT).await;
         let lost = cluster.cut_power(&[0, 1, 2]);

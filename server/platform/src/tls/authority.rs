@@ -14,7 +14,7 @@ use crate::clock::SystemClock;
 const BACKDATED: Duration = Duration::hours(1);
 
 /// A certificate and its private key, as PEM.
-pub struct Pair {
+pub struct CertificateAndKey {
     /// The certificate.
     pub certificate: String,
     /// The key, PKCS #8.
@@ -31,19 +31,25 @@ fn params(name: &str, hosts: &[String], days: u16) -> anyhow::Result<Certificate
     Ok(params)
 }
 
-impl Pair {
+impl CertificateAndKey {
     /// A new certificate authority.
-    pub fn authority(days: u16) -> anyhow::Result<Pair> {
+    pub fn authority(days: u16) -> anyhow::Result<CertificateAndKey> {
         // During a rotation the old and the new CA are in one file, so their names have to differ.
         let mut params = params(&format!("FlareDB CA {:08x}", uuid::Uuid::new_v4().as_fields().0), &[], days)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = KeyPair::generate()?;
-        Ok(Pair { certificate: params.self_signed(&key)?.pem(), key: key.serialize_pem() })
+        Ok(CertificateAndKey { certificate: params.self_signed(&key)?.pem(), key: key.serialize_pem() })
     }
 
     /// Issues a certificate signed by this CA. Only a node certificate can authenticate a server, and only for `hosts`.
-    pub fn issue(&self, role: CertificateRole, name: &str, hosts: &[String], days: u16) -> anyhow::Result<Pair> {
+    pub fn issue(
+        &self,
+        role: CertificateRole,
+        name: &str,
+        hosts: &[String],
+        days: u16,
+    ) -> anyhow::Result<CertificateAndKey> {
         let signer = KeyPair::from_pem(&self.key)?;
         let (_, own) = x509_parser::pem::parse_x509_pem(self.certificate.as_bytes())?;
         let fits = own.parse_x509()?.public_key().subject_public_key.data == signer.public_key_raw();
@@ -57,6 +63,6 @@ impl Pair {
             .extended_key_usages
             .extend((role == CertificateRole::Node).then_some(ExtendedKeyUsagePurpose::ServerAuth));
         let (key, issuer) = (KeyPair::generate()?, Issuer::from_ca_cert_pem(&self.certificate, signer)?);
-        Ok(Pair { certificate: params.signed_by(&key, &issuer)?.pem(), key: key.serialize_pem() })
+        Ok(CertificateAndKey { certificate: params.signed_by(&key, &issuer)?.pem(), key: key.serialize_pem() })
     }
 }

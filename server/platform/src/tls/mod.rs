@@ -72,11 +72,11 @@ pub struct Tls {
     /// The node's advertised address, which a renewed certificate must cover. Unset for clients.
     node_address: OnceLock<String>,
     /// The file versions last read, and the last content that loaded successfully.
-    current: Mutex<(Vec<Option<Version>>, Arc<Loaded>)>,
+    current: Mutex<(Vec<Option<Version>>, Arc<LoadedConfig>)>,
 }
 
 #[derive(Debug)]
-struct Loaded {
+struct LoadedConfig {
     server: ServerConfig,
     client: Arc<ClientConfig>,
     binding: ScramServerAuth,
@@ -88,7 +88,7 @@ struct Loaded {
 type Version = (u64, u64, i64, i64);
 
 /// A connection after the server's side of a handshake.
-pub struct Accepted<S> {
+pub struct AcceptedConnection<S> {
     /// The connection.
     pub stream: server::TlsStream<S>,
     /// The subject of the client's verified certificate, if it presented one.
@@ -123,13 +123,13 @@ impl Tls {
         &self,
         stream: S,
         protocol: &[u8],
-    ) -> io::Result<Accepted<S>> {
+    ) -> io::Result<AcceptedConnection<S>> {
         let loaded = self.current();
         let mut config = loaded.server.clone();
         config.alpn_protocols = vec![protocol.to_vec()];
         let stream = TlsAcceptor::from(Arc::new(config)).accept(stream).await?;
         let subject = stream.get_ref().1.peer_certificates().and_then(|chain| Subject::of(chain.first()?));
-        Ok(Accepted { stream, subject, binding: loaded.binding.clone() })
+        Ok(AcceptedConnection { stream, subject, binding: loaded.binding.clone() })
     }
 
     /// The client's side of a handshake with the gRPC port at `address`. The server must have a node certificate for that host.
@@ -149,7 +149,7 @@ impl Tls {
         Subject::of(&self.current().chain[0])
     }
 
-    fn renewed(&self) -> io::Result<Loaded> {
+    fn renewed(&self) -> io::Result<LoadedConfig> {
         let loaded = load(&self.files).map_err(io::Error::other)?;
         self.node_address.get().map_or(Ok(()), |address| loaded.check_node(address))?;
         Ok(loaded)
@@ -157,7 +157,7 @@ impl Tls {
 
     /// Returns the current configuration, reloading changed files. Three `stat` calls are cheap compared with a
     /// handshake.
-    fn current(&self) -> Arc<Loaded> {
+    fn current(&self) -> Arc<LoadedConfig> {
         let (mut current, versions) = (self.current.lock(), self.files.versions());
         if current.0 != versions {
             current.0 = versions;
@@ -172,10 +172,10 @@ impl Tls {
     }
 }
 
-impl Loaded {
+impl LoadedConfig {
     fn check_node(&self, address: &str) -> io::Result<()> {
         use rustls::client::{WebPkiServerVerifier, danger::ServerCertVerifier};
-        let Loaded { chain, roots, .. } = self;
+        let LoadedConfig { chain, roots, .. } = self;
         certificate::check_is_node(chain)?;
         let verifier = WebPkiServerVerifier::builder_with_provider(roots.clone(), Arc::new(ring::default_provider()));
         let (verifier, now) = (verifier.build().map_err(io::Error::other)?, rustls::pki_types::UnixTime::now());
@@ -202,7 +202,7 @@ fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>,
     all.ok().filter(|all| !all.is_empty()).ok_or_else(|| TlsError::Pem(path.to_owned(), "certificate"))
 }
 
-fn load(TlsFiles { certificate, key, ca }: &TlsFiles) -> Result<Loaded, TlsError> {
+fn load(TlsFiles { certificate, key, ca }: &TlsFiles) -> Result<LoadedConfig, TlsError> {
     let pem = read(certificate)?;
     let chain = certificates(certificate, &pem)?;
     let secret = PrivateKeyDer::from_pem_slice(&read(key)?).map_err(|_| TlsError::Pem(key.clone(), "private key"))?;
@@ -230,7 +230,7 @@ fn load(TlsFiles { certificate, key, ca }: &TlsFiles) -> Result<Loaded, TlsError
     if let Err(error) = binding.configure_certificate(&pem) {
         tracing::info!(%error, "SCRAM-SHA-256-PLUS is not offered with this certificate");
     }
-    Ok(Loaded { server, client: Arc::new(client), binding, chain, roots })
+    Ok(LoadedConfig { server, client: Arc::new(client), binding, chain, roots })
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ use self::{
     load::LoadOptions,
     nodes::{Nodes, Ports},
 };
-use super::start::Ending;
+use super::start::ShutdownSignals;
 use crate::{
     config::resolve,
     http,
@@ -97,7 +97,7 @@ pub fn run(options: DemoOptions) -> anyhow::Result<()> {
 }
 
 async fn supervise(nodes: Arc<Nodes>, console: SocketAddr, load: &LoadOptions) -> anyhow::Result<()> {
-    let mut ending = Ending::listen()?;
+    let mut ending = ShutdownSignals::listen()?;
     let listener =
         TcpListener::bind(console).await.with_context(|| format!("the console's port {console} cannot be opened"))?;
     let serve = async {

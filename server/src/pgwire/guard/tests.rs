@@ -10,10 +10,10 @@ fn frame(kind: u8, body: &[u8]) -> BytesMut {
     out.put_slice(body);
     out
 }
-fn read(kind: u8, body: &[u8]) -> Result<PgWireFrontendMessage, Malformed> {
+fn read(kind: u8, body: &[u8]) -> Result<PgWireFrontendMessage, MalformedMessage> {
     Frame::cut(&mut frame(kind, body)).unwrap().unwrap().decode()
 }
-fn refused(kind: u8, body: &[u8]) -> Malformed {
+fn refused(kind: u8, body: &[u8]) -> MalformedMessage {
     read(kind, body).expect_err("it makes no sense")
 }
 
@@ -49,23 +49,26 @@ fn bind_is_read_whole() {
     assert_eq!((bind.parameter_format_codes, bind.result_column_format_codes), (vec![1], vec![]));
     assert_eq!(bind.parameters, [Some(Bytes::from_static(b"ab")), None]);
     for n in 0..body.len() {
-        assert!(matches!(refused(b'B', &body[..n]), Malformed::Body(_)), "cut at {n}");
+        assert!(matches!(refused(b'B', &body[..n]), MalformedMessage::Body(_)), "cut at {n}");
     }
-    assert_eq!(refused(b'B', b"\0\0\0\0\0\x01\xff\xff\xff\xfe\0\0"), Malformed::Body("a parameter of negative length"));
+    assert_eq!(
+        refused(b'B', b"\0\0\0\0\0\x01\xff\xff\xff\xfe\0\0"),
+        MalformedMessage::Body("a parameter of negative length")
+    );
 }
 
 #[test]
 fn text_must_be_utf8() {
-    assert_eq!(refused(b'Q', b"SELECT '\xc3\x28'\0"), Malformed::NotUtf8("0xc3".into()));
-    assert_eq!(refused(b'Q', b"SELECT 1"), Malformed::Body("a string without its end"));
-    assert_eq!(refused(b'Q', b"a\0b"), Malformed::Body("bytes are left over"));
+    assert_eq!(refused(b'Q', b"SELECT '\xc3\x28'\0"), MalformedMessage::NotUtf8("0xc3".into()));
+    assert_eq!(refused(b'Q', b"SELECT 1"), MalformedMessage::Body("a string without its end"));
+    assert_eq!(refused(b'Q', b"a\0b"), MalformedMessage::Body("bytes are left over"));
 }
 
 #[test]
 fn what_the_decoders_would_take_is_refused() {
-    assert!(matches!(refused(b'D', b"Xname\0"), Malformed::Body(_)));
-    assert!(matches!(refused(b'S', b"more"), Malformed::Body(_)));
-    assert_eq!(refused(b'F', b"\0\0\0\x01\0\0\0\0\0\0"), Malformed::FunctionCall);
+    assert!(matches!(refused(b'D', b"Xname\0"), MalformedMessage::Body(_)));
+    assert!(matches!(refused(b'S', b"more"), MalformedMessage::Body(_)));
+    assert_eq!(refused(b'F', b"\0\0\0\x01\0\0\0\0\0\0"), MalformedMessage::FunctionCall);
 }
 
 fn open(body: &[u8]) -> Result<PgWireFrontendMessage, BadStartup> {

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::{
     output::{Output, Table},
-    remote::{Remote, said},
+    remote::{EndpointOptions, said},
 };
 
 #[derive(Args, Debug)]
@@ -22,7 +22,7 @@ pub(super) struct CheckOptions {
 }
 
 /// Prints a row for each fault, and fails if there is one.
-pub(super) async fn run(remote: &Remote, options: &CheckOptions, output: Output) -> anyhow::Result<String> {
+pub(super) async fn run(remote: &EndpointOptions, options: &CheckOptions, output: Output) -> anyhow::Result<String> {
     // The call has no time limit, because it reads whole tables.
     let channel = remote.channels()?.open(&remote.endpoint, None)?;
     let mut client = IntegrityClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);

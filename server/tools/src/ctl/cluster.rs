@@ -10,11 +10,11 @@ use proto::wire::{ClusterStatusRequest, ClusterStatusResponse, ClusterVersion, F
 use raftstore::MonotonicClock;
 use serde_json::json;
 
-use super::{Client, LOOK_AGAIN_AFTER, Remote, leader, said};
+use super::{Client, EndpointOptions, LOOK_AGAIN_AFTER, leader, said};
 use crate::output::{Output, Table};
 
 #[derive(Debug, Subcommand)]
-pub(super) enum ClusterVerb {
+pub(super) enum ClusterCommand {
     /// Shows whether the cluster is ready, its numbers of stores and regions, and the PD leader.
     Status,
     /// Waits until every region has a leader and the node at --endpoint serves SQL.
@@ -32,21 +32,23 @@ pub(super) enum ClusterVerb {
 }
 
 #[derive(Debug, Subcommand)]
-pub(super) enum PdVerb {
+pub(super) enum PdCommand {
     /// Shows the current PD leader.
     Leader,
 }
 
 pub(super) async fn run(
     client: &mut Client,
-    remote: &Remote,
-    verb: &ClusterVerb,
+    remote: &EndpointOptions,
+    verb: &ClusterCommand,
     output: Output,
 ) -> anyhow::Result<String> {
     match verb {
-        ClusterVerb::Status => Ok(status_table(&status(client).await?).render_one(output)),
-        ClusterVerb::WaitReady { timeout } => wait_ready(client, remote, Duration::from_secs(*timeout), output).await,
-        ClusterVerb::FinalizeUpgrade { timeout } => {
+        ClusterCommand::Status => Ok(status_table(&status(client).await?).render_one(output)),
+        ClusterCommand::WaitReady { timeout } => {
+            wait_ready(client, remote, Duration::from_secs(*timeout), output).await
+        }
+        ClusterCommand::FinalizeUpgrade { timeout } => {
             finalize_upgrade(client, Duration::from_secs(*timeout), output).await
         }
     }
@@ -78,9 +80,9 @@ async fn finalize_upgrade(client: &mut Client, timeout: Duration, output: Output
     Ok(table.render_one(output))
 }
 
-pub(super) async fn run_pd(client: &mut Client, verb: &PdVerb, output: Output) -> anyhow::Result<String> {
+pub(super) async fn run_pd(client: &mut Client, verb: &PdCommand, output: Output) -> anyhow::Result<String> {
     match verb {
-        PdVerb::Leader => pd_leader(client, output).await,
+        PdCommand::Leader => pd_leader(client, output).await,
     }
 }
 
@@ -120,7 +122,7 @@ pub(crate) fn status_table(s: &ClusterStatusResponse) -> Table {
 
 async fn wait_ready(
     client: &mut Client,
-    remote: &Remote,
+    remote: &EndpointOptions,
     patience: Duration,
     output: Output,
 ) -> anyhow::Result<String> {

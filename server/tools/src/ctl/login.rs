@@ -11,7 +11,7 @@ use super::{Client, said};
 use crate::output::{Output, Table};
 
 #[derive(Debug, Subcommand)]
-pub(super) enum LoginVerb {
+pub(super) enum LoginCommand {
     /// Gives a role LOGIN and a password without expiry. Prompts for the password, or reads it from standard input.
     SetPassword {
         /// An existing role, such as postgres.
@@ -21,14 +21,14 @@ pub(super) enum LoginVerb {
     ResetRules,
 }
 
-pub(super) async fn run(client: &mut Client, verb: &LoginVerb, output: Output) -> anyhow::Result<String> {
+pub(super) async fn run(client: &mut Client, verb: &LoginCommand, output: Output) -> anyhow::Result<String> {
     let outcome = match verb {
-        LoginVerb::SetPassword { role } => {
+        LoginCommand::SetPassword { role } => {
             let verifier = postgres_protocol::password::scram_sha_256(password()?.as_bytes());
             client.set_password(SetPasswordRequest { role: role.clone(), verifier }).await.map_err(said)?;
             format!("{role} has the new password")
         }
-        LoginVerb::ResetRules => {
+        LoginCommand::ResetRules => {
             client.reset_login_rules(ResetLoginRulesRequest {}).await.map_err(said)?;
             "the default login rules hold".to_owned()
         }

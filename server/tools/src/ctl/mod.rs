@@ -25,7 +25,7 @@ use tonic::transport::Channel;
 
 use super::{
     output::Output,
-    remote::{Remote, said},
+    remote::{EndpointOptions, said},
 };
 
 /// The timeout of one call to a node.
@@ -41,47 +41,47 @@ const LOOK_FIRST_AFTER: Duration = Duration::from_millis(10);
 #[derive(Args, Debug)]
 pub struct CtlOptions {
     #[command(flatten)]
-    remote: Remote,
+    remote: EndpointOptions,
     /// The output format.
     #[arg(long, value_enum, default_value_t, global = true)]
     output: Output,
     #[command(subcommand)]
-    verb: Verb,
+    verb: CtlCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum CtlCommand {
     /// Shows the status of the cluster, or waits until it is ready.
     #[command(subcommand)]
-    Cluster(cluster::ClusterVerb),
+    Cluster(cluster::ClusterCommand),
     /// Inspects and changes regions (key ranges) and their replicas.
     #[command(subcommand)]
-    Region(region::RegionVerb),
+    Region(region::RegionCommand),
     /// Inspects, drains and removes stores.
     #[command(subcommand)]
-    Store(store::StoreVerb),
+    Store(store::StoreCommand),
     /// Lists and cancels operators, the changes that PD is making to regions.
     #[command(subcommand)]
-    Operator(operator::OperatorVerb),
+    Operator(operator::OperatorCommand),
     /// Lists, enables and disables PD's automatic schedulers.
     #[command(subcommand)]
-    Scheduler(operator::SchedulerVerb),
+    Scheduler(operator::SchedulerCommand),
     /// Inspects the placement driver (PD).
     #[command(subcommand)]
-    Pd(cluster::PdVerb),
+    Pd(cluster::PdCommand),
     /// Checks the rows of tables against their indexes and constraints, while they are in use.
     Check(check::CheckOptions),
     /// Sets the first SQL password, or restores access after a lock-out.
     #[command(subcommand)]
-    Login(login::LoginVerb),
+    Login(login::LoginCommand),
     /// Restarts regions that have permanently lost their quorum from a surviving replica. Offline; can lose data.
     #[command(subcommand)]
-    UnsafeRecover(unsafe_recover::UnsafeRecoverVerb),
+    UnsafeRecover(unsafe_recover::UnsafeRecoverCommand),
 }
 
 /// Flags that control how long a command waits for its change.
 #[derive(Args, Clone, Copy, Debug)]
-struct Patience {
+struct WaitOptions {
     /// Returns as soon as the change is planned, without waiting for it.
     #[arg(long)]
     no_wait: bool,
@@ -90,7 +90,7 @@ struct Patience {
     timeout: u64,
 }
 
-impl Patience {
+impl WaitOptions {
     fn limit(&self) -> Duration {
         Duration::from_secs(self.timeout)
     }
@@ -106,16 +106,16 @@ pub async fn answer(options: &CtlOptions) -> anyhow::Result<String> {
     let mut client = AdminClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let output = options.output;
     let result = match &options.verb {
-        Verb::Cluster(verb) => cluster::run(&mut client, remote, verb, output).await,
-        Verb::Region(verb) => region::run(&mut client, verb, output).await,
-        Verb::Store(verb) => store::run(&mut client, verb, output).await,
-        Verb::Operator(verb) => operator::run(&mut client, verb, output).await,
-        Verb::Scheduler(verb) => operator::run_scheduler(&mut client, verb, output).await,
-        Verb::Pd(verb) => cluster::run_pd(&mut client, verb, output).await,
-        Verb::Check(check) => check::run(remote, check, output).await,
-        Verb::Login(verb) => login::run(&mut client, verb, output).await,
+        CtlCommand::Cluster(verb) => cluster::run(&mut client, remote, verb, output).await,
+        CtlCommand::Region(verb) => region::run(&mut client, verb, output).await,
+        CtlCommand::Store(verb) => store::run(&mut client, verb, output).await,
+        CtlCommand::Operator(verb) => operator::run(&mut client, verb, output).await,
+        CtlCommand::Scheduler(verb) => operator::run_scheduler(&mut client, verb, output).await,
+        CtlCommand::Pd(verb) => cluster::run_pd(&mut client, verb, output).await,
+        CtlCommand::Check(check) => check::run(remote, check, output).await,
+        CtlCommand::Login(verb) => login::run(&mut client, verb, output).await,
         // Unsafe recovery works offline and calls no node.
-        Verb::UnsafeRecover(verb) => return unsafe_recover::run(verb, output),
+        CtlCommand::UnsafeRecover(verb) => return unsafe_recover::run(verb, output),
     };
     match result {
         Ok(answer) => Ok(answer),
@@ -125,7 +125,7 @@ pub async fn answer(options: &CtlOptions) -> anyhow::Result<String> {
 
 /// Waits until the operators have finished, and fails if one did not succeed. Returns `None` if the PD leader has
 /// changed, because the new leader does not know the operators.
-async fn ended(client: &mut Client, ids: &[u64], patience: Patience) -> anyhow::Result<Option<Vec<OperatorStatus>>> {
+async fn ended(client: &mut Client, ids: &[u64], patience: WaitOptions) -> anyhow::Result<Option<Vec<OperatorStatus>>> {
     let started = SystemClock.now();
     let mut done = Vec::new();
     for &id in ids {
@@ -141,7 +141,7 @@ async fn one_ended(
     client: &mut Client,
     id: u64,
     started: raftstore::Instant,
-    patience: Patience,
+    patience: WaitOptions,
 ) -> anyhow::Result<Option<OperatorStatus>> {
     let (mut pause, progress) = (LOOK_FIRST_AFTER, crate::progress::spinner(&format!("operator {id}")));
     loop {

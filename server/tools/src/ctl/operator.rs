@@ -9,7 +9,7 @@ use super::{Client, said};
 use crate::output::{Output, Table};
 
 #[derive(Debug, Subcommand)]
-pub(super) enum OperatorVerb {
+pub(super) enum OperatorCommand {
     /// Lists the running operators.
     List {
         /// Also lists recently finished operators, the latest first.
@@ -32,7 +32,7 @@ pub(super) enum OperatorVerb {
 }
 
 #[derive(Debug, Subcommand)]
-pub(super) enum SchedulerVerb {
+pub(super) enum SchedulerCommand {
     /// Lists all schedulers.
     List,
     /// Enables a scheduler.
@@ -47,18 +47,18 @@ pub(super) enum SchedulerVerb {
     },
 }
 
-pub(super) async fn run(client: &mut Client, verb: &OperatorVerb, output: Output) -> anyhow::Result<String> {
+pub(super) async fn run(client: &mut Client, verb: &OperatorCommand, output: Output) -> anyhow::Result<String> {
     match verb {
-        OperatorVerb::List { all, region } => {
+        OperatorCommand::List { all, region } => {
             let request = OperatorsRequest { id: 0, finished: *all, region_id: region.unwrap_or(0) };
             let found = client.list_operators(request).await.map_err(said)?.into_inner().operators;
             Ok(table(&found).render(output))
         }
-        OperatorVerb::Show { id } => {
+        OperatorCommand::Show { id } => {
             let found = find(client, *id).await?;
             Ok(table(&[found]).render_one(output))
         }
-        OperatorVerb::Cancel { id } => {
+        OperatorCommand::Cancel { id } => {
             let request = CancelOperatorRequest { id: *id };
             let ended = client.cancel_operator(request).await.map_err(said)?.into_inner().operator;
             Ok(table(&[ended.context("PD's answer names no operator")?]).render_one(output))
@@ -101,11 +101,15 @@ pub(super) fn table(operators: &[OperatorStatus]) -> Table {
     table
 }
 
-pub(super) async fn run_scheduler(client: &mut Client, verb: &SchedulerVerb, output: Output) -> anyhow::Result<String> {
+pub(super) async fn run_scheduler(
+    client: &mut Client,
+    verb: &SchedulerCommand,
+    output: Output,
+) -> anyhow::Result<String> {
     let (name, enabled) = match verb {
-        SchedulerVerb::List => (String::new(), false),
-        SchedulerVerb::Enable { name } => (name.clone(), true),
-        SchedulerVerb::Disable { name } => (name.clone(), false),
+        SchedulerCommand::List => (String::new(), false),
+        SchedulerCommand::Enable { name } => (name.clone(), true),
+        SchedulerCommand::Disable { name } => (name.clone(), false),
     };
     let list = client.schedulers(SchedulersRequest { name, enabled }).await.map_err(said)?.into_inner().schedulers;
     let mut table = Table::new(&["name", "enabled", "does"]);

@@ -15,14 +15,14 @@ use proto::{
 use raftstore::MonotonicClock;
 use serde_json::{Value, json};
 
-use super::{Client, Patience, ended, hex, leader, operator, said, verify};
+use super::{Client, WaitOptions, ended, hex, leader, operator, said, verify};
 use crate::output::{Output, Table};
 
 /// The page size for fetching the list of regions.
 const REGIONS_PAGE: u32 = 1000;
 
 #[derive(Debug, Subcommand)]
-pub(super) enum RegionVerb {
+pub(super) enum RegionCommand {
     /// Lists regions in key order.
     List(Filter),
     /// Shows one region: its replicas, their progress, its load, and its running operator.
@@ -76,7 +76,7 @@ pub(super) enum RegionVerb {
         #[arg(long, conflicts_with = "id", required_unless_present = "id")]
         all: bool,
         #[command(flatten)]
-        patience: Patience,
+        patience: WaitOptions,
     },
     /// Moves a region's leadership.
     TransferLeader {
@@ -119,31 +119,31 @@ pub(super) struct Change {
     #[arg(long, value_name = "CONF/VERSION")]
     epoch: Option<String>,
     #[command(flatten)]
-    patience: Patience,
+    patience: WaitOptions,
 }
 
-pub(super) async fn run(client: &mut Client, verb: &RegionVerb, output: Output) -> anyhow::Result<String> {
+pub(super) async fn run(client: &mut Client, verb: &RegionCommand, output: Output) -> anyhow::Result<String> {
     let (region, kind, change) = match verb {
-        RegionVerb::List(filter) => return list(client, filter, output).await,
-        RegionVerb::Show { id, key } => {
+        RegionCommand::List(filter) => return list(client, filter, output).await,
+        RegionCommand::Show { id, key } => {
             let found = find(client, id.unwrap_or(0), key.as_deref()).await?;
             return show(&found, output);
         }
-        RegionVerb::Verify { id, patience, .. } => return verify::run(client, *id, *patience, output).await,
-        RegionVerb::Split { id, key, at_half, change } => {
+        RegionCommand::Verify { id, patience, .. } => return verify::run(client, *id, *patience, output).await,
+        RegionCommand::Split { id, key, at_half, change } => {
             ensure!(*at_half || !key.is_empty(), "where? --key HEX or --at-half");
             let keys = key.iter().map(|text| unhex(text)).collect::<anyhow::Result<Vec<_>>>()?;
             let region_id = id.unwrap_or(0);
             (*id, Kind::Split(SplitRegionRequest { region_id, keys }), change)
         }
-        RegionVerb::Merge { id, into, change } => {
+        RegionCommand::Merge { id, into, change } => {
             (Some(*into), Kind::Merge(MergeRegionRequest { region_id: *id, into_region_id: *into }), change)
         }
-        RegionVerb::Move { id, from, to, change } => {
+        RegionCommand::Move { id, from, to, change } => {
             let request = MovePeerRequest { region_id: *id, from_store: *from, to_store: *to };
             (Some(*id), Kind::Move(request), change)
         }
-        RegionVerb::TransferLeader { id, store, change } => {
+        RegionCommand::TransferLeader { id, store, change } => {
             let request = MoveLeaderRequest { region_id: *id, to_store: *store };
             (Some(*id), Kind::TransferLeader(request), change)
         }
@@ -166,7 +166,7 @@ async fn carried_out(
     client: &mut Client,
     kind: Kind,
     mut epoch: Option<RegionEpoch>,
-    patience: Patience,
+    patience: WaitOptions,
 ) -> anyhow::Result<Vec<OperatorStatus>> {
     // Not safe to repeat: a split in half would split again, and a merge's source region may be gone.
     let once = match &kind {

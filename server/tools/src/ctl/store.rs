@@ -8,11 +8,11 @@ use proto::wire::{GetStoresRequest, StoreChange, StoreChangeRequest, StoreChange
 use raftstore::MonotonicClock;
 use serde_json::json;
 
-use super::{Client, LOOK_AGAIN_AFTER, Patience, said};
+use super::{Client, LOOK_AGAIN_AFTER, WaitOptions, said};
 use crate::output::{Output, Table};
 
 #[derive(Debug, Subcommand)]
-pub(super) enum StoreVerb {
+pub(super) enum StoreCommand {
     /// Lists all stores.
     List,
     /// Shows one store.
@@ -25,7 +25,7 @@ pub(super) enum StoreVerb {
         /// The store's id.
         id: u64,
         #[command(flatten)]
-        patience: Patience,
+        patience: WaitOptions,
     },
     /// Cancels a drain, so that the store can receive replicas again.
     Up {
@@ -37,25 +37,25 @@ pub(super) enum StoreVerb {
         /// The store's id.
         id: u64,
         #[command(flatten)]
-        patience: Patience,
+        patience: WaitOptions,
     },
 }
 
-pub(super) async fn run(client: &mut Client, verb: &StoreVerb, output: Output) -> anyhow::Result<String> {
+pub(super) async fn run(client: &mut Client, verb: &StoreCommand, output: Output) -> anyhow::Result<String> {
     let changed = match verb {
-        StoreVerb::List => {
+        StoreCommand::List => {
             let stores = client.list_stores(GetStoresRequest {}).await.map_err(said)?.into_inner().stores;
             return Ok(stores_table(&stores).render(output));
         }
-        StoreVerb::Show { id } => {
+        StoreCommand::Show { id } => {
             let mut all = client.list_stores(GetStoresRequest {}).await.map_err(said)?.into_inner().stores;
             all.retain(|s| s.store.as_ref().is_some_and(|s| s.id == *id));
             ensure!(!all.is_empty(), "no store {id}");
             return Ok(stores_table(&all).render_one(output));
         }
-        StoreVerb::Up { id } => change(client, *id, StoreChange::Up).await?,
-        StoreVerb::Drain { id, patience } => drain(client, *id, *patience).await?,
-        StoreVerb::Remove { id, patience } => {
+        StoreCommand::Up { id } => change(client, *id, StoreChange::Up).await?,
+        StoreCommand::Drain { id, patience } => drain(client, *id, *patience).await?,
+        StoreCommand::Remove { id, patience } => {
             let drained = match state_of(client, *id).await? {
                 StoreState::Removed => change(client, *id, StoreChange::None).await?,
                 _ => drain(client, *id, *patience).await?,
@@ -82,7 +82,7 @@ async fn state_of(client: &mut Client, id: u64) -> anyhow::Result<StoreState> {
     Ok(StoreState::try_from(state).unwrap_or(StoreState::Up))
 }
 
-async fn drain(client: &mut Client, id: u64, patience: Patience) -> anyhow::Result<StoreChangeResponse> {
+async fn drain(client: &mut Client, id: u64, patience: WaitOptions) -> anyhow::Result<StoreChangeResponse> {
     let started = SystemClock.now();
     // PD refuses a drain on the first call. Later errors can come from a change of the PD leader, and are retried.
     let mut now = Ok(change(client, id, StoreChange::Drain).await?);

@@ -45,7 +45,7 @@ WARNING: unsafe recovery gives up what only the lost stores had.
 ";
 
 #[derive(Debug, Subcommand)]
-pub(super) enum UnsafeRecoverVerb {
+pub(super) enum UnsafeRecoverCommand {
     /// Writes a survey file that lists the replicas of a stopped node's store. Changes nothing.
     Survey {
         /// The stopped node's data directory.
@@ -84,21 +84,21 @@ pub(super) enum UnsafeRecoverVerb {
     },
 }
 
-pub(super) fn run(verb: &UnsafeRecoverVerb, output: Output) -> anyhow::Result<String> {
+pub(super) fn run(verb: &UnsafeRecoverCommand, output: Output) -> anyhow::Result<String> {
     match verb {
-        UnsafeRecoverVerb::Survey { data_dir, out } => survey(data_dir, out, output),
-        UnsafeRecoverVerb::Plan { lost, leave, out, surveys } => make_plan(lost, leave, out, surveys, output),
-        UnsafeRecoverVerb::Apply { data_dir, plan, yes } => apply(data_dir, plan, *yes, output),
+        UnsafeRecoverCommand::Survey { data_dir, out } => survey(data_dir, out, output),
+        UnsafeRecoverCommand::Plan { lost, leave, out, surveys } => make_plan(lost, leave, out, surveys, output),
+        UnsafeRecoverCommand::Apply { data_dir, plan, yes } => apply(data_dir, plan, *yes, output),
     }
 }
 
 /// The store of a stopped node, and the lock on its data directory.
-struct Opened {
+struct LockedDataDir {
     store: StoppedStore,
     _lock: DataDir,
 }
 
-fn open(path: &Path) -> anyhow::Result<Opened> {
+fn open(path: &Path) -> anyhow::Result<LockedDataDir> {
     // Checked first, because `DataDir::open` would create a missing directory.
     ensure!(path.join("state").is_dir(), "{} is no data directory of a node", path.display());
     let lock =
@@ -106,7 +106,7 @@ fn open(path: &Path) -> anyhow::Result<Opened> {
     let engine = Arc::new(RocksEngine::open(&lock.state(), RocksOptions::default())?);
     let log = Arc::new(FileLog::open(&lock.log())?);
     let store = StoppedStore::look(engine, log).with_context(|| format!("in {}", path.display()))?;
-    Ok(Opened { store, _lock: lock })
+    Ok(LockedDataDir { store, _lock: lock })
 }
 
 fn survey(data_dir: &Path, out: &Path, output: Output) -> anyhow::Result<String> {

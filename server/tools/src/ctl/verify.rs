@@ -10,7 +10,7 @@ use proto::{
 use raftstore::MonotonicClock;
 use serde_json::{Value, json};
 
-use super::{Client, LOOK_AGAIN_AFTER, Patience, hex, region, said};
+use super::{Client, LOOK_AGAIN_AFTER, WaitOptions, hex, region, said};
 use crate::output::{Output, Table};
 
 /// The maximum time that the server waits for the comparison before it answers one call.
@@ -20,7 +20,7 @@ const WAIT_MS: u64 = 2_000;
 pub(super) async fn run(
     client: &mut Client,
     id: Option<u64>,
-    patience: Patience,
+    patience: WaitOptions,
     output: Output,
 ) -> anyhow::Result<String> {
     let ids: Vec<u64> = match id {
@@ -45,7 +45,7 @@ pub(super) async fn run(
     Ok(text)
 }
 
-async fn ended(client: &mut Client, region_id: u64, patience: Patience) -> anyhow::Result<VerifyRegionResponse> {
+async fn ended(client: &mut Client, region_id: u64, patience: WaitOptions) -> anyhow::Result<VerifyRegionResponse> {
     ensure!(!patience.no_wait, "a comparison has no outcome before it is waited for");
     let started = SystemClock.now();
     let mut request = VerifyRegionRequest { region_id, mark: 0, wait_ms: WAIT_MS };

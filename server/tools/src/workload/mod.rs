@@ -5,14 +5,14 @@
 //!           loads::*     PostgreSQL as well               history::Transaction        history::check
 //! ```
 //!
-//! `loads` defines the transactions, `session` determines their outcomes, and `drive` fails over to another server when
-//! one dies. A transaction counts as failed only if the server said so, or if nothing that could commit had been sent;
-//! after any other error its outcome is unknown. TPC-C (`tpcc`) uses the same sessions, but records no history and
-//! checks its tables instead.
+//! `loads` defines the transactions, `session` determines their outcomes, and `driver` fails over to another server
+//! when one dies. A transaction counts as failed only if the server said so, or if nothing that could commit had been
+//! sent; after any other error its outcome is unknown. TPC-C (`tpcc`) uses the same sessions, but records no history
+//! and checks its tables instead.
 
-mod drive;
+mod driver;
 mod loads;
-mod notes;
+mod recorder;
 mod session;
 mod tpcc;
 
@@ -20,19 +20,19 @@ use std::{fs, path::PathBuf, time::Duration};
 
 use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand, ValueEnum};
-use history::{History, Level, Promise, Verdict, Workload};
+use history::{Guarantee, History, Level, Verdict, Workload};
 
-use self::{drive::Drive, notes::Notes};
+use self::{driver::Driver, recorder::HistoryRecorder};
 
 /// Flags and subcommands of `flaredb workload`.
 #[derive(Args, Debug)]
 pub struct WorkloadOptions {
     #[command(subcommand)]
-    verb: Verb,
+    verb: WorkloadCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum WorkloadCommand {
     /// Drops and recreates a workload's tables.
     Init(InitOptions),
     /// Recreates the tables, runs a workload on them, and checks the recorded history.
@@ -41,11 +41,11 @@ enum Verb {
     Check(CheckOptions),
     /// A workload derived from TPC-C, with its consistency conditions.
     #[command(subcommand)]
-    Tpcc(tpcc::Verb),
+    Tpcc(tpcc::TpccCommand),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Name {
+enum WorkloadName {
     /// Transfers between accounts: the total must not change, and no acknowledged transfer may be lost.
     Bank,
     /// Writes and reads of single rows: each row must be linearizable.
@@ -62,21 +62,21 @@ enum Name {
     Sequence,
 }
 
-impl Name {
+impl WorkloadName {
     fn workload(self) -> Workload {
         match self {
-            Name::Bank => Workload::Bank,
-            Name::Register => Workload::Register,
-            Name::Append | Name::Glance => Workload::Append,
-            Name::WriteSkew => Workload::WriteSkew,
-            Name::Unique => Workload::Unique,
-            Name::Sequence => Workload::Sequence,
+            WorkloadName::Bank => Workload::Bank,
+            WorkloadName::Register => Workload::Register,
+            WorkloadName::Append | WorkloadName::Glance => Workload::Append,
+            WorkloadName::WriteSkew => Workload::WriteSkew,
+            WorkloadName::Unique => Workload::Unique,
+            WorkloadName::Sequence => Workload::Sequence,
         }
     }
 
     fn usual_isolation(self) -> Isolation {
         match self {
-            Name::Append | Name::Glance | Name::WriteSkew => Isolation::Serializable,
+            WorkloadName::Append | WorkloadName::Glance | WorkloadName::WriteSkew => Isolation::Serializable,
             _ => Isolation::ReadCommitted,
         }
     }
@@ -118,7 +118,7 @@ struct Servers {
 #[derive(Args, Debug)]
 struct InitOptions {
     /// The workload whose tables to create.
-    name: Name,
+    name: WorkloadName,
     #[command(flatten)]
     servers: Servers,
 }
@@ -126,7 +126,7 @@ struct InitOptions {
 #[derive(Args, Debug)]
 struct RunOptions {
     /// The workload to run.
-    name: Name,
+    name: WorkloadName,
     #[command(flatten)]
     servers: Servers,
     /// The number of concurrent sessions.
@@ -170,13 +170,13 @@ struct CheckOptions {
 /// Runs a `workload` subcommand. Fails if the checker finds an anomaly.
 pub fn run(options: WorkloadOptions) -> anyhow::Result<()> {
     match options.verb {
-        Verb::Check(options) => check_file(&options),
-        Verb::Init(options) => runtime()?.block_on(async {
+        WorkloadCommand::Check(options) => check_file(&options),
+        WorkloadCommand::Init(options) => runtime()?.block_on(async {
             let load = loads::load(options.name);
-            Drive::new(&options.servers.dsns, Duration::from_secs(options.servers.timeout))?.init(load.as_ref()).await
+            Driver::new(&options.servers.dsns, Duration::from_secs(options.servers.timeout))?.init(load.as_ref()).await
         }),
-        Verb::Run(options) => runtime()?.block_on(run_load(&options)),
-        Verb::Tpcc(verb) => runtime()?.block_on(tpcc::run(verb)),
+        WorkloadCommand::Run(options) => runtime()?.block_on(run_load(&options)),
+        WorkloadCommand::Tpcc(verb) => runtime()?.block_on(tpcc::run(verb)),
     }
 }
 
@@ -187,19 +187,23 @@ fn runtime() -> anyhow::Result<tokio::runtime::Runtime> {
 async fn run_load(options: &RunOptions) -> anyhow::Result<()> {
     let load = loads::load(options.name);
     let level = options.isolation.unwrap_or_else(|| options.name.usual_isolation()).level();
-    let drive = Drive::new(&options.servers.dsns, Duration::from_secs(options.servers.timeout))?;
+    let drive = Driver::new(&options.servers.dsns, Duration::from_secs(options.servers.timeout))?;
     let header = history::Header {
         format: history::FORMAT,
         workload: options.name.workload(),
         level,
         accounts: load.accounts(),
     };
-    let notes = Notes::start(header, options.history.as_deref(), !options.no_check)?;
+    let notes = HistoryRecorder::start(header, options.history.as_deref(), !options.no_check)?;
     if !options.prepared {
         drive.init(load.as_ref()).await?;
     }
-    let pace =
-        drive::Pace { sessions: options.sessions, seconds: options.seconds, rate: options.rate, seed: options.seed };
+    let pace = driver::LoadOptions {
+        sessions: options.sessions,
+        seconds: options.seconds,
+        rate: options.rate,
+        seed: options.seed,
+    };
     let ended = drive.run(load.as_ref(), level, &pace, &notes).await;
     let tally = notes.tally();
     println!("{tally}");
@@ -212,8 +216,8 @@ async fn run_load(options: &RunOptions) -> anyhow::Result<()> {
 }
 
 /// Returns the default guarantee to check: `level` plus real-time order, which PostgreSQL and FlareDB both provide.
-fn usual_promise(level: Level) -> Promise {
-    Promise::in_real_time(if level == Level::Serializable { Level::Strict } else { level })
+fn usual_promise(level: Level) -> Guarantee {
+    Guarantee::in_real_time(if level == Level::Serializable { Level::Strict } else { level })
 }
 
 fn check_file(options: &CheckOptions) -> anyhow::Result<()> {
@@ -221,12 +225,12 @@ fn check_file(options: &CheckOptions) -> anyhow::Result<()> {
     let text = fs::read_to_string(file).with_context(|| format!("reading {}", file.display()))?;
     let history = History::parse(&text).with_context(|| file.display().to_string())?;
     if let Some(name) = names.first() {
-        let named = name.to_str().and_then(|name| Name::from_str(name, false).ok());
+        let named = name.to_str().and_then(|name| WorkloadName::from_str(name, false).ok());
         let named = named.with_context(|| format!("{} is no workload", name.display()))?;
         let is = history.header.workload;
         ensure!(named.workload() == is, "{} is a history of {is:?}", file.display());
     }
-    let promise = options.level.map_or_else(|| usual_promise(history.header.level), Promise::plain);
+    let promise = options.level.map_or_else(|| usual_promise(history.header.level), Guarantee::plain);
     tell(&history::check(&history, promise)?)
 }
 

@@ -10,7 +10,7 @@ use raftstore::{
 };
 use rand::Rng;
 
-use super::{Changes, Led, PATIENCE};
+use super::{LedRegion, PATIENCE, RegionChanger};
 use crate::runtime::Owner;
 
 /// The maximum pause between two marks: long enough for regions to hibernate in between.
@@ -29,7 +29,7 @@ pub struct Comparison {
     pub found: Vec<String>,
 }
 
-impl Changes {
+impl RegionChanger {
     /// Compares regions at random until `until`; the run fails when two replicas differ.
     pub async fn verify(self, until: Duration) {
         let mut rng = self.world.rng("verify");
@@ -63,7 +63,7 @@ impl Changes {
     }
 
     /// Proposes a mark in a region's log, and collects each store's hash tree for it.
-    async fn verify_one(&self, led: &Led, id: u64) -> BTreeMap<StoreId, HashedReplica> {
+    async fn verify_one(&self, led: &LedRegion, id: u64) -> BTreeMap<StoreId, HashedReplica> {
         let (store, target): (StoreHandle, _) = (led.store.clone(), led.target());
         let marking = async move { drop(store.mark(&target, id).await) };
         // Ignore the proposal's outcome: replicas may have applied the mark even after an error.

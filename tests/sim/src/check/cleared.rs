@@ -35,12 +35,12 @@ pub struct History {
     /// The clears that were not refused, each with the element that was inserted together with it, if any.
     pub cleared: Vec<(Span, Option<u64>)>,
     /// All reads.
-    pub looks: Vec<Look>,
+    pub looks: Vec<Observation>,
 }
 
 /// One read of the set and the journal, from one snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Look {
+pub struct Observation {
     /// When the read was called and answered.
     pub span: Span,
     /// The elements found in the set.
@@ -51,7 +51,7 @@ pub struct Look {
     pub journal_from: u64,
 }
 
-impl Look {
+impl Observation {
     fn answered(&self) -> Duration {
         self.span.answered.unwrap_or(Duration::MAX)
     }
@@ -62,7 +62,7 @@ impl Look {
 }
 
 /// The time bounds within which an element must be present or absent.
-struct Life {
+struct ElementLifetime {
     /// Whether the element was inserted together with a clear. The journal then shows it at commit, but the cleared set
     /// only once every gateway has the new schema.
     with_emptying: bool,
@@ -78,7 +78,7 @@ struct Life {
 
 /// Checks all reads. The error describes the first impossible one.
 pub fn check(history: &History) -> Result<(), String> {
-    let lives: BTreeMap<u64, Life> =
+    let lives: BTreeMap<u64, ElementLifetime> =
         history.added.iter().map(|(element, span)| (*element, life(history, *element, *span))).collect();
     for look in &history.looks {
         let (span, seen, answered) = (look.span, &look.seen, look.answered());
@@ -94,7 +94,7 @@ pub fn check(history: &History) -> Result<(), String> {
                 return Err(format!("a look at {:?} saw {element}, which was cleared away by {gone:?}", span.called));
             }
         }
-        let missing = |(element, life): &(&u64, &Life)| {
+        let missing = |(element, life): &(&u64, &ElementLifetime)| {
             let came = life.from < span.called || (!life.with_emptying && look.journal.contains(element));
             came && answered < life.shaky && !seen.contains(element)
         };
@@ -108,13 +108,13 @@ pub fn check(history: &History) -> Result<(), String> {
     Ok(())
 }
 
-fn life(history: &History, element: u64, span: Span) -> Life {
+fn life(history: &History, element: u64, span: Span) -> ElementLifetime {
     let before = history.looks.iter().filter(|look| look.was_before(element)).map(|look| look.span.called);
     // An unanswered insert may never take effect, or may do so after any clear.
     let from = span.answered.filter(|_| !history.refused.contains(&element)).unwrap_or(Duration::MAX);
     let after = before.chain([span.called]).max().unwrap_or_default();
     let with_emptying = history.cleared.iter().any(|(_, with)| *with == Some(element));
-    let mut life = Life { with_emptying, after, from, shaky: Duration::MAX, gone: Duration::MAX };
+    let mut life = ElementLifetime { with_emptying, after, from, shaky: Duration::MAX, gone: Duration::MAX };
     // An element that is inserted together with a clear survives that clear.
     for (clear, _) in history.cleared.iter().filter(|(_, with)| *with != Some(element)) {
         let answered = clear.answered.unwrap_or(Duration::MAX);
@@ -144,9 +144,9 @@ mod tests {
             looks: looks.iter().map(|(span, seen)| look(*span, seen, &[], u64::MAX)).collect(),
         }
     }
-    fn look(span: Span, seen: &[u64], journal: &[u64], journal_from: u64) -> Look {
+    fn look(span: Span, seen: &[u64], journal: &[u64], journal_from: u64) -> Observation {
         let set = |of: &[u64]| of.iter().copied().collect();
-        Look { span, seen: set(seen), journal: set(journal), journal_from }
+        Observation { span, seen: set(seen), journal: set(journal), journal_from }
     }
 
     #[test]
@@ -195,7 +195,7 @@ mod tests {
     fn a_commit_by_a_schema_that_is_gone_is_found() {
         // A slow insert overlaps a whole clear, so either order is valid.
         let slow = history(&[(1, span(1, 30))], &[span(10, 15)], &[]);
-        let with = |looks: &[Look]| check(&History { looks: looks.to_vec(), ..clone(&slow) });
+        let with = |looks: &[Observation]| check(&History { looks: looks.to_vec(), ..clone(&slow) });
         let gone = look(span(31, 32), &[], &[1], 0);
         with(std::slice::from_ref(&gone)).unwrap();
         with(&[look(span(12, 13), &[], &[], 0), gone.clone()]).unwrap();

@@ -4,5 +4,5 @@
 pub mod cleared;
 pub mod counter;
 pub mod ledger;
-pub mod referee;
-pub mod supervisor;
+pub mod pd_invariants;
+pub mod raft_invariants;

@@ -26,9 +26,9 @@ use tokio::sync::oneshot;
 pub use bug::{BUGS, Bug, Settings};
 
 use crate::{
-    check::referee::Referee,
+    check::raft_invariants::RaftInvariantChecker,
     disk::Disk,
-    faults::Victim,
+    faults::FaultTarget,
     machines::{Machine, Machines, store_of},
     network::{CallFailure, Network},
     runtime::{NodeIndex, Owner, World},
@@ -41,50 +41,50 @@ use crate::{
 pub type BootHook<C> = Box<dyn Fn(NodeIndex, Owner, C) + Send + Sync>;
 
 /// The software that runs on the machines of a cluster.
-pub trait Software: Send + Sync + Sized + 'static {
+pub trait SystemUnderTest: Send + Sync + Sized + 'static {
     /// One incarnation of the software on a node, from boot to crash.
-    type Life: Clone + Send + Sync + 'static;
+    type Incarnation: Clone + Send + Sync + 'static;
     /// The client through which workload sessions talk to the software.
     type Client: Clone + Send + 'static;
     /// Starts a new incarnation from the contents of the machine's disk.
-    fn boot(cluster: &Arc<Cluster<Self>>, machine: Machine) -> Self::Life;
+    fn boot(cluster: &Arc<Cluster<Self>>, machine: Machine) -> Self::Incarnation;
     /// Waits until the incarnation serves, and returns a client on it, or the reason why it never will.
     fn serve(
         cluster: Arc<Cluster<Self>>,
-        life: Self::Life,
+        life: Self::Incarnation,
         node: NodeIndex,
         owner: Owner,
     ) -> BoxFuture<'static, Result<Self::Client, String>>;
     /// Returns the incarnation's store, once it has one.
-    fn store(life: &Self::Life) -> Option<StoreHandle>;
+    fn store(life: &Self::Incarnation) -> Option<StoreHandle>;
 }
 
-struct Life<S: Software> {
-    life: S::Life,
+struct Incarnation<S: SystemUnderTest> {
+    life: S::Incarnation,
     /// The node's client; `None` until the node serves.
     client: Option<S::Client>,
 }
 
 /// A simulated cluster, the target of workloads and faults.
-pub struct Cluster<S: Software> {
+pub struct Cluster<S: SystemUnderTest> {
     world: World,
     machines: Machines,
     settings: Settings,
-    referee: Arc<Referee>,
+    raft_checker: Arc<RaftInvariantChecker>,
     software: S,
     /// The current incarnation of each node; `None` while it is down.
-    lives: Mutex<Vec<Option<Life<S>>>>,
+    lives: Mutex<Vec<Option<Incarnation<S>>>>,
     hook: Mutex<Option<BootHook<S::Client>>>,
 }
 
-impl<S: Software> Cluster<S> {
+impl<S: SystemUnderTest> Cluster<S> {
     /// A cluster of `nodes` nodes, all down, with empty disks.
     pub fn new(world: World, nodes: usize, settings: Settings, software: S) -> Arc<Self> {
         Arc::new(Cluster {
             machines: Machines::new(world.clone(), nodes),
             world,
             settings,
-            referee: Arc::default(),
+            raft_checker: Arc::default(),
             software,
             lives: Mutex::new((0..nodes).map(|_| None).collect()),
             hook: Mutex::default(),
@@ -104,7 +104,7 @@ impl<S: Software> Cluster<S> {
     }
 
     /// Returns a node's current incarnation; `None` while it is down.
-    fn life(&self, node: NodeIndex) -> Option<S::Life> {
+    fn life(&self, node: NodeIndex) -> Option<S::Incarnation> {
         self.lives.lock()[node].as_ref().map(|life| life.life.clone())
     }
 
@@ -166,7 +166,7 @@ impl<S: Software> Cluster<S> {
         self: &Arc<Self>,
         (from, to): (NodeIndex, NodeIndex),
         messages: &[RaftMessage],
-        deliver: impl Fn(S::Life) + Send + Sync + 'static,
+        deliver: impl Fn(S::Incarnation) + Send + Sync + 'static,
     ) {
         let mut trace = Trace::default();
         messages.iter().for_each(|message| trace.add_bytes(&message.message));
@@ -183,7 +183,7 @@ impl<S: Software> Cluster<S> {
         self: &Arc<Self>,
         (from, to): (NodeIndex, NodeIndex),
         snapshot: OutgoingSnapshot,
-        begin: impl FnOnce(S::Life) -> Result<SnapshotReceiver, String> + Send + 'static,
+        begin: impl FnOnce(S::Incarnation) -> Result<SnapshotReceiver, String> + Send + 'static,
     ) {
         let receiver = Arc::downgrade(self);
         let transfer = Transfer { world: self.world.clone(), network: self.network().clone(), from, to };
@@ -200,7 +200,7 @@ impl<S: Software> Cluster<S> {
         to: NodeIndex,
         label: &'static str,
         limit: Duration,
-        serve: impl FnOnce(S::Life) -> Serving + Send + 'static,
+        serve: impl FnOnce(S::Incarnation) -> Serving + Send + 'static,
     ) -> Result<Answer, CallFailure>
     where
         Answer: Send + 'static,
@@ -219,7 +219,7 @@ impl<S: Software> Cluster<S> {
     }
 }
 
-impl<S: Software> Victim for Arc<Cluster<S>> {
+impl<S: SystemUnderTest> FaultTarget for Arc<Cluster<S>> {
     fn nodes(&self) -> usize {
         self.machines.len()
     }
@@ -227,7 +227,7 @@ impl<S: Software> Victim for Arc<Cluster<S>> {
     fn crash(&self, node: NodeIndex) {
         let ended = self.lives.lock()[node].take();
         if let Some(store) = ended.as_ref().and_then(|ended| S::store(&ended.life)) {
-            self.referee.died(store.store());
+            self.raft_checker.died(store.store());
         }
         self.machines.crash(node);
         // Drop the software only after the crash, so that its destructors cannot start new tasks.
@@ -238,7 +238,7 @@ impl<S: Software> Victim for Arc<Cluster<S>> {
         let machine = self.machines.boot(node);
         let owner = machine.owner;
         let life = S::boot(self, machine);
-        self.lives.lock()[node] = Some(Life { life: life.clone(), client: None });
+        self.lives.lock()[node] = Some(Incarnation { life: life.clone(), client: None });
         let cluster = self.clone();
         self.world.spawn(owner, async move {
             match S::serve(cluster.clone(), life, node, owner).await {
@@ -266,15 +266,15 @@ impl<S: Software> Victim for Arc<Cluster<S>> {
     }
 
     fn next_election(&self) -> oneshot::Receiver<StoreId> {
-        self.referee.next_election()
+        self.raft_checker.next_election()
     }
 
     fn next_merge(&self) -> oneshot::Receiver<StoreId> {
-        self.referee.next_merge()
+        self.raft_checker.next_merge()
     }
 
     fn next_snapshot(&self) -> oneshot::Receiver<StoreId> {
-        self.referee.next_snapshot()
+        self.raft_checker.next_snapshot()
     }
 
     fn jump_clock(&self, node: NodeIndex, by_ms: i64) {

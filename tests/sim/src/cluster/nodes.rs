@@ -20,11 +20,11 @@ use raftstore::{StoreConfig, StoreCore, StoreHandle, Transport, snapshot::Outgoi
 use rand::Rng;
 
 use super::{
-    Bug, Cluster, Settings, Software,
+    Bug, Cluster, Settings, SystemUnderTest,
     stores::{SHORT_LOG, SYNC_EVERY},
 };
 use crate::{
-    check::{referee::Referee, supervisor::Supervisor},
+    check::{pd_invariants::PdInvariantChecker, raft_invariants::RaftInvariantChecker},
     disk::DISK_BYTES,
     machines::Machine,
     network::CallFailure,
@@ -47,7 +47,7 @@ pub const HASTY_GC: node::GcRules = node::GcRules {
 const CALL_LIMIT: Duration = Duration::from_secs(3);
 
 /// A layer on top of a node's kv client, such as a SQL gateway. It starts and crashes with the node.
-pub trait Tenant: Send + Sync + 'static {
+pub trait Application: Send + Sync + 'static {
     /// The client through which workload sessions talk to this layer.
     type Client: Clone + Send + 'static;
     /// Returns the kv client's configuration for one boot. The caller fills in the seed and the planted bug.
@@ -59,11 +59,11 @@ pub trait Tenant: Send + Sync + 'static {
         None
     }
     /// Starts the layer on a started node, and returns its client once it serves.
-    fn move_in(&self, floor: Floor) -> BoxFuture<'static, Result<Self::Client, String>>;
+    fn move_in(&self, floor: StartedNode) -> BoxFuture<'static, Result<Self::Client, String>>;
 }
 
-/// A started node with its simulation context, as passed to a `Tenant`.
-pub struct Floor {
+/// A started node with its simulation context, as passed to a `Application`.
+pub struct StartedNode {
     /// The node.
     pub node: Arc<Node>,
     /// The simulation.
@@ -76,29 +76,29 @@ pub struct Floor {
     pub bug: Bug,
 }
 
-/// A `Tenant` that adds no layer: sessions run `kv` transactions directly.
-pub struct Bare;
+/// A `Application` that adds no layer: sessions run `kv` transactions directly.
+pub struct KvOnly;
 
-impl Tenant for Bare {
+impl Application for KvOnly {
     type Client = kv::Client;
 
-    fn move_in(&self, floor: Floor) -> BoxFuture<'static, Result<kv::Client, String>> {
+    fn move_in(&self, floor: StartedNode) -> BoxFuture<'static, Result<kv::Client, String>> {
         Box::pin(async move { Ok(floor.node.client()) })
     }
 }
 
-/// The software of a cluster of whole nodes, each with a `Tenant` on top.
-pub struct Nodes<T: Tenant> {
-    tenant: T,
+/// The software of a cluster of whole nodes, each with a `Application` on top.
+pub struct Nodes<T: Application> {
+    application: T,
     /// The scheduling and GC rules of the cluster's PD.
     rules: node::Rules,
     /// Checks the steps that PD sends to stores.
-    supervisor: Supervisor,
+    pd_checker: PdInvariantChecker,
 }
 
 /// One incarnation of a node, from boot to crash.
 #[derive(Clone)]
-pub struct NodeLife {
+pub struct NodeIncarnation {
     node: Arc<Node>,
     clock: NodeClock,
 }
@@ -107,13 +107,13 @@ fn address(node: NodeIndex) -> String {
     format!("node{}:1", node + 1)
 }
 
-impl<T: Tenant> Nodes<T> {
+impl<T: Application> Nodes<T> {
     /// Creates a cluster of `nodes` nodes, all down, with PD's scheduling disabled. The harness changes regions with
     /// its own ids, and a store rejects a peer whose id is lower than that of one it has destroyed.
-    pub fn cluster(world: World, nodes: usize, settings: Settings, tenant: T) -> Arc<Cluster<Self>> {
+    pub fn cluster(world: World, nodes: usize, settings: Settings, application: T) -> Arc<Cluster<Self>> {
         let mut rules = node::Rules { gc: HASTY_GC, ..node::Rules::default() };
         rules.limits.operators = 0;
-        Self::cluster_with(world, nodes, settings, tenant, rules)
+        Self::cluster_with(world, nodes, settings, application, rules)
     }
 
     /// Like `cluster`, with the given rules for PD.
@@ -121,20 +121,26 @@ impl<T: Tenant> Nodes<T> {
         world: World,
         nodes: usize,
         settings: Settings,
-        tenant: T,
+        application: T,
         rules: node::Rules,
     ) -> Arc<Cluster<Self>> {
-        Cluster::new(world, nodes, settings, Nodes { tenant, rules, supervisor: Supervisor::default() })
+        Cluster::new(world, nodes, settings, Nodes { application, rules, pd_checker: PdInvariantChecker::default() })
     }
 
     fn config(cluster: &Cluster<Self>, index: NodeIndex, rng: &mut impl Rng) -> NodeConfig {
         let bug = cluster.settings.bug;
-        let client = cluster.software.tenant.client_config(rng);
+        let client = cluster.software.application.client_config(rng);
         NodeConfig {
             address: address(index),
             sql_address: String::new(),
             http_address: String::new(),
-            labels: cluster.software.tenant.zone(index).map(|zone| ("zone".into(), zone.into())).into_iter().collect(),
+            labels: cluster
+                .software
+                .application
+                .zone(index)
+                .map(|zone| ("zone".into(), zone.into()))
+                .into_iter()
+                .collect(),
             join: (0..cluster.machines.len()).map(address).collect(),
             user_regions: USER_REGIONS,
             fresh_uuid: rng.random(),
@@ -154,21 +160,22 @@ impl<T: Tenant> Nodes<T> {
     }
 }
 
-impl<T: Tenant> Software for Nodes<T> {
-    type Life = NodeLife;
+impl<T: Application> SystemUnderTest for Nodes<T> {
+    type Incarnation = NodeIncarnation;
     type Client = T::Client;
 
-    fn boot(cluster: &Arc<Cluster<Self>>, machine: Machine) -> NodeLife {
+    fn boot(cluster: &Arc<Cluster<Self>>, machine: Machine) -> NodeIncarnation {
         let (from, owner, clock) = (machine.node, machine.owner, machine.clock.clone());
         let mut rng = cluster.world.rng(&format!("node {owner:?}"));
         let config = Self::config(cluster, from, &mut rng);
         let (world, weak, disk) = (cluster.world.clone(), Arc::downgrade(cluster), machine.disk.clone());
-        let runner = Runner { world: world.clone(), referee: cluster.referee.clone(), seed: rng.random(), machine };
+        let runner =
+            Runner { world: world.clone(), raft_checker: cluster.raft_checker.clone(), seed: rng.random(), machine };
         let drivers = Drivers {
             engine: Arc::new(runner.machine.engine.clone()),
             log: runner.machine.log.clone(),
-            rpc: Arc::new(Calls { from, owner, cluster: weak.clone() }),
-            frames: Arc::new(Frames { from, cluster: weak }),
+            rpc: Arc::new(SimRpc { from, owner, cluster: weak.clone() }),
+            frames: Arc::new(SimFrameSender { from, cluster: weak }),
             clock: Arc::new(clock.clone()),
             spawn: Arc::new(NodeSpawn { world, owner }),
             runner: Arc::new(runner),
@@ -177,25 +184,25 @@ impl<T: Tenant> Software for Nodes<T> {
             cpu: Arc::new(Default::default),
             version: node::NodeVersion::in_memory(),
         };
-        NodeLife { node: Node::open(config, drivers).expect("a node opens what it left"), clock }
+        NodeIncarnation { node: Node::open(config, drivers).expect("a node opens what it left"), clock }
     }
 
     fn serve(
         cluster: Arc<Cluster<Self>>,
-        life: NodeLife,
+        life: NodeIncarnation,
         _: NodeIndex,
         owner: Owner,
     ) -> BoxFuture<'static, Result<T::Client, String>> {
         Box::pin(async move {
-            let NodeLife { node, clock } = life;
+            let NodeIncarnation { node, clock } = life;
             node.start().await.map_err(|error| error.to_string())?;
             let (world, bug) = (cluster.world.clone(), cluster.settings.bug);
             count_collected(&world, &node, owner);
-            cluster.software.tenant.move_in(Floor { node, world, owner, clock, bug }).await
+            cluster.software.application.move_in(StartedNode { node, world, owner, clock, bug }).await
         })
     }
 
-    fn store(life: &NodeLife) -> Option<StoreHandle> {
+    fn store(life: &NodeIncarnation) -> Option<StoreHandle> {
         life.node.store().map(|_| life.node.store_handle())
     }
 }
@@ -203,7 +210,7 @@ impl<T: Tenant> Software for Nodes<T> {
 /// Runs a node's store on simulation events instead of threads.
 struct Runner {
     world: World,
-    referee: Arc<Referee>,
+    raft_checker: Arc<RaftInvariantChecker>,
     seed: u64,
     machine: Machine,
 }
@@ -214,7 +221,7 @@ impl StoreRunner for Runner {
             world: self.world.clone(),
             machine: self.machine.clone(),
             transport,
-            referee: self.referee.clone(),
+            raft_checker: self.raft_checker.clone(),
             rng: rand::SeedableRng::seed_from_u64(self.seed),
         };
         // The result can be dropped: the host's own tick task keeps it alive.
@@ -224,7 +231,7 @@ impl StoreRunner for Runner {
 }
 
 /// Sends Raft frames to other nodes over the simulated network.
-struct Frames<T: Tenant> {
+struct SimFrameSender<T: Application> {
     from: NodeIndex,
     cluster: Weak<Cluster<Nodes<T>>>,
 }
@@ -233,7 +240,7 @@ fn index_of(address: &str) -> Option<NodeIndex> {
     address.strip_prefix("node")?.strip_suffix(":1")?.parse::<usize>().ok()?.checked_sub(1)
 }
 
-impl<T: Tenant> FrameSender for Frames<T> {
+impl<T: Application> FrameSender for SimFrameSender<T> {
     fn send(&self, address: &str, frame: RaftFrame) {
         let (Some(cluster), Some(to)) = (self.cluster.upgrade(), index_of(address)) else { return };
         let messages = frame.messages.clone();
@@ -250,13 +257,13 @@ impl<T: Tenant> FrameSender for Frames<T> {
 }
 
 /// Makes RPCs to other nodes over the simulated network.
-struct Calls<T: Tenant> {
+struct SimRpc<T: Application> {
     from: NodeIndex,
     owner: Owner,
     cluster: Weak<Cluster<Nodes<T>>>,
 }
 
-impl<T: Tenant> Calls<T> {
+impl<T: Application> SimRpc<T> {
     async fn call<Answer, Serving>(
         &self,
         address: &str,
@@ -287,7 +294,7 @@ fn limit(header: Option<&RequestHeader>) -> Duration {
 }
 
 #[async_trait]
-impl<T: Tenant> NodeRpc for Calls<T> {
+impl<T: Application> NodeRpc for SimRpc<T> {
     async fn probe(&self, address: &str, request: ProbeRequest) -> Result<ProbeResponse, CallError> {
         self.call(address, "probe", CALL_LIMIT, move |node| async move { node.probe(&request) }).await
     }
@@ -303,8 +310,8 @@ impl<T: Tenant> NodeRpc for Calls<T> {
         let serve = move |node: Arc<Node>| async move {
             let answer = node.heartbeat(request.clone()).await;
             if let (Some(cluster), Some(pd)) = (cluster.upgrade(), node.store()) {
-                let (world, supervisor) = (&cluster.world, &cluster.software.supervisor);
-                if let Err(reason) = supervisor.exchange(world, pd, &request, &answer) {
+                let (world, pd_checker) = (&cluster.world, &cluster.software.pd_checker);
+                if let Err(reason) = pd_checker.exchange(world, pd, &request, &answer) {
                     world.fail(reason);
                 }
             }

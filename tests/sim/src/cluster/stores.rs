@@ -20,12 +20,12 @@ use raftstore::{
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 
-use super::{Bug, Cluster, Settings, Software};
+use super::{Bug, Cluster, Settings, SystemUnderTest};
 use crate::{
     machines::{Machine, node_of, store_of},
     runtime::{NodeIndex, Owner, World},
     store_host::{StoreDrivers, StoreHost},
-    workload::register::{ReadWay, Registers, WriteOutcome},
+    workload::register::{ReadMethod, Registers, WriteOutcome},
 };
 
 /// Log limits so small that a store needs a snapshot after missing a few seconds.
@@ -80,8 +80,8 @@ fn regions(nodes: usize) -> Vec<Region> {
         .collect()
 }
 
-impl Software for Stores {
-    type Life = Arc<StoreHost>;
+impl SystemUnderTest for Stores {
+    type Incarnation = Arc<StoreHost>;
     type Client = StoresClient;
 
     fn boot(cluster: &Arc<Cluster<Self>>, machine: Machine) -> Arc<StoreHost> {
@@ -94,9 +94,9 @@ impl Software for Stores {
         let clock = Arc::new(machine.clock.clone());
         let (core, handle) =
             StoreCore::open(config, engine, machine.log.clone(), clock).expect("a store opens what it left");
-        let transport = Arc::new(Wire { from: node, cluster: Arc::downgrade(cluster) });
-        let (world, referee) = (cluster.world.clone(), cluster.referee.clone());
-        StoreHost::start(core, handle, StoreDrivers { world, machine, transport, referee, rng })
+        let transport = Arc::new(SimTransport { from: node, cluster: Arc::downgrade(cluster) });
+        let (world, raft_checker) = (cluster.world.clone(), cluster.raft_checker.clone());
+        StoreHost::start(core, handle, StoreDrivers { world, machine, transport, raft_checker, rng })
     }
 
     fn serve(
@@ -114,12 +114,12 @@ impl Software for Stores {
 }
 
 /// One store's Raft transport over the simulated network.
-struct Wire {
+struct SimTransport {
     from: NodeIndex,
     cluster: Weak<Cluster<Stores>>,
 }
 
-impl Transport for Wire {
+impl Transport for SimTransport {
     fn send(&self, to: StoreId, messages: Vec<RaftMessage>) {
         let Some(cluster) = self.cluster.upgrade() else { return };
         let frame = RaftFrame { from_store: store_of(self.from).0, to_store: to.0, messages, ..Default::default() };
@@ -222,7 +222,7 @@ impl Registers for StoresClient {
         WriteOutcome::Refused
     }
 
-    async fn read(&mut self, register: usize, _: ReadWay) -> Option<u64> {
+    async fn read(&mut self, register: usize, _: ReadMethod) -> Option<u64> {
         for attempt in 0..ATTEMPTS {
             let node = (self.node + attempt) % self.cluster.machines.len();
             let world = self.cluster.world.clone();
@@ -256,7 +256,7 @@ impl Registers for StoresClient {
 
     async fn ready(&mut self) -> bool {
         for register in 0..REGIONS as usize {
-            if self.read(register, ReadWay::Latest).await.is_none() {
+            if self.read(register, ReadMethod::Latest).await.is_none() {
                 return false;
             }
         }

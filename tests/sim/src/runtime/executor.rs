@@ -21,12 +21,12 @@ type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 /// The ids of the tasks that are ready to be polled. This is a set because the wake order is not deterministic:
 /// `tokio::sync::watch` wakes its receivers in an order that depends on a thread-local random number.
 #[derive(Default)]
-struct Ready(Mutex<BTreeSet<u64>>);
+struct ReadySet(Mutex<BTreeSet<u64>>);
 
 /// Wakes one task.
 struct TaskWaker {
     id: u64,
-    ready: Arc<Ready>,
+    ready: Arc<ReadySet>,
 }
 
 impl Wake for TaskWaker {
@@ -53,7 +53,7 @@ struct Slots {
 #[derive(Default)]
 pub(super) struct Executor {
     slots: Mutex<Slots>,
-    ready: Arc<Ready>,
+    ready: Arc<ReadySet>,
 }
 
 impl Executor {

@@ -30,13 +30,13 @@ pub enum Owner {
 /// The event limit that stops a runaway run: a few hundred times what a seed needs.
 const EVENTS_MAX: u64 = 20_000_000;
 
-type Fire = Box<dyn FnOnce() + Send>;
+type EventCallback = Box<dyn FnOnce() + Send>;
 
 struct Event {
     owner: Owner,
     label: &'static str,
     detail: u64,
-    fire: Fire,
+    fire: EventCallback,
 }
 
 struct NodeState {
@@ -234,7 +234,7 @@ impl World {
     }
 
     /// Pops the next event. Returns `None` if it was postponed for a paused owner, or dropped for a crashed one.
-    fn next(&self, limit: Duration) -> Result<Option<Fire>, String> {
+    fn next(&self, limit: Duration) -> Result<Option<EventCallback>, String> {
         let mut state = self.0.state.lock();
         let Some(((at, _, _), event)) = state.events.pop_first() else {
             return Err("nothing is left to happen, and the run is not done: a task waits for ever".into());

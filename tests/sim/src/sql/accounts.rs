@@ -15,7 +15,7 @@ use session::{SqlError, SqlState};
 use super::{Connection, SqlClient, connection::is_unknown};
 use crate::{
     check::ledger::Transfer,
-    workload::bank::{ACCOUNTS, Accounts, Books, COUNTERS, INITIAL, Outcome, Pause, TABLES},
+    workload::bank::{ACCOUNTS, Accounts, BankContents, COUNTERS, INITIAL, Outcome, Pause, TABLES},
 };
 
 /// The statements of one table.
@@ -61,7 +61,7 @@ fn of(id: u64) -> &'static Statements {
 }
 
 /// The result of a transfer. `Ok(None)` means that the payer lacked the money.
-type Moved = Result<Option<()>, SqlError>;
+type TransferResult = Result<Option<()>, SqlError>;
 
 impl Connection {
     async fn open_bank(&mut self) -> Result<(), SqlError> {
@@ -79,7 +79,7 @@ impl Connection {
         Ok(())
     }
 
-    async fn pay(&mut self, id: u64, transfer: Transfer) -> Moved {
+    async fn pay(&mut self, id: u64, transfer: Transfer) -> TransferResult {
         let Transfer { from, to, amount } = transfer;
         self.query("BEGIN").await?;
         let paid = self.run(of(from).pay, &[amount as i64, from as i64]).await?;
@@ -98,7 +98,7 @@ impl Connection {
         Ok(Some(()))
     }
 
-    async fn transfer(&mut self, id: u64, transfer: Transfer) -> Moved {
+    async fn transfer(&mut self, id: u64, transfer: Transfer) -> TransferResult {
         let moved = self.pay(id, transfer).await;
         match moved {
             Ok(Some(())) => self.commit().await.map(Some),
@@ -198,7 +198,7 @@ impl Accounts for SqlClient {
         }
     }
 
-    async fn books(&mut self) -> Result<Books, String> {
+    async fn books(&mut self) -> Result<BankContents, String> {
         let connection = self.connection().map_err(|error| error.to_string())?;
         let wanted: [fn(&Statements) -> &'static str; 3] =
             [|table| table.balances, |table| table.records, |table| table.counters];

@@ -18,10 +18,10 @@ use session::{
     advisory::{AdvisoryRequest, Name, Scope, SessionAdvisoryLocks},
 };
 
-use super::{Connection, Deeds, SqlClient};
+use super::{Connection, SessionActions, SqlClient};
 use crate::{
     runtime::{Owner, World},
-    workload::Seat,
+    workload::SessionEnvironment,
 };
 
 /// The number of lock names; small, so that they are contended.
@@ -36,11 +36,11 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// The advisory lock workload, with the sessions that currently hold a lock.
 #[derive(Default)]
 pub struct AdvisoryLocks {
-    inside: Mutex<Vec<Inside>>,
+    inside: Mutex<Vec<LockHolder>>,
 }
 
 /// A session that believes it holds a lock.
-struct Inside {
+struct LockHolder {
     name: i64,
     shared: bool,
     locks: Arc<SessionAdvisoryLocks>,
@@ -48,7 +48,7 @@ struct Inside {
     life: Weak<()>,
 }
 
-impl Inside {
+impl LockHolder {
     /// Returns whether the session may still act as the lock's holder.
     fn believes(&self) -> bool {
         self.life.strong_count() > 0 && !self.locks.are_lost()
@@ -67,12 +67,12 @@ impl AdvisoryLocks {
     ) {
         let mut inside = self.inside.lock();
         inside.retain(|other| other.life.strong_count() > 0);
-        let against = |other: &&Inside| other.name == name && !(other.shared && ask.shared);
-        if inside.iter().filter(against).any(Inside::believes) {
+        let against = |other: &&LockHolder| other.name == name && !(other.shared && ask.shared);
+        if inside.iter().filter(against).any(LockHolder::believes) {
             world.fail(format!("two sessions have advisory lock {name}"));
         }
         let (locks, life) = (Arc::clone(locks), Arc::downgrade(life));
-        inside.push(Inside { name, shared: ask.shared, locks, life });
+        inside.push(LockHolder { name, shared: ask.shared, locks, life });
     }
 
     fn leave(&self, life: &Arc<()>) {
@@ -80,7 +80,7 @@ impl AdvisoryLocks {
         self.inside.lock().retain(|other| !other.life.ptr_eq(&life));
     }
 
-    async fn hold(&self, connection: &mut Connection, seat: &mut Seat) -> Result<&'static str, SqlError> {
+    async fn hold(&self, connection: &mut Connection, seat: &mut SessionEnvironment) -> Result<&'static str, SqlError> {
         let locks = Arc::clone(connection.session().backend().advisory());
         locks.check()?;
         locks.set_timeout(Some(PATIENCE));
@@ -107,7 +107,7 @@ impl AdvisoryLocks {
     }
 }
 
-impl Deeds for AdvisoryLocks {
+impl SessionActions for AdvisoryLocks {
     // A short pause, so that a session that is refused at once does not spin.
     const PAUSE_MAX: Duration = Duration::from_millis(100);
 
@@ -115,7 +115,7 @@ impl Deeds for AdvisoryLocks {
         client.connection().map(|_| ())
     }
 
-    async fn perform(&self, client: &mut SqlClient, seat: &mut Seat) -> Result<&'static str, SqlError> {
+    async fn perform(&self, client: &mut SqlClient, seat: &mut SessionEnvironment) -> Result<&'static str, SqlError> {
         let done = match client.connection() {
             Ok(connection) => self.hold(connection, seat).await,
             Err(error) => Err(error),

@@ -22,11 +22,11 @@ use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 use session::{SqlError, SqlState};
 
-use super::{Connection, Deeds, SqlClient, connection::is_unknown};
+use super::{Connection, SessionActions, SqlClient, connection::is_unknown};
 use crate::{
     cluster::nodes::HASTY_GC,
     runtime::{Owner, World},
-    workload::Seat,
+    workload::SessionEnvironment,
 };
 
 /// The number of item keys; large enough that writers seldom conflict.
@@ -69,7 +69,7 @@ pub fn long_memory() -> node::Rules {
 
 /// How the index is rebuilt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Way {
+enum RebuildMethod {
     /// DROP INDEX and CREATE INDEX in one transaction.
     Together,
     /// DROP INDEX, then CREATE INDEX in a separate transaction.
@@ -78,7 +78,7 @@ enum Way {
     Concurrently,
 }
 
-const WAYS: [Way; 3] = [Way::Together, Way::Apart, Way::Concurrently];
+const WAYS: [RebuildMethod; 3] = [RebuildMethod::Together, RebuildMethod::Apart, RebuildMethod::Concurrently];
 
 /// One write: the statement, its parameters and how many it has.
 type Write = (&'static str, [i64; 2], usize);
@@ -88,7 +88,7 @@ type Items = BTreeSet<Vec<i64>>;
 
 /// The index rebuild workload.
 #[derive(Default)]
-pub struct Indexed {
+pub struct IndexWorkload {
     last_value: AtomicI64,
     /// When the next build is due. Builds mostly run one at a time, since all other sessions wait for them.
     next_build: Mutex<Duration>,
@@ -113,8 +113,8 @@ impl Connection {
         Ok(())
     }
 
-    async fn build(&mut self, way: Way) -> Result<(), SqlError> {
-        if way == Way::Together {
+    async fn build(&mut self, way: RebuildMethod) -> Result<(), SqlError> {
+        if way == RebuildMethod::Together {
             let built = self.build_open().await;
             if built.is_err() {
                 self.give_up().await;
@@ -123,7 +123,7 @@ impl Connection {
             return self.commit().await;
         }
         self.query(NO_INDEX).await?;
-        self.query(if way == Way::Apart { INDEX } else { INDEX_CONCURRENTLY }).await.map(|_| ())
+        self.query(if way == RebuildMethod::Apart { INDEX } else { INDEX_CONCURRENTLY }).await.map(|_| ())
     }
 
     async fn build_open(&mut self) -> Result<(), SqlError> {
@@ -163,7 +163,7 @@ async fn look(client: &mut SqlClient, world: &World) -> Result<(), SqlError> {
     }
 }
 
-impl Indexed {
+impl IndexWorkload {
     fn add(&self, rng: &mut ChaCha8Rng) -> Write {
         (ADD, [rng.random_range(0..ITEMS), self.value()], 2)
     }
@@ -190,7 +190,7 @@ impl Indexed {
     }
 }
 
-impl Deeds for Indexed {
+impl SessionActions for IndexWorkload {
     const PAUSE_MAX: Duration = Duration::from_millis(150);
 
     async fn prepare(&self, client: &mut SqlClient) -> Result<(), SqlError> {
@@ -201,14 +201,14 @@ impl Deeds for Indexed {
         look(client, &world).await
     }
 
-    async fn perform(&self, client: &mut SqlClient, seat: &mut Seat) -> Result<&'static str, SqlError> {
+    async fn perform(&self, client: &mut SqlClient, seat: &mut SessionEnvironment) -> Result<&'static str, SqlError> {
         if self.is_time_to_build(seat.world.now()) {
             let way = WAYS[seat.rng.random_range(0..WAYS.len())];
             tracing::debug!(now = ?seat.world.now(), owner = ?seat.owner, ?way, "builds");
             let built = client.connection()?.build(way).await;
             *self.next_build.lock() = seat.world.now() + seat.rng.random_range(BUILD_PAUSE);
             built?;
-            return Ok(if way == Way::Concurrently { "indexes built concurrently" } else { "indexes built" });
+            return Ok(if way == RebuildMethod::Concurrently { "indexes built concurrently" } else { "indexes built" });
         }
         match seat.rng.random_range(0..24) {
             0..8 => look(client, &seat.world).await.map(|()| "looks by key and by index"),

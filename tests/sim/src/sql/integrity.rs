@@ -10,7 +10,7 @@ use rand_chacha::ChaCha8Rng;
 use super::SqlClient;
 use crate::{
     runtime::World,
-    workload::{Seat, Workload},
+    workload::{SessionEnvironment, Workload},
 };
 
 /// A workload that runs the integrity check of all tables after its own checks.
@@ -26,7 +26,7 @@ impl<W: Workload<SqlClient>> Workload<SqlClient> for CheckedWorkload<W> {
         Arc::clone(&self.0).prepare(client)
     }
 
-    fn session(self: Arc<Self>, client: SqlClient, seat: Seat) -> BoxFuture<'static, ()> {
+    fn session(self: Arc<Self>, client: SqlClient, seat: SessionEnvironment) -> BoxFuture<'static, ()> {
         Arc::clone(&self.0).session(client, seat)
     }
 

@@ -17,8 +17,8 @@ use parking_lot::Mutex;
 use rand::{Rng, seq::IteratorRandom};
 use session::{SqlError, SqlState};
 
-use super::{Connection, Deeds, SqlClient, connection::is_unknown};
-use crate::{runtime::World, workload::Seat};
+use super::{Connection, SessionActions, SqlClient, connection::is_unknown};
+use crate::{runtime::World, workload::SessionEnvironment};
 
 /// The maximum time that a writer's transaction stays open.
 const THINK_MAX: Duration = Duration::from_millis(200);
@@ -45,7 +45,7 @@ const MIRROR_ON: &str =
 const MIRROR_OFF: &str = "DROP TRIGGER reflect ON ledger; DELETE FROM mirror; UPDATE switch SET is_on = 0 WHERE id = 0";
 
 #[derive(Default)]
-struct Notes {
+struct WorkloadState {
     /// A counter for unique keys and names.
     next: i64,
     /// The amounts that each row may have (`None`: absent). A row with two possibilities is never written again.
@@ -59,7 +59,7 @@ struct Notes {
 
 /// The migration workload.
 #[derive(Default)]
-pub struct Migrations(Mutex<Notes>);
+pub struct Migrations(Mutex<WorkloadState>);
 
 impl Connection {
     /// Runs statements as one transaction, which waits for `think` before its commit.
@@ -101,7 +101,11 @@ impl Migrations {
         notes.next
     }
 
-    async fn write(&self, connection: &mut Connection, seat: &mut Seat) -> Result<&'static str, SqlError> {
+    async fn write(
+        &self,
+        connection: &mut Connection,
+        seat: &mut SessionEnvironment,
+    ) -> Result<&'static str, SqlError> {
         let number = self.number();
         let (id, before, after) = {
             let rows = &mut self.0.lock().rows;
@@ -129,7 +133,11 @@ impl Migrations {
         done.map(|()| "rows written")
     }
 
-    async fn migrate(&self, connection: &mut Connection, seat: &mut Seat) -> Result<&'static str, SqlError> {
+    async fn migrate(
+        &self,
+        connection: &mut Connection,
+        seat: &mut SessionEnvironment,
+    ) -> Result<&'static str, SqlError> {
         let number = self.number();
         match seat.rng.random_range(0..8) {
             0 => {
@@ -218,7 +226,7 @@ impl Migrations {
     }
 }
 
-impl Deeds for Migrations {
+impl SessionActions for Migrations {
     const PAUSE_MAX: Duration = Duration::from_millis(800);
 
     async fn prepare(&self, client: &mut SqlClient) -> Result<(), SqlError> {
@@ -228,7 +236,7 @@ impl Deeds for Migrations {
         Ok(())
     }
 
-    async fn perform(&self, client: &mut SqlClient, seat: &mut Seat) -> Result<&'static str, SqlError> {
+    async fn perform(&self, client: &mut SqlClient, seat: &mut SessionEnvironment) -> Result<&'static str, SqlError> {
         let connection = client.connection()?;
         let done = match seat.rng.random_range(0..20) {
             0..3 => self.migrate(connection, seat).await,

@@ -14,14 +14,14 @@
 mod accounts;
 mod advisory;
 mod connection;
-mod family;
+mod deferred_constraints;
+mod foreign_keys;
 mod indexed;
 mod integrity;
 mod migrations;
 mod placement;
 mod registers;
 mod schema;
-mod seats;
 mod sessions;
 mod warehouse;
 
@@ -39,18 +39,18 @@ use table::spill::SpillSpace;
 
 pub use advisory::AdvisoryLocks;
 pub use connection::{Answer, Connection, SqlClient};
-pub use family::Family;
-pub use indexed::{Indexed, long_memory};
+pub use deferred_constraints::DeferredConstraintWorkload;
+pub use foreign_keys::ForeignKeyWorkload;
+pub use indexed::{IndexWorkload, long_memory};
 pub use integrity::checked;
 pub use migrations::Migrations;
 pub use placement::{Placement, ZONES};
 pub use schema::Schema;
-pub use seats::Seats;
-pub use sessions::{Deeds, Sessions};
+pub use sessions::{SessionActions, Sessions};
 pub use warehouse::Warehouse;
 
 use crate::{
-    cluster::nodes::{Floor, Tenant},
+    cluster::nodes::{Application, StartedNode},
     runtime::{NodeIndex, NodeSpawn},
 };
 
@@ -76,7 +76,7 @@ fn border(rng: &mut ChaCha8Rng) -> Bytes {
     key.freeze()
 }
 
-/// A `Tenant` that starts a SQL gateway at every boot of a node.
+/// A `Application` that starts a SQL gateway at every boot of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gateways {
     /// Half of the boots get a kv client with a short timeout.
@@ -87,7 +87,7 @@ pub enum Gateways {
     Zoned,
 }
 
-impl Tenant for Gateways {
+impl Application for Gateways {
     type Client = SqlClient;
 
     fn client_config(&self, rng: &mut dyn RngCore) -> kv::ClientConfig {
@@ -102,9 +102,9 @@ impl Tenant for Gateways {
         ZONES.get(node).copied().filter(|_| *self == Gateways::Zoned)
     }
 
-    fn move_in(&self, floor: Floor) -> BoxFuture<'static, Result<SqlClient, String>> {
+    fn move_in(&self, floor: StartedNode) -> BoxFuture<'static, Result<SqlClient, String>> {
         Box::pin(async move {
-            let Floor { node, world, owner, clock, bug } = floor;
+            let StartedNode { node, world, owner, clock, bug } = floor;
             let config = GatewayConfig {
                 background: None,
                 client: node.client(),

@@ -22,10 +22,10 @@ use proto::{
 use rand::Rng;
 use session::SqlError;
 
-use super::{Connection, Deeds, SqlClient, connection::is_unknown};
+use super::{Connection, SessionActions, SqlClient, connection::is_unknown};
 use crate::{
     runtime::{Owner, World},
-    workload::Seat,
+    workload::SessionEnvironment,
 };
 
 /// The zone of each node.
@@ -175,7 +175,7 @@ impl Placement {
     }
 }
 
-impl Deeds for Placement {
+impl SessionActions for Placement {
     const PAUSE_MAX: Duration = Duration::from_millis(1500);
 
     async fn prepare(&self, client: &mut SqlClient) -> Result<(), SqlError> {
@@ -188,7 +188,7 @@ impl Deeds for Placement {
         connection.query(&intents).await.map(drop)
     }
 
-    async fn perform(&self, client: &mut SqlClient, seat: &mut Seat) -> Result<&'static str, SqlError> {
+    async fn perform(&self, client: &mut SqlClient, seat: &mut SessionEnvironment) -> Result<&'static str, SqlError> {
         let _running = Arc::clone(&self.running);
         let (connection, rng) = (client.connection()?, &mut seat.rng);
         let (table, commits) = (rng.random_range(0..TABLES), rng.random_bool(0.7));

@@ -7,7 +7,7 @@ use rand_chacha::ChaCha8Rng;
 use session::SqlError;
 
 use super::{Connection, SqlClient, connection::is_unknown};
-use crate::workload::register::{KEYS, ReadWay, Registers, WriteOutcome};
+use crate::workload::register::{KEYS, ReadMethod, Registers, WriteOutcome};
 
 /// The primary key of the row in every register's table.
 const ROW: i64 = 1;
@@ -77,12 +77,12 @@ impl Connection {
         Ok(true)
     }
 
-    async fn read_register(&mut self, register: usize, way: ReadWay) -> Result<u64, SqlError> {
+    async fn read_register(&mut self, register: usize, way: ReadMethod) -> Result<u64, SqlError> {
         let statements = &TABLES[register];
         let answer = match way {
             // An autocommit read of one key returns the newest value, without taking a snapshot.
-            ReadWay::Latest => self.run(statements.select, &[ROW]).await?,
-            ReadWay::Snapshot => {
+            ReadMethod::Latest => self.run(statements.select, &[ROW]).await?,
+            ReadMethod::Snapshot => {
                 self.query("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await?;
                 let answer = self.run(statements.range, &[ROW]).await;
                 self.query("ROLLBACK").await?;
@@ -118,7 +118,7 @@ impl Registers for SqlClient {
         }
     }
 
-    async fn read(&mut self, register: usize, way: ReadWay) -> Option<u64> {
+    async fn read(&mut self, register: usize, way: ReadMethod) -> Option<u64> {
         let read = match self.connection() {
             Ok(connection) => connection.read_register(register, way).await,
             Err(error) => Err(error),
@@ -136,7 +136,7 @@ impl Registers for SqlClient {
                 tracing::debug!(register, %error, "a table was not made");
                 return false;
             }
-            if self.read(register, ReadWay::Snapshot).await.is_none() {
+            if self.read(register, ReadMethod::Snapshot).await.is_none() {
                 return false;
             }
         }

@@ -18,10 +18,10 @@ use session::{SqlError, SqlState, catalog::garbage};
 use super::{Connection, SqlClient, connection::is_unknown};
 use crate::{
     check::cleared::{
-        History, Look, Span, {self},
+        History, Observation, Span, {self},
     },
     runtime::{Owner, World},
-    workload::{Seat, Workload},
+    workload::{SessionEnvironment, Workload},
 };
 
 /// The maximum pause between two operations of a session.
@@ -59,7 +59,7 @@ const LOOK: [&str; 3] = [
 
 /// How the tables are emptied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Way {
+enum ClearMethod {
     /// One TRUNCATE statement for both tables.
     Truncate,
     /// A transaction with one TRUNCATE per table.
@@ -70,10 +70,11 @@ enum Way {
     Refill,
 }
 
-const WAYS: [Way; 4] = [Way::Truncate, Way::TruncateEach, Way::MakeAnew, Way::Refill];
+const WAYS: [ClearMethod; 4] =
+    [ClearMethod::Truncate, ClearMethod::TruncateEach, ClearMethod::MakeAnew, ClearMethod::Refill];
 
 #[derive(Default)]
-struct Notes {
+struct WorkloadState {
     stopped: bool,
     next_element: u64,
     history: History,
@@ -81,7 +82,7 @@ struct Notes {
 
 /// The schema change workload.
 #[derive(Default)]
-pub struct Schema(Mutex<Notes>);
+pub struct Schema(Mutex<WorkloadState>);
 
 impl Connection {
     async fn add(&mut self, element: i64, think: impl Future<Output = ()>) -> Result<(), SqlError> {
@@ -142,8 +143,8 @@ impl Connection {
         Ok(rows.iter().map(|row| row[0] as u64).collect())
     }
 
-    async fn clear(&mut self, way: Way, element: i64) -> Result<(), SqlError> {
-        if way == Way::Truncate {
+    async fn clear(&mut self, way: ClearMethod, element: i64) -> Result<(), SqlError> {
+        if way == ClearMethod::Truncate {
             return self.query("TRUNCATE left_side, right_side").await.map(|_| ());
         }
         let cleared = self.clear_open(way, element).await;
@@ -154,21 +155,21 @@ impl Connection {
         self.commit().await
     }
 
-    async fn clear_open(&mut self, way: Way, element: i64) -> Result<(), SqlError> {
+    async fn clear_open(&mut self, way: ClearMethod, element: i64) -> Result<(), SqlError> {
         self.query("BEGIN").await?;
         match way {
-            Way::Truncate | Way::TruncateEach | Way::Refill => {
+            ClearMethod::Truncate | ClearMethod::TruncateEach | ClearMethod::Refill => {
                 self.query("TRUNCATE left_side").await?;
                 self.query("TRUNCATE right_side").await?;
             }
-            Way::MakeAnew => {
+            ClearMethod::MakeAnew => {
                 self.query("DROP TABLE left_side, right_side").await?;
                 for statement in CREATE {
                     self.query(statement).await?;
                 }
             }
         }
-        if way == Way::Refill {
+        if way == ClearMethod::Refill {
             for statement in ADD {
                 self.run(statement, &[element]).await?;
             }
@@ -184,7 +185,7 @@ impl Schema {
         notes.next_element
     }
 
-    async fn add(&self, connection: &mut Connection, seat: &mut Seat) {
+    async fn add(&self, connection: &mut Connection, seat: &mut SessionEnvironment) {
         let (element, world) = (self.element(), &seat.world);
         // Half of the transactions commit almost at once, and half think first.
         let think = if seat.rng.random_bool(0.5) { THINK_MAX } else { Duration::from_millis(1) };
@@ -223,11 +224,11 @@ impl Schema {
         }
         world.count("looks at both tables", 1);
         let span = Span { called, answered: Some(world.now()) };
-        self.0.lock().history.looks.push(Look { span, seen: left, journal, journal_from });
+        self.0.lock().history.looks.push(Observation { span, seen: left, journal, journal_from });
         Some(())
     }
 
-    async fn locked_look(&self, connection: &mut Connection, seat: &mut Seat) {
+    async fn locked_look(&self, connection: &mut Connection, seat: &mut SessionEnvironment) {
         let world = &seat.world;
         let think = world.sleep(seat.owner, seat.rng.random_range(Duration::ZERO..THINK_MAX));
         match connection.locked_look(think).await {
@@ -239,8 +240,8 @@ impl Schema {
         }
     }
 
-    async fn clear(&self, connection: &mut Connection, world: &World, way: Way) {
-        let element = (way == Way::Refill).then(|| self.element());
+    async fn clear(&self, connection: &mut Connection, world: &World, way: ClearMethod) {
+        let element = (way == ClearMethod::Refill).then(|| self.element());
         let span = Span { called: world.now(), answered: None };
         let at = {
             let mut notes = self.0.lock();
@@ -271,7 +272,7 @@ impl Schema {
         }
     }
 
-    async fn work(&self, client: &mut SqlClient, seat: &mut Seat) {
+    async fn work(&self, client: &mut SqlClient, seat: &mut SessionEnvironment) {
         let Ok(connection) = client.connection() else { return };
         match seat.rng.random_range(0..20) {
             0 => {
@@ -330,7 +331,7 @@ impl Workload<SqlClient> for Schema {
         })
     }
 
-    fn session(self: Arc<Self>, mut client: SqlClient, mut seat: Seat) -> BoxFuture<'static, ()> {
+    fn session(self: Arc<Self>, mut client: SqlClient, mut seat: SessionEnvironment) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             while !self.0.lock().stopped {
                 self.work(&mut client, &mut seat).await;

@@ -18,11 +18,11 @@ use session::SqlError;
 use super::SqlClient;
 use crate::{
     runtime::World,
-    workload::{Seat, Workload},
+    workload::{SessionEnvironment, Workload},
 };
 
 /// The actions that the sessions of a workload perform.
-pub trait Deeds: Default + Send + Sync + 'static {
+pub trait SessionActions: Default + Send + Sync + 'static {
     /// The maximum pause between two actions of a session.
     const PAUSE_MAX: Duration;
 
@@ -33,7 +33,7 @@ pub trait Deeds: Default + Send + Sync + 'static {
     fn perform(
         &self,
         client: &mut SqlClient,
-        seat: &mut Seat,
+        seat: &mut SessionEnvironment,
     ) -> impl Future<Output = Result<&'static str, SqlError>> + Send;
 
     /// Returns the coverage label for an action that failed with `error`.
@@ -59,12 +59,12 @@ pub struct Sessions<D> {
     stopped: AtomicBool,
 }
 
-impl<D: Deeds> Workload<SqlClient> for Sessions<D> {
+impl<D: SessionActions> Workload<SqlClient> for Sessions<D> {
     fn prepare(self: Arc<Self>, mut client: SqlClient) -> BoxFuture<'static, Result<(), String>> {
         Box::pin(async move { self.deeds.prepare(&mut client).await.map_err(|error| error.to_string()) })
     }
 
-    fn session(self: Arc<Self>, mut client: SqlClient, mut seat: Seat) -> BoxFuture<'static, ()> {
+    fn session(self: Arc<Self>, mut client: SqlClient, mut seat: SessionEnvironment) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             while !self.stopped.load(Ordering::Relaxed) {
                 let done = self.deeds.perform(&mut client, &mut seat).await;

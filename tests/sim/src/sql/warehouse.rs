@@ -12,8 +12,8 @@ use std::time::Duration;
 use rand::Rng;
 use session::{SqlError, SqlState};
 
-use super::{Connection, Deeds, SqlClient, connection::is_unknown};
-use crate::{runtime::World, workload::Seat};
+use super::{Connection, SessionActions, SqlClient, connection::is_unknown};
+use crate::{runtime::World, workload::SessionEnvironment};
 
 /// The number of bins in [`CREATE`]. They are few, so statements wait for each other.
 const BINS: i64 = 8;
@@ -94,7 +94,7 @@ impl Connection {
     }
 }
 
-async fn write(connection: &mut Connection, seat: &mut Seat) -> Result<&'static str, SqlError> {
+async fn write(connection: &mut Connection, seat: &mut SessionEnvironment) -> Result<&'static str, SqlError> {
     let ((name, statement), source) = (WRITES[seat.rng.random_range(0..WRITES.len())], seat.rng.random_range(0..BINS));
     let parameters = [source, (source + seat.rng.random_range(1..BINS)) % BINS, seat.rng.random_range(1..8)];
     let begin = match seat.rng.random_range(0..10) {
@@ -112,7 +112,7 @@ async fn write(connection: &mut Connection, seat: &mut Seat) -> Result<&'static 
     connection.commit().await.map(|()| name)
 }
 
-impl Deeds for Warehouse {
+impl SessionActions for Warehouse {
     const PAUSE_MAX: Duration = Duration::from_millis(200);
 
     async fn prepare(&self, client: &mut SqlClient) -> Result<(), SqlError> {
@@ -122,7 +122,7 @@ impl Deeds for Warehouse {
         Ok(())
     }
 
-    async fn perform(&self, client: &mut SqlClient, seat: &mut Seat) -> Result<&'static str, SqlError> {
+    async fn perform(&self, client: &mut SqlClient, seat: &mut SessionEnvironment) -> Result<&'static str, SqlError> {
         if seat.rng.random_bool(0.8) {
             // Cluster faults must never cause data or constraint errors.
             return write(client.connection()?, seat).await.inspect_err(|error| {

@@ -17,14 +17,14 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use history::{FORMAT, Header, History, Level, Operation, Outcome, Promise, Transaction};
+use history::{FORMAT, Guarantee, Header, History, Level, Operation, Outcome, Transaction};
 use kv::{Client, CommitOptions, CommitTsFloor, Error, OnLocked, RowLock, RowLockMode, ScanOptions, Txn};
 use parking_lot::Mutex;
 use proto::{KeyRange, keyspace};
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 
-use super::{Seat, Workload};
+use super::{SessionEnvironment, Workload};
 use crate::runtime::World;
 
 /// Lists in use at a time. Few, so that they are contended.
@@ -50,11 +50,11 @@ const PATIENCE: Duration = Duration::from_secs(2);
 pub struct Append {
     level: Level,
     in_haste: bool,
-    notes: Mutex<Notes>,
+    notes: Mutex<WorkloadState>,
 }
 
 #[derive(Default)]
-struct Notes {
+struct WorkloadState {
     stopped: bool,
     sessions: u64,
     next_value: u64,
@@ -115,7 +115,7 @@ impl Append {
         Ok(txn)
     }
 
-    async fn transaction(&self, client: &Client, seat: &mut Seat, session: u64) -> Result<(), Error> {
+    async fn transaction(&self, client: &Client, seat: &mut SessionEnvironment, session: u64) -> Result<(), Error> {
         let invoked_ns = nanos(&seat.world);
         let read_only = seat.rng.random_bool(0.2);
         let txn = self.begin(client, &seat.world).await?;
@@ -149,7 +149,7 @@ impl Append {
     async fn end(
         &self,
         txn: &Txn,
-        seat: &Seat,
+        seat: &SessionEnvironment,
         (session, invoked_ns): (u64, u64),
         operations: Vec<Operation>,
         floor: CommitTsFloor,
@@ -183,7 +183,7 @@ impl Append {
 
     /// Simulates an autocommit statement that reads one list and appends to another, usually in the same region. A
     /// second transaction then reads the appended list.
-    async fn statement(&self, client: &Client, seat: &mut Seat, session: u64) -> Result<(), Error> {
+    async fn statement(&self, client: &Client, seat: &mut SessionEnvironment, session: u64) -> Result<(), Error> {
         let at = seat.rng.random_range(0..LISTS - TABLES as usize);
         let (neighbour, _) = self.pick_at(at, false);
         let (list, value) = self.pick_at(at + TABLES as usize, true);
@@ -205,7 +205,7 @@ impl Append {
     }
 
     /// Reads the newest version of one list, without a timestamp.
-    async fn look(&self, client: &Client, seat: &mut Seat, session: u64) -> Result<(), Error> {
+    async fn look(&self, client: &Client, seat: &mut SessionEnvironment, session: u64) -> Result<(), Error> {
         let invoked_ns = nanos(&seat.world);
         let (list, _) = self.pick(&mut seat.rng, false);
         client.track_latest_read(&key(list));
@@ -217,7 +217,7 @@ impl Append {
     }
 
     /// Pauses between two transactions.
-    async fn rest(&self, seat: &mut Seat) {
+    async fn rest(&self, seat: &mut SessionEnvironment) {
         let pause = match self.in_haste {
             false => seat.rng.random_range(Duration::ZERO..PAUSE_MAX),
             true => {
@@ -298,7 +298,7 @@ impl Append {
         let transactions = self.notes.lock().transactions.clone();
         world.count("transactions judged", transactions.len() as u64);
         let header = Header { format: FORMAT, workload: history::Workload::Append, level: self.level, accounts: None };
-        let verdict = history::check(&History { header, transactions }, Promise::in_real_time(self.level));
+        let verdict = history::check(&History { header, transactions }, Guarantee::in_real_time(self.level));
         match verdict {
             Ok(verdict) if verdict.is_valid() => Ok(()),
             Ok(verdict) => Err(verdict.to_string()),
@@ -345,7 +345,7 @@ impl Workload<Client> for Append {
         })
     }
 
-    fn session(self: Arc<Self>, client: Client, mut seat: Seat) -> BoxFuture<'static, ()> {
+    fn session(self: Arc<Self>, client: Client, mut seat: SessionEnvironment) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let mut session = self.new_session();
             while !self.notes.lock().stopped {

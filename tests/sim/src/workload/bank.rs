@@ -11,7 +11,7 @@ use proto::{KeyRange, keyspace};
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 
-use super::{Seat, Workload};
+use super::{SessionEnvironment, Workload};
 use crate::{
     check::{
         counter::{
@@ -59,7 +59,7 @@ pub enum Outcome<T> {
 }
 
 /// Balances by account, records of transfers by id, and counters by number.
-pub type Books = (BTreeMap<u64, u64>, BTreeMap<u64, Transfer>, BTreeMap<u64, u64>);
+pub type BankContents = (BTreeMap<u64, u64>, BTreeMap<u64, Transfer>, BTreeMap<u64, u64>);
 
 /// The bank's operations, implemented for each kind of client.
 #[async_trait]
@@ -74,7 +74,7 @@ pub trait Accounts: Clone + Send + 'static {
     /// Adds one to a counter, and returns its new value.
     async fn increment(&mut self, counter: u64) -> Outcome<u64>;
     /// Reads all balances, records and counters in one snapshot.
-    async fn books(&mut self) -> Result<Books, String>;
+    async fn books(&mut self) -> Result<BankContents, String>;
     /// Draws a split key among the accounts and records; `None` to leave the regions unsplit.
     fn border(_: &mut ChaCha8Rng) -> Option<Bytes> {
         None
@@ -82,7 +82,7 @@ pub trait Accounts: Clone + Send + 'static {
 }
 
 #[derive(Default)]
-struct Notes {
+struct WorkloadState {
     stopped: bool,
     next_transfer: u64,
     ledger: Ledger,
@@ -91,10 +91,10 @@ struct Notes {
 
 /// The bank workload.
 #[derive(Default)]
-pub struct Bank(Mutex<Notes>);
+pub struct Bank(Mutex<WorkloadState>);
 
 impl Bank {
-    async fn transfer(&self, client: &mut impl Accounts, seat: &mut Seat) {
+    async fn transfer(&self, client: &mut impl Accounts, seat: &mut SessionEnvironment) {
         let from = seat.rng.random_range(0..ACCOUNTS);
         // Half of the transfers stay within one table, so that they commit in one phase.
         let to = match seat.rng.random_bool(0.5) {
@@ -126,7 +126,7 @@ impl Bank {
     }
 
     /// Reads every account, in a seeded order, with time passing in between.
-    async fn audit(&self, client: &mut impl Accounts, seat: &mut Seat) {
+    async fn audit(&self, client: &mut impl Accounts, seat: &mut SessionEnvironment) {
         let first = seat.rng.random_range(0..ACCOUNTS);
         let slow = seat.rng.random_bool(SLOW_READERS);
         let pause = if slow { seat.rng.random_range(Duration::ZERO..SLOW_MAX) } else { Duration::ZERO };
@@ -139,7 +139,7 @@ impl Bank {
         }
     }
 
-    async fn increment(&self, client: &mut impl Accounts, seat: &mut Seat) {
+    async fn increment(&self, client: &mut impl Accounts, seat: &mut SessionEnvironment) {
         let counter = seat.rng.random_range(0..COUNTERS);
         let at = {
             let mut notes = self.0.lock();
@@ -161,7 +161,7 @@ impl Bank {
     }
 
     /// Checks the final state. `books` were read after the time `asked`.
-    fn verdict(&self, ledger: &Ledger, books: &Books, asked: Duration) -> Result<(), String> {
+    fn verdict(&self, ledger: &Ledger, books: &BankContents, asked: Duration) -> Result<(), String> {
         let (balances, records, counters) = books;
         ledger::check_snapshot(balances, ACCOUNTS, INITIAL)?;
         ledger::check_end(ledger, records, balances, INITIAL)?;
@@ -188,7 +188,7 @@ impl<C: Accounts> Workload<C> for Bank {
         Box::pin(async move { client.open().await })
     }
 
-    fn session(self: Arc<Self>, mut client: C, mut seat: Seat) -> BoxFuture<'static, ()> {
+    fn session(self: Arc<Self>, mut client: C, mut seat: SessionEnvironment) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             while !self.0.lock().stopped {
                 match seat.rng.random_range(0..10) {
@@ -286,7 +286,7 @@ impl Accounts for kv::Client {
         }
     }
 
-    async fn books(&mut self) -> Result<Books, String> {
+    async fn books(&mut self) -> Result<BankContents, String> {
         read_all(self).await.map_err(|e| e.to_string())
     }
 }
@@ -316,7 +316,7 @@ pub(super) async fn balances(txn: &kv::Txn, first: u64, pause: Pause) -> Result<
 }
 
 /// Balances, records and counters of one snapshot.
-pub(super) async fn read_all(client: &kv::Client) -> Result<Books, kv::Error> {
+pub(super) async fn read_all(client: &kv::Client) -> Result<BankContents, kv::Error> {
     let txn = client.begin().await?;
     let mut counters = BTreeMap::new();
     let mut records = BTreeMap::new();

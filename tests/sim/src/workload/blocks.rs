@@ -22,7 +22,7 @@ use proto::{
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 
-use super::{Seat, Workload};
+use super::{SessionEnvironment, Workload};
 use crate::runtime::World;
 
 /// Keys below this number are written by transactions, the keys above by loads.
@@ -134,7 +134,7 @@ impl StoreScan for PairScan {
 }
 
 #[derive(Default)]
-struct Notes {
+struct WorkloadState {
     stopped: bool,
     loads: u64,
     /// The numbers of the keys of each acknowledged load.
@@ -143,7 +143,7 @@ struct Notes {
 
 /// The workload for column blocks and bulk loads.
 #[derive(Default)]
-pub struct Blocks(Mutex<Notes>);
+pub struct Blocks(Mutex<WorkloadState>);
 
 fn key(number: u64) -> Bytes {
     [&index_prefix(SQL_KEYSPACE, FIRST_USER_TABLE, 0)[..], &number.to_be_bytes()].concat().into()
@@ -163,7 +163,7 @@ async fn scan_with(txn: &Txn, numbers: &Range<u64>, options: ScanOptions) -> Res
     Ok(rows)
 }
 
-async fn write(client: &kv::Client, seat: &mut Seat) -> Result<&'static str, Error> {
+async fn write(client: &kv::Client, seat: &mut SessionEnvironment) -> Result<&'static str, Error> {
     let txn = client.begin().await?;
     for _ in 0..seat.rng.random_range(1..4) {
         let key = key(seat.rng.random_range(0..KEYS));
@@ -176,7 +176,7 @@ async fn write(client: &kv::Client, seat: &mut Seat) -> Result<&'static str, Err
 }
 
 /// Makes a random replica of each region build column blocks at the current time, as before a leadership transfer.
-async fn warm_up(client: &kv::Client, seat: &mut Seat) -> Result<&'static str, Error> {
+async fn warm_up(client: &kv::Client, seat: &mut SessionEnvironment) -> Result<&'static str, Error> {
     for route in client.regions(&KeyRange::new(key(0), key(KEYS))).await? {
         let store = route.region.peers[seat.rng.random_range(0..route.region.peers.len())].store;
         client.build_blocks_on(store, &route.region, route.part, WHOLE_ROWS).await?;
@@ -184,7 +184,7 @@ async fn warm_up(client: &kv::Client, seat: &mut Seat) -> Result<&'static str, E
     Ok("replicas warmed up")
 }
 
-async fn compare(client: &kv::Client, seat: &mut Seat) -> Result<&'static str, Error> {
+async fn compare(client: &kv::Client, seat: &mut SessionEnvironment) -> Result<&'static str, Error> {
     let mut txn = client.begin().await?;
     if seat.rng.random_bool(0.25) {
         txn = client.begin_near(Timestamp::new(txn.start_ts().physical_ms().saturating_sub(FOLLOWER_LAG_MS), 0));
@@ -225,7 +225,7 @@ async fn compare(client: &kv::Client, seat: &mut Seat) -> Result<&'static str, E
 }
 
 impl Blocks {
-    async fn load(&self, client: &kv::Client, seat: &Seat) -> Result<&'static str, Error> {
+    async fn load(&self, client: &kv::Client, seat: &SessionEnvironment) -> Result<&'static str, Error> {
         let numbers = {
             let mut notes = self.0.lock();
             notes.loads += 1;
@@ -254,7 +254,7 @@ impl Workload<kv::Client> for Blocks {
         Box::pin(async move { client.timestamp().await.map(drop).map_err(|error| error.to_string()) })
     }
 
-    fn session(self: Arc<Self>, client: kv::Client, mut seat: Seat) -> BoxFuture<'static, ()> {
+    fn session(self: Arc<Self>, client: kv::Client, mut seat: SessionEnvironment) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             while !self.0.lock().stopped {
                 let done = match seat.rng.random_range(0..20) {

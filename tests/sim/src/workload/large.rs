@@ -10,12 +10,12 @@ use kv::{CommitOptions, Error};
 use rand_chacha::ChaCha8Rng;
 
 use super::bank::{
-    ACCOUNTS, Accounts, Books, Outcome, Pause, account_key, balance, balances, counted, counter_key, failed, number,
-    read_all, record, record_key,
+    ACCOUNTS, Accounts, BankContents, Outcome, Pause, account_key, balance, balances, counted, counter_key, failed,
+    number, read_all, record, record_key,
 };
 use crate::{
     check::ledger::Transfer,
-    cluster::nodes::{Floor, Tenant},
+    cluster::nodes::{Application, StartedNode},
     runtime::{Owner, World},
 };
 
@@ -24,10 +24,10 @@ const SLOW_ONE_IN: u64 = 8;
 /// The length of that pause.
 const SLOW: Duration = Duration::from_secs(4);
 
-/// A `Tenant` whose transactions spill at every call of `make_room`.
-pub struct Large;
+/// A `Application` whose transactions spill at every call of `make_room`.
+pub struct SpillingApplication;
 
-impl Tenant for Large {
+impl Application for SpillingApplication {
     type Client = LargeClient;
 
     fn client_config(&self, _: &mut dyn rand::RngCore) -> kv::ClientConfig {
@@ -35,8 +35,8 @@ impl Tenant for Large {
         kv::ClientConfig { spill_bytes: 250, flush_keys: 1, spill_rows: 0, ..kv::ClientConfig::default() }
     }
 
-    fn move_in(&self, floor: Floor) -> BoxFuture<'static, Result<LargeClient, String>> {
-        let Floor { node, world, owner, .. } = floor;
+    fn move_in(&self, floor: StartedNode) -> BoxFuture<'static, Result<LargeClient, String>> {
+        let StartedNode { node, world, owner, .. } = floor;
         Box::pin(async move { Ok(LargeClient { client: node.client(), world, owner }) })
     }
 }
@@ -129,7 +129,7 @@ impl Accounts for LargeClient {
         }
     }
 
-    async fn books(&mut self) -> Result<Books, String> {
+    async fn books(&mut self) -> Result<BankContents, String> {
         read_all(&self.client).await.map_err(|e| e.to_string())
     }
 }

@@ -6,11 +6,11 @@
 pub mod append;
 pub mod bank;
 pub mod blocks;
-pub mod guard;
 pub mod large;
-pub mod past;
 pub mod register;
+pub mod row_locks;
 pub mod space;
+pub mod stale_reads;
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use rand_chacha::ChaCha8Rng;
 use crate::runtime::{Owner, World};
 
 /// The context of one workload session.
-pub struct Seat {
+pub struct SessionEnvironment {
     /// The simulation.
     pub world: World,
     /// The node incarnation that the session runs on.
@@ -35,7 +35,7 @@ pub trait Workload<C>: Send + Sync + 'static {
     /// Writes the initial data, and waits until everything responds. It is retried until it succeeds.
     fn prepare(self: Arc<Self>, client: C) -> BoxFuture<'static, Result<(), String>>;
     /// Runs one session until [`Workload::stop`].
-    fn session(self: Arc<Self>, client: C, seat: Seat) -> BoxFuture<'static, ()>;
+    fn session(self: Arc<Self>, client: C, seat: SessionEnvironment) -> BoxFuture<'static, ()>;
     /// Draws a user key at which a region may be split; `None` to leave the regions unsplit.
     fn border(&self, _: &mut ChaCha8Rng) -> Option<Bytes> {
         None

@@ -13,7 +13,7 @@ use proto::keyspace;
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 
-use super::{Seat, Workload};
+use super::{SessionEnvironment, Workload};
 use crate::runtime::World;
 
 /// The number of registers; small, so that they are contended.
@@ -25,7 +25,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(60);
 
 /// How a register is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReadWay {
+pub enum ReadMethod {
     /// The newest value.
     Latest,
     /// In a snapshot taken now.
@@ -49,7 +49,7 @@ pub trait Registers: Clone + Send + 'static {
     /// Writes a value.
     async fn write(&mut self, register: usize, value: u64) -> WriteOutcome;
     /// Reads a register: 0 if it was never written, `None` without an answer.
-    async fn read(&mut self, register: usize, way: ReadWay) -> Option<u64>;
+    async fn read(&mut self, register: usize, way: ReadMethod) -> Option<u64>;
     /// Draws a split key near a register; `None` to leave the regions unsplit.
     fn border(_: usize, _: &mut ChaCha8Rng) -> Option<Bytes> {
         None
@@ -59,7 +59,7 @@ pub trait Registers: Clone + Send + 'static {
 }
 
 #[derive(Default)]
-struct Notes {
+struct WorkloadState {
     stopped: bool,
     next_value: u64,
     histories: [Vec<Operation>; KEYS],
@@ -69,7 +69,7 @@ struct Notes {
 
 /// The register workload.
 #[derive(Default)]
-pub struct Register(Mutex<Notes>);
+pub struct Register(Mutex<WorkloadState>);
 
 impl Register {
     async fn write(&self, client: &mut impl Registers, world: &World, register: usize) {
@@ -94,7 +94,7 @@ impl Register {
         }
     }
 
-    async fn read(&self, client: &mut impl Registers, world: &World, register: usize, way: ReadWay) -> bool {
+    async fn read(&self, client: &mut impl Registers, world: &World, register: usize, way: ReadMethod) -> bool {
         let called = world.now();
         // A read without an answer carries no information, so it is not recorded.
         let Some(value) = client.read(register, way).await else { return false };
@@ -126,7 +126,7 @@ impl<C: Registers> Workload<C> for Register {
         Box::pin(async move { client.ready().await.then_some(()).ok_or_else(|| "registers do not answer".to_string()) })
     }
 
-    fn session(self: Arc<Self>, mut client: C, mut seat: Seat) -> BoxFuture<'static, ()> {
+    fn session(self: Arc<Self>, mut client: C, mut seat: SessionEnvironment) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             while !self.0.lock().stopped {
                 let register = match seat.rng.random_bool(SELDOM) {
@@ -135,8 +135,8 @@ impl<C: Registers> Workload<C> for Register {
                 };
                 match seat.rng.random_range(0..5) {
                     0 | 1 => self.write(&mut client, &seat.world, register).await,
-                    2 | 3 => drop(self.read(&mut client, &seat.world, register, ReadWay::Latest).await),
-                    _ => drop(self.read(&mut client, &seat.world, register, ReadWay::Snapshot).await),
+                    2 | 3 => drop(self.read(&mut client, &seat.world, register, ReadMethod::Latest).await),
+                    _ => drop(self.read(&mut client, &seat.world, register, ReadMethod::Snapshot).await),
                 }
                 let pause = seat.rng.random_range(Duration::ZERO..PAUSE_MAX);
                 seat.world.sleep(seat.owner, pause).await;
@@ -157,7 +157,7 @@ impl<C: Registers> Workload<C> for Register {
         Box::pin(async move {
             // A final read of each register: every acknowledged write must still be there.
             for register in 0..KEYS {
-                if !self.read(&mut client, &world, register, ReadWay::Latest).await {
+                if !self.read(&mut client, &world, register, ReadMethod::Latest).await {
                     return Err(format!("register {register} does not answer"));
                 }
             }
@@ -181,11 +181,11 @@ impl Registers for kv::Client {
         }
     }
 
-    async fn read(&mut self, register: usize, way: ReadWay) -> Option<u64> {
+    async fn read(&mut self, register: usize, way: ReadMethod) -> Option<u64> {
         let key = register_key(register);
         let value = match way {
-            ReadWay::Latest => self.get_latest(&key).await,
-            ReadWay::Snapshot => self.begin().await.ok()?.get(&key).await,
+            ReadMethod::Latest => self.get_latest(&key).await,
+            ReadMethod::Snapshot => self.begin().await.ok()?.get(&key).await,
         };
         value.ok().map(|value| value.map_or(0, |v| decode(&v)))
     }
@@ -200,7 +200,7 @@ impl Registers for kv::Client {
 
     async fn ready(&mut self) -> bool {
         for register in 0..KEYS {
-            if self.read(register, ReadWay::Snapshot).await.is_none() {
+            if self.read(register, ReadMethod::Snapshot).await.is_none() {
                 return false;
             }
         }

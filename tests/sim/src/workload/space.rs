@@ -18,42 +18,42 @@ use proto::keyspace::FIRST_USER_TABLE;
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 
-use super::register::{KEYS, ReadWay, Registers, WriteOutcome};
+use super::register::{KEYS, ReadMethod, Registers, WriteOutcome};
 use crate::{
-    cluster::nodes::{Floor, Tenant},
+    cluster::nodes::{Application, StartedNode},
     runtime::World,
 };
 
 const NAME: &str = "registers";
 
-/// A `Tenant` whose sessions use the public KV service.
+/// A `Application` whose sessions use the public KV service.
 #[derive(Default)]
-pub struct Doors(Swapped);
+pub struct PublicKvApplication(SwapHistory);
 
 /// The register and the old value of each acknowledged compare-and-swap.
-type Swapped = Arc<Mutex<BTreeSet<(usize, Option<Bytes>)>>>;
+type SwapHistory = Arc<Mutex<BTreeSet<(usize, Option<Bytes>)>>>;
 
-impl Tenant for Doors {
-    type Client = Door;
+impl Application for PublicKvApplication {
+    type Client = PublicKvClient;
 
-    fn move_in(&self, floor: Floor) -> BoxFuture<'static, Result<Door, String>> {
+    fn move_in(&self, floor: StartedNode) -> BoxFuture<'static, Result<PublicKvClient, String>> {
         let swapped = self.0.clone();
         Box::pin(async move {
             let service = floor.node.public_kv().ok_or("the node does not run")?;
-            Ok(Door { service, swapped, world: floor.world })
+            Ok(PublicKvClient { service, swapped, world: floor.world })
         })
     }
 }
 
 /// A client of one node's public KV service.
 #[derive(Clone)]
-pub struct Door {
+pub struct PublicKvClient {
     service: PublicKv,
-    swapped: Swapped,
+    swapped: SwapHistory,
     world: World,
 }
 
-impl Door {
+impl PublicKvClient {
     fn judge(&self, register: usize, found: Option<Bytes>) {
         self.world.count("registers swapped", 1);
         if !self.swapped.lock().insert((register, found.clone())) {
@@ -76,7 +76,7 @@ fn outcome(result: Result<(), SpaceError>) -> WriteOutcome {
 }
 
 #[async_trait]
-impl Registers for Door {
+impl Registers for PublicKvClient {
     async fn write(&mut self, register: usize, value: u64) -> WriteOutcome {
         let (key, value) = (key(register), Bytes::copy_from_slice(&value.to_be_bytes()));
         if value.last().is_some_and(|last| last % 2 == 0) {
@@ -96,9 +96,9 @@ impl Registers for Door {
         }
     }
 
-    async fn read(&mut self, register: usize, way: ReadWay) -> Option<u64> {
+    async fn read(&mut self, register: usize, way: ReadMethod) -> Option<u64> {
         let mut asked = vec![key(register)];
-        if way == ReadWay::Snapshot {
+        if way == ReadMethod::Snapshot {
             asked.push(key((register + 1) % KEYS));
         }
         let found = self.service.get(NAME, &asked).await.ok()?.swap_remove(0);
@@ -117,7 +117,7 @@ impl Registers for Door {
             return false;
         }
         for register in 0..KEYS {
-            if self.read(register, ReadWay::Snapshot).await.is_none() {
+            if self.read(register, ReadMethod::Snapshot).await.is_none() {
                 return false;
             }
         }

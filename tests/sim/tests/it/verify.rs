@@ -11,9 +11,9 @@ use std::{
 use proto::Cf;
 use raftstore::engine::{Engine, WriteBatch, WriteOp};
 use sim::{
-    changes::Changes,
+    changes::RegionChanger,
     cluster::{Settings, stores::Stores},
-    faults::Victim,
+    faults::FaultTarget,
     runtime::{Owner, World},
 };
 
@@ -26,7 +26,8 @@ fn a_rotten_key_in_one_replica_is_named() {
     let world = World::new(3, NODES);
     let cluster = Stores::cluster(world.clone(), NODES, Settings::default());
     (0..NODES).for_each(|node| cluster.boot(node));
-    let (changes, done) = (Changes::new(world.clone(), Arc::new(cluster.clone())), Arc::new(AtomicBool::new(false)));
+    let (changes, done) =
+        (RegionChanger::new(world.clone(), Arc::new(cluster.clone())), Arc::new(AtomicBool::new(false)));
     let (noted, outer, rotting) = (done.clone(), world.clone(), cluster.clone());
     world.spawn(Owner::Harness, async move {
         while changes.verify_all().await.compared < 3 {

@@ -12,7 +12,7 @@ use history::Accounts;
 use rand_chacha::ChaCha8Rng;
 use tokio_postgres::Error;
 
-use super::{Name, session::Attempt};
+use super::{WorkloadName, session::Attempt};
 
 /// One in this many transactions locks its rows in random order, the others in key order. Deadlocks should occur, but
 /// rarely, because PostgreSQL takes a second to detect each.
@@ -42,14 +42,14 @@ pub(super) trait Load: Send + Sync {
 }
 
 /// Creates the workload with this name.
-pub(super) fn load(name: Name) -> Box<dyn Load> {
+pub(super) fn load(name: WorkloadName) -> Box<dyn Load> {
     match name {
-        Name::Append => Box::new(append::Append::default()),
-        Name::Glance => Box::new(append::Append::beside_glances()),
-        Name::Bank => Box::new(bank::Bank::default()),
-        Name::Register => Box::new(register::Register::default()),
-        Name::Sequence => Box::new(sequence::Sequence),
-        Name::Unique => Box::new(unique::Unique::default()),
-        Name::WriteSkew => Box::new(write_skew::WriteSkew),
+        WorkloadName::Append => Box::new(append::Append::default()),
+        WorkloadName::Glance => Box::new(append::Append::beside_glances()),
+        WorkloadName::Bank => Box::new(bank::Bank::default()),
+        WorkloadName::Register => Box::new(register::Register::default()),
+        WorkloadName::Sequence => Box::new(sequence::Sequence),
+        WorkloadName::Unique => Box::new(unique::Unique::default()),
+        WorkloadName::WriteSkew => Box::new(write_skew::WriteSkew),
     }
 }

@@ -29,7 +29,7 @@ use parking_lot::Mutex;
 use self::{population::Population, report::Report, terminal::Terminal};
 use super::{
     Isolation, SECONDS_MAX, SESSIONS_MAX, Servers,
-    drive::{Drive, Pace},
+    driver::{Driver, LoadOptions},
     session::Session,
 };
 use crate::output::Output;
@@ -44,7 +44,7 @@ const CUSTOMERS: i32 = 3_000;
 const WAREHOUSES_MAX: i64 = 10_000;
 
 #[derive(Debug, Subcommand)]
-pub(super) enum Verb {
+pub(super) enum TpccCommand {
     /// Drops and recreates the tables `tpcc_…`, and loads them.
     Init(InitOptions),
     /// Runs the five transactions on the tables of `init`, and reports tpmC and latencies.
@@ -138,12 +138,12 @@ pub(super) struct RunOptions {
 }
 
 /// Runs a `tpcc` subcommand. Fails on a violated consistency condition, a lost order, or a non-retryable SQL error.
-pub(super) async fn run(verb: Verb) -> anyhow::Result<()> {
-    let drive = |servers: &Servers| Drive::new(&servers.dsns, Duration::from_secs(servers.timeout));
+pub(super) async fn run(verb: TpccCommand) -> anyhow::Result<()> {
+    let drive = |servers: &Servers| Driver::new(&servers.dsns, Duration::from_secs(servers.timeout));
     match verb {
-        Verb::Init(options) => init(&drive(&options.servers)?.connected().await?, &options).await,
-        Verb::Run(options) => run_terminals(&drive(&options.servers)?, &options).await,
-        Verb::Check(servers) => consistency::check(&drive(&servers)?.connected().await?).await,
+        TpccCommand::Init(options) => init(&drive(&options.servers)?.connected().await?, &options).await,
+        TpccCommand::Run(options) => run_terminals(&drive(&options.servers)?, &options).await,
+        TpccCommand::Check(servers) => consistency::check(&drive(&servers)?.connected().await?).await,
     }
 }
 
@@ -175,10 +175,11 @@ async fn init(session: &Session, options: &InitOptions) -> anyhow::Result<()> {
     execute(&format!("INSERT INTO tpcc_size VALUES ({warehouses}, {items}, {customers})")).await
 }
 
-async fn run_terminals(drive: &Drive, options: &RunOptions) -> anyhow::Result<()> {
+async fn run_terminals(drive: &Driver, options: &RunOptions) -> anyhow::Result<()> {
     let size = Size::read(&drive.connected().await?).await?;
     let orders_before = order_ids(drive).await?;
-    let pace = Pace { sessions: options.sessions, seconds: options.seconds, rate: options.rate, seed: options.seed };
+    let pace =
+        LoadOptions { sessions: options.sessions, seconds: options.seconds, rate: options.rate, seed: options.seed };
     let began = drive.now();
     let report = Mutex::new(Report::new(began));
     let until = began + Duration::from_secs(options.seconds);
@@ -196,7 +197,7 @@ async fn run_terminals(drive: &Drive, options: &RunOptions) -> anyhow::Result<()
 }
 
 /// The sum of the districts' next order ids, which each new order raises by one.
-async fn order_ids(drive: &Drive) -> anyhow::Result<i64> {
+async fn order_ids(drive: &Driver) -> anyhow::Result<i64> {
     let sum = drive.ask_any("SELECT sum(d_next_o_id) FROM tpcc_district").await?;
     sum.try_get(0).context("tpcc_district has no rows")
 }

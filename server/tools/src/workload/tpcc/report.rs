@@ -53,7 +53,7 @@ impl Histogram {
     }
 }
 
-/// The combined statistics of all terminals. Points in time are values of `Drive::now`.
+/// The combined statistics of all terminals. Points in time are values of `Driver::now`.
 #[derive(Default)]
 pub(super) struct Report {
     began: Duration,

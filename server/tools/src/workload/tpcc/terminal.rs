@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use super::{
     super::{
-        drive::{CONNECT_AGAIN_AFTER, Drive, Pace, said},
+        driver::{CONNECT_AGAIN_AFTER, Driver, LoadOptions, said},
         session::{Attempt, Session},
     },
     RunOptions, Size,
@@ -39,10 +39,10 @@ enum AttemptEnd {
 }
 
 pub(super) struct Terminal<'a> {
-    drive: &'a Drive,
+    drive: &'a Driver,
     report: &'a Mutex<Report>,
     options: &'a RunOptions,
-    /// The end of the run, as a value of `Drive::now`.
+    /// The end of the run, as a value of `Driver::now`.
     until: Duration,
     seat: u64,
     /// The index of the current server, modulo the number of servers. Each failover increments it.
@@ -52,7 +52,7 @@ pub(super) struct Terminal<'a> {
 
 impl<'a> Terminal<'a> {
     pub(super) fn new(
-        drive: &'a Drive,
+        drive: &'a Driver,
         report: &'a Mutex<Report>,
         options: &'a RunOptions,
         until: Duration,
@@ -62,7 +62,7 @@ impl<'a> Terminal<'a> {
     }
 
     /// Works until the end of the run. Fails on a wrong answer or a permanent error.
-    pub(super) async fn run(mut self, size: Size, pace: &Pace) -> anyhow::Result<()> {
+    pub(super) async fn run(mut self, size: Size, pace: &LoadOptions) -> anyhow::Result<()> {
         let mut inputs = InputGenerator::new(size, pace.seed, self.seat);
         while self.drive.now() < self.until {
             let input = inputs.draw();

@@ -10,7 +10,7 @@ use tokio_postgres::{
 };
 
 use super::{
-    super::{drive::Drive, session::Attempt},
+    super::{driver::Driver, session::Attempt},
     DISTRICTS,
     decimal::Cents,
     input::{Customer, CustomerKey, Input, NewOrder, OrderLine},
@@ -138,7 +138,7 @@ fn column<'a, T: FromSql<'a>>(row: &'a Row, at: usize) -> Result<T, Failure> {
 /// One attempt at a transaction, whose statements are timed.
 pub(super) struct Transaction<'a> {
     pub(super) attempt: Attempt<'a>,
-    pub(super) drive: &'a Drive,
+    pub(super) drive: &'a Driver,
     pub(super) report: &'a Mutex<Report>,
     /// The terminal's home warehouse.
     pub(super) warehouse: i32,

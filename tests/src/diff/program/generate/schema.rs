@@ -6,7 +6,7 @@ use super::{Fact, Feature, Generator, Relation, RelationKind, TABLES_MAX, TableI
 const LARGE_ROWS: u32 = 1_100;
 
 /// Adds one object to the schema.
-type ObjectMaker = fn(&mut Generator);
+type ObjectGenerator = fn(&mut Generator);
 
 impl Generator {
     pub(super) fn schema(&mut self) {
@@ -31,7 +31,7 @@ impl Generator {
         if self.has(Feature::VolatileFunctions) {
             self.volatile_functions();
         }
-        let makers: [(Feature, ObjectMaker); 5] = [
+        let makers: [(Feature, ObjectGenerator); 5] = [
             (Feature::Indexes, |generator| generator.emit(generator.create_index())),
             (Feature::Views, Generator::create_view),
             (Feature::Triggers, Generator::create_trigger),

@@ -25,7 +25,7 @@ use proto::keyspace;
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 
-use super::{Seat, Workload};
+use super::{SessionEnvironment, Workload};
 use crate::runtime::{Owner, World};
 
 /// The number of pairs; small, so that they are contended.
@@ -39,7 +39,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 
 /// The row lock workload.
 #[derive(Default)]
-pub struct Guard {
+pub struct RowLockWorkload {
     stopped: AtomicBool,
     accounts: Mutex<[Account; PAIRS as usize]>,
 }
@@ -53,7 +53,7 @@ struct Account {
     unknown: (i64, i64),
 }
 
-impl Guard {
+impl RowLockWorkload {
     /// Records a change of a pair as having an unknown outcome, before its commit starts.
     fn begin(&self, pair: u64, change: i64) {
         let account = &mut self.accounts.lock()[pair as usize];
@@ -113,7 +113,12 @@ async fn locked(txn: &Txn, key: Bytes, mode: RowLockMode) -> Result<i64, Error> 
 }
 
 /// Withdraws from one purse of a pair. Returns whether the pair had enough.
-async fn take(guard: &Guard, client: &Client, seat: &mut Seat, pair: u64) -> Result<bool, Error> {
+async fn take(
+    guard: &RowLockWorkload,
+    client: &Client,
+    seat: &mut SessionEnvironment,
+    pair: u64,
+) -> Result<bool, Error> {
     let txn = client.begin().await?;
     let (own, other) = if seat.rng.random() { (Side::Left, Side::Right) } else { (Side::Right, Side::Left) };
     locked(&txn, key(0, pair), RowLockMode::Update).await?;
@@ -134,7 +139,7 @@ async fn take(guard: &Guard, client: &Client, seat: &mut Seat, pair: u64) -> Res
     guard.commit(&txn, pair, -wanted).await.map(|()| true)
 }
 
-async fn give(guard: &Guard, client: &Client, seat: &mut Seat, pair: u64) -> Result<(), Error> {
+async fn give(guard: &RowLockWorkload, client: &Client, seat: &mut SessionEnvironment, pair: u64) -> Result<(), Error> {
     let txn = client.begin().await?;
     let side = if seat.rng.random() { Side::Left } else { Side::Right };
     // A deposit needs no guard. Some take it in KEY SHARE mode, which blocks withdrawals but not other deposits.
@@ -161,7 +166,7 @@ fn check(world: &World, pair: u64, sum: i64) {
     }
 }
 
-impl Workload<Client> for Guard {
+impl Workload<Client> for RowLockWorkload {
     fn prepare(self: Arc<Self>, client: Client) -> BoxFuture<'static, Result<(), String>> {
         Box::pin(async move {
             let written = async {
@@ -175,7 +180,7 @@ impl Workload<Client> for Guard {
         })
     }
 
-    fn session(self: Arc<Self>, client: Client, mut seat: Seat) -> BoxFuture<'static, ()> {
+    fn session(self: Arc<Self>, client: Client, mut seat: SessionEnvironment) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             while !self.stopped.load(Ordering::Relaxed) {
                 let pair = seat.rng.random_range(0..PAIRS);

@@ -12,8 +12,8 @@ use std::{collections::BTreeSet, time::Duration};
 use rand::Rng;
 use session::{SqlError, SqlState};
 
-use super::{Connection, Deeds, SqlClient, connection::is_unknown};
-use crate::{runtime::World, workload::Seat};
+use super::{Connection, SessionActions, SqlClient, connection::is_unknown};
+use crate::{runtime::World, workload::SessionEnvironment};
 
 /// The number of parent keys; small, so that they are contended.
 const PARENTS: i64 = 6;
@@ -63,11 +63,11 @@ const LATE: usize = 2;
 
 /// The foreign key workload.
 #[derive(Default)]
-pub struct Family;
+pub struct ForeignKeyWorkload;
 
 /// The next action of a session.
 #[derive(Clone, Copy)]
-enum Deed {
+enum Action {
     /// One autocommit statement: its coverage label, its text, its parameters and their count.
     One(&'static str, &'static str, [i64; 2], usize),
     /// Two statements in one transaction, with a coverage label.
@@ -78,32 +78,32 @@ enum Deed {
     Look,
 }
 
-fn next(rng: &mut impl Rng) -> Deed {
+fn next(rng: &mut impl Rng) -> Action {
     let (parent, other) = (rng.random_range(0..PARENTS), rng.random_range(0..PARENTS));
     // Half of the parents have mostly cascading children, so deleting them succeeds and races with new children.
     let prefers_heirs = parent >= PARENTS / 2 && rng.random_bool(0.9);
     let table = &CHILD[if prefers_heirs { HEIR } else { rng.random_range(0..CHILD.len()) }];
     let child = rng.random_range(0..CHILDREN);
     match rng.random_range(0..40) {
-        0..5 => Deed::One("children added", table.add, [child, parent], 2),
+        0..5 => Action::One("children added", table.add, [child, parent], 2),
         5..11 => {
             let touch = if rng.random() { (TOUCH_PARENT, [parent, 0], 1) } else { (table.drop, [child + 1, 0], 1) };
-            Deed::Many("children added in transactions", [(table.add, [child, parent], 2), touch])
+            Action::Many("children added in transactions", [(table.add, [child, parent], 2), touch])
         }
-        11..14 => Deed::One("children given to others", table.change, [child, parent], 2),
-        14..18 => Deed::One("children removed", table.drop, [child, 0], 1),
-        18..23 => Deed::One("parents removed", DROP_PARENT, [parent, 0], 1),
+        11..14 => Action::One("children given to others", table.change, [child, parent], 2),
+        14..18 => Action::One("children removed", table.drop, [child, 0], 1),
+        18..23 => Action::One("parents removed", DROP_PARENT, [parent, 0], 1),
         23..26 => {
             let removed = [(DROP_PARENT, [parent, 0], 1), (TOUCH_PARENT, [other, 0], 1)];
-            Deed::Many("parents removed in transactions", removed)
+            Action::Many("parents removed in transactions", removed)
         }
-        26..32 => Deed::One("parents added", ADD_PARENT, [parent, 0], 1),
+        26..32 => Action::One("parents added", ADD_PARENT, [parent, 0], 1),
         32..34 => {
             let first = (CHILD[LATE].add, [child, parent], 2);
-            Deed::Many("children before their parents", [first, (ADD_PARENT, [parent, 0], 1)])
+            Action::Many("children before their parents", [first, (ADD_PARENT, [parent, 0], 1)])
         }
-        34 if rng.random_bool(0.2) => Deed::Truncate,
-        _ => Deed::Look,
+        34 if rng.random_bool(0.2) => Action::Truncate,
+        _ => Action::Look,
     }
 }
 
@@ -179,30 +179,34 @@ async fn look(client: &mut SqlClient, world: &World) -> Result<(), SqlError> {
     Ok(())
 }
 
-async fn perform(client: &mut SqlClient, seat: &mut Seat, deed: Deed) -> Result<&'static str, SqlError> {
+async fn perform(
+    client: &mut SqlClient,
+    seat: &mut SessionEnvironment,
+    deed: Action,
+) -> Result<&'static str, SqlError> {
     let thought = seat.rng.random_range(Duration::ZERO..THOUGHT_MAX);
     match deed {
-        Deed::One(what, statement, params, count) => {
+        Action::One(what, statement, params, count) => {
             client.connection()?.run(statement, &params[..count]).await?;
             Ok(what)
         }
-        Deed::Many(what, statements) => {
+        Action::Many(what, statements) => {
             client.connection()?.many(&statements, seat.world.sleep(seat.owner, thought)).await?;
             Ok(what)
         }
-        Deed::Truncate => client.connection()?.query("TRUNCATE kid").await.map(|_| "kids truncated"),
-        Deed::Look => look(client, &seat.world).await.map(|()| "families seen"),
+        Action::Truncate => client.connection()?.query("TRUNCATE kid").await.map(|_| "kids truncated"),
+        Action::Look => look(client, &seat.world).await.map(|()| "families seen"),
     }
 }
 
-impl Deeds for Family {
+impl SessionActions for ForeignKeyWorkload {
     const PAUSE_MAX: Duration = Duration::from_millis(120);
 
     async fn prepare(&self, client: &mut SqlClient) -> Result<(), SqlError> {
         client.connection()?.make_family().await
     }
 
-    async fn perform(&self, client: &mut SqlClient, seat: &mut Seat) -> Result<&'static str, SqlError> {
+    async fn perform(&self, client: &mut SqlClient, seat: &mut SessionEnvironment) -> Result<&'static str, SqlError> {
         let deed = next(&mut seat.rng);
         perform(client, seat, deed).await
     }

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 
 /// Running counts of a workload's outcomes and errors.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Tally {
+pub(super) struct OutcomeCounts {
     pub(super) committed: u64,
     failed: u64,
     unknown: u64,
@@ -26,7 +26,7 @@ pub(super) struct Tally {
     pause_ns: u64,
 }
 
-impl Tally {
+impl OutcomeCounts {
     fn add(&mut self, transaction: &Transaction) {
         let at = transaction.returned_ns;
         let first = *self.first_ns.get_or_insert(transaction.invoked_ns);
@@ -42,7 +42,7 @@ impl Tally {
     }
 }
 
-impl fmt::Display for Tally {
+impl fmt::Display for OutcomeCounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let seconds = |ns: u64| Duration::from_nanos(ns).as_secs_f64();
         let ran = seconds(self.last_ns.saturating_sub(self.first_ns.unwrap_or(0)));
@@ -59,30 +59,30 @@ impl fmt::Display for Tally {
     }
 }
 
-struct Open {
+struct RecorderState {
     file: Option<LineWriter<File>>,
     failed: Option<std::io::Error>,
     kept: Option<Vec<Transaction>>,
-    tally: Tally,
+    tally: OutcomeCounts,
 }
 
 /// The history of a run while it is being recorded.
-pub(super) struct Notes {
+pub(super) struct HistoryRecorder {
     header: Header,
-    open: Mutex<Open>,
+    open: Mutex<RecorderState>,
 }
 
-impl Notes {
+impl HistoryRecorder {
     /// Starts recording. The file is created immediately, so that an unwritable path fails before the run starts.
-    pub(super) fn start(header: Header, path: Option<&Path>, keep: bool) -> anyhow::Result<Notes> {
+    pub(super) fn start(header: Header, path: Option<&Path>, keep: bool) -> anyhow::Result<HistoryRecorder> {
         let create = |path: &Path| -> anyhow::Result<LineWriter<File>> {
             let mut file = LineWriter::new(File::create(path)?);
             writeln!(file, "{}", header.line())?;
             Ok(file)
         };
         let file = path.map(|p| create(p).with_context(|| format!("writing {}", p.display()))).transpose()?;
-        let open = Open { file, failed: None, kept: keep.then(Vec::new), tally: Tally::default() };
-        Ok(Notes { header, open: Mutex::new(open) })
+        let open = RecorderState { file, failed: None, kept: keep.then(Vec::new), tally: OutcomeCounts::default() };
+        Ok(HistoryRecorder { header, open: Mutex::new(open) })
     }
 
     /// Records a finished transaction.
@@ -107,7 +107,7 @@ impl Notes {
     }
 
     /// Returns the counts so far.
-    pub(super) fn tally(&self) -> Tally {
+    pub(super) fn tally(&self) -> OutcomeCounts {
         self.open.lock().tally.clone()
     }
 

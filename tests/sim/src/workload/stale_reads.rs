@@ -18,7 +18,7 @@ use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 
 use super::{
-    Seat, Workload,
+    SessionEnvironment, Workload,
     bank::{
         ACCOUNTS, Accounts, INITIAL, Outcome, TABLES, {self},
     },
@@ -54,7 +54,7 @@ pub fn rules() -> node::Rules {
 
 /// A past timestamp that sessions read repeatedly.
 #[derive(Clone)]
-struct Moment {
+struct PastSnapshot {
     ts: Timestamp,
     taken: Duration,
     /// The number of transfers that were acknowledged before this timestamp.
@@ -64,43 +64,43 @@ struct Moment {
 }
 
 #[derive(Default)]
-struct Notes {
+struct WorkloadState {
     stopped: bool,
     next_transfer: u64,
     /// The id and payer of each acknowledged transfer.
     acknowledged: Vec<(u64, u64)>,
-    moments: VecDeque<Moment>,
+    moments: VecDeque<PastSnapshot>,
 }
 
 /// The historical read workload.
 #[derive(Default)]
-pub struct Past(Mutex<Notes>);
+pub struct StaleReadWorkload(Mutex<WorkloadState>);
 
 /// How the accounts are read.
 #[derive(Clone, Copy, Debug)]
-enum Way {
+enum ReadMethod {
     OneByOne,
     Together,
     Scan,
 }
 
-async fn look(txn: &kv::Txn, way: Way) -> Result<BTreeMap<u64, u64>, kv::Error> {
+async fn look(txn: &kv::Txn, way: ReadMethod) -> Result<BTreeMap<u64, u64>, kv::Error> {
     let mut seen = BTreeMap::new();
     match way {
-        Way::OneByOne => {
+        ReadMethod::OneByOne => {
             for account in 0..ACCOUNTS {
                 seen.extend(
                     txn.get(&bank::account_key(account)).await?.map(|value| (account, bank::balance(Some(value)))),
                 );
             }
         }
-        Way::Together => {
+        ReadMethod::Together => {
             let keys: Vec<Bytes> = (0..ACCOUNTS).map(bank::account_key).collect();
             let values = txn.get_many(&keys).await?;
             let numbers = (0..).zip(values).filter_map(|(account, value)| Some((account, bank::balance(Some(value?)))));
             seen.extend(numbers);
         }
-        Way::Scan => {
+        ReadMethod::Scan => {
             for table in 0..TABLES {
                 let range = bank::index_range(table, 1);
                 let mut scan = txn.scan(kv::ScanOptions { range, page_bytes: PAGE_BYTES, ..Default::default() });
@@ -115,8 +115,8 @@ async fn look(txn: &kv::Txn, way: Way) -> Result<BTreeMap<u64, u64>, kv::Error> 
     Ok(seen)
 }
 
-impl Past {
-    async fn transfer(&self, client: &mut kv::Client, seat: &mut Seat) {
+impl StaleReadWorkload {
+    async fn transfer(&self, client: &mut kv::Client, seat: &mut SessionEnvironment) {
         let from = seat.rng.random_range(0..ACCOUNTS);
         // Half of the transfers stay within one table, so that they commit in one phase.
         let to = match seat.rng.random_bool(0.5) {
@@ -136,16 +136,16 @@ impl Past {
     }
 
     /// Takes a current timestamp and records it for later reads.
-    async fn take_moment(&self, client: &kv::Client, seat: &Seat) {
+    async fn take_moment(&self, client: &kv::Client, seat: &SessionEnvironment) {
         let (acknowledged, taken) = (self.0.lock().acknowledged.len(), seat.world.now());
         let Ok(ts) = client.timestamp().await else { return };
         let mut notes = self.0.lock();
         notes.moments.retain(|moment| taken.saturating_sub(moment.taken) < AGE_MAX);
-        notes.moments.push_back(Moment { ts, taken, acknowledged, seen: None });
+        notes.moments.push_back(PastSnapshot { ts, taken, acknowledged, seen: None });
     }
 
     /// Picks a recorded timestamp, and some transfers that must be visible at it.
-    fn pick(&self, seat: &mut Seat) -> Option<(Moment, Vec<(u64, u64)>)> {
+    fn pick(&self, seat: &mut SessionEnvironment) -> Option<(PastSnapshot, Vec<(u64, u64)>)> {
         let (now, young) = (seat.world.now(), seat.rng.random_bool(0.5));
         let age = if young { YOUNG } else { AGE_MAX };
         let notes = self.0.lock();
@@ -155,11 +155,11 @@ impl Past {
         Some((chosen, before[before.len().saturating_sub(SOUGHT)..].to_vec()))
     }
 
-    async fn look_back(&self, client: &kv::Client, seat: &mut Seat) {
+    async fn look_back(&self, client: &kv::Client, seat: &mut SessionEnvironment) {
         let Some((moment, sought)) = self.pick(seat) else { return };
         let near = seat.rng.random_bool(0.8);
         let txn = if near { client.begin_near(moment.ts) } else { client.begin_at(moment.ts) };
-        let way = [Way::OneByOne, Way::Together, Way::Scan][seat.rng.random_range(0..3)];
+        let way = [ReadMethod::OneByOne, ReadMethod::Together, ReadMethod::Scan][seat.rng.random_range(0..3)];
         let looked = async {
             let seen = look(&txn, way).await?;
             let keys: Vec<Bytes> = sought.iter().map(|(id, from)| bank::record_key(*id, *from)).collect();
@@ -182,7 +182,7 @@ impl Past {
     }
 
     /// Checks that `seen` equals what the first read at this timestamp saw.
-    fn agrees(&self, moment: &Moment, seen: BTreeMap<u64, u64>, world: &World) -> Result<(), String> {
+    fn agrees(&self, moment: &PastSnapshot, seen: BTreeMap<u64, u64>, world: &World) -> Result<(), String> {
         let mut notes = self.0.lock();
         let Some(known) = notes.moments.iter_mut().find(|known| known.ts == moment.ts) else { return Ok(()) };
         let first = known.seen.get_or_insert_with(|| seen.clone());
@@ -191,12 +191,12 @@ impl Past {
     }
 }
 
-impl Workload<kv::Client> for Past {
+impl Workload<kv::Client> for StaleReadWorkload {
     fn prepare(self: Arc<Self>, mut client: kv::Client) -> BoxFuture<'static, Result<(), String>> {
         Box::pin(async move { client.open().await })
     }
 
-    fn session(self: Arc<Self>, mut client: kv::Client, mut seat: Seat) -> BoxFuture<'static, ()> {
+    fn session(self: Arc<Self>, mut client: kv::Client, mut seat: SessionEnvironment) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             while !self.0.lock().stopped {
                 match seat.rng.random_range(0..10) {
@@ -221,7 +221,7 @@ impl Workload<kv::Client> for Past {
     fn judge(self: Arc<Self>, client: kv::Client, _: World) -> BoxFuture<'static, Result<Result<(), String>, String>> {
         Box::pin(async move {
             let ts = client.timestamp().await.map_err(|e| e.to_string())?;
-            let seen = look(&client.begin_near(ts), Way::Together).await.map_err(|e| e.to_string())?;
+            let seen = look(&client.begin_near(ts), ReadMethod::Together).await.map_err(|e| e.to_string())?;
             Ok(ledger::check_snapshot(&seen, ACCOUNTS, INITIAL))
         })
     }

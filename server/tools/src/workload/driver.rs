@@ -14,7 +14,7 @@ use tokio_postgres::{Config, Error, Row};
 
 use super::{
     loads::Load,
-    notes::Notes,
+    recorder::HistoryRecorder,
     session::{Attempt, Session, parse_dsn},
 };
 
@@ -24,7 +24,7 @@ pub(super) const CONNECT_AGAIN_AFTER: Duration = Duration::from_millis(50);
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The concurrency, duration, rate and random seed of a run.
-pub(super) struct Pace {
+pub(super) struct LoadOptions {
     pub(super) sessions: u64,
     pub(super) seconds: u64,
     /// Transactions per second; 0 means no limit.
@@ -33,7 +33,7 @@ pub(super) struct Pace {
 }
 
 /// The workload driver: the servers to connect to, and the clock of the run.
-pub(super) struct Drive {
+pub(super) struct Driver {
     servers: Vec<Config>,
     /// The timeout of one transaction.
     pub(super) timeout: Duration,
@@ -42,17 +42,17 @@ pub(super) struct Drive {
 }
 
 /// The outcome of one transaction, and the state of its connection afterwards.
-enum End {
+enum StepOutcome {
     /// The connection can be used again.
     Answered(Outcome),
     /// The connection is unusable.
     Broken(Outcome),
 }
 
-impl Drive {
-    pub(super) fn new(dsns: &[String], timeout: Duration) -> anyhow::Result<Drive> {
+impl Driver {
+    pub(super) fn new(dsns: &[String], timeout: Duration) -> anyhow::Result<Driver> {
         let servers = dsns.iter().map(|dsn| parse_dsn(dsn)).collect::<anyhow::Result<_>>()?;
-        Ok(Drive { servers, timeout, started: SystemClock.now(), tasks: Tasks::default() })
+        Ok(Driver { servers, timeout, started: SystemClock.now(), tasks: Tasks::default() })
     }
 
     /// Returns server `number`, modulo the number of servers.
@@ -60,7 +60,7 @@ impl Drive {
         &self.servers[number % self.servers.len()]
     }
 
-    /// Returns the time since this `Drive` was created.
+    /// Returns the time since this `Driver` was created.
     pub(super) fn now(&self) -> Duration {
         SystemClock.now().since(self.started)
     }
@@ -134,7 +134,13 @@ impl Drive {
     }
 
     /// Runs all sessions until the time is up, and then reads the final state.
-    pub(super) async fn run(&self, load: &dyn Load, level: Level, pace: &Pace, notes: &Notes) -> anyhow::Result<()> {
+    pub(super) async fn run(
+        &self,
+        load: &dyn Load,
+        level: Level,
+        pace: &LoadOptions,
+        notes: &HistoryRecorder,
+    ) -> anyhow::Result<()> {
         let until = self.now() + Duration::from_secs(pace.seconds);
         let sessions = (0..pace.sessions).map(|seat| self.session(load, level, pace, seat, until, notes));
         let numbers = join_all(sessions).await;
@@ -151,10 +157,10 @@ impl Drive {
         &self,
         load: &dyn Load,
         level: Level,
-        pace: &Pace,
+        pace: &LoadOptions,
         seat: u64,
         until: Duration,
-        notes: &Notes,
+        notes: &HistoryRecorder,
     ) -> u64 {
         let mut chance = ChaCha8Rng::seed_from_u64(pace.seed.wrapping_mul(SEATS_APART).wrapping_add(seat));
         let mut number = seat;
@@ -179,11 +185,11 @@ impl Drive {
                 tokio::time::timeout(self.timeout, step).await
             };
             let end = self.end(open, &attempt, end, notes).await;
-            let (End::Answered(outcome) | End::Broken(outcome)) = end;
+            let (StepOutcome::Answered(outcome) | StepOutcome::Broken(outcome)) = end;
             let operations = attempt.operations;
             let returned_ns = self.now_ns();
             notes.add(Transaction { session: number, invoked_ns, returned_ns, outcome, operations });
-            if matches!(end, End::Broken(_)) || outcome == Outcome::Unknown {
+            if matches!(end, StepOutcome::Broken(_)) || outcome == Outcome::Unknown {
                 session = None;
                 number += pace.sessions;
                 server = (server + 1) % self.servers.len();
@@ -198,13 +204,13 @@ impl Drive {
         session: &Session,
         attempt: &Attempt<'_>,
         end: Result<Result<(), Error>, tokio::time::error::Elapsed>,
-        notes: &Notes,
-    ) -> End {
+        notes: &HistoryRecorder,
+    ) -> StepOutcome {
         let error = match end {
-            Ok(Ok(())) => return End::Answered(attempt.outcome(None)),
+            Ok(Ok(())) => return StepOutcome::Answered(attempt.outcome(None)),
             Err(_) => {
                 notes.error("no answer in time");
-                return End::Broken(attempt.outcome(None));
+                return StepOutcome::Broken(attempt.outcome(None));
             }
             Ok(Err(error)) => error,
         };
@@ -213,12 +219,12 @@ impl Drive {
         // A failed transaction stays open until it is rolled back.
         let cleared = tokio::time::timeout(self.timeout, session.batch("ROLLBACK")).await;
         match cleared {
-            Ok(Ok(())) if !session.is_closed() => End::Answered(outcome),
-            _ => End::Broken(outcome),
+            Ok(Ok(())) if !session.is_closed() => StepOutcome::Answered(outcome),
+            _ => StepOutcome::Broken(outcome),
         }
     }
 
-    pub(super) async fn rest(&self, pace: &Pace, chance: &mut ChaCha8Rng) {
+    pub(super) async fn rest(&self, pace: &LoadOptions, chance: &mut ChaCha8Rng) {
         if pace.rate > 0 {
             let mean = Duration::from_secs(pace.sessions) / pace.rate.try_into().unwrap_or(u32::MAX);
             SystemClock.sleep(mean.mul_f64(chance.random_range(0.5..1.5))).await;
@@ -226,7 +232,7 @@ impl Drive {
     }
 
     /// Reads the final state of the tables and records it as a transaction, retrying for up to `PATIENCE`.
-    async fn look(&self, load: &dyn Load, number: u64, notes: &Notes) -> anyhow::Result<()> {
+    async fn look(&self, load: &dyn Load, number: u64, notes: &HistoryRecorder) -> anyhow::Result<()> {
         let since = self.now();
         loop {
             let session = self.connected().await?;

@@ -25,7 +25,7 @@ struct Lease {
 }
 
 #[derive(Default)]
-struct Seen {
+struct Observations {
     leaders: BTreeMap<(RegionId, Term), StoreId>,
     applied: BTreeMap<(RegionId, LogIndex), (Term, u64)>,
     leases: BTreeMap<(RegionId, StoreId), Lease>,
@@ -40,9 +40,9 @@ struct Seen {
 
 /// Observes all stores at once, and checks the invariants between them.
 #[derive(Default)]
-pub struct Referee(Mutex<Seen>);
+pub struct RaftInvariantChecker(Mutex<Observations>);
 
-impl Referee {
+impl RaftInvariantChecker {
     /// Records that `store` leads `region` in `term`. Fails if another store has led it in that term.
     pub fn leads(&self, region: RegionId, term: Term, store: StoreId) -> Result<(), String> {
         let mut seen = self.0.lock();
@@ -181,50 +181,51 @@ mod tests {
 
     #[test]
     fn a_term_has_one_leader() {
-        let referee = Referee::default();
-        referee.leads(REGION, Term(3), StoreId(1)).unwrap();
-        referee.leads(REGION, Term(3), StoreId(1)).unwrap();
-        referee.leads(REGION, Term(4), StoreId(2)).unwrap();
-        referee.leads(REGION, Term(3), StoreId(2)).unwrap_err();
+        let raft_checker = RaftInvariantChecker::default();
+        raft_checker.leads(REGION, Term(3), StoreId(1)).unwrap();
+        raft_checker.leads(REGION, Term(3), StoreId(1)).unwrap();
+        raft_checker.leads(REGION, Term(4), StoreId(2)).unwrap();
+        raft_checker.leads(REGION, Term(3), StoreId(2)).unwrap_err();
     }
 
     #[test]
     fn replicas_apply_the_same_entries() {
-        let referee = Referee::default();
-        referee.applies(REGION, LogIndex(9), Term(3), 0xaa, StoreId(1)).unwrap();
-        referee.applies(REGION, LogIndex(9), Term(3), 0xaa, StoreId(2)).unwrap();
-        referee.applies(REGION, LogIndex(9), Term(3), 0xbb, StoreId(3)).unwrap_err();
-        referee.applies(REGION, LogIndex(9), Term(4), 0xaa, StoreId(3)).unwrap_err();
+        let raft_checker = RaftInvariantChecker::default();
+        raft_checker.applies(REGION, LogIndex(9), Term(3), 0xaa, StoreId(1)).unwrap();
+        raft_checker.applies(REGION, LogIndex(9), Term(3), 0xaa, StoreId(2)).unwrap();
+        raft_checker.applies(REGION, LogIndex(9), Term(3), 0xbb, StoreId(3)).unwrap_err();
+        raft_checker.applies(REGION, LogIndex(9), Term(4), 0xaa, StoreId(3)).unwrap_err();
     }
 
     #[test]
     fn voters_to_be_are_alive() {
-        let referee = Referee::default();
+        let raft_checker = RaftInvariantChecker::default();
         let peer = |id, role| Peer { id: proto::PeerId(id), store: StoreId(id), role };
         let peers = [peer(1, PeerRole::Voter), peer(2, PeerRole::DemotingVoter), peer(3, PeerRole::IncomingVoter)];
-        (1..=3).for_each(|store| referee.stirs(StoreId(store), ms(100)));
-        let propose = |index, now| referee.proposes_voters((REGION, LogIndex(index), Term(3)), &peers, now, ms(500));
+        (1..=3).for_each(|store| raft_checker.stirs(StoreId(store), ms(100)));
+        let propose =
+            |index, now| raft_checker.proposes_voters((REGION, LogIndex(index), Term(3)), &peers, now, ms(500));
         propose(7, ms(200)).unwrap();
-        referee.stirs(StoreId(1), ms(700));
-        referee.stirs(StoreId(2), ms(700));
+        raft_checker.stirs(StoreId(1), ms(700));
+        raft_checker.stirs(StoreId(2), ms(700));
         propose(8, ms(800)).unwrap_err();
         propose(7, ms(800)).unwrap();
     }
 
     #[test]
     fn leases_do_not_overlap() {
-        let referee = Referee::default();
+        let raft_checker = RaftInvariantChecker::default();
         let whole = region(7, "a", "z");
-        referee.lease(&whole, StoreId(1), ms(10), Some(ms(100))).unwrap();
-        referee.lease(&whole, StoreId(2), ms(50), Some(ms(150))).unwrap_err();
-        referee.lease(&region(8, "m", "z"), StoreId(3), ms(50), Some(ms(150))).unwrap_err();
-        referee.died(StoreId(2));
-        referee.died(StoreId(3));
-        referee.lease(&region(8, "z", ""), StoreId(3), ms(50), Some(ms(150))).unwrap();
-        referee.lease(&whole, StoreId(2), ms(100), Some(ms(150))).unwrap();
-        referee.died(StoreId(2));
-        referee.lease(&whole, StoreId(3), ms(110), Some(ms(200))).unwrap();
-        referee.lease(&whole, StoreId(3), ms(120), None).unwrap();
-        referee.lease(&whole, StoreId(1), ms(130), Some(ms(300))).unwrap();
+        raft_checker.lease(&whole, StoreId(1), ms(10), Some(ms(100))).unwrap();
+        raft_checker.lease(&whole, StoreId(2), ms(50), Some(ms(150))).unwrap_err();
+        raft_checker.lease(&region(8, "m", "z"), StoreId(3), ms(50), Some(ms(150))).unwrap_err();
+        raft_checker.died(StoreId(2));
+        raft_checker.died(StoreId(3));
+        raft_checker.lease(&region(8, "z", ""), StoreId(3), ms(50), Some(ms(150))).unwrap();
+        raft_checker.lease(&whole, StoreId(2), ms(100), Some(ms(150))).unwrap();
+        raft_checker.died(StoreId(2));
+        raft_checker.lease(&whole, StoreId(3), ms(110), Some(ms(200))).unwrap();
+        raft_checker.lease(&whole, StoreId(3), ms(120), None).unwrap();
+        raft_checker.lease(&whole, StoreId(1), ms(130), Some(ms(300))).unwrap();
     }
 }

@@ -24,34 +24,34 @@ pub const DEADLINE: Duration = Duration::from_secs(15);
 const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(50);
 
 /// A listener and its unauthenticated connections.
-pub struct Lobby {
+pub struct PreauthListener {
     listener: TcpListener,
     capacity: usize,
     last_number: u64,
-    waiting: Arc<Mutex<Waiting>>,
+    waiting: Arc<Mutex<PreauthConnections>>,
 }
 
 /// The connections' eviction tokens by IP address, ordered by whether the client has sent anything, then by arrival.
-type Waiting = HashMap<IpAddr, BTreeMap<(bool, u64), CancellationToken>>;
+type PreauthConnections = HashMap<IpAddr, BTreeMap<(bool, u64), CancellationToken>>;
 
 /// The registration of one unauthenticated connection, which is released on drop.
 #[derive(Debug)]
-pub struct Guest {
+pub struct PreauthPermit {
     /// The client's address.
     pub address: SocketAddr,
     number: u64,
     evicted: CancellationToken,
-    waiting: Arc<Mutex<Waiting>>,
+    waiting: Arc<Mutex<PreauthConnections>>,
 }
 
-impl Lobby {
+impl PreauthListener {
     /// Wraps a listener that may have at most `capacity` unauthenticated connections.
-    pub fn new(listener: TcpListener, capacity: usize) -> Lobby {
-        Lobby { listener, capacity, last_number: 0, waiting: Arc::default() }
+    pub fn new(listener: TcpListener, capacity: usize) -> PreauthListener {
+        PreauthListener { listener, capacity, last_number: 0, waiting: Arc::default() }
     }
 
     /// Accepts the next connection, evicting another one if at the limit. Cancel-safe.
-    pub async fn accept(&mut self) -> (TcpStream, Guest) {
+    pub async fn accept(&mut self) -> (TcpStream, PreauthPermit) {
         loop {
             match self.listener.accept().await {
                 Ok((stream, from)) => {
@@ -65,12 +65,12 @@ impl Lobby {
         }
     }
 
-    fn enter(&mut self, address: SocketAddr) -> Guest {
+    fn enter(&mut self, address: SocketAddr) -> PreauthPermit {
         let mut waiting = self.waiting.lock();
         if waiting.values().map(BTreeMap::len).sum::<usize>() >= self.capacity
             && let Some(busiest) = waiting
                 .values_mut()
-                .max_by_key(|guests| (guests.len(), std::cmp::Reverse(guests.keys().next().copied())))
+                .max_by_key(|permits| (permits.len(), std::cmp::Reverse(permits.keys().next().copied())))
             && let Some((_, evicted)) = busiest.pop_first()
         {
             evicted.cancel();
@@ -78,11 +78,11 @@ impl Lobby {
         self.last_number += 1;
         let (number, evicted) = (self.last_number, CancellationToken::new());
         waiting.entry(address.ip()).or_default().insert((false, number), evicted.clone());
-        Guest { address, number, evicted, waiting: self.waiting.clone() }
+        PreauthPermit { address, number, evicted, waiting: self.waiting.clone() }
     }
 }
 
-impl Guest {
+impl PreauthPermit {
     /// Runs `talk` to completion, or fails if the connection is evicted first.
     pub async fn unless_evicted<T>(&self, talk: impl Future<Output = io::Result<T>>) -> io::Result<T> {
         self.evicted
@@ -97,10 +97,10 @@ impl Guest {
         if stream.peek(&mut first).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        if let Some(guests) = self.waiting.lock().get_mut(&self.address.ip())
-            && let Some(evicted) = guests.remove(&(false, self.number))
+        if let Some(permits) = self.waiting.lock().get_mut(&self.address.ip())
+            && let Some(evicted) = permits.remove(&(false, self.number))
         {
-            guests.insert((true, self.number), evicted);
+            permits.insert((true, self.number), evicted);
         }
         stream.set_nodelay(true)?;
         Ok(first[0])
@@ -109,16 +109,16 @@ impl Guest {
     /// Unregisters the connection, so that it can no longer be evicted.
     pub fn leave(&self) {
         let mut waiting = self.waiting.lock();
-        let Some(guests) = waiting.get_mut(&self.address.ip()) else { return };
-        guests.remove(&(false, self.number));
-        guests.remove(&(true, self.number));
-        if guests.is_empty() {
+        let Some(permits) = waiting.get_mut(&self.address.ip()) else { return };
+        permits.remove(&(false, self.number));
+        permits.remove(&(true, self.number));
+        if permits.is_empty() {
             waiting.remove(&self.address.ip());
         }
     }
 }
 
-impl Drop for Guest {
+impl Drop for PreauthPermit {
     fn drop(&mut self) {
         self.leave();
     }
@@ -130,14 +130,14 @@ mod tests {
 
     #[tokio::test]
     async fn a_flood_evicts_only_its_own_connections() {
-        let mut lobby = Lobby::new(TcpListener::bind("127.0.0.1:0").await.unwrap(), 3);
-        let mut enter = |host: u8| lobby.enter(([10, 0, 0, host], 1).into());
+        let mut preauth = PreauthListener::new(TcpListener::bind("127.0.0.1:0").await.unwrap(), 3);
+        let mut enter = |host: u8| preauth.enter(([10, 0, 0, host], 1).into());
         let (other, logged_in) = (enter(1), enter(2));
         logged_in.leave();
         let flood = [2; 5].map(enter);
-        assert_eq!(flood.each_ref().map(|guest| guest.evicted.is_cancelled()), [true, true, true, false, false]);
+        assert_eq!(flood.each_ref().map(|permit| permit.evicted.is_cancelled()), [true, true, true, false, false]);
         assert!(!other.evicted.is_cancelled() && !logged_in.evicted.is_cancelled());
         drop((other, flood));
-        assert!(lobby.waiting.lock().is_empty());
+        assert!(preauth.waiting.lock().is_empty());
     }
 }

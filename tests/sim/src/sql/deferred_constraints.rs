@@ -11,8 +11,8 @@ use std::{collections::BTreeSet, time::Duration};
 use rand::Rng;
 use session::SqlError;
 
-use super::{Connection, Deeds, SqlClient, connection::is_unknown};
-use crate::{runtime::World, workload::Seat};
+use super::{Connection, SessionActions, SqlClient, connection::is_unknown};
+use crate::{runtime::World, workload::SessionEnvironment};
 
 /// The numbers of rows and values. There are more values than rows, so many are free but each is often requested.
 const ROWS: i64 = 10;
@@ -30,13 +30,13 @@ const LOCK: &str = "SELECT v FROM seat WHERE id = $1 FOR UPDATE";
 
 /// The deferred uniqueness workload.
 #[derive(Default)]
-pub struct Seats;
+pub struct DeferredConstraintWorkload;
 
 /// A statement with its parameters.
 type Step = (&'static str, Vec<i64>);
 
 /// The next action of a session.
-enum Deed {
+enum Action {
     /// One autocommit statement, with its coverage label.
     One(&'static str, Step),
     /// Several statements in one transaction: the coverage label, the BEGIN statement, and the steps.
@@ -45,7 +45,7 @@ enum Deed {
     Look,
 }
 
-fn next(rng: &mut impl Rng) -> Deed {
+fn next(rng: &mut impl Rng) -> Action {
     let [a, b] = [0; 2].map(|_| rng.random_range(0..ROWS));
     let [x, y, z] = [0; 3].map(|_| rng.random_range(0..VALUES));
     let column = rng.random_range(0..MOVE.len());
@@ -55,20 +55,20 @@ fn next(rng: &mut impl Rng) -> Deed {
         _ => "BEGIN",
     };
     match rng.random_range(0..30) {
-        0..6 => Deed::One("seats added", (ADD, vec![a, x, y])),
-        6..9 => Deed::One("seats removed", (REMOVE, vec![a])),
-        9..14 => Deed::One("seats moved", (MOVE[column], vec![a, x])),
+        0..6 => Action::One("seats added", (ADD, vec![a, x, y])),
+        6..9 => Action::One("seats removed", (REMOVE, vec![a])),
+        9..14 => Action::One("seats moved", (MOVE[column], vec![a, x])),
         14..18 => {
-            Deed::Many("seats added in transactions", mode, vec![(ADD, vec![a, x, y]), (MOVE[column], vec![b, z])])
+            Action::Many("seats added in transactions", mode, vec![(ADD, vec![a, x, y]), (MOVE[column], vec![b, z])])
         }
         // Two rows temporarily share a value within the transaction.
-        18..23 => Deed::Many(
+        18..23 => Action::Many(
             "seats that trade",
             mode,
             vec![(MOVE[1], vec![a, x]), (MOVE[1], vec![b, x]), (MOVE[1], vec![a, y])],
         ),
-        23..26 => Deed::Many("seats made anew", mode, vec![(REMOVE, vec![a]), (ADD, vec![a, x, y])]),
-        _ => Deed::Look,
+        23..26 => Action::Many("seats made anew", mode, vec![(REMOVE, vec![a]), (ADD, vec![a, x, y])]),
+        _ => Action::Look,
     }
 }
 
@@ -105,14 +105,18 @@ async fn look(client: &mut SqlClient, world: &World) -> Result<(), SqlError> {
     Ok(())
 }
 
-async fn perform(client: &mut SqlClient, seat: &mut Seat, deed: Deed) -> Result<&'static str, SqlError> {
+async fn perform(
+    client: &mut SqlClient,
+    seat: &mut SessionEnvironment,
+    deed: Action,
+) -> Result<&'static str, SqlError> {
     let (thought, put_off) = (seat.rng.random_range(Duration::ZERO..THOUGHT_MAX), seat.rng.random());
     match deed {
-        Deed::One(what, (statement, params)) => {
+        Action::One(what, (statement, params)) => {
             client.connection()?.run(statement, &params).await?;
             Ok(what)
         }
-        Deed::Many(what, mode, steps) => {
+        Action::Many(what, mode, steps) => {
             let connection = client.connection()?;
             if let Err(error) = connection.seats_changed(mode, &steps, put_off).await {
                 connection.give_up().await;
@@ -122,18 +126,18 @@ async fn perform(client: &mut SqlClient, seat: &mut Seat, deed: Deed) -> Result<
             connection.commit().await?;
             Ok(what)
         }
-        Deed::Look => look(client, &seat.world).await.map(|()| "seats seen"),
+        Action::Look => look(client, &seat.world).await.map(|()| "seats seen"),
     }
 }
 
-impl Deeds for Seats {
+impl SessionActions for DeferredConstraintWorkload {
     const PAUSE_MAX: Duration = Duration::from_millis(120);
 
     async fn prepare(&self, client: &mut SqlClient) -> Result<(), SqlError> {
         client.connection()?.query(CREATE).await.map(|_| ())
     }
 
-    async fn perform(&self, client: &mut SqlClient, seat: &mut Seat) -> Result<&'static str, SqlError> {
+    async fn perform(&self, client: &mut SqlClient, seat: &mut SessionEnvironment) -> Result<&'static str, SqlError> {
         let deed = next(&mut seat.rng);
         perform(client, seat, deed).await
     }

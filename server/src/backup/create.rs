@@ -34,7 +34,7 @@ const RENEW_EVERY: Duration = Duration::from_secs(session::backup_hold::TERM.as_
 /// A node that does not renew in this time is skipped.
 const RENEW_PATIENCE: Duration = Duration::from_secs(3);
 
-struct Taking<'a> {
+struct BackupJob<'a> {
     nodes: &'a Nodes,
     storage: &'a Storage,
     hold: BackupHold,
@@ -47,7 +47,7 @@ pub async fn take(nodes: &Nodes, storage: &Storage, full_speed: bool) -> anyhow:
     let borders = borders(nodes, storage).await?;
     let begun = nodes.call(None, async |node| service(node).begin_backup(BeginBackupRequest {}).await).await?;
     let hold = begun.hold.context("the node has named no snapshot")?;
-    let taking = Taking { nodes, storage, hold, busy: Cell::new(false), written: Cell::new(0) };
+    let taking = BackupJob { nodes, storage, hold, busy: Cell::new(false), written: Cell::new(0) };
     let taken = tokio::select! {
         taken = taking.run(begun, &borders) => taken,
         never = taking.keep_hold() => match never {},
@@ -78,7 +78,7 @@ async fn borders(nodes: &Nodes, storage: &Storage) -> anyhow::Result<BTreeSet<By
     }
 }
 
-impl Taking<'_> {
+impl BackupJob<'_> {
     async fn run(&self, begun: BeginBackupResponse, borders: &BTreeSet<Bytes>) -> anyhow::Result<Manifest> {
         let catalog = self.store(&[], begun.catalog.context("the node has sent no catalog")?).await?;
         let pieces = Vec::from_iter(begun.ranges.into_iter().flat_map(|range| KeyRange::from(range).cut_at(borders)));

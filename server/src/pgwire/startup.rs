@@ -13,16 +13,16 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use uuid::Uuid;
 
 use super::{
-    door::SqlDoor,
     guard::{BadFrame, NEWEST},
-    wire::{Wire, WireError},
+    listener::SqlListener,
+    wire::{MessageStream, WireError},
 };
 
 /// The maximum number of startup packets. A correct client sends SSLRequest and GSSENCRequest at most once each.
 const OPENINGS_MAX: usize = 4;
 
 /// Why a connection does not become a session.
-pub enum NoSession {
+pub enum StartupFailure {
     /// The packet was a CancelRequest, or the client left. Nothing is sent in response.
     Silent,
     /// The client's SSLRequest was accepted, and startup begins again over TLS.
@@ -31,19 +31,19 @@ pub enum NoSession {
     Refused(SqlError),
 }
 
-impl From<WireError> for NoSession {
+impl From<WireError> for StartupFailure {
     fn from(error: WireError) -> Self {
-        fatal(&error).map_or(NoSession::Silent, NoSession::Refused)
+        fatal(&error).map_or(StartupFailure::Silent, StartupFailure::Refused)
     }
 }
-impl From<SqlError> for NoSession {
+impl From<SqlError> for StartupFailure {
     fn from(error: SqlError) -> Self {
-        NoSession::Refused(error)
+        StartupFailure::Refused(error)
     }
 }
-impl From<std::io::Error> for NoSession {
+impl From<std::io::Error> for StartupFailure {
     fn from(_: std::io::Error) -> Self {
-        NoSession::Silent
+        StartupFailure::Silent
     }
 }
 
@@ -61,44 +61,44 @@ pub fn fatal(error: &WireError) -> Option<SqlError> {
 /// Waits for the startup message, handling encryption and cancel requests. `encrypted` means that TLS is already
 /// active.
 pub async fn hello<S: AsyncRead + AsyncWrite + Unpin>(
-    door: &SqlDoor,
-    wire: &mut Wire<S>,
+    sql_listener: &SqlListener,
+    wire: &mut MessageStream<S>,
     encrypted: bool,
-) -> Result<Startup, NoSession> {
-    let tls = door.config().tls.as_ref().filter(|_| !encrypted);
+) -> Result<Startup, StartupFailure> {
+    let tls = sql_listener.config().tls.as_ref().filter(|_| !encrypted);
     for _ in 0..OPENINGS_MAX {
         match wire.opening().await? {
-            None => return Err(NoSession::Silent),
-            Some(PgWireFrontendMessage::Startup(_)) if !encrypted && door.config().tls_required => {
-                return Err(NoSession::Refused(not_encrypted()));
+            None => return Err(StartupFailure::Silent),
+            Some(PgWireFrontendMessage::Startup(_)) if !encrypted && sql_listener.config().tls_required => {
+                return Err(StartupFailure::Refused(not_encrypted()));
             }
             Some(PgWireFrontendMessage::Startup(hello)) => {
                 negotiate(&hello, wire);
                 return Ok(hello);
             }
             Some(PgWireFrontendMessage::CancelRequest(request)) => {
-                if let Some(gateway) = door.gateway.get() {
+                if let Some(gateway) = sql_listener.gateway.get() {
                     gateway.cancel(request.pid as u32, request.secret_key.to_bytes()).await;
                 }
-                return Err(NoSession::Silent);
+                return Err(StartupFailure::Silent);
             }
             Some(PgWireFrontendMessage::SslNegotiation(SslNegotiationMetaMessage::PostgresSsl(_))) if tls.is_some() => {
                 if wire.has_unread_input() {
-                    return Err(NoSession::Refused(sent_ahead()));
+                    return Err(StartupFailure::Refused(sent_ahead()));
                 }
                 wire.send_byte(SslResponse::BYTE_ACCEPT).await?;
-                return Err(NoSession::Tls);
+                return Err(StartupFailure::Tls);
             }
             // Decline a request for encryption that is not available: GSSAPI, or TLS.
             Some(_) => wire.send_byte(SslResponse::BYTE_REFUSE).await?,
         }
     }
     let error = SqlError::new(SqlState::PROTOCOL_VIOLATION, "too many encryption requests before the startup packet");
-    Err(NoSession::Refused(error.fatal()))
+    Err(StartupFailure::Refused(error.fatal()))
 }
 
 /// Sends NegotiateProtocolVersion if the client asked for a newer version or for protocol extensions.
-fn negotiate<S: AsyncRead + AsyncWrite + Unpin>(hello: &Startup, wire: &mut Wire<S>) {
+fn negotiate<S: AsyncRead + AsyncWrite + Unpin>(hello: &Startup, wire: &mut MessageStream<S>) {
     // Protocol extensions, none of which FlareDB has.
     let unknown: Vec<String> = hello.parameters.keys().filter(|name| name.starts_with("_pq_.")).cloned().collect();
     let (asked, (_, newest)) = (hello.protocol_number_minor, NEWEST.version_number());
@@ -141,7 +141,7 @@ fn sent_ahead() -> SqlError {
 pub fn welcome<S: AsyncRead + AsyncWrite + Unpin>(
     gateway: &Arc<Gateway>,
     hello: Startup,
-    wire: &mut Wire<S>,
+    wire: &mut MessageStream<S>,
     address: SocketAddr,
 ) -> Result<Session, SqlError> {
     let (user, parameter) = (user(&hello)?, |name: &str| hello.parameters.get(name).map(String::as_str));

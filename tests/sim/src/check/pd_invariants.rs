@@ -20,7 +20,7 @@ use crate::runtime::World;
 const HEARD_WITHIN: Duration = Duration::from_millis(5_500);
 
 #[derive(Default)]
-struct Seen {
+struct Observations {
     /// By (PD's store, store): when PD last got its heartbeat, in true time.
     heard: BTreeMap<(StoreId, StoreId), Duration>,
     /// Each region as it was last reported to any PD.
@@ -30,9 +30,9 @@ struct Seen {
 /// Observes the heartbeats between nodes, and checks and counts the steps that PD orders. It cannot see the heartbeats
 /// of PD's own store.
 #[derive(Default)]
-pub struct Supervisor(Mutex<Seen>);
+pub struct PdInvariantChecker(Mutex<Observations>);
 
-impl Supervisor {
+impl PdInvariantChecker {
     /// Records a heartbeat that the PD on store `pd` answered, and checks the steps in its answer.
     pub fn exchange(
         &self,
@@ -67,7 +67,7 @@ impl Supervisor {
     }
 }
 
-impl Seen {
+impl Observations {
     fn judge(&self, now: Duration, pd: StoreId, step: &RegionStep) -> Result<(), String> {
         let Some(Kind::ChangePeers(change)) = &step.kind else { return Ok(()) };
         let Some(region) = self.regions.get(&RegionId(step.region_id)) else { return Ok(()) };

@@ -32,15 +32,15 @@ use tokio::{
 
 use super::{
     connection::Connection,
-    greeting::{self, NoSession},
     login::{self, Caller},
     socket::Socket,
-    wire::{MessageBudget, Wire},
+    startup::{self, StartupFailure},
+    wire::{MessageBudget, MessageStream},
 };
-use crate::lobby::{Guest, Lobby};
+use crate::preauth_limit::{PreauthListener, PreauthPermit};
 
 /// Unauthenticated connections allowed beyond the session limit, for CancelRequests and for clients that get an error.
-const EXTRA_GUESTS: usize = 256;
+const EXTRA_PREAUTH_CONNECTIONS: usize = 256;
 
 /// The ALPN name of PostgreSQL's protocol.
 const PROTOCOL: &[u8] = b"postgresql";
@@ -66,7 +66,7 @@ static ADMISSION: LazyLock<Admission> = LazyLock::new(|| {
 
 /// The SQL port's configuration.
 #[derive(Clone, Debug)]
-pub struct DoorConfig {
+pub struct ListenerConfig {
     /// The maximum number of sessions. Further ones get SQLSTATE 53300.
     pub max_connections: usize,
     /// How many of `max_connections` are reserved for superusers.
@@ -94,10 +94,10 @@ pub enum Phase {
 }
 
 /// The SQL port, with the state that all its connections share.
-pub struct SqlDoor {
+pub struct SqlListener {
     /// The node's gateway, set once the node has joined its cluster.
     pub gateway: OnceLock<Arc<Gateway>>,
-    config: DoorConfig,
+    config: ListenerConfig,
     budget: MessageBudget,
     sessions: Arc<Semaphore>,
     throttle: Mutex<Throttle>,
@@ -141,10 +141,11 @@ impl Default for Counters {
     }
 }
 
-impl SqlDoor {
-    /// Creates the port. It accepts nothing before [`SqlDoor::serve`], and starts no session before `gateway` is set.
-    pub fn new(config: DoorConfig) -> Arc<Self> {
-        Arc::new(SqlDoor {
+impl SqlListener {
+    /// Creates the port. It accepts nothing before [`SqlListener::serve`], and starts no session before `gateway` is
+    /// set.
+    pub fn new(config: ListenerConfig) -> Arc<Self> {
+        Arc::new(SqlListener {
             gateway: OnceLock::new(),
             budget: MessageBudget::new(config.message_bytes),
             sessions: Arc::new(Semaphore::new(config.max_connections)),
@@ -160,12 +161,12 @@ impl SqlDoor {
     /// Accepts until draining starts.
     pub async fn serve(self: Arc<Self>, listener: TcpListener) {
         let mut phase = self.phase.subscribe();
-        let mut lobby = Lobby::new(listener, self.config.max_connections + EXTRA_GUESTS);
+        let mut preauth = PreauthListener::new(listener, self.config.max_connections + EXTRA_PREAUTH_CONNECTIONS);
         loop {
             tokio::select! {
                 biased;
                 _ = phase.wait_for(|p| *p != Phase::Serving) => return,
-                (stream, guest) = lobby.accept() => self.admit(stream, guest),
+                (stream, permit) = preauth.accept() => self.admit(stream, permit),
             }
         }
     }
@@ -221,7 +222,7 @@ impl SqlDoor {
     }
 
     /// The port's configuration.
-    pub fn config(&self) -> &DoorConfig {
+    pub fn config(&self) -> &ListenerConfig {
         &self.config
     }
     /// The port's counters since the process started.
@@ -237,29 +238,29 @@ impl SqlDoor {
         self.gateway.get().map_or(0, |gateway| gateway.sessions())
     }
 
-    fn admit(self: &Arc<Self>, stream: TcpStream, guest: Guest) {
+    fn admit(self: &Arc<Self>, stream: TcpStream, permit: PreauthPermit) {
         self.counters.connections.fetch_add(1, Ordering::Relaxed);
-        let door = self.clone();
+        let sql_listener = self.clone();
         self.tasks.run("sql connection", async move {
             let mut thread = SessionThread::new(&ADMISSION);
-            if let Err(error) = thread.run(async move { door.talk(stream, guest).await }).await {
+            if let Err(error) = thread.run(async move { sql_listener.talk(stream, permit).await }).await {
                 tracing::debug!(%error, "connection ended");
             }
         });
     }
 
     /// Serves one connection, with TLS if requested. Its stages are boxed, so that only the current one takes memory.
-    async fn talk(&self, stream: TcpStream, guest: Guest) -> io::Result<()> {
+    async fn talk(&self, stream: TcpStream, permit: PreauthPermit) -> io::Result<()> {
         rustix::net::sockopt::set_socket_keepalive(&stream, true)?;
         let deadline = Instant::now() + self.config.startup_deadline;
         // On a timeout, continue anyway: the startup code then sends the client the reason.
-        let first = timeout_at(deadline, guest.unless_evicted(guest.first_byte(&stream))).await.ok().transpose()?;
+        let first = timeout_at(deadline, permit.unless_evicted(permit.first_byte(&stream))).await.ok().transpose()?;
         let mut stream = Socket::new(stream);
-        let mut caller = Caller { guest, certificate: None, tls: None, deadline };
+        let mut caller = Caller { permit, certificate: None, tls: None, deadline };
         // A client that starts with a TLS handshake uses libpq's `sslnegotiation=direct`.
         let direct = first == Some(tls::HANDSHAKE) && self.config.tls.is_some();
         if !direct {
-            let mut wire = Wire::new(stream, self.budget.clone());
+            let mut wire = MessageStream::new(stream, self.budget.clone());
             if !self.converse(&mut wire, &caller).boxed().await {
                 return Ok(());
             }
@@ -267,24 +268,24 @@ impl SqlDoor {
         }
         let Some(tls) = &self.config.tls else { return Ok(()) };
         let accepted =
-            timeout_at(deadline, caller.guest.unless_evicted(Box::pin(tls.accept(stream, PROTOCOL)))).await??;
+            timeout_at(deadline, caller.permit.unless_evicted(Box::pin(tls.accept(stream, PROTOCOL)))).await??;
         // Require ALPN, or an attacker could redirect a client's traffic for another protocol to this port.
         if direct && accepted.stream.get_ref().1.alpn_protocol() != Some(PROTOCOL) {
             return Err(io::Error::other("the client began with TLS and did not name the protocol (ALPN)"));
         }
         (caller.tls, caller.certificate) = (Some(accepted.binding), accepted.subject.map(|subject| subject.name));
-        self.converse(&mut Wire::new(accepted.stream, self.budget.clone()), &caller).boxed().await;
+        self.converse(&mut MessageStream::new(accepted.stream, self.budget.clone()), &caller).boxed().await;
         Ok(())
     }
 
     /// Serves a client and closes the connection, or returns `true` if the client switches to TLS on the same socket.
-    async fn converse<S: AsyncRead + AsyncWrite + Unpin>(&self, wire: &mut Wire<S>, caller: &Caller) -> bool {
+    async fn converse<S: AsyncRead + AsyncWrite + Unpin>(&self, wire: &mut MessageStream<S>, caller: &Caller) -> bool {
         match AssertUnwindSafe(self.session(wire, caller)).catch_unwind().await {
-            Ok(Ok(()) | Err(NoSession::Silent)) => {}
-            Ok(Err(NoSession::Tls)) => return true,
-            Ok(Err(NoSession::Refused(error))) => {
+            Ok(Ok(()) | Err(StartupFailure::Silent)) => {}
+            Ok(Err(StartupFailure::Tls)) => return true,
+            Ok(Err(StartupFailure::Refused(error))) => {
                 self.counters.refused_connections.fetch_add(1, Ordering::Relaxed);
-                tracing::info!(target: session::session::SQL_LOG, from = %caller.guest.address, sqlstate = error.sqlstate.0, reason = error.message, "a SQL connection was refused");
+                tracing::info!(target: session::session::SQL_LOG, from = %caller.permit.address, sqlstate = error.sqlstate.0, reason = error.message, "a SQL connection was refused");
                 wire.say().report(&error.fatal());
             }
             Err(panic) => {
@@ -296,7 +297,7 @@ impl SqlDoor {
         }
         let _ = tokio::time::timeout(
             self.config.startup_deadline,
-            caller.guest.unless_evicted(async {
+            caller.permit.unless_evicted(async {
                 wire.close().await;
                 Ok(())
             }),
@@ -307,28 +308,28 @@ impl SqlDoor {
 
     async fn session<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
-        wire: &mut Wire<S>,
+        wire: &mut MessageStream<S>,
         caller: &Caller,
-    ) -> Result<(), NoSession> {
+    ) -> Result<(), StartupFailure> {
         let identified = Box::pin(async {
-            let hello = greeting::hello(self, wire, caller.tls.is_some()).await?;
-            let gateway = self.gateway.get().ok_or_else(greeting::starting_up)?;
+            let hello = startup::hello(self, wire, caller.tls.is_some()).await?;
+            let gateway = self.gateway.get().ok_or_else(startup::starting_up)?;
             login::identify(gateway, &self.throttle, &hello, wire, caller).await?;
-            Ok::<_, NoSession>((hello, gateway))
+            Ok::<_, StartupFailure>((hello, gateway))
         });
         let identified =
-            caller.guest.unless_evicted(async { Ok(timeout_at(caller.deadline, identified).await) }).await?;
+            caller.permit.unless_evicted(async { Ok(timeout_at(caller.deadline, identified).await) }).await?;
         let (hello, gateway) = identified.map_err(|_| startup_timeout())??;
         let _slot = self.sessions.try_acquire().map_err(|_| too_many(self.config.max_connections))?;
         if self.sessions.available_permits() < self.config.reserved_connections
-            && !gateway.is_superuser(greeting::user(&hello)?)
+            && !gateway.is_superuser(startup::user(&hello)?)
         {
             let message = "remaining connection slots are reserved for non-replication superuser connections";
             return Err(SqlError::new(SqlState::TOO_MANY_CONNECTIONS, message).into());
         }
-        let session = greeting::welcome(gateway, hello, wire, caller.guest.address)?;
-        session.log_connection(&caller.guest.address.to_string(), if caller.tls.is_some() { "TLS" } else { "plain" });
-        caller.guest.leave();
+        let session = startup::welcome(gateway, hello, wire, caller.permit.address)?;
+        session.log_connection(&caller.permit.address.to_string(), if caller.tls.is_some() { "TLS" } else { "plain" });
+        caller.permit.leave();
         let database = session.backend().database.id;
         let serving = Connection::new(wire, session, self.phase.subscribe(), &self.counters).run();
         session::catalog::user_types::in_session(database, serving).await;
