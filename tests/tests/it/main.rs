@@ -7,6 +7,7 @@ mod diff;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod disks;
 mod drivers;
+mod formats;
 mod fragments;
 mod gc;
 mod health;

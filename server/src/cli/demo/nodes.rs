@@ -92,6 +92,7 @@ impl Nodes {
         let mut arguments = Vec::from(["start", "--insecure", "--data-dir"].map(OsString::from));
         arguments.push(self.data_dir.join(format!("node{}", index + 1)).into());
         arguments.extend(flags.map(OsString::from));
+        arguments.extend(self.log.otlp_endpoint.iter().map(|endpoint| format!("--otlp-endpoint={endpoint}").into()));
         let process = ChildProcess::spawn(arguments, &self.log_file(index))?;
         self.processes.lock()[index] = Some((process, SystemClock.now()));
         Ok(())

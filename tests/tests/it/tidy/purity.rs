@@ -47,6 +47,7 @@ const PURE: &[&str] = &[
     "pd/src/rules.rs",
     "pd/src/scheduler/",
     "pd/src/scheduling_view",
+    "pd/src/upgrade.rs",
     "pd/src/violations.rs",
     "node/src/affinity.rs",
     "node/src/cpu.rs",

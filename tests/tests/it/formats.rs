@@ -1,0 +1,151 @@
+//! Golden records of each release's formats: this build must read the data directory and the backup that the release wrote.
+//!
+//! `tests/formats/RELEASE` has the SQL that made the records, the records as hexadecimal text, and the queries that check
+//! them. A release's records never change. For a new release, make a folder with its three SQL files and run this test once
+//! with `FLAREDB_RECORD_FORMATS=RELEASE`.
+
+use std::{
+    collections::BTreeMap,
+    fmt::Write,
+    fs,
+    path::{Path, PathBuf},
+};
+
+use bytes::Bytes;
+use proto::{Cf, LogIndex, RegionId, Term};
+use protobuf::Message;
+use raftstore::{
+    engine::{Engine, WriteBatch, WriteOp, rocks::RocksEngine},
+    log::{FileLog, LogBatch, LogEngine, Position, RegionLog},
+};
+use tests::cluster::{Cluster, Node, output, rows};
+
+const FAMILIES: [(&str, Cf); 3] = [("data", Cf::Data), ("lock", Cf::Lock), ("meta", Cf::Meta)];
+
+/// The recorded cluster has no region with a higher id.
+const MAX_REGION_ID: u64 = 100;
+
+/// Runs each paragraph of a file as one message. Returns the results, a paragraph for each.
+async fn run(node: &Node, file: &Path) -> String {
+    node.ctl(&["cluster", "wait-ready"]).expect("the node serves");
+    let (client, mut results) = (node.connect().await.expect("a session"), Vec::new());
+    for paragraph in fs::read_to_string(file).expect("a file of SQL").split("\n\n") {
+        results.push(rows(&client, paragraph).await + "\n");
+    }
+    results.join("\n")
+}
+
+/// The lines `FAMILY KEY VALUE` of a stopped node's state engine.
+fn dump_state(data_dir: &Path) -> String {
+    let snapshot = RocksEngine::open(&data_dir.join("state"), Default::default()).unwrap().snapshot();
+    let mut text = String::new();
+    for (name, cf) in FAMILIES {
+        let mut cursor = snapshot.cursor(cf, &[], &[]);
+        let mut is_valid = cursor.seek_to_first().unwrap();
+        while is_valid {
+            writeln!(text, "{name} {} {}", hex::encode(cursor.key()), hex::encode(cursor.value())).unwrap();
+            is_valid = cursor.next().unwrap();
+        }
+    }
+    text
+}
+
+/// The last entry of each region's log.
+fn log_ends(data_dir: &Path) -> BTreeMap<RegionId, Position> {
+    let log = FileLog::open(&data_dir.join("log")).unwrap();
+    (1..=MAX_REGION_ID).map(RegionId).filter_map(|id| Some((id, log.load(id).unwrap()?.last))).collect()
+}
+
+/// For each region of `starts` the line `log REGION INDEX TERM HARD_STATE ENTRY…`, with the entries after its position.
+fn dump_log(data_dir: &Path, starts: &BTreeMap<RegionId, Position>) -> String {
+    let (log, mut text) = (FileLog::open(&data_dir.join("log")).unwrap(), String::new());
+    for (id, start) in starts {
+        let (state, mut entries) = (log.load(*id).unwrap().expect("a log"), Vec::new());
+        log.entries(*id, LogIndex(start.index.0 + 1), LogIndex(state.last.index.0 + 1), u64::MAX, &mut entries).unwrap();
+        let messages = [state.hard_state.write_to_bytes()].into_iter().chain(entries.iter().map(Message::write_to_bytes));
+        let messages = Vec::from_iter(messages.map(|bytes| hex::encode(bytes.unwrap()))).join(" ");
+        writeln!(text, "log {} {} {} {messages}", id.0, start.index.0, start.term.0).unwrap();
+    }
+    text
+}
+
+/// The lines `file PATH CONTENT` of the files in `directory`, and in the folders below it.
+fn dump_files(root: &Path, directory: &Path) -> String {
+    let of_path = |path: PathBuf| match path.is_dir() {
+        true => dump_files(root, &path),
+        false => format!("file {} {}\n", path.strip_prefix(root).unwrap().display(), hex::encode(fs::read(&path).unwrap())),
+    };
+    fs::read_dir(directory).unwrap().map(|entry| of_path(entry.unwrap().path())).collect()
+}
+
+/// Writes what the `dump_` functions have made into a directory.
+fn load(text: &str, directory: &Path) {
+    let bytes = |word: &str| Bytes::from(hex::decode(word).expect("hexadecimal digits"));
+    let (mut state, mut log) = (WriteBatch::default(), LogBatch::default());
+    for line in text.lines() {
+        match &Vec::from_iter(line.split(' '))[..] {
+            ["file", path, content] => {
+                fs::create_dir_all(directory.join(path).parent().unwrap()).unwrap();
+                fs::write(directory.join(path), bytes(content)).unwrap();
+            }
+            ["log", id, index, term, hard_state, entries @ ..] => {
+                let truncated = Some(Position { index: LogIndex(index.parse().unwrap()), term: Term(term.parse().unwrap()) });
+                let hard_state = Some(Message::parse_from_bytes(&bytes(hard_state)).unwrap());
+                let entries = entries.iter().map(|entry| Message::parse_from_bytes(&bytes(entry)).unwrap()).collect();
+                log.regions.push((RegionId(id.parse().unwrap()), RegionLog { entries, hard_state, truncated, removed: true }));
+            }
+            [family, key, value] => {
+                let (_, cf) = FAMILIES.iter().find(|(name, _)| name == family).expect("a column family");
+                state.ops.push(WriteOp::Put(*cf, bytes(key), bytes(value)));
+            }
+            _ => panic!("not a record: {line}"),
+        }
+    }
+    if !state.ops.is_empty() {
+        let engine = RocksEngine::open(&directory.join("state"), Default::default()).unwrap();
+        engine.write(state).and_then(|()| engine.sync()).unwrap();
+        FileLog::open(&directory.join("log")).unwrap().write(log, true).unwrap();
+    }
+}
+
+/// Records the state after `state.sql` with the log after `log.sql`, as a crash would leave them, and a backup.
+async fn record(release: &Path) {
+    let mut cluster = Cluster::launch(1);
+    let (data_dir, place) = (cluster.nodes()[0].data_dir().to_owned(), cluster.dir().join("backup"));
+    run(&cluster.nodes()[0], &release.join("state.sql")).await;
+    assert!(cluster.terminate(0).success());
+    let (state, log_ends) = (dump_state(&data_dir), log_ends(&data_dir));
+    cluster.start(0);
+    run(&cluster.nodes()[0], &release.join("log.sql")).await;
+    assert!(cluster.terminate(0).success());
+    let version = format!("file VERSION {}\n", hex::encode(fs::read(data_dir.join("VERSION")).unwrap()));
+    fs::write(release.join("data_directory.hex"), version + &state + &dump_log(&data_dir, &log_ends)).unwrap();
+    cluster.start(0);
+    cluster.nodes()[0].ctl(&["cluster", "wait-ready"]).expect("the node serves");
+    output(cluster.nodes()[0].command("backup").arg("--to").arg(&place)).unwrap();
+    fs::write(release.join("backup.hex"), dump_files(&place, &place)).unwrap();
+    fs::write(release.join("check.out"), run(&cluster.nodes()[0], &release.join("check.sql")).await).unwrap();
+}
+
+#[tokio::test]
+async fn the_data_directories_and_backups_of_all_releases_are_read() {
+    let releases = tests::source::root().join("tests/formats");
+    if let Some(release) = std::env::var_os("FLAREDB_RECORD_FORMATS") {
+        record(&releases.join(release)).await;
+    }
+    for release in fs::read_dir(releases).unwrap().map(|entry| entry.unwrap().path()) {
+        let read = |name: &str| fs::read_to_string(release.join(name)).expect(name);
+        let mut cluster = Cluster::launch(1);
+        let (data_dir, place) = (cluster.nodes()[0].data_dir().to_owned(), cluster.dir().join("backup"));
+        load(&read("backup.hex"), &place);
+        cluster.nodes()[0].ctl(&["cluster", "wait-ready"]).expect("the node serves");
+        output(cluster.nodes()[0].command("restore").arg("--from").arg(&place)).unwrap();
+        assert_eq!(run(&cluster.nodes()[0], &release.join("check.sql")).await, read("check.out"), "the backup");
+
+        cluster.kill(0);
+        fs::remove_dir_all(&data_dir).unwrap();
+        load(&read("data_directory.hex"), &data_dir);
+        cluster.start(0);
+        assert_eq!(run(&cluster.nodes()[0], &release.join("check.sql")).await, read("check.out"), "the data directory");
+    }
+}
