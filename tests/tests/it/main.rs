@@ -6,6 +6,7 @@ mod console;
 mod diff;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod disks;
+mod docs;
 mod drivers;
 mod fragments;
 mod gc;

@@ -1,0 +1,64 @@
+//! Runs the commands of the documentation against real processes, and checks its links. `docs.py` does the work.
+
+use std::process::Command;
+
+use tests::{
+    cluster::{self, Cluster},
+    ports::Port,
+    postgres::Postgres,
+    source,
+};
+
+fn script() -> Command {
+    let mut command = Command::new("/usr/bin/python3");
+    command.arg(source::root().join("tests/tests/it/docs.py"));
+    command
+}
+
+/// Runs the marked blocks of a file. `ports` pairs each port in the text with the address that stands in for it.
+fn run_blocks(file: &str, ports: &[(u16, String)]) {
+    let mut command = script();
+    command.args(["run", file]).env("FLAREDB_BIN", cluster::binary());
+    for (written, address) in ports {
+        let (_, actual) = address.rsplit_once(':').expect("an address has a port");
+        command.arg(format!("{written}={actual}"));
+    }
+    cluster::output(&mut command).unwrap_or_else(|error| panic!("{error}"));
+}
+
+/// Pairs the SQL ports of the documentation with those of a cluster of three nodes.
+fn sql_ports(cluster: &Cluster) -> Vec<(u16, String)> {
+    let addresses = cluster.nodes().iter().map(|node| format!("127.0.0.1:{}", node.sql_port()));
+    [5433, 5434, 5435].into_iter().zip(addresses).collect()
+}
+
+#[test]
+fn links_resolve() {
+    cluster::output(script().arg("links")).unwrap_or_else(|error| panic!("{error}"));
+}
+
+#[test]
+fn the_readme_starts_a_cluster() {
+    let written: [u16; 9] = [26257, 26258, 26259, 5433, 5434, 5435, 8080, 8081, 8082];
+    let reserved = written.map(|_| Port::reserve());
+    let ports: Vec<_> = written.into_iter().zip(reserved.iter().map(Port::address)).collect();
+    run_blocks("README.md", &ports);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_tutorial_runs() {
+    let cluster = Cluster::start_ready(3).await;
+    let mut ports = sql_ports(&cluster);
+    ports.push((5533, cluster.nodes()[0].address()));
+    run_blocks("docs/tutorial.md", &ports);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_database_moves_from_postgresql() {
+    let postgres = Postgres::start();
+    let cluster = Cluster::start_ready(3).await;
+    let mut ports = sql_ports(&cluster);
+    ports.push((5432, postgres.address()));
+    ports.push((26257, cluster.nodes()[0].address()));
+    run_blocks("docs/migrating.md", &ports);
+}
