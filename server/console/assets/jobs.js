@@ -1,16 +1,17 @@
 // The page "Jobs": long commands of sessions, and the background jobs of all nodes.
 
 import { call, poll } from "./api.js";
-import { COLORS, badge, bar, card, fill, format, h, storeName, table } from "./dom.js";
+import { badge, bar, card, fill, format, h, storeName, table } from "./dom.js";
 
 const POLL_MS = 2000;
 const STATE_TONES = { running: "accent", succeeded: "good", retrying: "warn", failed: "bad" };
 
-/** A bar with its numbers. Without a total there are only the numbers. */
+/** The amount of work done, with a bar while the work goes on and its total is known. */
 function progress({ done, total, unit = "rows", state }) {
-  const isFinished = state === "succeeded";
-  const text = `${format.count(done ?? 0)}${total && !isFinished ? ` of ${format.count(total)}` : ""} ${unit}`;
-  return [h(".muted", text), isFinished ? bar(1, COLORS.muted) : total > 0 && bar(done / total)];
+  if (state !== "succeeded" && total > 0) {
+    return [h(".muted", `${format.count(done ?? 0)} of ${format.count(total)} ${unit}`), bar(done / total)];
+  }
+  return `${format.count(done ?? 0)} ${done === 1 ? unit.slice(0, -1) : unit}`;
 }
 
 export function jobsPage(signal) {

@@ -6,7 +6,7 @@ import { RegionMap } from "./region_map.js";
 
 /** The number of regions in the list of the busiest. */
 const BUSIEST = 8;
-const OPERATOR_TONES = { running: "accent", failed: "bad", timed_out: "bad" };
+const OPERATOR_TONES = { running: "accent", failed: "warn", timed_out: "warn" };
 
 const regionLink = (id) => h("a", { href: `#regions/${id}` }, `Region ${id}`);
 

@@ -37,7 +37,7 @@ function actions({ pid, state, usename }) {
 /** The sessions that wait or are waited for, each after the session that blocks it. A session appears once, also in a deadlock. */
 function waitTree(sessions) {
   const waiters = Map.groupBy(
-    sessions.flatMap((session) => (session.blocked_by ?? []).map((pid) => [pid, session])),
+    sessions.flatMap((session) => session.blocked_by.map((pid) => [pid, session])),
     ([pid]) => pid,
   );
   const [rows, seen] = [[], new Set()];
@@ -47,7 +47,7 @@ function waitTree(sessions) {
     rows.push({ ...session, depth });
     for (const [, waiter] of waiters.get(session.pid) ?? []) visit(waiter, depth + 1);
   }
-  const isBlocked = (session) => session.blocked_by?.length > 0;
+  const isBlocked = (session) => session.blocked_by.length > 0;
   sessions.filter((session) => waiters.has(session.pid) && !isBlocked(session)).forEach((session) => visit(session, 0));
   sessions.filter(isBlocked).forEach((session) => visit(session, 0));
   return rows;
@@ -59,19 +59,18 @@ function waitList(sessions, waits) {
   return rows.map((session) => {
     const { pid, usename, blocked_by, depth, query } = session;
     const lock = waits.find((wait) => wait.pid === pid);
-    const wanted = lock
-      ? `${lock.mode} on ${[lock.table_name, lock.key].filter(Boolean).join(" ")}`
-      : `a lock (${session.wait_event})`;
-    const why = blocked_by?.length
-      ? `wants ${wanted}, blocked by ${blocked_by.join(", ")} for ${age(session.statement_seconds)}`
-      : `holds the lock, in a transaction for ${age(session.transaction_seconds)}`;
+    const wanted =
+      lock?.key === "table lock" ? `table ${lock.table_name ?? ""}` : [lock?.table_name, lock?.key].join(" ");
+    const why = blocked_by.length
+      ? `wants ${wanted.trim() || "a lock"}, blocked by ${blocked_by.join(", ")} for ${age(session.statement_seconds)}`
+      : `holds the lock${session.transaction_seconds ? `, in a transaction for ${age(session.transaction_seconds)}` : ""}`;
     const text = h(
       "",
       h("", h("b", `${pid} `), `${usename} `, stateBadge(session), h("span.muted", ` ${why}`)),
       h("code.clamp", query),
     );
     const style = { marginLeft: `${28 * Math.min(depth, INDENT_MAX)}px` };
-    return h(blocked_by?.length ? ".wait.blocked" : ".wait", { style }, text, actions(session));
+    return h(blocked_by.length ? ".wait.blocked" : ".wait", { style }, text, actions(session));
   });
 }
 
@@ -82,6 +81,9 @@ export function sessionsPage(signal) {
     () => POLL_MS,
     async () => {
       const { sessions, waits } = await call("sessions");
+      for (const session of sessions) {
+        session.blocked_by = [...new Set(waits.flatMap((wait) => (wait.pid === session.pid ? wait.blocked_by : [])))];
+      }
       fill(blocked, waitList(sessions, waits));
       fill(
         all,

@@ -7,6 +7,8 @@ const POLL_MS = 5000;
 /** The number of statements that are shown. */
 const SHOWN = 50;
 const ORDERS = { "Total time": "total_ms", "Mean time": "mean_ms", Calls: "calls", Rows: "rows" };
+/** Hides the button for statements such as COMMIT. The node decides what it plans. */
+const MAY_HAVE_PLAN = /^[\s(]*(\/\*|--|select|insert|update|delete|merge|with|values|table)/i;
 const NOTHING_COUNTED =
   "No statement has been counted. Counting starts with CREATE EXTENSION pg_stat_statements, in any database.";
 
@@ -42,14 +44,7 @@ export function statementsPage(signal) {
           ["Max", duration("max_ms"), "number"],
           ["Calls", (row) => format.count(row.calls), "number"],
           ["Rows", (row) => format.count(row.rows), "number"],
-          [
-            "",
-            (row) =>
-              h(
-                ".actions",
-                button("Plan", () => showPlan(row)),
-              ),
-          ],
+          ["", (row) => h(".actions", MAY_HAVE_PLAN.test(row.query) && button("Plan", () => showPlan(row)))],
         ],
         top,
         NOTHING_COUNTED,

@@ -2,6 +2,8 @@
 //!
 //! The SVG holds only numbers and units, never a name from the cluster. The page adds the title and the legend.
 
+use std::ops::Range;
+
 use plotters::{
     coord::Shift,
     drawing::DrawingAreaErrorKind,
@@ -44,17 +46,50 @@ pub enum Unit {
     Percent,
 }
 
-impl Unit {
-    /// The divisor and the suffix for the labels of an axis that ends at `max`.
-    fn scale(self, max: f64) -> (f64, &'static str) {
-        let scales: &[(f64, &str)] = match self {
+/// A vertical axis.
+enum Axis {
+    /// From 0 on. A value is shown divided by `divisor`, with `suffix` behind it.
+    Linear { divisor: f64, suffix: &'static str },
+    /// Powers of ten, for seconds. One slow statement would flatten all other latencies on a linear axis.
+    Logarithmic,
+}
+
+impl Axis {
+    /// An axis for values from `min` to `max`, and the range of its positions.
+    fn new(unit: Unit, min: f64, max: f64) -> (Axis, Range<f64>) {
+        let scales: &[(f64, &str)] = match unit {
             Unit::Count => &[(1.0, ""), (1e3, "k"), (1e6, "M")],
-            Unit::Seconds => &[(1e-3, " ms"), (1.0, " s")],
             Unit::Bytes => &[(1.0, " B"), (1024.0, " KiB"), (1_048_576.0, " MiB"), (1_073_741_824.0, " GiB")],
             Unit::Percent => &[(1.0, " %")],
+            Unit::Seconds => {
+                let top = Axis::Logarithmic.position(max.max(0.01)).ceil();
+                return (Axis::Logarithmic, Axis::Logarithmic.position(min).floor().min(top - 2.0)..top);
+            }
         };
-        *scales.iter().rfind(|(divisor, _)| max >= *divisor).unwrap_or(&scales[0])
+        let (divisor, suffix) = *scales.iter().rfind(|(divisor, _)| max >= *divisor).unwrap_or(&scales[0]);
+        (Axis::Linear { divisor, suffix }, 0.0..(max / divisor * 1.15).max(1.0))
     }
+
+    fn position(&self, value: f64) -> f64 {
+        match self {
+            Axis::Linear { divisor, .. } => value / divisor,
+            Axis::Logarithmic => value.max(1e-5).log10(),
+        }
+    }
+
+    fn label(&self, position: f64) -> String {
+        match self {
+            Axis::Linear { suffix, .. } => format!("{}{suffix}", rounded(position)),
+            Axis::Logarithmic if rounded(position).fract() != 0.0 => String::new(),
+            Axis::Logarithmic if rounded(position) < 0.0 => format!("{} ms", rounded(10_f64.powf(position + 3.0))),
+            Axis::Logarithmic => format!("{} s", rounded(10_f64.powf(position))),
+        }
+    }
+}
+
+/// Rounds to two decimal places. Adding zero turns -0 into 0.
+fn rounded(value: f64) -> f64 {
+    (value * 100.0).round() / 100.0 + 0.0
 }
 
 /// A chart with its data.
@@ -129,16 +164,15 @@ impl Chart {
     }
 
     fn draw(&self, area: &DrawingArea<SVGBackend<'_>, Shift>, window: Window) -> DrawResult {
-        let max = self.series.iter().flat_map(|line| line.values.iter().flatten()).fold(0.0, |a, b| b.max(a));
-        let (divisor, suffix) = self.unit.scale(max);
+        let values = || self.series.iter().flat_map(|line| line.values.iter().flatten().copied());
+        let (axis, range) = Axis::new(self.unit, values().fold(f64::MAX, f64::min), values().fold(0.0, f64::max));
         let minutes = |point: usize| (point as f64 + 1.0 - window.points as f64) * window.step_ms as f64 / 60_000.0;
         let mut chart = ChartBuilder::on(area)
             .margin_top(8)
             .margin_right(MARGINS.1)
             .y_label_area_size(MARGINS.0)
             .x_label_area_size(22)
-            .build_cartesian_2d(minutes(0)..0.0, 0.0..(max / divisor * 1.15).max(1.0))?;
-        let number = |value: f64| (value * 100.0).round() / 100.0 + 0.0;
+            .build_cartesian_2d(minutes(0)..0.0, range.clone())?;
         chart
             .configure_mesh()
             .disable_x_mesh()
@@ -147,18 +181,19 @@ impl Chart {
             .axis_style(rgb(GRID_COLOR))
             .label_style(("sans-serif", 14).into_font().color(&rgb(LABEL_COLOR)))
             .x_labels(7)
-            .y_labels(5)
-            .x_label_formatter(&|x| if number(*x) == 0.0 { "now".to_owned() } else { format!("{}m", number(*x)) })
-            .y_label_formatter(&|y| format!("{}{suffix}", number(*y)))
+            .y_labels(if let Axis::Logarithmic = axis { (range.end - range.start) as usize + 1 } else { 5 })
+            .x_label_formatter(&|x| if rounded(*x) == 0.0 { "now".to_owned() } else { format!("{}m", rounded(*x)) })
+            .y_label_formatter(&|y| axis.label(*y))
             .draw()?;
         for (position, line) in self.series.iter().enumerate() {
             let color = rgb(color(position, line));
-            let points = line.values.iter().enumerate().map(|(at, value)| Some((minutes(at), (*value)? / divisor)));
+            let points =
+                line.values.iter().enumerate().map(|(at, value)| Some((minutes(at), axis.position((*value)?))));
             // A line is interrupted where a node has no samples.
             for run in Vec::from_iter(points).split(Option::is_none).filter(|run| !run.is_empty()) {
                 let run = run.iter().flatten().copied();
                 if line.store == 0 {
-                    chart.draw_series(AreaSeries::new(run.clone(), 0.0, color.mix(0.07)))?;
+                    chart.draw_series(AreaSeries::new(run.clone(), range.start, color.mix(0.07)))?;
                 }
                 chart.draw_series(LineSeries::new(run, color.stroke_width(2)))?;
             }
@@ -181,6 +216,13 @@ mod tests {
         assert_eq!(throughput.series[0].values[10..], [None, Some(2_000.0), Some(4_000.0)]);
         throughput.render(window, u32::MAX).unwrap();
         assert!(throughput.svg.contains("4k") && throughput.svg.ends_with("</svg>\n"), "{}", throughput.svg);
+    }
+
+    #[test]
+    fn latency_has_a_logarithmic_axis() {
+        let (axis, range) = Axis::new(Unit::Seconds, 0.0004, 3.0);
+        assert_eq!(range, -4.0..1.0);
+        assert_eq!([-4.0, -1.0, -0.5, 1.0].map(|position| axis.label(position)), ["0.1 ms", "100 ms", "", "10 s"]);
     }
 
     #[test]

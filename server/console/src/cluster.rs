@@ -55,8 +55,8 @@ impl StoreView {
             sql_address: store.sql_address.clone(),
             state: store.state().as_str_name().trim_start_matches("STORE_STATE_").to_lowercase(),
             labels,
-            replicas: status.regions,
-            leaders: status.leaders,
+            replicas: 0,
+            leaders: 0,
             capacity_bytes: status.capacity_bytes,
             available_bytes: status.available_bytes,
             silent_ms: status.silent_ms,
@@ -127,9 +127,9 @@ impl TableNames {
     /// The first table in `range`, or else the kind of data that the range holds.
     fn label(&self, range: &KeyRange) -> &str {
         self.within(range).next().unwrap_or_else(|| match &range.start {
-            start if start.is_empty() => "(PD)",
-            start if *start < keyspace::table_prefix(keyspace::SQL_KEYSPACE, keyspace::FIRST_USER_TABLE) => "(catalog)",
-            _ => "(no table)",
+            start if start.is_empty() => "PD",
+            start if *start < keyspace::table_prefix(keyspace::SQL_KEYSPACE, keyspace::FIRST_USER_TABLE) => "system",
+            _ => "other",
         })
     }
 }
@@ -179,9 +179,10 @@ impl Snapshot {
                 violations: status.placement.map(|placement| placement.violations).unwrap_or_default(),
             })
         };
-        let regions = regions.into_iter().filter_map(view).collect();
+        let regions: Vec<_> = regions.into_iter().filter_map(view).collect();
         let mut stores: Vec<_> = status.stores.iter().filter_map(StoreView::new).collect();
         stores.sort_by_key(|store| store.id);
+        count_replicas(&mut stores, &regions);
         let pd_store = status.pd_leader.map_or(0, |leader| leader.store_id);
         Snapshot { at_ms, pd_store, pd_term: status.pd_term, stores, labels, regions }
     }
@@ -195,6 +196,18 @@ impl Snapshot {
     pub fn background_refresh_ms(&self) -> u64 {
         let listed = (self.regions.len() * self.stores.len()) as u64;
         crate::heat_map::COLUMN_MS.max(listed * 1_000 / BACKGROUND_REGIONS_PER_S)
+    }
+}
+
+/// Counts from the regions, because a new PD has no report of a store that is down. `stores` are sorted by id.
+fn count_replicas(stores: &mut [StoreView], regions: &[RegionView]) {
+    for region in regions {
+        for id in region.voters.iter().chain(&region.learners) {
+            if let Ok(at) = stores.binary_search_by_key(id, |store| store.id) {
+                stores[at].replicas += 1;
+                stores[at].leaders += u64::from(region.leader == *id);
+            }
+        }
     }
 }
 
@@ -222,7 +235,7 @@ mod tests {
         let range = |from, to| KeyRange { start: prefix(from), end: prefix(to) };
         assert_eq!(Vec::from_iter(tables.within(&range(100, 200))), ["a", "b"]);
         let labels = [range(0, 101), range(101, 102), range(102, 105), range(102, 106)].map(|r| tables.label(&r));
-        assert_eq!(labels, ["(catalog)", "a", "(no table)", "b"]);
+        assert_eq!(labels, ["system", "a", "other", "b"]);
     }
 
     #[test]

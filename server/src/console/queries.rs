@@ -23,12 +23,17 @@ const PLANNED_COMMANDS: [&str; 8] = ["select", "insert", "update", "delete", "me
 /// Sessions that wait for a lock come first, then those in a transaction, so that the row limit cuts off idle sessions.
 const SESSIONS: &str = "\
     SELECT pid, usename, datname, application_name, client_addr, state, wait_event_type, wait_event, left(query, 1024) AS query, \
-      extract(epoch FROM now() - xact_start) AS transaction_seconds, extract(epoch FROM now() - query_start) AS statement_seconds, \
-      CASE WHEN wait_event_type = 'Lock' THEN pg_blocking_pids(pid) END AS blocked_by \
+      extract(epoch FROM now() - xact_start) AS transaction_seconds, extract(epoch FROM now() - query_start) AS statement_seconds \
     FROM pg_stat_activity WHERE pid <> pg_backend_pid() \
     ORDER BY wait_event_type IS DISTINCT FROM 'Lock', xact_start NULLS LAST, pid";
 
-const LOCK_WAITS: &str = "SELECT pid, table_name, left(\"row\", 200) AS key, mode FROM flaredb.locks WHERE NOT granted";
+/// `flaredb.locks` names blockers by their transactions. The holder of a weak table lock has no row there, only in `flaredb.transactions`.
+const LOCK_WAITS: &str = "\
+    WITH locks AS MATERIALIZED (SELECT * FROM flaredb.locks), \
+      owners AS MATERIALIZED (SELECT transaction, pid FROM locks UNION SELECT transaction, pid FROM flaredb.transactions) \
+    SELECT pid, table_name, left(\"row\", 200) AS key, \
+      ARRAY(SELECT o.pid FROM owners o WHERE o.pid <> w.pid AND o.transaction = ANY (string_to_array(w.waits_for, ', '))) AS blocked_by \
+    FROM locks w WHERE NOT granted";
 
 /// A query id is sent as text, because JavaScript's numbers have only 53 bits.
 const STATEMENTS: &str = "\

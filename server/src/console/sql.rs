@@ -90,6 +90,10 @@ async fn in_session(gateway: Arc<Gateway>, startup: Startup, work: Work) -> SqlR
 
 async fn fetch(session: &mut Session, query: &str) -> SqlResult<Vec<String>> {
     session.simple(query).boxed().await?;
+    read_values(session).await
+}
+
+async fn read_values(session: &mut Session) -> SqlResult<Vec<String>> {
     let (mut values, mut bytes) = (Vec::new(), 0);
     while let Some(step) = session.next().boxed().await? {
         let Step::Rows(batch) = step else { continue };
@@ -108,17 +112,18 @@ async fn fetch(session: &mut Session, query: &str) -> SqlResult<Vec<String>> {
     Ok(values)
 }
 
-/// The statement's text is never joined with other SQL. It goes through Parse, which takes exactly one statement and executes none.
+/// The text goes through Parse, which refuses a second statement, and stands behind a closed list of options, so it cannot add ANALYZE.
 /// The transaction is read-only, and is rolled back when the session closes.
 async fn explain(session: &mut Session, statement: &str) -> SqlResult<Vec<String>> {
     fetch(session, "BEGIN READ ONLY").await?;
-    session.parse("explained", statement, &[]).boxed().await?;
-    let parameters = session.describe_statement("explained").await?.param_oids.len();
+    session.parse("", &format!("EXPLAIN (ANALYZE false) {statement}"), &[]).boxed().await?;
+    let parameters = session.describe_statement("").await?.param_oids.len();
+    session.bind("", "", &[], vec![None; parameters], &[]).boxed().await?;
+    session.execute("", 0, false).boxed().await?;
+    let mut lines = read_values(session).await?;
     if parameters == 0 {
-        return fetch(session, "EXPLAIN EXECUTE explained").await;
+        return Ok(lines);
     }
-    let mut lines =
-        fetch(session, &format!("EXPLAIN EXECUTE explained({})", vec!["NULL"; parameters].join(", "))).await?;
     // These lines name the keys and regions that the NULL arguments lead to, which says nothing about the statement.
     lines.retain(|line| !["No keys", "Point: ", "Region "].iter().any(|start| line.trim_start().starts_with(start)));
     Ok(lines)

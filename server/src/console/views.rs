@@ -11,7 +11,14 @@ use serde::Serialize;
 use serde_json::json;
 use session::catalog::CatalogSnapshot;
 use table::codec::key_text::shown_border;
-use web_console::{RETENTION_MS, attention, chart, cluster::Snapshot, events::Event, history::Window};
+use web_console::{
+    RETENTION_MS,
+    attention::{self, Finding, Severity},
+    chart,
+    cluster::Snapshot,
+    events::Event,
+    history::Window,
+};
 
 use super::{
     login::Viewer,
@@ -98,7 +105,11 @@ pub(super) async fn attention(State(server): State<Arc<Server>>, viewer: Viewer)
         Some(_) => queries::activity(&server, &viewer).await.map_err(|error| error.message),
         None => Err("this node is cut off from PD".to_owned()),
     };
-    let snapshot = snapshots::current(&server).await.latest.clone();
-    let findings = attention::findings(&snapshot, &server.console.history.lock(), activity);
+    let state = snapshots::current(&server).await;
+    let mut findings = attention::findings(&state.latest, &server.console.history.lock(), activity);
+    if state.error.is_some() {
+        let text = "This node cannot reach PD: the cluster may have lost its quorum".to_owned();
+        findings.insert(0, Finding { severity: Severity::Critical, text, page: "stores" });
+    }
     json(&findings)
 }

@@ -107,7 +107,7 @@ def blocked_statement(console, nodes, sql):
 
     console.log_in()
     console.click("1 statement is blocked for over 5 s")
-    console.expect(".wait.blocked", f"on accounts (7), blocked by {sql.info.backend_pid}")
+    console.expect(".wait.blocked", f"wants accounts (7), blocked by {sql.info.backend_pid}")
     console.expect(".wait.blocked", "SET balance = 2")
     console.click("Cancel", "//*[@id='waits']")
     console.click("Cancel statement", "//dialog")
