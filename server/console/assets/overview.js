@@ -1,6 +1,6 @@
 // The page "Overview": key figures, the map, two charts, what needs attention, and the latest events.
 
-import { call, onSnapshot, poll } from "./api.js";
+import { call, onSnapshot, poll, state } from "./api.js";
 import { chartCards } from "./charts.js";
 import { card, fill, format, h } from "./dom.js";
 import { RegionMap } from "./region_map.js";
@@ -11,6 +11,12 @@ const ATTENTION_POLL_MS = 5000;
 const CHART_WINDOW_MS = 300000;
 /** The number of events on this page. */
 const EVENTS = 12;
+
+/** Findings for the demo's stopped nodes, during the seconds until PD notices them. */
+function unnoticedStops() {
+  const stopped = (state.snapshot?.stores ?? []).filter((store) => store.state === "up" && isLost(store));
+  return stopped.map(({ id }) => ({ severity: "critical", text: `Store ${id} is stopped`, page: "stores" }));
+}
 
 function findingList(findings) {
   if (findings.length === 0) return h(".finding.good", "Nothing needs attention");
@@ -25,6 +31,16 @@ export function overviewPage(signal) {
   const [stores, regions, data, throughput, median, tail] = figures;
   const [attention, events] = [h(".findings", { id: "attention" }), h(".scroll.short", { id: "events" })];
   const map = new RegionMap(signal, (id) => (location.hash = `regions/${id}`));
+  let [findings, storeStates] = [null, null];
+  const showFindings = () => findings && fill(attention, findingList([...unnoticedStops(), ...findings]));
+  const refreshFindings = poll(
+    signal,
+    () => ATTENTION_POLL_MS,
+    async () => {
+      findings = await call("attention");
+      showFindings();
+    },
+  );
   onSnapshot(signal, (snapshot) => {
     const up = snapshot.stores.filter((store) => !isLost(store)).length;
     fill(stores, `${up} of ${snapshot.stores.length}`);
@@ -32,6 +48,10 @@ export function overviewPage(signal) {
     fill(regions, format.count(snapshot.regions.length));
     fill(data, format.bytes(snapshot.regions.reduce((total, region) => total + region.bytes, 0)));
     fill(events, eventList(EVENTS));
+    showFindings();
+    const current = snapshot.stores.map((store) => store.state).join();
+    if (storeStates && storeStates !== current) refreshFindings();
+    storeStates = current;
   });
   const { cards } = chartCards(
     signal,
@@ -44,11 +64,6 @@ export function overviewPage(signal) {
       fill(median, latest(latency, 0));
       fill(tail, latest(latency, 1));
     },
-  );
-  poll(
-    signal,
-    () => ATTENTION_POLL_MS,
-    async () => fill(attention, findingList(await call("attention"))),
   );
   return [
     h(
