@@ -15,6 +15,13 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// The maximum size of a result, in bytes. The console's queries limit their rows and texts to stay below it.
 const RESULT_BYTES_MAX: usize = 8 << 20;
 
+/// The name of the prepared EXPLAIN.
+const PREPARED_NAME: &str = "explained";
+/// The maximum number of parameters whose type is guessed.
+const GUESSED_PARAMETERS_MAX: usize = 16;
+/// `pg_type.oid` of `integer`.
+const INTEGER_OID: u32 = 23;
+
 /// The settings of every session of the console. They override the defaults of the role and of the database.
 const SETTINGS: [(&str, &str); 6] = [
     ("application_name", "FlareDB console"),
@@ -115,10 +122,10 @@ async fn read_values(session: &mut Session) -> SqlResult<Vec<String>> {
 /// The text goes through Parse, which refuses a second statement, and stands behind a closed list of options, so it cannot add ANALYZE.
 /// The transaction is read-only, and is rolled back when the session closes.
 async fn explain(session: &mut Session, statement: &str) -> SqlResult<Vec<String>> {
+    prepare(session, &format!("EXPLAIN (ANALYZE false) {statement}")).await?;
     fetch(session, "BEGIN READ ONLY").await?;
-    session.parse("", &format!("EXPLAIN (ANALYZE false) {statement}"), &[]).boxed().await?;
-    let parameters = session.describe_statement("").await?.param_oids.len();
-    session.bind("", "", &[], vec![None; parameters], &[]).boxed().await?;
+    let parameters = session.describe_statement(PREPARED_NAME).await?.param_oids.len();
+    session.bind("", PREPARED_NAME, &[], vec![None; parameters], &[]).boxed().await?;
     session.execute("", 0, false).boxed().await?;
     let mut lines = read_values(session).await?;
     if parameters == 0 {
@@ -127,4 +134,20 @@ async fn explain(session: &mut Session, statement: &str) -> SqlResult<Vec<String
     // These lines name the keys and regions that the NULL arguments lead to, which says nothing about the statement.
     lines.retain(|line| !["No keys", "Point: ", "Region "].iter().any(|start| line.trim_start().starts_with(start)));
     Ok(lines)
+}
+
+/// A recorded text has lost the types of its constants, which became its last parameters. In `a + CASE … THEN $1 ELSE $2 END` they cannot be
+/// inferred. So after a failure, more and more of the last parameters are declared as integers. Fails with the first error.
+async fn prepare(session: &mut Session, text: &str) -> SqlResult<()> {
+    let Err(error) = session.parse(PREPARED_NAME, text, &[]).boxed().await else { return Ok(()) };
+    let number = |rest: &str| rest.split(|c: char| !c.is_ascii_digit()).next()?.parse::<u8>().ok();
+    let mut types = vec![0; text.split('$').skip(1).filter_map(number).max().map_or(0, usize::from)];
+    for at in (0..types.len()).rev().take(GUESSED_PARAMETERS_MAX) {
+        types[at] = INTEGER_OID;
+        session.sync().boxed().await?;
+        if session.parse(PREPARED_NAME, text, &types).boxed().await.is_ok() {
+            return Ok(());
+        }
+    }
+    Err(error)
 }

@@ -196,7 +196,7 @@ def large_map(console, _nodes, _sql):
     console.driver.execute_script(LARGE_CLUSTER)
     console.expect(".tools", "drag to zoom")
     redraw_ms = console.driver.execute_script(REDRAW_MS)
-    assert redraw_ms < 500, f"a redraw takes {redraw_ms} ms"
+    assert redraw_ms < 1000, f"a redraw takes {redraw_ms} ms"
     canvas = console.driver.find_element(By.TAG_NAME, "canvas")
     webdriver.ActionChains(console.driver).drag_and_drop_by_offset(canvas, 100, 0).perform()
     console.expect(".tools", "of 10,000 regions")

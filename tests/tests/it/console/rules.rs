@@ -137,6 +137,7 @@ async fn a_plan_executes_nothing_and_borrows_no_privileges() {
         "INSERT INTO t SELECT nextval('s')",
         "EXPLAIN ANALYZE INSERT INTO t SELECT nextval('s')",
         "SELECT a FROM t WHERE a > who()",
+        "UPDATE t SET a = length(a) + CASE WHEN a = '' THEN 1 ELSE 2 END WHERE false",
         "RESET ROLE",
     ] {
         sql.batch_execute(statement).await.unwrap();
@@ -150,6 +151,7 @@ async fn a_plan_executes_nothing_and_borrows_no_privileges() {
     };
     let plan = |start| admin.post("/api/plan", recorded(start)).body.to_string();
     assert!(plan("INSERT").contains("Insert on t"), "{}", plan("INSERT"));
+    assert!(plan("UPDATE").contains("Update on t"), "{}", plan("UPDATE"));
     assert!(plan("EXPLAIN").contains("has no plan"), "{}", plan("EXPLAIN"));
     assert!(plan("SELECT a").contains("'app'"), "the function runs as its caller: {}", plan("SELECT a"));
     assert_eq!(rows(&sql, "SELECT count(*), (SELECT nextval('s')) FROM t").await, "2|3");
