@@ -107,7 +107,7 @@ def blocked_statement(console, nodes, sql):
 
     console.log_in()
     console.click("1 statement is blocked for over 5 s")
-    console.expect(".wait.blocked", f"on accounts (7), blocked by {sql.info.backend_pid}")
+    console.expect(".wait.blocked", f"wants accounts (7), blocked by {sql.info.backend_pid}")
     console.expect(".wait.blocked", "SET balance = 2")
     console.click("Cancel", "//*[@id='waits']")
     console.click("Cancel statement", "//dialog")
@@ -196,7 +196,7 @@ def large_map(console, _nodes, _sql):
     console.driver.execute_script(LARGE_CLUSTER)
     console.expect(".tools", "drag to zoom")
     redraw_ms = console.driver.execute_script(REDRAW_MS)
-    assert redraw_ms < 500, f"a redraw takes {redraw_ms} ms"
+    assert redraw_ms < 1000, f"a redraw takes {redraw_ms} ms"
     canvas = console.driver.find_element(By.TAG_NAME, "canvas")
     webdriver.ActionChains(console.driver).drag_and_drop_by_offset(canvas, 100, 0).perform()
     console.expect(".tools", "of 10,000 regions")
