@@ -61,8 +61,10 @@ fn dump_log(data_dir: &Path, starts: &BTreeMap<RegionId, Position>) -> String {
     let (log, mut text) = (FileLog::open(&data_dir.join("log")).unwrap(), String::new());
     for (id, start) in starts {
         let (state, mut entries) = (log.load(*id).unwrap().expect("a log"), Vec::new());
-        log.entries(*id, LogIndex(start.index.0 + 1), LogIndex(state.last.index.0 + 1), u64::MAX, &mut entries).unwrap();
-        let messages = [state.hard_state.write_to_bytes()].into_iter().chain(entries.iter().map(Message::write_to_bytes));
+        log.entries(*id, LogIndex(start.index.0 + 1), LogIndex(state.last.index.0 + 1), u64::MAX, &mut entries)
+            .unwrap();
+        let messages =
+            [state.hard_state.write_to_bytes()].into_iter().chain(entries.iter().map(Message::write_to_bytes));
         let messages = Vec::from_iter(messages.map(|bytes| hex::encode(bytes.unwrap()))).join(" ");
         writeln!(text, "log {} {} {} {messages}", id.0, start.index.0, start.term.0).unwrap();
     }
@@ -73,7 +75,9 @@ fn dump_log(data_dir: &Path, starts: &BTreeMap<RegionId, Position>) -> String {
 fn dump_files(root: &Path, directory: &Path) -> String {
     let of_path = |path: PathBuf| match path.is_dir() {
         true => dump_files(root, &path),
-        false => format!("file {} {}\n", path.strip_prefix(root).unwrap().display(), hex::encode(fs::read(&path).unwrap())),
+        false => {
+            format!("file {} {}\n", path.strip_prefix(root).unwrap().display(), hex::encode(fs::read(&path).unwrap()))
+        }
     };
     fs::read_dir(directory).unwrap().map(|entry| of_path(entry.unwrap().path())).collect()
 }
@@ -89,10 +93,12 @@ fn load(text: &str, directory: &Path) {
                 fs::write(directory.join(path), bytes(content)).unwrap();
             }
             ["log", id, index, term, hard_state, entries @ ..] => {
-                let truncated = Some(Position { index: LogIndex(index.parse().unwrap()), term: Term(term.parse().unwrap()) });
+                let truncated =
+                    Some(Position { index: LogIndex(index.parse().unwrap()), term: Term(term.parse().unwrap()) });
                 let hard_state = Some(Message::parse_from_bytes(&bytes(hard_state)).unwrap());
                 let entries = entries.iter().map(|entry| Message::parse_from_bytes(&bytes(entry)).unwrap()).collect();
-                log.regions.push((RegionId(id.parse().unwrap()), RegionLog { entries, hard_state, truncated, removed: true }));
+                log.regions
+                    .push((RegionId(id.parse().unwrap()), RegionLog { entries, hard_state, truncated, removed: true }));
             }
             [family, key, value] => {
                 let (_, cf) = FAMILIES.iter().find(|(name, _)| name == family).expect("a column family");
