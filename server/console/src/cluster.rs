@@ -14,6 +14,8 @@ const REFRESH_MS_MIN: u64 = 1_000;
 const REFRESH_REGIONS_PER_S: u64 = 2_000;
 /// Without an open console, all nodes together make PD list at most so many regions a second.
 const BACKGROUND_REGIONS_PER_S: u64 = 500;
+/// The previous snapshot is kept for at most so many milliseconds while a new PD waits for the stores' reports.
+const NEW_PD_GRACE_MS: u64 = 20_000;
 
 /// A store.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -187,6 +189,13 @@ impl Snapshot {
         Snapshot { at_ms, pd_store, pd_term: status.pd_term, stores, labels, regions }
     }
 
+    /// Whether this snapshot comes from a new PD that has not heard of all regions yet, so that `previous` is the better one to show.
+    pub fn is_incomplete(&self, previous: &Snapshot) -> bool {
+        let is_new_pd = self.pd_term != previous.pd_term && self.at_ms.saturating_sub(previous.at_ms) < NEW_PD_GRACE_MS;
+        is_new_pd
+            && (self.regions.len() < previous.regions.len() || self.regions.iter().any(|region| region.leader == 0))
+    }
+
     /// How long open consoles reuse this snapshot, in milliseconds.
     pub fn refresh_ms(&self) -> u64 {
         REFRESH_MS_MIN.max(self.regions.len() as u64 * 1_000 / REFRESH_REGIONS_PER_S)
@@ -236,6 +245,15 @@ mod tests {
         assert_eq!(Vec::from_iter(tables.within(&range(100, 200))), ["a", "b"]);
         let labels = [range(0, 101), range(101, 102), range(102, 105), range(102, 106)].map(|r| tables.label(&r));
         assert_eq!(labels, ["system", "a", "other", "b"]);
+    }
+
+    #[test]
+    fn a_new_pd_gets_some_time_to_learn_the_regions() {
+        let previous = example(0, &[1, 1]);
+        let from_new_pd = |at_ms, leaders| Snapshot { pd_term: 2, ..example(at_ms, leaders) }.is_incomplete(&previous);
+        assert!(from_new_pd(1, &[2]) && from_new_pd(1, &[2, 0]));
+        assert!(!from_new_pd(1, &[2, 3]) && !from_new_pd(NEW_PD_GRACE_MS, &[2]));
+        assert!(!example(1, &[0]).is_incomplete(&previous));
     }
 
     #[test]

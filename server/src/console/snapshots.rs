@@ -58,6 +58,7 @@ async fn refreshed(server: &Server, age_max_ms: fn(&Snapshot) -> u64) -> MutexGu
         return state;
     }
     match fetch(server).await {
+        Ok((snapshot, _)) if snapshot.is_incomplete(&state.latest) => state.error = None,
         Ok((snapshot, operators)) => {
             state.events.record(&snapshot, &operators);
             state.heat_map.record(&snapshot);
