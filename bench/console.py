@@ -1,6 +1,6 @@
 """What an open console costs pgbench on three nodes. The exit code is 1 above 5 %.
 
-    FLAREDB_BIN=target/fast/flaredb python3 bench/console.py [--regions 10000] [--page overview]
+    ./dev bench console [--regions 10000] [--page overview]
 
 Runs with and without the console take turns. The console is a client that sends the requests of a page at the page's intervals.
 No browser runs, because an operator's browser does not use the cores of the database.
@@ -16,9 +16,8 @@ import tempfile
 import threading
 import time
 
-import pgbench
-from lives import tables
-from servers import FlareDB
+from tests.harness import pgbench, tables
+from tests.harness.servers import FlareDB
 
 COST_MAX = 0.05
 ALL_CHARTS = "throughput,latency,errors,sessions,cpu,memory,disk_writes,disk_space"

@@ -50,6 +50,7 @@ impl Transport for FrameTransport {
             to_store: to.0,
             messages,
             boot_id,
+            max_version: proto::version::LATEST,
         };
         self.frames.send(&address, frame);
     }
@@ -121,8 +122,14 @@ mod tests {
         let me = Sender { cluster: ClusterId(7), store: StoreId(1), uuid: uuid(1), boot_id: 1 };
         let book = AddressBook::default();
         book.update(&[Store { id: 2, address: "n2:1".into(), uuid: uuid(2), ..Store::default() }]);
-        let good =
-            RaftFrame { cluster_id: 7, from_store: 2, from_uuid: uuid(2), to_store: 1, messages: vec![], boot_id: 1 };
+        let good = RaftFrame {
+            cluster_id: 7,
+            from_store: 2,
+            from_uuid: uuid(2),
+            to_store: 1,
+            boot_id: 1,
+            ..RaftFrame::default()
+        };
         assert_eq!(refusal(&me, &book, &good), None);
         let refused = |frame: RaftFrame| refusal(&me, &book, &frame).expect("refused");
         assert!(refused(RaftFrame { cluster_id: 8, ..good.clone() }).contains("cluster 8"));

@@ -607,7 +607,8 @@ impl Node {
     /// should then end.
     pub fn raft(&self, frame: RaftFrame) -> Result<(), String> {
         let Some(running) = self.running.get() else { return Err("this node is not in a cluster yet".into()) };
-        if let Some(reason) = frames::refusal(&running.sender, &self.book, &frame) {
+        let too_old = || self.drivers.version.current().check_peer(frame.max_version).err();
+        if let Some(reason) = frames::refusal(&running.sender, &self.book, &frame).or_else(too_old) {
             let mut refused = self.refused.lock();
             if refused.len() < REFUSED_SENDERS_AT_MOST
                 && refused.insert(frame.from_store, reason.clone()).as_ref() != Some(&reason)

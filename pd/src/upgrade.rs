@@ -4,6 +4,9 @@ use proto::wire::{ClusterVersion, Store, StoreState};
 
 use crate::{ClockReading, Cluster};
 
+/// A running store reports once a second. One that has been silent for longer than this may have stopped.
+const SILENCE_MAX_MS: u64 = 2_000;
+
 /// The stores that have not been removed.
 fn members(cluster: &Cluster) -> impl Iterator<Item = &Store> {
     cluster.store_ids().filter_map(|id| cluster.store(id)).filter(|store| store.state() != StoreState::Removed)
@@ -18,9 +21,14 @@ pub fn raise_target(version: ClusterVersion, cluster: &Cluster, now: ClockReadin
     if highest <= version.target {
         return Ok(version);
     }
+    let statuses = cluster.store_statuses(now);
+    let is_running = |id| {
+        let status = statuses.iter().find(|status| status.store.as_ref().is_some_and(|store| store.id == id));
+        cluster.is_live(now, proto::StoreId(id)) && status.is_some_and(|s| !s.stopping && s.silent_ms <= SILENCE_MAX_MS)
+    };
     let obstacle = |store: &Store| {
         let build = store.reported_build();
-        if !cluster.is_live(now, proto::StoreId(store.id)) {
+        if !is_running(store.id) {
             return Some(format!("store {} ({}) does not answer: start it or remove it", store.id, store.address));
         }
         (build.max_version <= version.target)

@@ -64,6 +64,16 @@ impl ClusterVersion {
         ClusterVersion { active, target: self.target.max(other.target).max(active) }
     }
 
+    /// Checks another node whose build supports cluster versions up to `max_version`, where 0 stands for 1.
+    ///
+    /// Builds before release 0.1 do not check the version themselves. They must get no vote, entry or catalog lease.
+    pub fn check_peer(self, max_version: u32) -> Result<(), String> {
+        match max_version.max(1) >= self.target {
+            true => Ok(()),
+            false => Err(format!("the sender's build is too old for cluster version {}", self.target)),
+        }
+    }
+
     /// Whether nodes may write what `feature` needs.
     pub fn allows(self, feature: Feature) -> bool {
         self.active >= feature.since()

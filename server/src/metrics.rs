@@ -1,7 +1,7 @@
 //! `/metrics`: the metrics of the process, its store and, if this node is PD, of PD, in Prometheus' text format.
 //!
 //! Counters live in the components that update them. Values without a registry of their own are copied into a fresh one
-//! for each scrape. raft-engine uses the process-wide registry, which the nodes of a `demo` share.
+//! for each scrape. raft-engine uses the process-wide registry.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

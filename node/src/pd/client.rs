@@ -540,6 +540,7 @@ impl kv::Pd for PdClient {
             store_id: self.inner.local.read().as_ref().map_or(0, |(store, _)| store.0),
             boot_id: self.inner.boot_id.load(Ordering::Relaxed),
             outlived: self.inner.outlived.load(Ordering::Relaxed),
+            max_version: proto::version::LATEST,
         };
         match self.call(Body::CatalogLease(request), self.deadline() + Duration::from_millis(wait_ms)).await? {
             Out::CatalogLease(lease) => Ok(lease),

@@ -55,6 +55,7 @@ impl Service {
         let at = self.allocate(now, 1).await?;
         let (granted, change, ended) = {
             let state = &mut *self.state.lock();
+            state.version.check_peer(request.max_version).map_err(Failure::Refused)?;
             let process = Process { store: StoreId(request.store_id), boot_id: request.boot_id };
             if !state.gateways.hear(request.gateway_id, process, now.monotonic_ms) {
                 return Err(Failure::Refused("a later process runs in the place of this gateway's".into()));

@@ -430,6 +430,8 @@ async fn a_version_is_active_only_after_every_store_has_synced_it() {
     assert!(downgraded.refusal.contains("too old") && downgraded.version == Some(finalizing), "{downgraded:?}");
     assert_eq!(report_build(&second, 3, 2, 2).await.version, Some(wire::ClusterVersion::at(2)));
 
+    let lease = Body::CatalogLease(CatalogLeaseRequest { gateway_id: 7, store_id: 3, ..Default::default() });
+    assert!(ask(&second, now(0), lease).await.refusal.contains("too old"));
     let old = Store { id: 0, ..founder(4) };
     let refused = ask(&second, now(0), Body::RegisterStore(wire::RegisterStoreRequest { store: Some(old) })).await;
     assert!(refused.refusal.contains("too old"), "{refused:?}");

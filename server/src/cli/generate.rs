@@ -28,7 +28,10 @@ pub fn run(verb: GenerateVerb) -> anyhow::Result<()> {
             // The generator panics on a failed write, so it writes to memory.
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "flaredb", &mut script);
-            Ok(std::io::stdout().write_all(&script)?)
+            match std::io::stdout().write_all(&script) {
+                Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => Err(error.into()),
+                _ => Ok(()),
+            }
         }
         GenerateVerb::Man { out } => std::fs::create_dir_all(&out)
             .and_then(|()| clap_mangen::generate_to(Cli::command(), &out))

@@ -109,6 +109,7 @@ struct Statement {
     role: String,
     database: String,
     query: String,
+    search_path: String,
 }
 
 /// `POST /api/plan`: the generic plan of a recorded statement.
@@ -119,19 +120,20 @@ pub(super) async fn plan(State(server): State<Arc<Server>>, viewer: Viewer, body
     let StatementKey { role_oid, database_oid, query_id } = read_json(body).await?;
     let query_id: i64 = query_id.parse().map_err(ApiError::bad_request)?;
     let lookup = format!(
-        "SELECT json_build_object('role', rolname, 'database', datname, 'query', query) \
+        "SELECT json_build_object('role', rolname, 'database', datname, 'query', query, 'search_path', search_path) \
          FROM flaredb.statements JOIN pg_roles r ON r.oid = role_oid JOIN pg_database d ON d.oid = database_oid \
          WHERE role_oid::int8 = {role_oid} AND database_oid::int8 = {database_oid} AND query_id::text = '{query_id}'"
     );
-    let Statement { role, database, query } = serde_json::from_str(&value(&server, &viewer, lookup).await?)
-        .map_err(|_| ApiError::bad_request("the statement, its role or its database no longer exists"))?;
+    let Statement { role, database, query, search_path } =
+        serde_json::from_str(&value(&server, &viewer, lookup).await?)
+            .map_err(|_| ApiError::bad_request("the statement, its role or its database no longer exists"))?;
     if role != viewer.identity.user && !viewer.is_admin() {
         return Err(ApiError::forbidden("only superusers and the statement's own role see its plan"));
     }
     check_plannable(&query).map_err(ApiError::bad_request)?;
     let author = Identity { user: role, database, address: viewer.identity.address };
     // Status 401 would log the viewer out, although it is the author who may not log in.
-    let lines = sql::run(&server, &viewer.gateway, &author, Work::Plan(query)).await;
+    let lines = sql::run(&server, &viewer.gateway, &author, Work::Plan { statement: query, search_path }).await;
     json(&serde_json::json!({ "plan": lines.map_err(|error| ApiError::bad_request(error.message))? }))
 }
 

@@ -47,7 +47,11 @@ pub(super) enum Work {
     /// A query of the console's own with one column. Its names resolve in `pg_catalog`, so that no user's function takes their place.
     Query(String),
     /// The generic plan of a statement whose text is not trusted.
-    Plan(String),
+    Plan {
+        statement: String,
+        /// The search path with which the statement ran. With another one its names could mean another user's functions.
+        search_path: String,
+    },
 }
 
 /// Returns the values of the result's only column.
@@ -57,14 +61,14 @@ pub(super) async fn run(
     identity: &Identity,
     work: Work,
 ) -> Result<Vec<String>, ApiError> {
-    let own = match work {
-        Work::Plan(_) => ("plan_cache_mode", "force_generic_plan"),
-        Work::Connect | Work::Query(_) => ("search_path", "pg_catalog"),
+    let own = match &work {
+        Work::Plan { search_path, .. } => vec![("plan_cache_mode", "force_generic_plan"), ("search_path", search_path)],
+        Work::Connect | Work::Query(_) => vec![("search_path", "pg_catalog")],
     };
     let startup = Startup {
         user: identity.user.clone(),
         database: identity.database.clone(),
-        parameters: SETTINGS.into_iter().chain([own]).map(|(name, value)| (name.into(), value.into())).collect(),
+        parameters: SETTINGS.into_iter().chain(own).map(|(name, value)| (name.into(), value.into())).collect(),
         client_address: identity.address.to_string(),
     };
     let answer = async {
@@ -87,7 +91,7 @@ async fn in_session(gateway: Arc<Gateway>, startup: Startup, work: Work) -> SqlR
         let result = match work {
             Work::Connect => Ok(Vec::new()),
             Work::Query(query) => fetch(&mut session, &query).await,
-            Work::Plan(statement) => explain(&mut session, &statement).await,
+            Work::Plan { statement, .. } => explain(&mut session, &statement).await,
         };
         session.close().await;
         result

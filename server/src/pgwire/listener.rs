@@ -285,7 +285,7 @@ impl SqlListener {
             Ok(Err(StartupFailure::Tls)) => return true,
             Ok(Err(StartupFailure::Refused(error))) => {
                 self.counters.refused_connections.fetch_add(1, Ordering::Relaxed);
-                tracing::info!(target: session::session::SQL_LOG, from = %caller.permit.address, sqlstate = error.sqlstate.0, reason = error.message, "a SQL connection was refused");
+                tracing::info!(target: session::backend::SQL_LOG, from = %caller.permit.address, sqlstate = error.sqlstate.0, reason = error.message, "a SQL connection was refused");
                 wire.say().report(&error.fatal());
             }
             Err(panic) => {

@@ -218,4 +218,5 @@ const STATEMENTS: &[ColumnSpec] = &[
     ("max_ms", PgType::Float8),
     ("mean_ms", PgType::Float8),
     ("stddev_ms", PgType::Float8),
+    ("search_path", Text),
 ];

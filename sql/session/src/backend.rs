@@ -40,6 +40,9 @@ use crate::{
     sequence::Sequences,
 };
 
+/// The target of the log lines that SQL settings turn on. They may hold statements and values.
+pub const SQL_LOG: &str = "sql_log";
+
 /// Bytes of a statement's text that other sessions can see: PostgreSQL's `track_activity_query_size`.
 const MAX_QUERY_BYTES: usize = 1024;
 /// Maximum bytes of notifications queued for one client.
@@ -121,6 +124,20 @@ struct TransactionActivity {
     blockers: Vec<u64>,
     /// See `SessionStatus::xid`.
     xid: u64,
+    /// The start of the statement in which the transaction began to read or lock.
+    first_statement_us: u64,
+    /// The first result of `pg_current_snapshot()`, at the levels that keep one snapshot.
+    xid_snapshot: Option<String>,
+}
+
+/// What is known of `pg_current_snapshot()` in a transaction that keeps one snapshot.
+pub(crate) enum XidSnapshot {
+    /// An earlier call has returned this text.
+    Known(String),
+    /// The running statement is the one that takes the snapshot.
+    FirstStatement,
+    /// An earlier statement took the snapshot, and did not call the function.
+    Missed,
 }
 
 impl Backends {
@@ -327,8 +344,18 @@ impl Backend {
 
     /// Records the start of a transaction.
     pub(crate) fn begins(&self, start_ts: Timestamp, (isolation, read_only): (Isolation, bool), started_us: u64) {
-        self.activity.lock().transaction =
-            Some(TransactionActivity { started_us, start_ts, isolation, read_only, blockers: Vec::new(), xid: 0 });
+        let mut activity = self.activity.lock();
+        let first_statement_us = activity.query_started_us;
+        activity.transaction = Some(TransactionActivity {
+            started_us,
+            start_ts,
+            isolation,
+            read_only,
+            blockers: Vec::new(),
+            xid: 0,
+            first_statement_us,
+            xid_snapshot: None,
+        });
     }
 
     /// Marks the open transaction as read-only.
@@ -356,6 +383,24 @@ impl Backend {
     /// Publishes the id of the open transaction to the snapshots of other sessions.
     pub(crate) fn set_xid(&self, xid: u64) {
         self.activity.lock().transaction.iter_mut().for_each(|open| open.xid = xid);
+    }
+
+    /// Returns what is known of the open transaction's `pg_current_snapshot()`.
+    pub(crate) fn xid_snapshot(&self) -> XidSnapshot {
+        let activity = self.activity.lock();
+        let Some(open) = &activity.transaction else { return XidSnapshot::FirstStatement };
+        match &open.xid_snapshot {
+            Some(text) => XidSnapshot::Known(text.clone()),
+            None if open.first_statement_us == activity.query_started_us => XidSnapshot::FirstStatement,
+            None => XidSnapshot::Missed,
+        }
+    }
+
+    /// Keeps the result of `pg_current_snapshot()` for the rest of the open transaction.
+    pub(crate) fn keep_xid_snapshot(&self, text: String) {
+        if let Some(open) = &mut self.activity.lock().transaction {
+            open.xid_snapshot = Some(text);
+        }
     }
 
     fn status(&self) -> SessionStatus {

@@ -50,14 +50,29 @@ pub fn are_counted(all: &CatalogSnapshot) -> bool {
 
 impl Statements {
     /// Records a statement that has completed without an error.
-    pub fn record(&self, (role_oid, database_oid): (u32, u32), sql: &str, rows: u64, time: Duration) {
+    pub fn record(
+        &self,
+        (role_oid, database_oid): (u32, u32),
+        (sql, search_path): (&str, &str),
+        rows: u64,
+        time: Duration,
+    ) {
         let (text, mut hasher) = (normalise::with_parameters(sql.trim()), DefaultHasher::new());
         text.hash(&mut hasher);
         let (query_id, ms) = (hasher.finish().cast_signed(), time.as_secs_f64() * 1000.0);
         let run = StatementStatus { calls: 1, rows, mean_ms: ms, min_ms: ms, max_ms: ms, ..StatementStatus::default() };
         let new = || {
             let query = pg::without_passwords(&text[..text.floor_char_boundary(MAX_TEXT_BYTES)]).to_string();
-            StatementStatus { role_oid, database_oid, query_id, query, min_ms: ms, ..StatementStatus::default() }
+            let search_path = search_path[..search_path.floor_char_boundary(MAX_TEXT_BYTES)].to_owned();
+            StatementStatus {
+                role_oid,
+                database_oid,
+                query_id,
+                query,
+                search_path,
+                min_ms: ms,
+                ..StatementStatus::default()
+            }
         };
         merge(self.by_key.lock().get_or_insert_mut((role_oid, database_oid, query_id), new), &run);
     }
@@ -108,7 +123,7 @@ mod tests {
     fn runs_with_other_constants_add_up_and_are_reset_by_role() {
         let statements = Statements::default();
         for (role, constant, ms) in [(10, "1", 2), (10, "'x'", 4), (10, "2.5", 9), (11, "1", 1)] {
-            statements.record((role, 5), &format!("SELECT $1, {constant}"), 3, Duration::from_millis(ms));
+            statements.record((role, 5), (&format!("SELECT $1, {constant}"), "public"), 3, Duration::from_millis(ms));
         }
         let of_role = |role_oid, reset| statements.answer(&StatementsRequest { role_oid, reset, ..Default::default() });
         let [found] = &of_role(10, false)[..] else { panic!("one statement") };

@@ -56,9 +56,12 @@ async fn settings_turn_on_the_log_of_statements_and_logins() {
     rows(&admin, "ALTER ROLE ann SET log_statement = 'all'").await;
     let ann = connect(&node.connection().replace("user=postgres", "user=ann")).await.unwrap();
     logged(node, &["connection authorized", "user=\"ann\""]).await;
-    for escape in
-        ["SET log_statement = 'none'", "ALTER ROLE ann RESET log_statement", "ALTER SYSTEM RESET log_statement"]
-    {
+    for escape in [
+        "SET log_statement = 'none'",
+        "SET session_replication_role = replica",
+        "ALTER ROLE ann RESET log_statement",
+        "ALTER SYSTEM RESET log_statement",
+    ] {
         assert_eq!(refusal(&ann, escape).await, "42501", "{escape}");
     }
     rows(&ann, "ALTER ROLE ann RESET ALL; SELECT 'audited read'").await;

@@ -59,6 +59,7 @@ async fn finalize_upgrade(client: &mut Client, timeout: Duration, output: Output
     let unfinished = "the upgrade cannot be finalized: a node still runs a release before 0.1";
     ensure!(status(client).await?.version.is_some(), unfinished);
     let target = client.finalize_upgrade(FinalizeUpgradeRequest {}).await.map_err(said)?.into_inner().target;
+    let progress = crate::progress::spinner(&format!("activating cluster version {target}"));
     loop {
         let waits_for = match status(client).await {
             Ok(status) if ClusterVersion::or_first(status.version).active >= target => break,
@@ -73,6 +74,7 @@ async fn finalize_upgrade(client: &mut Client, timeout: Duration, output: Output
         if SystemClock.now().since(started) >= timeout {
             bail!("cluster version {target} is not active after {} s: {waits_for}", timeout.as_secs());
         }
+        progress.set_message(waits_for);
         SystemClock.sleep(LOOK_AGAIN_AFTER).await;
     }
     let mut table = Table::new(&["cluster_version"]);

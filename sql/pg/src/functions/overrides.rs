@@ -206,7 +206,7 @@ pub const SESSIONS: &[&str] = &[
     "pg_conf_load_time",
     "pg_conversion_is_visible",
     "pg_current_snapshot",
-    "pg_current_xact_id",
+    "pg_current_xact_id*",
     "pg_database_size",
     "pg_describe_object",
     "pg_encoding_to_char",
@@ -244,11 +244,12 @@ pub const SESSIONS: &[&str] = &[
     "pg_total_relation_size",
     "pg_try_advisory_*",
     "pg_type_is_visible",
+    "pg_xact_status",
     "row_security_active",
     "set_config",
     "shobj_description",
-    "txid_current",
-    "txid_current_snapshot",
+    "txid_current*",
+    "txid_status",
 ];
 
 /// Returns whether the session implements the function with this name.

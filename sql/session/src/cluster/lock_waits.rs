@@ -11,7 +11,7 @@ use catalog::{
 };
 use proto::wire::{RowLockStatus, SessionStatus, TableUse};
 
-use crate::{advisory::Name, gateway::Gateway, session::SQL_LOG};
+use crate::{advisory::Name, backend::SQL_LOG, gateway::Gateway};
 
 /// What one session waits for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

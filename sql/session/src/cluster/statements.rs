@@ -18,6 +18,7 @@ pub(super) fn statement(rows: &mut SystemTable, catalog: &CatalogSnapshot, statu
         ("database_oid", oid(status.database_oid)),
         ("query_id", if sees { int8(status.query_id) } else { Datum::Null }),
         ("query", text(if sees { &status.query } else { "<insufficient privilege>" })),
+        ("search_path", if sees { text(&status.search_path) } else { Datum::Null }),
         ("calls", number(status.calls)),
         ("rows", number(status.rows)),
         ("total_ms", Datum::Float8(status.mean_ms * status.calls as f64)),

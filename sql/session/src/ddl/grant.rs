@@ -325,6 +325,11 @@ pub fn first_acl(catalog: &CatalogSnapshot, object: &Securable, owner: u32) -> O
 /// Removes a role from all ACLs, default privileges and policies of this database, for DROP OWNED.
 pub fn revoke_all(pending: &mut PendingDdl, role: u32) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
+    if catalog.roles().namespace_grants.iter().any(|grant| grant.role == role) {
+        let mut roles = (**catalog.roles()).clone();
+        roles.namespace_grants.retain(|grant| grant.role != role);
+        pending.put_roles(roles);
+    }
     for (object, protection) in catalog.protected() {
         let mut protection = Protection::clone(&protection);
         let grantors = Grantors { owner: protection.owner, inherited: &|role| catalog.roles_of(role, true) };

@@ -89,6 +89,12 @@ impl Session {
     pub(super) fn count_statement(&self, sql: &str, tag: &str, started: kv::Instant) {
         let rows = tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0);
         let by = (self.snapshot().user(), oids::database(self.backend.database.id));
-        self.gateway.statements().record(by, sql, rows, self.gateway.config().clock.now().since(started));
+        let search_path = self.settings.show(super::settings::SEARCH_PATH).unwrap_or_default();
+        self.gateway.statements().record(
+            by,
+            (sql, search_path),
+            rows,
+            self.gateway.config().clock.now().since(started),
+        );
     }
 }

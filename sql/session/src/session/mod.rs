@@ -117,7 +117,6 @@ use crate::{
 };
 
 pub use local::LocalSession;
-pub use statement_log::SQL_LOG;
 pub use step::{CopyFormat, RowBatch, RowShape, Step};
 
 /// How long a closing session waits for the locks that it needs to drop its temporary objects.

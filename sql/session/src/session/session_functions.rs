@@ -86,8 +86,12 @@ impl Session {
             "pg_postmaster_start_time" | "pg_conf_load_time" => {
                 Ok(Datum::TimestampTz(self.gateway.started_us() as i64))
             }
-            "txid_current" => Ok(Datum::Int8(self.xid().await?.cast_signed())),
-            "pg_current_xact_id" => Ok(Datum::Other(self.xid().await?.to_be_bytes().to_vec().into())),
+            "txid_current_if_assigned" | "pg_current_xact_id_if_assigned" if self.backend.xid() == 0 => Ok(Datum::Null),
+            "txid_status" | "pg_xact_status" => self.xid_status(&arguments[0]).await,
+            "txid_current" | "txid_current_if_assigned" => Ok(Datum::Int8(self.xid().await?.cast_signed())),
+            "pg_current_xact_id" | "pg_current_xact_id_if_assigned" => {
+                Ok(Datum::Other(self.xid().await?.to_be_bytes().to_vec().into()))
+            }
             "txid_current_snapshot" => self.xid_snapshot(super::xid::TXID_SNAPSHOT).await,
             "pg_current_snapshot" => self.xid_snapshot(super::xid::PG_SNAPSHOT).await,
             _ if name.ends_with("_size") => self.size(name, arguments).await,

@@ -815,22 +815,32 @@ fn timeout(value: &str) -> Option<Duration> {
 /// Parses a duration such as `250`, `250ms`, `2s`, `1min`, `1h` or `1d` into milliseconds.
 pub(super) fn duration(value: &str) -> Option<u64> {
     let value = value.trim();
-    let digits = value.find(|c: char| !c.is_ascii_digit()).unwrap_or(value.len());
-    let number: u64 = value[..digits].parse().ok()?;
+    let digits = value.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(value.len());
+    let number: f64 = value[..digits].parse().ok()?;
     let unit = match value[digits..].trim() {
-        "" | "ms" => 1,
+        "" | "ms" => 1u32,
         "s" => 1000,
         "min" => 60_000,
         "h" => 3_600_000,
         "d" => 86_400_000,
         _ => return None,
     };
-    number.checked_mul(unit)
+    Some((number * f64::from(unit)).round_ties_even()).filter(|ms| *ms <= f64::from(i32::MAX)).map(|ms| ms as u64)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// A setting without a description would be open to every user.
+    #[test]
+    fn every_setting_of_postgresql_says_who_may_change_it() {
+        let undescribed = Settings::default().all().map(|(name, _)| name).collect::<Vec<_>>();
+        let undescribed = undescribed.into_iter().filter(|name| super::super::tables::context_of(name).is_empty());
+        let expected = [COLUMNAR, READ_FROM, TRACE_SAMPLE_RATE, IS_SUPERUSER, ROLE, SESSION_AUTHORIZATION];
+        assert_eq!(Vec::from_iter(undescribed), expected);
+        assert!(needs_superuser(REPLICATION_ROLE) && needs_superuser("LOG_STATEMENT") && !needs_superuser("work_mem"));
+    }
 
     fn started(startup: &[(String, String)]) -> SqlResult<Settings> {
         let mut settings = Settings::default();

@@ -13,10 +13,11 @@ use super::{
     log_settings::LogClass,
     portal::{Portal, PreparedStatement},
 };
-use crate::{plan::PlanKind, statement::identifier::relation_name};
-
-/// The target of the log lines that SQL settings turn on. They may hold statements and values.
-pub const SQL_LOG: &str = "sql_log";
+use crate::{
+    backend::SQL_LOG,
+    plan::PlanKind,
+    statement::{Command, identifier::relation_name, split},
+};
 
 /// Logs a line with the fields that identify the session.
 macro_rules! sql_log {
@@ -63,7 +64,8 @@ impl Session {
         let setting = self.settings.typed.log.statement;
         if setting != LogClass::None && self.log_class(&portal.prepared) <= setting {
             let (statement, parameters) = (pg::without_passwords(&portal.prepared.sql).trim(), self.parameters(portal));
-            sql_log!(self, statement, parameters, "statement");
+            let prepare = self.executed_by(&portal.prepared).map(|executed| executed.sql.as_str());
+            sql_log!(self, statement, parameters, prepare, "statement");
         }
     }
 
@@ -81,7 +83,8 @@ impl Session {
             return;
         }
         let query = self.backend.current_query();
-        let statement = pg::without_passwords(&query).trim();
+        let statements = split(&query).into_iter().map(|statement| pg::without_passwords(statement).trim());
+        let statement = Vec::from_iter(statements).join("; ");
         let parameters = portal.and_then(|name| self.parameters(self.portals.get(name)?));
         match error {
             Some(error) => {
@@ -99,17 +102,27 @@ impl Session {
             PlanKind::Copy(copy) => of_rows(copy.what.from),
             PlanKind::Define(_) | PlanKind::CreateAs(_) => LogClass::Ddl,
             PlanKind::Utility => prepared.utility.as_ref().map_or(LogClass::Ddl, |utility| utility.log_class()),
-            // The inner statement is not planned yet, and it may write.
-            PlanKind::Explain(explain) => of_rows(explain.options.analyze),
-            PlanKind::Command(command) => match &**command {
-                Statement::Execute { name: Some(name), .. } => {
-                    let executed = relation_name(name).ok().and_then(|name| self.statements.get(&name.name));
-                    of_rows(executed.is_some_and(|executed| executed.plan.changes_rows()))
-                }
-                _ => LogClass::All,
+            PlanKind::Explain(explain) if explain.options.analyze => match explain.inner.command {
+                Command::CreateAs(_) => LogClass::Ddl,
+                // The inner statement is not planned yet, and it may write.
+                _ => LogClass::Mod,
             },
-            PlanKind::Empty | PlanKind::Declare(_) | PlanKind::Prepare(_) | PlanKind::Fetch(_) => LogClass::All,
+            PlanKind::Command(_) => {
+                of_rows(self.executed_by(prepared).is_some_and(|executed| executed.plan.changes_rows()))
+            }
+            PlanKind::Explain(_)
+            | PlanKind::Empty
+            | PlanKind::Declare(_)
+            | PlanKind::Prepare(_)
+            | PlanKind::Fetch(_) => LogClass::All,
         }
+    }
+
+    /// Returns the prepared statement that an EXECUTE names; `None` for any other statement.
+    fn executed_by(&self, prepared: &Prepared) -> Option<&Prepared> {
+        let PlanKind::Command(command) = &prepared.plan.kind else { return None };
+        let Statement::Execute { name: Some(name), .. } = &**command else { return None };
+        self.statements.get(&relation_name(name).ok()?.name).map(|executed| &**executed)
     }
 
     /// Formats the parameters of a Bind message as `$1 = 'x', $2 = NULL`; `None` if there are none, or they are not logged.

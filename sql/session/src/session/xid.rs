@@ -11,6 +11,10 @@ use catalog::{
 };
 
 use super::Session;
+use crate::{
+    backend::{Backend, XidSnapshot},
+    gateway::Gateway,
+};
 
 /// The oid of the type `pg_snapshot`.
 pub(super) const PG_SNAPSHOT: u32 = 5038;
@@ -22,6 +26,18 @@ const PENDING_XID: u64 = u64::MAX;
 /// The pause before a snapshot asks again for an id that is pending.
 const PENDING_PAUSE: Duration = Duration::from_millis(1);
 
+/// Publishes a transaction's id when it is dropped, so that a cancelled assignment does not stay pending.
+struct XidAssignment<'a> {
+    backend: &'a Backend,
+    xid: u64,
+}
+
+impl Drop for XidAssignment<'_> {
+    fn drop(&mut self) {
+        self.backend.set_xid(self.xid);
+    }
+}
+
 impl Session {
     /// Returns the id of the open transaction, and assigns it at the first call.
     pub(super) async fn xid(&mut self) -> SqlResult<u64> {
@@ -30,39 +46,70 @@ impl Session {
         if known != 0 && known != PENDING_XID {
             return Ok(known);
         }
-        self.backend.set_xid(PENDING_XID);
-        let xid = self.gateway.config().pd.timestamp().await.map(|timestamp| timestamp.0);
-        self.backend.set_xid(*xid.as_ref().unwrap_or(&0));
-        Ok(xid?)
+        let mut assignment = XidAssignment { backend: &self.backend, xid: 0 };
+        assignment.backend.set_xid(PENDING_XID);
+        assignment.xid = self.gateway.config().pd.timestamp().await?.0;
+        Ok(assignment.xid)
     }
 
     /// Returns `xmin:xmax:xip_list` as a value of the type `type_oid`. The list has the running transactions of all nodes.
     pub(super) async fn xid_snapshot(&mut self, type_oid: u32) -> SqlResult<Datum> {
         self.txn().await?;
-        let xmax = match self.open(false)?.fixed_snapshot() {
-            Some(snapshot) => snapshot.0,
-            None => self.gateway.config().pd.timestamp().await?.0,
-        };
-        let mut running = loop {
-            let gateways = self.gateway.client().gateways().await?;
-            let sessions = gateways.iter().flat_map(|(_, gateway)| &gateway.sessions);
-            let xids = Vec::from_iter(sessions.map(|session| session.xid));
-            // A pending id may turn out to be below `xmax`.
-            if !xids.contains(&PENDING_XID) {
-                break xids;
+        let text = match (self.open(false)?.fixed_snapshot(), self.backend.xid_snapshot()) {
+            (None, _) => {
+                let xmax = self.gateway.config().pd.timestamp().await?.0;
+                self.snapshot_text(xmax).await?
             }
-            self.gateway.config().clock.sleep(PENDING_PAUSE).await;
+            (Some(_), XidSnapshot::Known(text)) => text,
+            (Some(snapshot), XidSnapshot::FirstStatement) => {
+                let text = self.snapshot_text(snapshot.0).await?;
+                self.backend.keep_xid_snapshot(text.clone());
+                text
+            }
+            // Nothing records which transactions ran when the snapshot was taken.
+            (Some(_), XidSnapshot::Missed) => {
+                let feature = "a first pg_current_snapshot() after the statement that took the transaction's snapshot";
+                return Err(SqlError::unsupported(feature).with_hint("Call it in the transaction's first query."));
+            }
         };
+        let of = PgType::from_oid(type_oid).ok_or_else(|| SqlError::internal("a snapshot has no type"))?;
+        opaque::parse(&Text::from(text), of.plain(), &FormatSettings::default())
+    }
+
+    /// `pg_xact_status`. The outcome of a transaction that has ended is not recorded, so asking for it fails with 0A000.
+    pub(super) async fn xid_status(&mut self, xid: &Datum) -> SqlResult<Datum> {
+        let xid = match xid {
+            Datum::Other(bytes) => bytes[..].try_into().map(u64::from_be_bytes).unwrap_or_default(),
+            other => other.as_i64().unwrap_or_default().cast_unsigned(),
+        };
+        match xid != 0 && running_xids(&self.gateway).await?.contains(&xid) {
+            true => Ok(Datum::text("in progress")),
+            false => Err(SqlError::unsupported("the status of a transaction that is not in progress")),
+        }
+    }
+
+    /// Formats the snapshot in which all ids from `xmax` on, and those of running transactions, are invisible.
+    async fn snapshot_text(&mut self, xmax: u64) -> SqlResult<String> {
+        let mut running = running_xids(&self.gateway).await?;
         running.retain(|xid| (1..xmax).contains(xid));
         running.sort_unstable();
         let xmin = running.first().copied().unwrap_or(xmax);
         let own = self.backend.xid();
         let others = Vec::from_iter(running.iter().filter(|xid| **xid != own).map(u64::to_string));
-        let of = PgType::from_oid(type_oid).ok_or_else(|| SqlError::internal("a snapshot has no type"))?;
-        opaque::parse(
-            &Text::from(format!("{xmin}:{xmax}:{}", others.join(","))),
-            of.plain(),
-            &FormatSettings::default(),
-        )
+        Ok(format!("{xmin}:{xmax}:{}", others.join(",")))
+    }
+}
+
+/// Asks all nodes for the id of each session's transaction, which is 0 where there is none.
+async fn running_xids(gateway: &Gateway) -> SqlResult<Vec<u64>> {
+    loop {
+        let gateways = gateway.client().gateways().await?;
+        let sessions = gateways.iter().flat_map(|(_, gateway)| &gateway.sessions);
+        let xids = Vec::from_iter(sessions.map(|session| session.xid));
+        // A pending id may turn out to be older than the caller's snapshot.
+        if !xids.contains(&PENDING_XID) {
+            return Ok(xids);
+        }
+        gateway.config().clock.sleep(PENDING_PAUSE).await;
     }
 }

@@ -35,9 +35,17 @@ fn statement(parser: &mut Parser<'_>) -> Result<RoleStatement, ParserError> {
     }
     let namespaces = parser.parse_comma_separated(|parser| Ok(folded(&parser.parse_identifier()?)))?;
     parser.expect_keyword(if grants { Keyword::TO } else { Keyword::FROM })?;
-    let roles = parser.parse_comma_separated(|parser| Ok(RoleName::Named(folded(&parser.parse_identifier()?))))?;
+    let roles = parser.parse_comma_separated(grantee)?;
     let _ = parser.consume_token(&Token::SemiColon);
     parser.expect_token(&Token::EOF)?;
     let (select, update) = (has(Keyword::SELECT), has(Keyword::UPDATE));
     Ok(RoleStatement::NamespaceGrant { grants, select, update, namespaces, roles })
+}
+
+fn grantee(parser: &mut Parser<'_>) -> Result<RoleName, ParserError> {
+    Ok(match parser.parse_one_of_keywords(&[Keyword::CURRENT_ROLE, Keyword::CURRENT_USER, Keyword::SESSION_USER]) {
+        Some(Keyword::SESSION_USER) => RoleName::Session,
+        Some(_) => RoleName::Current,
+        None => RoleName::Named(folded(&parser.parse_identifier()?)),
+    })
 }

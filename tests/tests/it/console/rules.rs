@@ -139,6 +139,10 @@ async fn a_plan_executes_nothing_and_borrows_no_privileges() {
         "SELECT a FROM t WHERE a > who()",
         "UPDATE t SET a = length(a) + CASE WHEN a = '' THEN 1 ELSE 2 END WHERE false",
         "RESET ROLE",
+        "CREATE SCHEMA other; CREATE TABLE other.t (b int)",
+        "SET search_path = other",
+        "SELECT b FROM t",
+        "RESET search_path",
     ] {
         sql.batch_execute(statement).await.unwrap();
     }
@@ -152,6 +156,7 @@ async fn a_plan_executes_nothing_and_borrows_no_privileges() {
     let plan = |start| admin.post("/api/plan", recorded(start)).body.to_string();
     assert!(plan("INSERT").contains("Insert on t"), "{}", plan("INSERT"));
     assert!(plan("UPDATE").contains("Update on t"), "{}", plan("UPDATE"));
+    assert!(plan("SELECT b").contains("Scan"), "the statement's own search path applies: {}", plan("SELECT b"));
     assert!(plan("EXPLAIN").contains("has no plan"), "{}", plan("EXPLAIN"));
     assert!(plan("SELECT a").contains("'app'"), "the function runs as its caller: {}", plan("SELECT a"));
     assert_eq!(rows(&sql, "SELECT count(*), (SELECT nextval('s')) FROM t").await, "2|3");
